@@ -40,6 +40,11 @@ pub struct SlotCall {
     /// The number of members that were lost after they had received this call completely. The call may have
     /// crashed them.
     pub members_lost: u8,
+    /// True if the sender has selected this member among several. In service mode `distributed`, only the other
+    /// calls are distributed.
+    pub ranked: bool,
+    /// A random number that identifies the sending process among those of its client, or 0 if it does not say.
+    pub process: u64,
 }
 
 impl SlotCall {
@@ -54,6 +59,8 @@ impl SlotCall {
             to_member_slot: false,
             time_left_ms: 0,
             members_lost: 0,
+            ranked: false,
+            process: 0,
         }
     }
 

@@ -14,10 +14,14 @@ pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Eff
         return Effects::default();
     }
     state.applied = index;
-    dispatch(state, index, command).unwrap_or_else(|rejection| Effects {
+    let effects = dispatch(state, index, command).unwrap_or_else(|rejection| Effects {
         outcome: CommandResult::Rejected(rejection),
         ..Effects::default()
-    })
+    });
+    if effects.group_data_changed {
+        state.access.changed = index;
+    }
+    effects
 }
 
 fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {

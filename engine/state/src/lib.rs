@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod access; // how the group is reached
 mod applications; // applications with a certificate
 mod apply; // applies a command
 pub mod command; // commands and their results
@@ -24,6 +25,7 @@ mod scripts; // golden tests
 mod shared; // deserializes maps and sets
 pub mod store; // what Raft needs of a store
 
+pub use access::Access;
 pub use applications::Applications;
 pub use command::{
     Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject, Refusal,
@@ -182,6 +184,8 @@ pub struct State {
     pins: Pins,
     applications: Applications,
     fence: Option<Fence>,
+    /// The last field, because checkpoints of the previous format end before it.
+    access: Access,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.
@@ -193,7 +197,7 @@ pub struct Effects {
     pub contents: Vec<(ContentKey, Envelope)>,
     /// Objects that were added, changed or removed.
     pub objects: Vec<ObjectId>,
-    /// True if the member list, the options, the invitations or the SMKs changed.
+    /// True if the member list, the options, the invitations, the SMKs or [`Access`] changed.
     pub group_data_changed: bool,
 }
 
@@ -237,6 +241,11 @@ impl State {
     /// The applications that have a certificate.
     pub fn applications(&self) -> &Applications {
         &self.applications
+    }
+
+    /// How the group is reached.
+    pub fn access(&self) -> &Access {
+        &self.access
     }
 
     /// All members, by id.

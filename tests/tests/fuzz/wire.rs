@@ -76,6 +76,8 @@ fn slot_calls() -> Vec<SlotCall> {
         to_member_slot: false,
         time_left_ms: 20_000,
         members_lost: 1,
+        ranked: true,
+        process: 7,
     };
     requests.into_iter().map(call).collect()
 }

@@ -1,28 +1,29 @@
 //! Basic data types: identifiers, keys, attributes, objects, members. They have no behaviour except
 //! validation.
 
-pub mod application; // applications with a certificate
 pub mod attribute; // attributes
 pub mod attribute_record; // the record of an object
 pub mod digest_info; // hashes as RSA signs them
 pub mod group; // a group and its members
+pub mod host_config; // the servers that an application uses
 pub mod ids; // identifiers and counters
 pub mod key_types; // key types
 pub mod login; // roles and users of a login
 pub mod mechanism; // mechanisms with their parameters
 pub mod mechanism_table; // the supported mechanisms
 pub mod member; // members, and the capabilities of their tokens
+pub mod name; // names that operators choose
 pub mod object; // encrypted objects
 pub mod operation; // operations with keys
 pub mod options; // the options of a group
 pub mod pkcs11_names; // names of PKCS#11 constants
 pub mod roles; // the roles of members
 
-pub use application::{ApplicationName, BadName};
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
 pub use digest_info::digest_info;
 pub use group::{InviteId, LeaveReason, RecoveryCopy};
+pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};
 pub use ids::{
     ClientId, ClusterEpoch, Fingerprint, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId,
     Version,
@@ -35,6 +36,7 @@ pub use mechanism_table::{
     oaep_overhead_bytes,
 };
 pub use member::{MemberInfo, Residency, TokenCapabilities, TokenIdentity, UnsupportedReason};
+pub use name::{ApplicationName, BadName, Name};
 pub use object::{ContentKey, Envelope, EnvelopeContent, WrapAlgorithm, WrappedKey};
 pub use operation::{SessionObjectId, UseKind, is_indeterminate};
 pub use options::{

@@ -1,4 +1,4 @@
-//! Applications that authenticate with a certificate.
+//! Names that operators give to applications, operators, host configurations and clusters.
 
 use crate::limits::APPLICATION_NAME_MAX_BYTES;
 use serde::{Deserialize, Serialize};
@@ -6,12 +6,15 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The name of an application with a certificate: 1 to 64 characters of `a-z0-9-`.
+/// The name of an application with a certificate.
+pub type ApplicationName = Name;
+
+/// A name: 1 to 64 characters of `a-z0-9-`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct ApplicationName(Arc<str>);
+pub struct Name(Arc<str>);
 
-impl FromStr for ApplicationName {
+impl FromStr for Name {
     type Err = BadName;
 
     fn from_str(text: &str) -> Result<Self, BadName> {
@@ -23,7 +26,7 @@ impl FromStr for ApplicationName {
     }
 }
 
-impl TryFrom<String> for ApplicationName {
+impl TryFrom<String> for Name {
     type Error = BadName;
 
     fn try_from(text: String) -> Result<Self, BadName> {
@@ -31,27 +34,27 @@ impl TryFrom<String> for ApplicationName {
     }
 }
 
-impl From<ApplicationName> for String {
-    fn from(name: ApplicationName) -> Self {
+impl From<Name> for String {
+    fn from(name: Name) -> Self {
         name.0.to_string()
     }
 }
 
-impl fmt::Display for ApplicationName {
+impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl fmt::Debug for ApplicationName {
+impl fmt::Debug for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-/// The text is not a valid application name.
+/// The text is not a valid name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a client's name consists of 1 to {APPLICATION_NAME_MAX_BYTES} characters: a to z, 0 to 9 and '-'")]
+#[error("a name consists of 1 to {APPLICATION_NAME_MAX_BYTES} characters: a to z, 0 to 9 and '-'")]
 pub struct BadName;
 
 #[cfg(test)]
@@ -61,10 +64,10 @@ mod tests {
     #[test]
     fn application_names_are_validated() {
         for valid in ["a", "web-1", &"x".repeat(64)] {
-            assert_eq!(valid.parse::<ApplicationName>().map(String::from), Ok(valid.to_string()));
+            assert_eq!(valid.parse::<Name>().map(String::from), Ok(valid.to_string()));
         }
         for invalid in ["", "Web", "a b", "a/b", "a.b", "ä", "a\n", &"x".repeat(65)] {
-            assert_eq!(invalid.parse::<ApplicationName>(), Err(BadName), "{invalid}");
+            assert_eq!(invalid.parse::<Name>(), Err(BadName), "{invalid}");
         }
     }
 }
