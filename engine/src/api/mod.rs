@@ -3,11 +3,13 @@
 
 mod admin; // requests of operators
 mod admission; // admits new members
+mod authorization; // what each kind of client may do
 mod create; // creates objects
 mod delete; // deletes objects, and waits until a change is finalized
 mod diagnostics; // the status of all members, and recent operations
 mod evict; // removes members whose data was rolled back
 mod failpoints; // stops this process between two steps, for tests
+mod failures; // errors for the caller
 mod fallback; // the result of a request that is tried at several members (pure)
 pub mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
 mod leader_monitor; // metrics and log messages about the primary
@@ -30,6 +32,7 @@ mod synchronize; // compares the replicated state with all tokens
 
 pub use admission::{Joins, authority_context};
 pub use evict::evict_rolled_back_members;
+pub use failures::{consensus_failure, token_failure};
 pub use leader_monitor::monitor_leader;
 pub use lease_task::FencingState;
 pub use node_health::NodeHealth;
@@ -44,14 +47,15 @@ use crate::admission::Domain;
 use crate::envelope::EnvelopeKeys;
 use crate::leadership::{CandidateTable, LeaderHistory};
 use crate::local_changes::LocalChanges;
-use crate::raft::{AppliedState, Consensus, ConsensusError};
+use crate::raft::{AppliedState, Consensus};
 use crate::reconciler::{ObjectIndex, Progress, Reporter};
 use crate::transport::pki::CertSubject;
 use crate::transport::{Caller, ConnectionId, Handler, Peers, is_operator};
 use crate::virtual_slot::sealed::DecryptedSessionObjects;
+use authorization::{authorize_application, authorize_local_user, local_user, without_operator_data};
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{ApplicationName, ClusterEpoch, GroupId, LogIndex, MemberId, Principal};
+use keyraft_core::domain::{ClusterEpoch, GroupId, LogIndex, MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -59,7 +63,7 @@ use keyraft_protocol::{
     Request, Response, Roster, TokenHealth,
 };
 use keyraft_state::{State, SyncState};
-use keyraft_token::{Token, TokenError, TokenErrorCause};
+use keyraft_token::Token;
 use member_reports::{LastReport, MemberReports};
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -225,58 +229,6 @@ impl Service {
             _ => Err(ApiError::new(FailureKind::Forbidden, "this connection may not send this request")),
         };
         response.unwrap_or_else(Response::Failed)
-    }
-}
-
-/// The name of a local process's user for logins.
-fn local_user(uid: u32) -> Principal {
-    Principal(format!("uid:{uid}"))
-}
-
-/// An answer without the information that only operators may see: which keys the offline recovery key can
-/// decrypt.
-fn without_operator_data(answer: Answer) -> Answer {
-    match answer {
-        Answer::Status(mut status) => {
-            status.recovery.clear();
-            Answer::Status(status)
-        }
-        other => other,
-    }
-}
-
-/// Checks a local process's request and adds the name of its user. Only root and the member's own user are
-/// operators. Everyone else may use the virtual slot and ask for the status.
-fn authorize_local_user(uid: u32, request: ClientRequest) -> Result<ClientRequest, ApiError> {
-    match request {
-        ClientRequest::Slot(mut call) => {
-            call.who = local_user(uid);
-            Ok(ClientRequest::Slot(call))
-        }
-        ClientRequest::Status => Ok(ClientRequest::Status),
-        request if is_operator(uid) => Ok(request),
-        _ => {
-            let text = format!(
-                "user {uid} may only use the virtual slot and read the status: run this as root or as the \
-                 member's user"
-            );
-            Err(ApiError::new(FailureKind::Forbidden, text))
-        }
-    }
-}
-
-/// Adds the name in an application's certificate to its request.
-fn authorize_application(name: &ApplicationName, request: ClientRequest) -> Result<ClientRequest, ApiError> {
-    match request {
-        ClientRequest::Slot(mut call) => {
-            call.who = Principal(format!("client:{name}"));
-            Ok(ClientRequest::Slot(call))
-        }
-        ClientRequest::Status => Ok(ClientRequest::Status),
-        _ => {
-            let text = format!("the client '{name}' may only use the virtual slot and read the status");
-            Err(ApiError::new(FailureKind::Forbidden, text))
-        }
     }
 }
 
@@ -534,67 +486,6 @@ impl Core {
                 format!("{} sent an unexpected answer", self.named(to)),
             )),
             Err(error) => Err(routing::link_failure(&self.named(to), &error)),
-        }
-    }
-}
-
-/// Converts an error of Raft into an error for the caller.
-pub fn consensus_failure(error: &ConsensusError) -> ApiError {
-    let kind = match error {
-        ConsensusError::NotLeader { leader } => FailureKind::NotPrimary { primary: *leader },
-        ConsensusError::NoQuorum => FailureKind::NoQuorum,
-        ConsensusError::Unknown | ConsensusError::Deadline(_) => FailureKind::Deadline,
-        ConsensusError::Stopped(_) => FailureKind::Stopping,
-        ConsensusError::ChangeInProgress | ConsensusError::Behind { .. } => FailureKind::Busy,
-        ConsensusError::NotAMember(_)
-        | ConsensusError::NotAVoter(_)
-        | ConsensusError::TooManyVoters
-        | ConsensusError::LastVoter(_)
-        | ConsensusError::OtherGroup
-        | ConsensusError::Gap { .. }
-        | ConsensusError::TooLarge { .. } => FailureKind::Refused,
-        ConsensusError::RolledBack(_) => FailureKind::Forbidden,
-        ConsensusError::BadMessage { .. } | ConsensusError::Codec(_) => FailureKind::BadRequest,
-        ConsensusError::Settings(_) | ConsensusError::Store(_) => FailureKind::Internal,
-    };
-    ApiError::new(kind, error)
-}
-
-/// Converts an error of a token into an error for the caller.
-pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
-    let kind = match error.cause() {
-        TokenErrorCause::Refused => FailureKind::Refused,
-        TokenErrorCause::Failed => FailureKind::TokenFailed,
-        TokenErrorCause::Caller(code) => FailureKind::Pkcs11 { code },
-        TokenErrorCause::Missing => FailureKind::NotInSync,
-        TokenErrorCause::Limit => FailureKind::Busy,
-    };
-    ApiError::new(kind, format!("{me}: {error}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use keyraft_protocol::{OperatorCall, SlotCall, SlotRequest};
-
-    #[test]
-    fn application_requests_are_limited_and_use_the_proven_name() {
-        let name: ApplicationName = "web".parse().expect("a name");
-        let who = Principal("uid:0".into());
-        let call = SlotCall { who, ..SlotCall::new(SlotRequest::Info) };
-        let result = authorize_application(&name, ClientRequest::Slot(Box::new(call)));
-        let Ok(ClientRequest::Slot(call)) = result else { panic!("{result:?}") };
-        assert_eq!(call.who, Principal("client:web".into()));
-        assert!(authorize_application(&name, ClientRequest::Status).is_ok());
-        let call = OperatorCall { at: None, seen: LogIndex(0), request: SlotRequest::Info, time_left_ms: 0 };
-        for request in [ClientRequest::Clients, ClientRequest::Operator(Box::new(call))] {
-            let other_user = rustix::process::geteuid().as_raw() + 1;
-            for result in [
-                authorize_application(&name, request.clone()),
-                authorize_local_user(other_user, request.clone()),
-            ] {
-                assert_eq!(result.expect_err("only operators may send it").kind, FailureKind::Forbidden);
-            }
         }
     }
 }

@@ -7,12 +7,14 @@
 //! The length of a frame is checked before memory is allocated. Invalid data closes the connection of its
 //! sender and affects nobody else. A dropped call leaves nothing behind.
 
+mod caller_limits; // the limits of each kind of caller
 mod client; // connections of local clients
 mod connection; // the requesting side of a connection
 mod connection_limits; // limits the connections of each kind of caller
 mod handshake; // checks the hello messages (pure)
 mod join; // the connection of a joining member
 mod keepalive; // tells applications that a long call is still in progress
+mod listener; // sources of connections
 mod monitored_stream; // reads and writes frames
 mod peer_links; // connections to other members
 mod permissions; // which requests each kind of caller may send

@@ -1,8 +1,10 @@
 //! The answering side: accepts connections, identifies the callers, and passes their requests to the handler,
 //! many at once.
 
-use super::connection_limits::{ConnectionLimits, ConnectionSlot, Origin, Shares};
+use super::caller_limits::{CallerLimits, in_flight_max};
+use super::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
 use super::keepalive::ConnectionTable;
+use super::listener::Listener;
 use super::monitored_stream::{self, ActivityMonitor};
 use super::permissions::{check_credentials, is_operator, may_send};
 use super::pki::CertSubject;
@@ -91,37 +93,6 @@ struct Server {
     connection_table: ConnectionTable,
 }
 
-/// The limits of connections for each kind of caller.
-struct CallerLimits {
-    /// Callers that have not identified themselves yet.
-    unidentified: ConnectionLimits,
-    /// Callers without a verified identity: joining members, and members with a new token.
-    unauthenticated: ConnectionLimits,
-    members: ConnectionLimits,
-    applications: ConnectionLimits,
-    operators: ConnectionLimits,
-}
-
-impl CallerLimits {
-    fn new() -> Self {
-        let limit = |total, each| ConnectionLimits::new(Shares { total, each });
-        let shared_limit = |total| limit(total, total);
-        Self {
-            unidentified: shared_limit(limits::CONNECTIONS_UNIDENTIFIED_MAX),
-            unauthenticated: limit(
-                limits::CONNECTIONS_UNAUTHENTICATED_MAX,
-                limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX,
-            ),
-            members: shared_limit(limits::CONNECTIONS_MEMBERS_MAX),
-            applications: limit(
-                limits::CONNECTIONS_APPLICATIONS_MAX,
-                limits::CONNECTIONS_EACH_APPLICATION_MAX,
-            ),
-            operators: shared_limit(limits::CONNECTIONS_OPERATORS_MAX),
-        }
-    }
-}
-
 /// The other end of a connection, and its permissions.
 struct Peer {
     caller: Caller,
@@ -136,33 +107,6 @@ enum End {
     Disconnected(String),
     /// This listener is stopping.
     Stopping,
-}
-
-/// A source of connections.
-trait Listener: Sync {
-    type Stream;
-    fn next(&self) -> BoxFuture<'_, io::Result<(Self::Stream, Origin)>>;
-}
-
-impl Listener for TcpListener {
-    type Stream = TcpStream;
-    fn next(&self) -> BoxFuture<'_, io::Result<(TcpStream, Origin)>> {
-        async { self.accept().await.map(|(stream, from)| (stream, Origin::of(from.ip()))) }.boxed()
-    }
-}
-
-impl Listener for UnixListener {
-    type Stream = UnixStream;
-    fn next(&self) -> BoxFuture<'_, io::Result<(UnixStream, Origin)>> {
-        async {
-            let (stream, _) = self.accept().await?;
-            // The user is read again and checked when the client sends its hello. An unknown user has no
-            // permissions.
-            let uid = stream.peer_cred().map_or(u32::MAX, |credentials| credentials.uid());
-            Ok((stream, Origin::User(uid)))
-        }
-        .boxed()
-    }
 }
 
 async fn accept_all<L: Listener>(
@@ -572,27 +516,4 @@ async fn answer_with_keepalives<T>(
 
 async fn finish(calls: &mut JoinSet<()>) {
     while calls.join_next().await.is_some() {}
-}
-
-/// The number of requests that a caller may have in flight on one connection.
-fn in_flight_max(caller: &Caller) -> usize {
-    match caller {
-        Caller::Application(_) => limits::IN_FLIGHT_APPLICATION_MAX,
-        Caller::Local { uid, .. } if !is_operator(*uid) => limits::IN_FLIGHT_APPLICATION_MAX,
-        Caller::Member(_) | Caller::Unproven | Caller::Recovering(_) | Caller::Local { .. } => {
-            limits::IN_FLIGHT_MAX
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn application_users_have_a_lower_limit_than_operators() {
-        let local = |uid| in_flight_max(&Caller::Local { uid, pid: None });
-        assert_eq!(local(u32::MAX - 1), limits::IN_FLIGHT_APPLICATION_MAX);
-        assert_eq!(local(0), limits::IN_FLIGHT_MAX, "operators");
-    }
 }

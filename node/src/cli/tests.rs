@@ -1,5 +1,6 @@
 use super::*;
 use clap::{CommandFactory, error::ErrorKind};
+use keyraft_core::domain::KeyAlgorithm;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(std::iter::once("keyraft").chain(line.split(' ')))

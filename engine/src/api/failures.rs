@@ -1,0 +1,40 @@
+//! Converts errors of Raft and of the token into errors for the caller.
+
+use crate::raft::ConsensusError;
+use keyraft_core::domain::MemberId;
+use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_token::{TokenError, TokenErrorCause};
+
+/// Converts an error of Raft into an error for the caller.
+pub fn consensus_failure(error: &ConsensusError) -> ApiError {
+    let kind = match error {
+        ConsensusError::NotLeader { leader } => FailureKind::NotPrimary { primary: *leader },
+        ConsensusError::NoQuorum => FailureKind::NoQuorum,
+        ConsensusError::Unknown | ConsensusError::Deadline(_) => FailureKind::Deadline,
+        ConsensusError::Stopped(_) => FailureKind::Stopping,
+        ConsensusError::ChangeInProgress | ConsensusError::Behind { .. } => FailureKind::Busy,
+        ConsensusError::NotAMember(_)
+        | ConsensusError::NotAVoter(_)
+        | ConsensusError::TooManyVoters
+        | ConsensusError::LastVoter(_)
+        | ConsensusError::OtherGroup
+        | ConsensusError::Gap { .. }
+        | ConsensusError::TooLarge { .. } => FailureKind::Refused,
+        ConsensusError::RolledBack(_) => FailureKind::Forbidden,
+        ConsensusError::BadMessage { .. } | ConsensusError::Codec(_) => FailureKind::BadRequest,
+        ConsensusError::Settings(_) | ConsensusError::Store(_) => FailureKind::Internal,
+    };
+    ApiError::new(kind, error)
+}
+
+/// Converts an error of a token into an error for the caller.
+pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
+    let kind = match error.cause() {
+        TokenErrorCause::Refused => FailureKind::Refused,
+        TokenErrorCause::Failed => FailureKind::TokenFailed,
+        TokenErrorCause::Caller(code) => FailureKind::Pkcs11 { code },
+        TokenErrorCause::Missing => FailureKind::NotInSync,
+        TokenErrorCause::Limit => FailureKind::Busy,
+    };
+    ApiError::new(kind, format!("{me}: {error}"))
+}

@@ -1,0 +1,251 @@
+//! Command line for keys.
+
+use super::{label, member_id};
+use crate::encoding::Encoding;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand, ValueEnum};
+use keyraft_client::objects::NamedMechanism;
+use keyraft_core::domain::{KeyAlgorithm, MemberId};
+use keyraft_core::limits;
+use std::path::PathBuf;
+
+/// Commands for keys.
+#[derive(Debug, Subcommand)]
+pub enum Key {
+    /// Create a key on every token
+    Create(KeyCreate),
+    /// Import a key, a certificate or a data object
+    Import(KeyImport),
+    /// List keys
+    List {
+        /// Only keys with this label
+        #[arg(long)]
+        label: Option<String>,
+        /// Maximum number of keys
+        #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+        limit: u32,
+    },
+    /// Show a key with its attributes
+    Show {
+        /// Object id, or a label that is unique
+        key: String,
+        /// Print the public key or the certificate in PEM format
+        #[arg(long)]
+        pem: bool,
+    },
+    /// Delete a key. A label selects both keys of a pair, an id only one object
+    Delete {
+        /// Object id, or a label that is unique
+        key: String,
+    },
+    /// Sign
+    Sign(KeySign),
+    /// Verify a signature
+    Verify(KeyVerify),
+    /// Encrypt
+    Encrypt(KeyCipher),
+    /// Decrypt
+    Decrypt(KeyCipher),
+}
+
+/// Attributes of a new key.
+#[derive(Debug, Args)]
+pub struct KeyTraits {
+    /// Label of the object
+    #[arg(long, value_parser = label)]
+    pub label: Option<String>,
+    /// CKA_ID of the object
+    #[arg(long, value_name = "HEX", value_parser = bytes)]
+    pub id: Option<Bytes>,
+    /// Set CKA_EXTRACTABLE=true: applications may wrap (export) the key
+    #[arg(long)]
+    pub extractable: bool,
+    /// Set CKA_SENSITIVE=false: the value can be read, if the key is also extractable
+    #[arg(long)]
+    pub no_sensitive: bool,
+    /// Set CKA_MODIFIABLE=false: the attributes cannot be changed later
+    #[arg(long)]
+    pub no_modifiable: bool,
+    /// Permit only these operations. By default all that the key type supports
+    #[arg(long, value_name = "USE,...", value_delimiter = ',')]
+    pub only: Vec<Usage>,
+}
+
+/// An operation that a key permits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Usage {
+    /// Sign (and verify with the public key)
+    Sign,
+    /// Verify
+    Verify,
+    /// Encrypt
+    Encrypt,
+    /// Decrypt
+    Decrypt,
+    /// Wrap other keys
+    Wrap,
+    /// Unwrap other keys
+    Unwrap,
+    /// Derive other keys
+    Derive,
+}
+
+/// Options of `key create`.
+#[derive(Debug, Args)]
+pub struct KeyCreate {
+    /// Key type: aes:128, aes:192, aes:256, secret:N (bytes), rsa:2048, rsa:3072, rsa:4096, ec:p256, ec:p384,
+    /// ec:p521 or ed25519. Also rsa:1024 if the group's option weak_keys is allow
+    #[arg(value_name = "KIND")]
+    pub algorithm: KeyAlgorithm,
+    /// Its attributes.
+    #[command(flatten)]
+    pub traits: KeyTraits,
+}
+
+/// Options of `key import`.
+#[derive(Debug, Args)]
+pub struct KeyImport {
+    /// Key type as for create, certificate, or data
+    #[arg(value_name = "KIND", value_parser = import_kind)]
+    pub kind: ImportKind,
+    /// Import a public key (SubjectPublicKeyInfo) of this type
+    #[arg(long)]
+    pub public: bool,
+    /// Its attributes.
+    #[command(flatten)]
+    pub traits: KeyTraits,
+    /// File with the value: the bytes of a secret, PKCS#8, SubjectPublicKeyInfo, a certificate or data. PEM
+    /// is detected automatically
+    #[arg(long = "in", value_name = "FILE")]
+    pub input: Option<PathBuf>,
+    /// Encoding of the value, unless it is PEM
+    #[arg(long, value_enum, default_value = "raw")]
+    pub encoding: Encoding,
+}
+
+/// The type of an imported object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportKind {
+    /// A key.
+    Key(KeyAlgorithm),
+    /// A certificate.
+    Certificate,
+    /// A data object.
+    Data,
+}
+
+/// Input and output files.
+#[derive(Debug, Args)]
+pub struct Streams {
+    /// File with the data. Standard input by default
+    #[arg(long = "in", value_name = "FILE")]
+    pub input: Option<PathBuf>,
+    /// File for the result. Standard output by default
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+}
+
+/// The name of a mechanism. Help and errors list all of them.
+fn mechanism() -> impl TypedValueParser<Value = NamedMechanism> {
+    let names = NamedMechanism::ALL.iter().map(|mechanism| mechanism.name());
+    PossibleValuesParser::new(names).try_map(|name| name.parse::<NamedMechanism>())
+}
+
+/// The key and the mechanism of an operation.
+#[derive(Debug, Args)]
+pub struct KeyUse {
+    /// Object id, or a label that is unique
+    pub key: String,
+    /// Mechanism. By default ecdsa-sha256, -384 or -512 depending on the curve, eddsa, rsa-pss-sha256,
+    /// hmac-sha256, aes-gcm or rsa-oaep
+    #[arg(long, value_parser = mechanism())]
+    pub mechanism: Option<NamedMechanism>,
+    /// Execute the operation on this member only
+    #[arg(long, value_name = "MEMBER", value_parser = member_id)]
+    pub at: Option<MemberId>,
+}
+
+/// The format of an ECDSA signature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// DER, as most programs expect it
+    Der,
+    /// r || s, as in PKCS#11
+    Raw,
+}
+
+/// Options of `key sign`.
+#[derive(Debug, Args)]
+pub struct KeySign {
+    /// The key and the mechanism.
+    #[command(flatten)]
+    pub with: KeyUse,
+    /// The data.
+    #[command(flatten)]
+    pub streams: Streams,
+    /// Format of an ECDSA signature
+    #[arg(long, value_enum, default_value = "der")]
+    pub format: Format,
+    /// Encoding of the signature
+    #[arg(long, value_enum, default_value = "base64")]
+    pub encoding: Encoding,
+}
+
+/// Options of `key verify`.
+#[derive(Debug, Args)]
+pub struct KeyVerify {
+    /// The key and the mechanism.
+    #[command(flatten)]
+    pub with: KeyUse,
+    /// File with the data. Standard input by default
+    #[arg(long = "in", value_name = "FILE")]
+    pub input: Option<PathBuf>,
+    /// File with the signature
+    #[arg(long, value_name = "FILE")]
+    pub signature: PathBuf,
+    /// Format of an ECDSA signature
+    #[arg(long, value_enum, default_value = "der")]
+    pub format: Format,
+    /// Encoding of the signature
+    #[arg(long, value_enum, default_value = "base64")]
+    pub encoding: Encoding,
+}
+
+/// Options of `key encrypt` and `key decrypt`.
+#[derive(Debug, Args)]
+pub struct KeyCipher {
+    /// The key and the mechanism.
+    #[command(flatten)]
+    pub with: KeyUse,
+    /// The data.
+    #[command(flatten)]
+    pub streams: Streams,
+    /// Additional data that AES-GCM authenticates
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    pub aad: String,
+    /// Encoding of the ciphertext, which starts with the nonce or IV for AES
+    #[arg(long, value_enum, default_value = "base64")]
+    pub encoding: Encoding,
+}
+
+/// Bytes in hexadecimal notation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bytes(pub Vec<u8>);
+
+fn bytes(text: &str) -> Result<Bytes, String> {
+    let bytes = data_encoding::HEXLOWER_PERMISSIVE
+        .decode(text.as_bytes())
+        .map_err(|e| format!("this is not hexadecimal ({e}): use a value like 0a1b2c"))?;
+    if bytes.is_empty() || bytes.len() > limits::TEXT_MAX_BYTES {
+        return Err(format!("use 1 to {} bytes", limits::TEXT_MAX_BYTES));
+    }
+    Ok(Bytes(bytes))
+}
+
+fn import_kind(text: &str) -> Result<ImportKind, String> {
+    match text {
+        "certificate" => Ok(ImportKind::Certificate),
+        "data" => Ok(ImportKind::Data),
+        key => key.parse().map(ImportKind::Key).map_err(|e| format!("{e}, or certificate, or data")),
+    }
+}
