@@ -95,6 +95,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::HealthReports(_) => "health reports",
         Answer::Operations { .. } => "operations",
         Answer::ComparedAndSet(_) => "a compare-and-set",
+        Answer::Topology(_) => "the topology",
         Answer::Operator { .. } => "an operator's call",
     };
     let message = format!("the member answered with {kind}, which was not requested");

@@ -2,7 +2,9 @@
 
 use keyraft_client::Credentials;
 use keyraft_client::balance::{Clusters, Ranking};
+use keyraft_client::domain::Name;
 use keyraft_client::limits;
+use keyraft_client::topology::{Overrides, Subscription};
 use rustix::process::{getegid, geteuid, getgid, getuid};
 use serde::Deserialize;
 use sha2::Digest;
@@ -70,7 +72,7 @@ impl GroupConfig {
         let remote =
             self.remote.iter().flat_map(|remote| remote.members.iter().map(move |address| (address, remote)));
         let remote = remote.map(|(address, remote)| {
-            let remote = Remote { members: vec![address.clone()], credentials: remote.credentials.clone() };
+            let remote = Remote { members: vec![address.clone()], subscription: None, ..remote.clone() };
             let clusters = Clusters::single(1);
             (address.clone(), Self { sockets: Vec::new(), remote: Some(remote), clusters, ..self.clone() })
         });
@@ -96,6 +98,8 @@ pub(crate) struct Remote {
     pub members: Vec<String>,
     /// The certificate and key of the application.
     pub credentials: Credentials,
+    /// Follows the host configuration of the application. None if the group also has sockets.
+    pub subscription: Option<Subscription>,
 }
 
 #[derive(Deserialize)]
@@ -115,6 +119,7 @@ struct GroupTable {
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
     authority: Option<PathBuf>,
+    host_config: Option<Name>,
     slot: Option<u64>,
     timeout_ms: Option<u64>,
     ranking: Option<String>,
@@ -262,7 +267,7 @@ pub(crate) fn parse(text: &str, dir: &Path) -> Result<Config, String> {
                 .find(|slot| !is_taken(*slot) && !configured_slots.contains(slot))
                 .ok_or("group.slot: no numbers are left")?,
         };
-        let remote = remote(&table, dir)?;
+        let remote = remote(&table, &clusters, dir)?;
         let timeout = Duration::from_millis(timeout_ms);
         let ranking = ranking(table.ranking.as_deref())?;
         let replay_bytes_max = replay_bytes_max(table.replay_bytes_max)?;
@@ -321,8 +326,15 @@ fn member_slots(groups: &[GroupConfig]) -> Result<Vec<MemberConfig>, String> {
 
 /// The clusters of a group, whose members are added to those of the table.
 fn clusters(table: &mut GroupTable) -> Result<Clusters, String> {
+    let failover_threshold = table.failover_threshold.unwrap_or(0);
+    if failover_threshold > 100 {
+        return Err(format!(
+            "group.failover_threshold: {failover_threshold} is not a percentage from 0 to 100"
+        ));
+    }
     if table.cluster.is_empty() {
-        if table.failover_threshold.is_some() {
+        // With a certificate, the clusters may come from a host configuration.
+        if table.failover_threshold.is_some() && !table.sockets.is_empty() {
             return Err("group.failover_threshold requires clusters: name the members of each as a \
                         [[group.cluster]]"
                 .into());
@@ -334,20 +346,14 @@ fn clusters(table: &mut GroupTable) -> Result<Clusters, String> {
     if !(table.sockets.is_empty() && table.members.is_empty()) {
         return Err("group.cluster: a group has either clusters, or sockets and members of its own".into());
     }
-    let failover_threshold = table.failover_threshold.unwrap_or(0);
-    if failover_threshold > 100 {
-        return Err(format!(
-            "group.failover_threshold: {failover_threshold} is not a percentage from 0 to 100"
-        ));
-    }
     let mut of_members = Vec::new();
-    for (number, cluster) in std::mem::take(&mut table.cluster).into_iter().enumerate() {
+    for (number, cluster) in table.cluster.iter().enumerate() {
         if cluster.sockets.is_empty() && cluster.members.is_empty() {
             return Err(format!("group.cluster: cluster {} has no sockets and no members", number + 1));
         }
         of_members.resize(of_members.len() + cluster.sockets.len() + cluster.members.len(), number);
-        table.sockets.extend(cluster.sockets);
-        table.members.extend(cluster.members);
+        table.sockets.extend_from_slice(&cluster.sockets);
+        table.members.extend_from_slice(&cluster.members);
     }
     let names = table.sockets.iter().map(|path| path.as_os_str().as_encoded_bytes());
     let names: BTreeSet<_> = names.chain(table.members.iter().map(String::as_bytes)).collect();
@@ -397,7 +403,12 @@ fn check_weights(group: &GroupConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn remote(table: &GroupTable, dir: &Path) -> Result<Option<Remote>, String> {
+fn remote(table: &GroupTable, clusters: &Clusters, dir: &Path) -> Result<Option<Remote>, String> {
+    if table.host_config.is_some() && !table.sockets.is_empty() {
+        return Err("group.host_config cannot be used with sockets, which belong to one machine: create a \
+                    certificate with 'keyraft client add'"
+            .into());
+    }
     let is_address = |text: &str| {
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
     };
@@ -424,7 +435,16 @@ fn remote(table: &GroupTable, dir: &Path) -> Result<Option<Remote>, String> {
     let authority = read(&file("authority", &table.authority)?).map_err(|e| key_error("authority", e))?;
     let credentials =
         Credentials::from_pem(&certificate, &key, &authority).map_err(|e| key_error("certificate", e))?;
-    Ok(Some(Remote { members: table.members.clone(), credentials }))
+    let overrides = Overrides {
+        timeout: table.timeout_ms.map(Duration::from_millis),
+        ranking: table.ranking.as_deref().map(|name| ranking(Some(name))).transpose()?,
+        failover_threshold: table.failover_threshold,
+        weights: table.weights.clone(),
+        clusters: (!table.cluster.is_empty()).then(|| clusters.of_members().to_vec()),
+    };
+    let subscription = credentials.subscription(table.members.clone(), table.host_config.clone());
+    let subscription = table.sockets.is_empty().then_some(Subscription { overrides, ..subscription });
+    Ok(Some(Remote { members: table.members.clone(), credentials, subscription }))
 }
 
 /// Anybody who can read the key can act as this application.

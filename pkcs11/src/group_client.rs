@@ -33,6 +33,7 @@ impl BlockingGroupClient {
             weights: config.weights(),
             clusters: config.clusters.clone(),
             replay_bytes_max: config.replay_bytes_max,
+            subscription: config.remote.as_ref().and_then(|remote| remote.subscription.clone()),
         };
         Self(failover::GroupClient::new(Sockets::new(local.chain(remote), debug_log), options))
     }

@@ -24,6 +24,7 @@ pub fn client_command(program: Command, dir: &Path, mode: &str) -> Command {
 /// The same with this configuration.
 pub fn client_command_with_config(mut program: Command, config: &Path, mode: &str) -> Command {
     program.arg(module()).args(["test", PIN, mode]).env("KEYRAFT_CONFIG", config);
+    program.env("XDG_CACHE_HOME", config.with_file_name("cache"));
     program
 }
 

@@ -64,7 +64,7 @@ impl<'a> Application<'a> {
         };
         match self.group.call(at, ClientRequest::Slot(Box::new(call))).await? {
             Answer::Slot(reply) => {
-                let SlotReply { index, answer } = *reply;
+                let SlotReply { index, answer, .. } = *reply;
                 self.seen.set(index.max(self.seen.get()));
                 Ok(answer)
             }

@@ -37,6 +37,7 @@ impl CallError {
     /// True if this process or its machine lacks resources. This says nothing about the member.
     pub fn is_local(&self) -> bool {
         match self {
+            Self::Unreachable(error) if error.kind() == io::ErrorKind::ResourceBusy => true,
             Self::Unreachable(error) | Self::Lost(error) => matches!(
                 Errno::from_io_error(error),
                 Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM)

@@ -15,6 +15,7 @@ pub mod health; // health of each member, as a client sees it
 pub mod objects; // token objects, for programs without the PKCS#11 module
 pub mod tcp; // socket options
 pub mod tls; // the client side of TLS
+pub mod topology; // host configurations that the group publishes
 
 pub use call_error::CallError;
 pub use connection::{

@@ -2,7 +2,10 @@
 //! (every connection authenticates again), and trust only in the group's CA.
 
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer,
+};
+use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, Error, RootCertStore};
 use std::sync::Arc;
 
@@ -30,6 +33,11 @@ pub fn roots(authority: &[u8]) -> Result<Arc<RootCertStore>, Error> {
 /// Certificate and CA certificate (DER), as sent to the peer.
 pub fn chain(certificate: &[u8], authority: &[u8]) -> Vec<CertificateDer<'static>> {
     [certificate, authority].map(|der| CertificateDer::from(der.to_vec())).to_vec()
+}
+
+/// The public key of a certificate (DER).
+pub fn public_key(certificate: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
+    Ok(ParsedCertificate::try_from(&CertificateDer::from(certificate))?.subject_public_key_info())
 }
 
 /// A private key (PKCS#8, DER) for rustls.

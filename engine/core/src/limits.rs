@@ -420,6 +420,12 @@ pub const EJECTION_RESET: Duration = Duration::from_secs(60);
 pub const NOT_SERVING_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Maximum of that time.
 pub const NOT_SERVING_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long a call may be delayed to fetch the topology. It is enough to detect one silent member.
+pub const TOPOLOGY_FETCH: Duration = Duration::from_secs(1);
+/// Pause between the starts of two fetches of the topology, if the first brought nothing new.
+pub const TOPOLOGY_FETCH_INTERVAL: Duration = Duration::from_secs(2);
+/// An encoded topology with its signature, bytes.
+pub const TOPOLOGY_MAX_BYTES: usize = 256 * 1024;
 /// Consecutive failures after which a member is ejected. A late answer counts as half a failure.
 pub const FAILURES_MAX: u32 = 5;
 /// Consecutive slow answers after which a member is ejected.

@@ -3,13 +3,15 @@
 use crate::{Credentials, Error};
 use keyraft_client::balance::Clusters;
 use keyraft_client::failover::ClientOptions;
+use keyraft_client::topology::{Overrides, Subscription};
 use keyraft_client::{MemberAddress, limits};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// The members that a program connects to, its login, and its timeout.
+/// The members that a program connects to, its login, and its timeout. A program with a certificate follows
+/// the host configuration that it is bound to, except for what is set here: sites, threshold and timeout.
 ///
 /// ```no_run
 /// use keyraft::{ConnectOptions, Credentials, blocking::Group};
@@ -29,15 +31,15 @@ use zeroize::Zeroizing;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct ConnectOptions {
     pub(crate) members: Vec<MemberAddress>,
     /// The cluster of each member.
     clusters: Vec<usize>,
     next_cluster: usize,
-    failover_threshold: u8,
+    failover_threshold: Option<u8>,
     pub(crate) pin: Option<Zeroizing<String>>,
-    pub(crate) timeout: Duration,
+    timeout: Option<Duration>,
 }
 
 /// Without the PIN and the credentials.
@@ -48,19 +50,6 @@ impl fmt::Debug for ConnectOptions {
             .field("members", &members)
             .field("timeout", &timeout)
             .finish_non_exhaustive()
-    }
-}
-
-impl Default for ConnectOptions {
-    fn default() -> Self {
-        Self {
-            members: Vec::new(),
-            clusters: Vec::new(),
-            next_cluster: 0,
-            failover_threshold: 0,
-            pin: None,
-            timeout: limits::OVERALL,
-        }
     }
 }
 
@@ -92,7 +81,7 @@ impl ConnectOptions {
     /// Sets the percentage of a site's members that must be available. By default, one member is enough.
     #[must_use]
     pub fn failover_threshold(self, percent: u8) -> Self {
-        Self { failover_threshold: percent, ..self }
+        Self { failover_threshold: Some(percent), ..self }
     }
 
     fn add(mut self, member: MemberAddress) -> Self {
@@ -110,7 +99,7 @@ impl ConnectOptions {
     /// Sets the time after which a call fails, including all attempts at other members.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
+        Self { timeout: Some(timeout), ..self }
     }
 
     /// Refuses options that cannot work.
@@ -118,17 +107,35 @@ impl ConnectOptions {
         if self.members.is_empty() {
             return Err(Error::Refused("ConnectOptions: add at least one member".into()));
         }
-        if self.timeout.is_zero() {
+        if self.timeout == Some(Duration::ZERO) {
             return Err(Error::Refused("ConnectOptions::timeout is 0".into()));
         }
-        if self.failover_threshold > 100 {
+        if self.failover_threshold > Some(100) {
             return Err(Error::Refused("ConnectOptions::failover_threshold exceeds 100 %".into()));
         }
         Ok(())
     }
 
     pub(crate) fn client_options(&self) -> ClientOptions {
-        let clusters = Clusters::new(self.clusters.clone(), self.failover_threshold);
-        ClientOptions { clusters, ..ClientOptions::new(self.members.len(), self.timeout) }
+        let clusters = Clusters::new(self.clusters.clone(), self.failover_threshold.unwrap_or(0));
+        let defaults = ClientOptions::new(self.members.len(), self.timeout.unwrap_or(limits::OVERALL));
+        ClientOptions { clusters, subscription: self.subscription(), ..defaults }
+    }
+
+    /// None if a member is reached by its socket.
+    fn subscription(&self) -> Option<Subscription> {
+        let MemberAddress::HostPort(_, credentials) = self.members.first()? else { return None };
+        let address = |member: &MemberAddress| match member {
+            MemberAddress::HostPort(address, _) => Some(address.clone()),
+            MemberAddress::Socket(_) => None,
+        };
+        let seeds = self.members.iter().map(address).collect::<Option<_>>()?;
+        let overrides = Overrides {
+            timeout: self.timeout,
+            failover_threshold: self.failover_threshold,
+            clusters: (self.next_cluster > 0).then(|| self.clusters.clone()),
+            ..Overrides::default()
+        };
+        Some(Subscription { overrides, ..credentials.subscription(seeds, None) })
     }
 }

@@ -3,6 +3,7 @@
 #[cfg(feature = "member")]
 use crate::local_member::LocalMember;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
+use keyraft_client::topology::ServerList;
 use keyraft_client::{CallError, Sockets};
 use std::fmt::Display;
 use std::time::Duration;
@@ -47,6 +48,10 @@ impl Io for Link {
 
     async fn sleep(&self, time: Duration) {
         std::thread::sleep(time);
+    }
+
+    fn for_servers(&self, servers: &ServerList) -> Option<Self> {
+        self.sockets()?.for_servers(servers).map(Self::Sockets)
     }
 
     fn close(&self, member: usize) {

@@ -6,9 +6,10 @@ use super::retired_requests;
 use super::secret_bytes::SecretBytes;
 use super::slot::{OperatorCall, SlotCall, SlotReply, time_left, time_left_ms};
 use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation, RemovedMember};
+use super::topology::SignedTopology;
 use keyraft_core::domain::{
     ApplicationName, AttributeType, AttributeValue, Attributes, ClusterEpoch, ContentKey, Envelope,
-    Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason, LogIndex, MemberId,
+    Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason, LogIndex, MemberId, Name,
     ObjectClass, ObjectId, Options, RecoveryCopy, RequestId, Role, ServingRole, UnsupportedReason,
 };
 use keyraft_core::limits;
@@ -118,6 +119,13 @@ pub enum ClientRequest {
     CompareAndSet(Box<CompareAndSet>),
     /// A call to the virtual slot by an operator.
     Operator(Box<OperatorCall>),
+    /// The members and a host configuration, signed by the group. Any member answers immediately.
+    Topology {
+        /// The application that asks. Set by the member that accepted the connection.
+        application: Option<ApplicationName>,
+        /// The host configuration. None for the one that the application is bound to.
+        host_config: Option<Name>,
+    },
 }
 
 impl ClientRequest {
@@ -151,6 +159,7 @@ impl ClientRequest {
             Self::CompareAndSet(_) => InDoubt::Modification,
             retired_requests!()
             | Self::Status
+            | Self::Topology { .. }
             | Self::Coverage { .. }
             | Self::Synchronize
             | Self::Check
@@ -276,6 +285,8 @@ pub enum Answer {
         /// Its answer.
         reply: Box<SlotReply>,
     },
+    /// The answer to Topology.
+    Topology(SignedTopology),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -13,6 +13,7 @@ mod retired; // requests that are no longer supported
 mod secret_bytes; // secrets in requests
 mod slot; // requests to the virtual slot
 mod telemetry; // diagnostics
+mod topology; // what applications fetch
 
 pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, CoverageCell, CoverageRow, CoverageState,
@@ -32,6 +33,7 @@ pub use slot::{
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
 };
+pub use topology::{ListedState, SignedTopology, Topology, TopologyHint, TopologyMember, TopologyVersion};
 
 use keyraft_core::domain::{ClusterEpoch, GroupId, MemberId};
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,7 @@
 
 use super::failure::InDoubt;
 use super::secret_bytes::SecretBytes;
+use super::topology::TopologyHint;
 use cryptoki_sys::{CKF_DERIVE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ClientId, ClusterEpoch, Envelope, Generation, GroupId, LogIndex, Mechanism,
@@ -423,6 +424,17 @@ pub struct SlotReply {
     pub index: LogIndex,
     /// The answer.
     pub answer: SlotAnswer,
+    /// True if a search was answered without contact to a primary, so that new objects may be missing.
+    pub may_be_stale: bool,
+    /// Set for applications with a certificate, by the member that they are connected to.
+    pub topology: Option<TopologyHint>,
+}
+
+impl SlotReply {
+    /// An answer that is based on the state at this index.
+    pub fn new(index: LogIndex, answer: SlotAnswer) -> Self {
+        Self { index, answer, may_be_stale: false, topology: None }
+    }
 }
 
 /// Answers of the virtual slot.

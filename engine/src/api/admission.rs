@@ -349,7 +349,7 @@ impl Core {
         ))
     }
 
-    fn authority_key(&self, authority: &Authority) -> Result<Zeroizing<Vec<u8>>, ApiError> {
+    pub(super) fn authority_key(&self, authority: &Authority) -> Result<Zeroizing<Vec<u8>>, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
         let key = self.local.keys.get(Generation(1)).ok_or_else(|| internal(&"no envelope key of g1"))?;
         let context = authority_context(self.group);

@@ -52,6 +52,9 @@ pub(super) fn authorize_application(
             Ok(ClientRequest::Slot(call))
         }
         ClientRequest::Status => Ok(ClientRequest::Status),
+        ClientRequest::Topology { host_config, .. } => {
+            Ok(ClientRequest::Topology { application: Some(name.clone()), host_config })
+        }
         _ => {
             let text = format!("the client '{name}' may only use the virtual slot and read the status");
             Err(ApiError::new(FailureKind::Forbidden, text))

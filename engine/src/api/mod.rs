@@ -29,6 +29,7 @@ mod routing; // sends a request to a member that can execute it
 mod slot; // requests to the virtual slot
 mod standby; // the tasks of a standby member
 mod synchronize; // compares the replicated state with all tokens
+mod topology; // what applications fetch
 
 pub use admission::{Joins, authority_context};
 pub use evict::evict_rolled_back_members;
@@ -210,6 +211,7 @@ impl Service {
                     Ok(request) => {
                         let client = Principal(format!("client:{name}"));
                         let response = self.0.execute_and_record(client, request).await;
+                        let response = response.map(|answer| self.0.with_topology_hint(&name, answer));
                         response.map(|answer| Response::Client(without_operator_data(answer)))
                     }
                     Err(failure) => Err(failure),

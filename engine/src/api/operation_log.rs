@@ -116,6 +116,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
         retired_requests!()
         | ClientRequest::Status
+        | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
         | ClientRequest::Check
         | ClientRequest::Clients
@@ -330,10 +331,10 @@ mod tests {
         assert_eq!(operation_info(&ClientRequest::Status), None);
         let call = SlotCall::new(SlotRequest::Read(ObjectId(7)));
         assert_eq!(slot_call_info(&call).object, Some(ObjectId(7)));
-        let reply = SlotReply {
-            index: LogIndex(1),
-            answer: SlotAnswer::SendSealed(keyraft_core::domain::SessionObjectId([1; 16])),
-        };
+        let reply = SlotReply::new(
+            LogIndex(1),
+            SlotAnswer::SendSealed(keyraft_core::domain::SessionObjectId([1; 16])),
+        );
         assert!(is_incomplete(&Ok(Answer::Slot(Box::new(reply)))));
         assert!(!is_incomplete(&Ok(Answer::Done)));
     }

@@ -41,6 +41,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::SetOption(_) => Route::Primary,
         retired_requests!()
         | ClientRequest::Status
+        | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
         | ClientRequest::Synchronize
         | ClientRequest::Recover
@@ -91,6 +92,11 @@ impl Core {
         }
         let result = match call.request {
             SlotRequest::Login { .. } => self.login_anywhere(Box::new(call)).await,
+            // The caller knows other members, which may reach a primary if this one is cut off from it.
+            _ if call.ranked => {
+                let patience = self.quorum_patience(limits::MEMBER_DEAD);
+                self.at_primary_within(ClientRequest::Slot(Box::new(call)), patience).await
+            }
             _ => self.at_primary(ClientRequest::Slot(Box::new(call))).await,
         };
         *by = self.primary_or_me();
@@ -106,6 +112,9 @@ impl Core {
         let until = self.clock.now() + request.time_left();
         match request {
             ClientRequest::Status => Ok(self.status()),
+            ClientRequest::Topology { application, host_config } => {
+                self.topology(application.as_ref(), host_config.as_ref())
+            }
             retired_requests!() => {
                 let text =
                     "this request is no longer supported: use the keyraft version that the member runs";

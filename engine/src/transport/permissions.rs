@@ -11,7 +11,12 @@ pub(super) fn may_send(caller: &Caller, request: &Request) -> bool {
         Caller::Unproven => matches!(request, Request::Join(_)),
         Caller::Recovering(_) => matches!(request, Request::Member(MemberRequest::RejoinWithNewToken(_))),
         Caller::Application(_) => {
-            matches!(request, Request::Client(ClientRequest::Slot(_) | ClientRequest::Status))
+            matches!(
+                request,
+                Request::Client(
+                    ClientRequest::Slot(_) | ClientRequest::Status | ClientRequest::Topology { .. }
+                )
+            )
         }
         Caller::Local { .. } => matches!(request, Request::Client(_)),
     }

@@ -43,11 +43,11 @@ fn parse(name: &str) -> KeyName {
 }
 
 /// Finds keys.
-pub struct KeyLookup<'a>(&'a Objects<'a>);
+pub struct KeyLookup<'a, 'c>(&'a Objects<'c>);
 
-impl<'a> KeyLookup<'a> {
+impl<'a, 'c> KeyLookup<'a, 'c> {
     /// Finds keys among the objects of the group.
-    pub fn new(objects: &'a Objects<'a>) -> Self {
+    pub fn new(objects: &'a Objects<'c>) -> Self {
         Self(objects)
     }
 
@@ -161,7 +161,7 @@ mod tests {
             let answer =
                 answer.ok_or_else(|| ApiError::pkcs11(CKR_OBJECT_HANDLE_INVALID, "it does not exist"));
             Box::pin(async move {
-                let reply = Box::new(SlotReply { index: LogIndex(1), answer: answer? });
+                let reply = Box::new(SlotReply::new(LogIndex(1), answer?));
                 Ok(Answer::Operator { by: MemberId(1), reply })
             })
         }

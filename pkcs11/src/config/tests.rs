@@ -98,6 +98,7 @@ fn errors_name_the_invalid_key() {
         (group("key = 'key.pem'"), "group.members"),
         (group("members = ['a:1']"), "group.key"),
         (group("members = ['a:1']\nkey = 'key.pem'"), "/nonexistent/key.pem"),
+        (group("host_config = 'web'"), "group.host_config"),
         (group("failover_threshold = 60"), "group.failover_threshold"),
         (group("[[group.cluster]]\nsockets = ['/run/b']"), "group.cluster"),
         ("[[group]]\n[[group.cluster]]".into(), "cluster 1"),

@@ -94,7 +94,7 @@ fn slot_replies() -> Vec<SlotReply> {
         SlotAnswer::SendSealed(SessionObjectId([6; 16])),
         SlotAnswer::Records(vec![(OBJECT, content().record), (OBJECT, content().record)]),
     ];
-    answers.into_iter().map(|answer| SlotReply { index: LogIndex(70_000), answer }).collect()
+    answers.into_iter().map(|answer| SlotReply::new(LogIndex(70_000), answer)).collect()
 }
 
 /// Requests of clients without a relevant change.
@@ -249,7 +249,7 @@ fn responses() -> Vec<Response> {
         }]),
         Answer::Operations { rows: vec![operation(); 2], silent: vec![MEMBER] },
     ];
-    let reply = SlotReply { index: LogIndex(1), answer: SlotAnswer::Output(secret(&[1; 64])) };
+    let reply = SlotReply::new(LogIndex(1), SlotAnswer::Output(secret(&[1; 64])));
     answers.push(Answer::Operator { by: MEMBER, reply: Box::new(reply) });
     answers.extend(slot_replies().into_iter().map(|reply| Answer::Slot(Box::new(reply))));
     let mut responses: Vec<Response> = answers.into_iter().map(Response::Client).collect();

@@ -1,6 +1,8 @@
 //! Clusters: members in an order of preference, usually one cluster per site. One cluster serves at a time, and the
 //! calls are balanced within it.
 
+use std::time::{Duration, Instant};
+
 /// How a group's members are divided into clusters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clusters {
@@ -10,6 +12,17 @@ pub struct Clusters {
     failover_threshold: u8,
     /// The number of members that are used before all others, whatever their health is. They are the first ones.
     preferred: usize,
+    /// How long an earlier cluster must have reached its threshold before it serves again.
+    failback_delay: Duration,
+}
+
+/// What the failback delay needs to know about earlier choices.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Failback {
+    /// The cluster that served last.
+    serving: Option<usize>,
+    /// An earlier cluster that has reached its threshold, and since when.
+    waiting: Option<(usize, Instant)>,
 }
 
 /// The members of a cluster, and how many of them are available.
@@ -19,12 +32,18 @@ struct Availability {
     available: usize,
 }
 
+impl Availability {
+    fn reaches(self, failover_threshold: u8) -> bool {
+        self.available >= required(self.members, failover_threshold)
+    }
+}
+
 /// The cluster that serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Serving {
     pub cluster: usize,
     /// False if no cluster has enough members available.
-    reaches_threshold: bool,
+    pub reaches_threshold: bool,
 }
 
 impl Serving {
@@ -43,7 +62,18 @@ impl Clusters {
     /// The cluster of each member, and the failover threshold in percent.
     pub fn new(of_members: Vec<usize>, failover_threshold: u8) -> Self {
         let preferred = of_members.len();
-        Self { of_members, failover_threshold, preferred }
+        Self { of_members, failover_threshold, preferred, failback_delay: Duration::ZERO }
+    }
+
+    /// Delays the return to an earlier cluster, unless the serving one is below its threshold.
+    #[must_use]
+    pub fn with_failback_delay(self, failback_delay: Duration) -> Self {
+        Self { failback_delay, ..self }
+    }
+
+    /// The number of clusters.
+    pub fn count(&self) -> usize {
+        self.of_members.iter().max().map_or(0, |last| last + 1)
     }
 
     /// One cluster whose first members are used before all others, whatever their health is.
@@ -68,10 +98,15 @@ impl Clusters {
 
     /// The cluster that serves: the first one with enough available members, otherwise the first one with any. None if
     /// there are several clusters and no member is available.
-    pub(super) fn serving(&self, available: impl IntoIterator<Item = bool>) -> Option<Serving> {
-        let count = self.of_members.iter().max().map_or(0, |last| last + 1);
+    pub(super) fn serving(
+        &self,
+        available: impl IntoIterator<Item = bool>,
+        failback: &mut Failback,
+        now: Instant,
+    ) -> Option<Serving> {
+        let count = self.count();
         // There is no choice, and most groups have one cluster: the health of the members need not be read.
-        if count == 1 {
+        if count == 1 && self.failover_threshold == 0 {
             return Some(Serving { cluster: 0, reaches_threshold: true });
         }
         let mut clusters = vec![Availability::default(); count];
@@ -79,7 +114,20 @@ impl Clusters {
             clusters[*cluster].members += 1;
             clusters[*cluster].available += usize::from(available);
         }
-        choose(&clusters, self.failover_threshold)
+        let last = std::mem::take(failback);
+        let mut serving = choose(&clusters, self.failover_threshold)?;
+        if let Some(current) = last.serving.filter(|current| serving.cluster < *current)
+            && clusters.get(current).is_some_and(|cluster| cluster.reaches(self.failover_threshold))
+        {
+            let waiting = last.waiting.filter(|(cluster, _)| *cluster == serving.cluster);
+            let since = waiting.map_or(now, |(_, since)| since);
+            if now.saturating_duration_since(since) < self.failback_delay {
+                failback.waiting = Some((serving.cluster, since));
+                serving.cluster = current;
+            }
+        }
+        failback.serving = Some(serving.cluster);
+        Some(serving)
     }
 }
 
@@ -90,7 +138,7 @@ fn required(members: usize, failover_threshold: u8) -> usize {
 
 fn choose(clusters: &[Availability], failover_threshold: u8) -> Option<Serving> {
     let find = |is_suitable: &dyn Fn(&Availability) -> bool| clusters.iter().position(is_suitable);
-    let enough = find(&|cluster| cluster.available >= required(cluster.members, failover_threshold));
+    let enough = find(&|cluster| cluster.reaches(failover_threshold));
     let any = || find(&|cluster| cluster.available > 0);
     match enough {
         Some(cluster) => Some(Serving { cluster, reaches_threshold: true }),
@@ -102,6 +150,7 @@ fn choose(clusters: &[Availability], failover_threshold: u8) -> Option<Serving> 
 mod tests {
     use super::super::tests::cases;
     use super::*;
+    use keyraft_core::clock::Clock;
 
     fn number(case: &serde_json::Value, key: &str) -> usize {
         usize::try_from(case[key].as_u64().expect("is a number")).expect("is small")
@@ -144,7 +193,9 @@ mod tests {
     }
 
     fn serving(clusters: &Clusters, available: &[bool]) -> Option<usize> {
-        clusters.serving(available.iter().copied()).map(|serving| serving.cluster)
+        clusters
+            .serving(available.iter().copied(), &mut Failback::default(), Clock.now())
+            .map(|serving| serving.cluster)
     }
 
     #[test]
@@ -165,11 +216,36 @@ mod tests {
     }
 
     #[test]
+    fn failback_is_delayed_only_while_the_serving_cluster_reaches_its_threshold() {
+        let clusters = Clusters::new(vec![0, 1, 1], 60).with_failback_delay(Duration::from_secs(10));
+        let (start, mut failback) = (Clock.now(), Failback::default());
+        for (second, available, expected) in [
+            (0, [false, true, true], 1),
+            (1, [true, true, true], 1),
+            (9, [false, true, true], 1),
+            // The delay starts again.
+            (10, [true, true, true], 1),
+            (19, [true, true, true], 1),
+            (20, [true, true, true], 0),
+            (21, [false, true, true], 1),
+            (22, [true, true, true], 1),
+            (23, [true, true, false], 0),
+        ] {
+            let serving = clusters.serving(available, &mut failback, start + Duration::from_secs(second));
+            assert_eq!(serving.map(|serving| serving.cluster), Some(expected), "second {second}");
+        }
+    }
+
+    #[test]
     fn later_cluster_may_return_only_if_the_threshold_is_missed() {
         let clusters = Clusters::new(vec![0, 0, 1, 1], 60);
-        let complete = clusters.serving([true, true, false, false]).expect("serves");
+        let complete = clusters
+            .serving([true, true, false, false], &mut Failback::default(), Clock.now())
+            .expect("serves");
         assert!(!complete.may_be_replaced_by(1) && complete.may_be_replaced_by(0));
-        let incomplete = clusters.serving([true, false, false, false]).expect("serves");
+        let incomplete = clusters
+            .serving([true, false, false, false], &mut Failback::default(), Clock.now())
+            .expect("serves");
         assert!(incomplete.may_be_replaced_by(1));
     }
 }

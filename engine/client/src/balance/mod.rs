@@ -14,7 +14,7 @@ mod source_affinity; // one member for each process
 
 pub use budget::RetryBudget;
 pub use clusters::Clusters;
-use clusters::Serving;
+use clusters::{Failback, Serving};
 
 use crate::health::{Call, Class, HealthState, HealthTracker};
 use peak_ewma::{PeakEwma, median};
@@ -30,7 +30,8 @@ pub enum Ranking {
     RoundRobin,
     /// The member with the fewest calls in progress for this application.
     FewestCalls,
-    /// Calls are distributed inversely to response times.
+    /// Calls are distributed inversely to response times. In a cluster below its threshold, the member with the
+    /// best response time gets them.
     ResponseTime,
     /// Each application keeps one member while it is healthy. Members are assigned by weight.
     SourceAffinity,
@@ -70,9 +71,11 @@ trait Policy: Send {
 
 /// Ranks the members of a group.
 pub struct Balancer {
+    ranking: Ranking,
     policy: Box<dyn Policy>,
     weights: Vec<u32>,
     clusters: Clusters,
+    failback: Failback,
     loads: Vec<[Load; Class::COUNT]>,
 }
 
@@ -134,7 +137,33 @@ impl Balancer {
             Ranking::SourceAffinity => Box::<source_affinity::Affinity>::default(),
         };
         let loads = vec![<[Load; Class::COUNT]>::default(); weights.len()];
-        Self { policy, weights, clusters, loads }
+        Self { ranking, policy, weights, clusters, failback: Failback::default(), loads }
+    }
+
+    /// Continues with the response times of an earlier list, in which the members had `old_indexes`.
+    pub fn inherit(&mut self, old: &Self, old_indexes: &[Option<usize>]) {
+        for (loads, old_index) in self.loads.iter_mut().zip(old_indexes) {
+            if let Some(old_loads) = old_index.and_then(|index| old.loads.get(index)) {
+                // Calls in progress end in the old list.
+                *loads = old_loads.map(|load| Load { pending: 0, ..load });
+            }
+        }
+        // If an operator has changed the clusters, that takes effect without a delay.
+        if self.clusters == old.clusters && old_indexes.iter().copied().eq((0..self.loads.len()).map(Some)) {
+            self.failback = old.failback;
+        }
+    }
+
+    /// Sorts members so that the available ones come first, beginning with the cluster that serves now.
+    pub fn reorder(&mut self, members: &mut [usize], health: &HealthTracker, now: Instant) {
+        if self.clusters.count() < 2 {
+            return;
+        }
+        let serving = self.clusters.serving(health.availability(), &mut self.failback, now);
+        let available: Vec<bool> = health.availability().collect();
+        let is_serving =
+            |member| serving.is_some_and(|serving| serving.cluster == self.clusters.of_member(member));
+        members.sort_by_key(|member| (!available[*member], !is_serving(*member)));
     }
 
     /// The order of the members for a call of this class. Those of the serving cluster come first. A readmitted
@@ -146,7 +175,7 @@ impl Balancer {
         now: Instant,
         rng: &mut dyn FnMut() -> u64,
     ) -> MemberOrder {
-        let serving = self.clusters.serving(health.availability(now));
+        let serving = self.clusters.serving(health.availability(), &mut self.failback, now);
         let mut probes_due = Vec::new();
         let mut order = MemberOrder::default();
         let mut members: Vec<(Priority, usize)> = Vec::with_capacity(self.weights.len());
@@ -169,6 +198,10 @@ impl Balancer {
                 HealthState::Down => continue,
             };
             let is_serving = serving.is_some_and(|serving| serving.cluster == cluster);
+            // Only an operation with a key shows that it serves again, and its cluster gets none otherwise.
+            if !is_serving && class != Class::Search && health.is_retry_due(member, now) {
+                probes_due.push(member);
+            }
             let is_preferred = self.clusters.is_preferred(member);
             members.push((Priority::new(usable, cluster, is_serving, is_preferred), member));
         }
@@ -179,7 +212,8 @@ impl Balancer {
         let equal = members.iter().take_while(|(priority, _)| Some(*priority) == best).count();
         let mut members: Vec<usize> = members.into_iter().map(|(_, member)| member).collect();
         let rest = members.split_off(equal);
-        order.members = self.ranked(members, class, now, rng);
+        let is_degraded = serving.is_some_and(|serving| !serving.reaches_threshold);
+        order.members = self.ranked(members, is_degraded, class, now, rng);
         order.members.extend(rest);
         order
     }
@@ -215,6 +249,7 @@ impl Balancer {
     fn ranked(
         &mut self,
         members: Vec<usize>,
+        is_degraded: bool,
         class: Class,
         now: Instant,
         rng: &mut dyn FnMut() -> u64,
@@ -235,7 +270,12 @@ impl Balancer {
                 .map_or(median_time, |estimate| estimate.at(now, median_time)),
         };
         let candidates: Vec<Candidate> = members.iter().map(candidate).collect();
-        self.policy.rank(&candidates, rng).into_iter().map(|index| candidates[index].member).collect()
+        let order = if is_degraded && self.ranking == Ranking::ResponseTime {
+            sorted_by_key(&candidates, |candidate| candidate.response_time)
+        } else {
+            self.policy.rank(&candidates, rng)
+        };
+        order.into_iter().map(|index| candidates[index].member).collect()
     }
 
     /// A call is sent to a member.
@@ -381,6 +421,19 @@ mod tests {
             Some(1),
             "it may return"
         );
+    }
+
+    #[test]
+    fn fastest_member_serves_in_a_cluster_below_its_threshold() {
+        let (now, mut rng) = (Clock.now(), rng(7));
+        let mut health = HealthTracker::new(&[0; 3]);
+        let mut balancer = Balancer::new(Ranking::ResponseTime, vec![1; 3], Clusters::new(vec![0; 3], 100));
+        for (member, millis) in [(0, 2), (1, 1), (2, 1)] {
+            let (call, end) = (health.begin(member, Class::Quick, now), now + Duration::from_millis(millis));
+            health.end(&call, if member == 2 { CallOutcome::Lost } else { CallOutcome::Answered }, end);
+            balancer.end(&call, true, end);
+        }
+        assert!((0..20).all(|_| balancer.order(&health, Class::Quick, now, &mut rng).members == [1, 0]));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 mod dns_cache; // resolves host names
 mod local; // a member's Unix socket
 mod pending_connect; // connects without blocking
+mod permits; // limits the connections to one member
 mod pool; // the idle connections to one member
 mod remote; // TLS with a client certificate
 mod sockets; // the failover's `Io` over these connections

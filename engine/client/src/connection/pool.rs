@@ -2,16 +2,20 @@
 //! and reused.
 
 use super::dns_cache::DnsCache;
+use super::permits::Permits;
 use super::{Connection, MemberAddress, PendingConnect, Received, look_up};
 use crate::CallError;
 use crate::failover::{Attempt, AttemptEnd, AttemptResult};
-use crate::health::DEAD_AFTER;
 use keyraft_core::clock::Clock;
+use keyraft_core::domain::PoolSize;
 use keyraft_protocol::FailureKind;
 use parking_lot::Mutex;
+use std::io;
 use std::time::{Duration, Instant};
 
-/// Idle connections per member.
+/// The size of a pool without a host configuration.
+pub(super) const UNLIMITED: PoolSize = PoolSize { max: u16::MAX, min: 0, step: 1 };
+/// Idle connections per member, unless the minimum of the pool is higher.
 const IDLE_MAX: usize = 64;
 /// A connection that was idle for this long is closed: it is not needed any more, and may be broken.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,6 +24,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct ConnectionPool {
     /// The member's address.
     pub address: MemberAddress,
+    /// The number of its connections.
+    pub size: PoolSize,
+    permits: Permits,
     dns: DnsCache,
     /// Idle connections with the time since they are idle, most recently used last.
     idle: Mutex<Vec<(Instant, Connection)>>,
@@ -28,8 +35,15 @@ pub(super) struct ConnectionPool {
 }
 
 impl ConnectionPool {
-    pub fn new(address: MemberAddress) -> Self {
-        Self { address, dns: DnsCache::default(), idle: Mutex::default(), pending_connect: Mutex::default() }
+    pub fn new(address: MemberAddress, size: PoolSize) -> Self {
+        Self {
+            address,
+            size,
+            permits: Permits::new(size.max.into()),
+            dns: DnsCache::default(),
+            idle: Mutex::default(),
+            pending_connect: Mutex::default(),
+        }
     }
 
     /// Opens a new connection by `deadline`. `none_healthy` is true if no member is healthy.
@@ -74,7 +88,14 @@ impl ConnectionPool {
 
     /// Sends a request, and waits for the answer.
     pub fn call(&self, attempt: &mut Attempt<'_>) -> AttemptResult {
-        let idle = if attempt.may_resend { self.take_idle() } else { None };
+        let wait = attempt.deadline.saturating_duration_since(Clock.now()).min(attempt.silence_max);
+        let Some(_permit) = self.permits.acquire(wait) else {
+            let text = format!("all {} connections are in use: raise --connections-max", self.size.max);
+            let error = io::Error::new(io::ErrorKind::ResourceBusy, text);
+            return AttemptResult::done(Err(CallError::Unreachable(error)));
+        };
+        // A call that needs a new connection closes an idle one, so that the maximum holds.
+        let idle = self.take_idle().filter(|_| attempt.may_resend);
         let mut member_was_lost = None;
         if let Some(mut connection) = idle
             && connection.is_open()
@@ -97,17 +118,34 @@ impl ConnectionPool {
             },
         };
         result.answer_lost |= member_was_lost.is_some();
+        if matches!(result.end, AttemptEnd::Done(Ok(_))) {
+            self.grow(attempt.deadline);
+        }
         result
+    }
+
+    /// Opens the rest of a step after a call needed a new connection, or more to reach the minimum.
+    fn grow(&self, deadline: Instant) {
+        // The caller still has its permit, although its connection is idle again.
+        let open = || self.idle.lock().len() + self.permits.in_use() - 1;
+        let [max, min, step] = [self.size.max, self.size.min, self.size.step].map(usize::from);
+        let before = open();
+        let wanted = (before + step).saturating_sub(1).max(min).min(max);
+        for _ in (before..wanted).take_while(|_| open() < wanted) {
+            // The call has its answer. The next one finds out what is wrong with the member.
+            let Ok(connection) = self.connect(deadline, false) else { return };
+            self.keep_idle(connection);
+        }
     }
 
     /// Sends a request on a connection, which is kept if it can be reused.
     fn call_on(&self, mut connection: Connection, attempt: &mut Attempt<'_>) -> AttemptResult {
-        let mut pending = match connection.send(attempt.request, attempt.deadline, DEAD_AFTER) {
+        let mut pending = match connection.send(attempt.request, attempt.deadline, attempt.silence_max) {
             Ok(pending) => pending,
             Err(error) => return AttemptResult::done(Err(error)),
         };
         loop {
-            match connection.receive(&mut pending, attempt.deadline, DEAD_AFTER) {
+            match connection.receive(&mut pending, attempt.deadline, attempt.silence_max) {
                 Ok(Received::Working) if (attempt.keep_waiting)() => {}
                 // The answer may arrive later on this connection, so it cannot be reused.
                 Ok(Received::Working) => return AttemptResult::abandoned(),
@@ -133,7 +171,7 @@ impl ConnectionPool {
         let now = Clock.now();
         let mut idle = self.idle.lock();
         let (since, connection) = idle.pop()?;
-        if is_expired(since, now) {
+        if self.size.min == 0 && is_expired(since, now) {
             // The others are older.
             let expired = std::mem::take(&mut *idle);
             drop(idle);
@@ -162,8 +200,10 @@ impl ConnectionPool {
         let now = Clock.now();
         let mut idle = self.idle.lock();
         let expired = idle.partition_point(|(since, _)| is_expired(*since, now));
-        let expired: Vec<_> = idle.drain(..expired).collect();
-        if idle.len() < IDLE_MAX {
+        let (min, max) = (usize::from(self.size.min), usize::from(self.size.max));
+        let above_min = (idle.len() + 1).saturating_sub(min);
+        let expired: Vec<_> = idle.drain(..expired.min(above_min)).collect();
+        if idle.len() < IDLE_MAX.max(min).min(max) {
             idle.push((now, connection));
         }
         drop(idle);

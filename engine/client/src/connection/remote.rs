@@ -4,12 +4,16 @@
 
 use super::time_left;
 use super::wait::{DeadlineStream, Deadlines};
+use crate::topology::{Subscription, TopologyCache};
 use crate::{tcp, tls};
+use keyraft_core::domain::{Fingerprint, Name};
 use keyraft_protocol::frames::blocking::Pipe;
 use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,7 +22,13 @@ use std::sync::Arc;
 
 /// An application's certificate and key. Clones share them. Never printed.
 #[derive(Clone)]
-pub struct Credentials(Arc<ClientConfig>);
+pub struct Credentials {
+    config: Arc<ClientConfig>,
+    certificate: Arc<[u8]>,
+    authority: Arc<[u8]>,
+    /// The keys of the members. Until the group has listed them, every member certificate of the CA is trusted.
+    trusted_keys: Option<Arc<BTreeSet<Fingerprint>>>,
+}
 
 impl Credentials {
     /// Reads the application's certificate, its key (PKCS#8) and the certificate of the group's CA, each in
@@ -35,7 +45,38 @@ impl Credentials {
             PrivatePkcs8KeyDer::from_pem_slice(key).map_err(|e| format!("the key cannot be read: {e}"))?;
         let config = tls::mutual(&certificate, &authority, key.secret_pkcs8_der())
             .map_err(|e| format!("certificate, key and authority cannot be used together: {e}"))?;
-        Ok(Self(config))
+        let (certificate, authority) = (certificate[..].into(), authority[..].into());
+        Ok(Self { config, certificate, authority, trusted_keys: None })
+    }
+
+    /// A subscription of this application, with a cache in the user's directory.
+    pub fn subscription(&self, seeds: Vec<String>, host_config: Option<Name>) -> Subscription {
+        let cache = TopologyCache::new(TopologyCache::user_dir(), &self.certificate, host_config.as_ref());
+        Subscription { host_config, cache: Some(cache), ..Subscription::new(self.authority.to_vec(), seeds) }
+    }
+
+    /// The same credentials for members with these keys only.
+    pub(super) fn trusting(&self, keys: &BTreeSet<Fingerprint>) -> Self {
+        Self { trusted_keys: Some(Arc::new(keys.clone())), ..self.clone() }
+    }
+
+    /// True if exactly these keys are trusted.
+    pub(super) fn trusts_only(&self, keys: &BTreeSet<Fingerprint>) -> bool {
+        self.trusted_keys.as_deref() == Some(keys)
+    }
+
+    /// Refuses a removed member, whose certificate is still valid.
+    fn check_member(&self, session: &ClientConnection) -> io::Result<()> {
+        let Some(trusted_keys) = &self.trusted_keys else { return Ok(()) };
+        let certificate = session.peer_certificates().and_then(<[_]>::first);
+        let key = certificate.map(|der| tls::public_key(der)).transpose().map_err(io::Error::other)?;
+        if key.is_some_and(|key| trusted_keys.contains(&Fingerprint(Sha256::digest(key).into()))) {
+            return Ok(());
+        }
+        Err(io::Error::other(
+            "its key is not in the list of members that this application has. If all members were replaced \
+             since its last call, delete ~/.cache/keyraft and restart the application",
+        ))
     }
 }
 
@@ -80,13 +121,14 @@ impl TlsStream {
     pub fn handshake(stream: TcpStream, credentials: &Credentials, deadlines: Deadlines) -> io::Result<Self> {
         tcp::prepare(&stream)?;
         let mut stream = DeadlineStream::new(stream, deadlines);
-        let mut session =
-            ClientConnection::new(credentials.0.clone(), tls::server_name()).map_err(io::Error::other)?;
+        let mut session = ClientConnection::new(credentials.config.clone(), tls::server_name())
+            .map_err(io::Error::other)?;
         while session.is_handshaking() {
             if session.complete_io(&mut stream)? == (0, 0) {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+        credentials.check_member(&session)?;
         Ok(Self(StreamOwned::new(session, stream)))
     }
 

@@ -1,14 +1,17 @@
 //! The failover's [`Io`] over blocking sockets, for programs in which keyraft runs no threads.
 
 use super::Credentials;
-use super::pool::ConnectionPool;
+use super::pool::{ConnectionPool, UNLIMITED};
 use crate::CallError;
 use crate::failover::{Attempt, AttemptResult, Io};
+use crate::topology::{Endpoint, ServerList};
 use keyraft_core::clock::Clock;
+use keyraft_protocol::ClientRequest;
 use parking_lot::Mutex;
 use std::fmt;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -37,31 +40,51 @@ pub struct Sockets {
 }
 
 struct Member {
-    pool: ConnectionPool,
+    /// One for each of its ports. The first is for work with objects, and for probes.
+    pools: Vec<Arc<ConnectionPool>>,
+    /// Its addresses, if it comes from a host configuration.
+    endpoint: Option<Endpoint>,
     /// The last message about this member, since its last answer.
     last_problem: Mutex<Option<String>>,
+}
+
+impl Member {
+    fn pool_at(&self, address: &str) -> Option<&Arc<ConnectionPool>> {
+        self.pools
+            .iter()
+            .find(|pool| matches!(&pool.address, MemberAddress::HostPort(own, _) if own == address))
+    }
+
+    fn pool_for(&self, request: &ClientRequest) -> &ConnectionPool {
+        let address = self.endpoint.as_ref().map(|endpoint| endpoint.address_for(request));
+        address.and_then(|address| self.pool_at(address)).unwrap_or(&self.pools[0])
+    }
 }
 
 impl Sockets {
     /// Does not connect yet. `log` receives messages about members that cannot be used, without repetitions.
     pub fn new(members: impl IntoIterator<Item = MemberAddress>, log: fn(&dyn fmt::Display)) -> Self {
-        let member = |address| Member { pool: ConnectionPool::new(address), last_problem: Mutex::default() };
+        let member = |address| Member {
+            pools: vec![Arc::new(ConnectionPool::new(address, UNLIMITED))],
+            endpoint: None,
+            last_problem: Mutex::default(),
+        };
         Self { members: members.into_iter().map(member).collect(), log }
     }
 
     /// Closes the idle connections that a forked child has inherited.
     pub fn close_idle_in_child(&self) {
-        self.members.iter().for_each(|member| member.pool.close_idle_in_child());
+        self.members.iter().flat_map(|member| &member.pools).for_each(|pool| pool.close_idle_in_child());
     }
 }
 
 impl Io for Sockets {
     async fn attempt(&self, mut attempt: Attempt<'_>) -> AttemptResult {
-        self.members[attempt.member].pool.call(&mut attempt)
+        self.members[attempt.member].pool_for(attempt.request).call(&mut attempt)
     }
 
     async fn probe(&self, member: usize, limit: Duration, may_wait: bool) -> Result<bool, CallError> {
-        let pool = &self.members[member].pool;
+        let pool = &self.members[member].pools[0];
         let connection = if may_wait {
             pool.connect(Clock.now() + limit, true).map(Some)?
         } else {
@@ -77,15 +100,39 @@ impl Io for Sockets {
         std::thread::sleep(time);
     }
 
+    fn for_servers(&self, servers: &ServerList) -> Option<Self> {
+        let MemberAddress::HostPort(_, credentials) = &self.members.first()?.pools[0].address else {
+            return None;
+        };
+        // If the trusted keys have changed, an open connection may lead to a removed member.
+        let may_reuse = credentials.trusts_only(&servers.trusted_keys);
+        let credentials = credentials.trusting(&servers.trusted_keys);
+        let pool = |address: &String| {
+            let old = self.members.iter().find_map(|member| member.pool_at(address));
+            old.filter(|old| may_reuse && old.size == servers.connections).cloned().unwrap_or_else(|| {
+                let address = MemberAddress::HostPort(address.clone(), credentials.clone());
+                Arc::new(ConnectionPool::new(address, servers.connections))
+            })
+        };
+        let member = |endpoint: &Endpoint| {
+            let mut addresses = vec![&endpoint.az, &endpoint.auth, &endpoint.acct];
+            addresses.dedup();
+            let pools = addresses.into_iter().map(pool).collect();
+            Member { pools, endpoint: Some(endpoint.clone()), last_problem: Mutex::default() }
+        };
+        Some(Self { members: servers.endpoints.iter().map(member).collect(), log: self.log })
+    }
+
     fn close(&self, member: usize) {
-        let pool = &self.members[member].pool;
-        pool.close_idle();
-        pool.cancel_connect();
+        for pool in &self.members[member].pools {
+            pool.close_idle();
+            pool.cancel_connect();
+        }
     }
 
     fn report_problem(&self, member: usize, problem: &dyn fmt::Display) {
         let member = &self.members[member];
-        let text = format!("{}: {problem}", member.pool.address);
+        let text = format!("{}: {problem}", member.pools[0].address);
         let mut last = member.last_problem.lock();
         if last.as_ref() != Some(&text) {
             (self.log)(&text);
@@ -121,6 +168,6 @@ pub fn run_blocking<T>(future: impl Future<Output = T>) -> T {
 impl Sockets {
     /// For tests: makes the idle connections to a member look old.
     pub fn backdate_idle(&self, member: usize) {
-        self.members[member].pool.backdate_idle();
+        self.members[member].pools[0].backdate_idle();
     }
 }

@@ -60,6 +60,11 @@ impl GroupCallError {
         !self.is_refusal() && matches!(self, Self::Failed(failure) if is_not_serving(failure))
     }
 
+    /// True if the member reaches no quorum.
+    pub(super) fn is_no_quorum(&self) -> bool {
+        matches!(self, Self::Failed(failure) if failure.kind == FailureKind::NoQuorum)
+    }
+
     /// True if a member refuses this application.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Failed(failure) if failure.kind == FailureKind::Forbidden)

@@ -3,13 +3,14 @@
 //! simulated network of the tests.
 
 use crate::CallError;
+use crate::topology::ServerList;
 use keyraft_protocol::{Answer, ClientRequest};
 use std::fmt;
 use std::time::{Duration, Instant};
 
 /// The transport between a client and the members of its group. Members are identified by their index in the
 /// client's configuration.
-pub trait Io: Sync {
+pub trait Io: Send + Sync + Sized {
     /// Makes one attempt at a member.
     fn attempt(&self, attempt: Attempt<'_>) -> impl Future<Output = AttemptResult> + Send;
 
@@ -28,6 +29,12 @@ pub trait Io: Sync {
 
     /// Waits for this time.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send;
+
+    /// A transport to the servers of a host configuration, which replaces this one. None if this transport
+    /// cannot reach other servers.
+    fn for_servers(&self, _servers: &ServerList) -> Option<Self> {
+        None
+    }
 
     /// A member does not respond: closes the connections to it, including those that are being opened.
     fn close(&self, _member: usize) {}
@@ -52,6 +59,8 @@ pub struct Attempt<'a> {
     pub request: &'a ClientRequest,
     /// The end of the whole call.
     pub deadline: Instant,
+    /// How long the member may send nothing, not even that it is still working.
+    pub silence_max: Duration,
     /// True if the request may be sent again on a new connection if an idle one turns out to be broken.
     pub may_resend: bool,
     /// Called each time the member reports that it is still working on the request. If it returns false, the

@@ -1,10 +1,10 @@
 //! Selects members, based on load balancing and health. One lock protects the state, and nothing waits while
 //! it is held.
 
-use super::ClientOptions;
-use crate::balance::{Balancer, Clusters, MemberOrder, RetryBudget};
+use crate::balance::{Balancer, Clusters, MemberOrder, Ranking, RetryBudget};
 use crate::health::{Call, CallClass, CallOutcome, Class, HealthState, HealthTracker, Probe};
 use keyraft_core::clock::Clock;
+use keyraft_protocol::ListedState;
 use parking_lot::Mutex;
 use std::time::Instant;
 
@@ -44,8 +44,7 @@ impl State {
 }
 
 impl MemberSelector {
-    pub fn new(options: ClientOptions) -> Self {
-        let ClientOptions { weights, ranking, clusters, .. } = options;
+    pub fn new(ranking: Ranking, weights: Vec<u32>, clusters: Clusters) -> Self {
         let mut seed = [0; 8];
         // Without random numbers, all processes make the same choices, which is harmless.
         let _ = getrandom::fill(&mut seed);
@@ -59,9 +58,29 @@ impl MemberSelector {
         Self { state: Mutex::new(state), clusters }
     }
 
+    /// Continues with what was observed for an earlier list. For each member, `old_indexes` has its index in
+    /// that list, and `states` its state according to the group.
+    pub fn inherit(&mut self, old: &Self, old_indexes: &[Option<usize>], states: &[ListedState]) {
+        let (state, old) = (self.state.get_mut(), old.state.lock());
+        state.health.inherit(&old.health, old_indexes, states);
+        state.balancer.inherit(&old.balancer, old_indexes);
+    }
+
+    /// Sorts the members that a call has not tried yet, because its last attempt may have changed which cluster
+    /// serves.
+    pub fn reorder(&self, members: &mut [usize]) {
+        let State { health, balancer, .. } = &mut *self.state.lock();
+        balancer.reorder(members, health, Clock.now());
+    }
+
     /// The number of members.
     pub fn members(&self) -> usize {
         self.clusters.of_members().len()
+    }
+
+    /// True if these members belong to the same cluster.
+    pub fn is_same_cluster(&self, one: usize, other: usize) -> bool {
+        self.clusters.of_member(one) == self.clusters.of_member(other)
     }
 
     /// True if this member is tried before all others.

@@ -1,15 +1,19 @@
 //! Tests of failover with simulated members: sockets that answer, fail, do not respond, or close the
 //! connection.
 
+mod host_configs; // clients that follow a host configuration
 mod lost_answers; // attempts without an answer
 #[expect(dead_code, reason = "the tests of the PKCS#11 module use the rest")]
 mod simulated_member; // sockets that answer, fail or do not respond
 
+use super::servers::NextStep;
 use super::*;
-use crate::{MemberAddress, Sockets, run_blocking};
+use crate::balance::{Clusters, Ranking};
+use crate::health::CallOutcome;
+use crate::{CallError, MemberAddress, Sockets, run_blocking};
 use keyraft_core::domain::{Attributes, Mechanism, ObjectId, Parameters, UseKind};
 use keyraft_core::limits;
-use keyraft_protocol::{KeyRef, SecretBytes, SlotCall};
+use keyraft_protocol::{FailureKind, KeyRef, SecretBytes, SlotCall, SlotRequest};
 use parking_lot::Mutex;
 use simulated_member::{Behaviour, SimulatedMember};
 use std::sync::atomic::Ordering;
@@ -392,7 +396,7 @@ fn removed_application_gets_a_forbidden_error() {
         let start = Clock.now();
         assert!(is_forbidden(&client.request(signature_request(1), CallClass::Quick)), "{other:?}");
         let times = start.elapsed();
-        assert!(times >= REFUSAL_WAIT && times < client.timeout, "{other:?}: {times:?}");
+        assert!(times >= REFUSAL_WAIT && times < client.servers.get().timeout, "{other:?}: {times:?}");
     }
     // A member that is overloaded may still accept the application.
     members[1].set_behaviour(Behaviour::Fails(&FailureKind::Busy));
@@ -416,17 +420,17 @@ fn local_resource_shortage_does_not_eject_a_member() {
     let members = [SimulatedMember::new(IMMEDIATE)];
     let client = new_client(&members, options(&members));
     timed_request(&client);
-    let mut call = client.new_call(signature_request(1), CallClass::Quick);
-    let started = client.selector.begin(0, CallClass::Quick);
+    let mut call = client.new_call(signature_request(1), CallClass::Quick, Duration::MAX);
+    let started = client.servers.get().selector.begin(0, CallClass::Quick);
     let short = rustix::io::Errno::MFILE.raw_os_error();
     let error = CallError::Unreachable(std::io::Error::from_raw_os_error(short));
-    let (outcome, next) = client.evaluate_silence(&started, &error, &mut call);
+    let (outcome, next) = client.servers.get().evaluate_silence(&started, &error, &mut call);
     assert!(
         outcome == CallOutcome::Unknown
             && matches!(next, NextStep::Retry(GroupCallError::Unreachable))
             && !call.answer_lost
     );
-    client.selector.end(&started, outcome);
+    client.servers.get().selector.end(&started, outcome);
     timed_request(&client);
     assert_eq!(members[0].greetings.load(Ordering::Relaxed), 1, "its connection is kept");
 }
@@ -440,7 +444,7 @@ fn token_failures_are_retried_within_a_budget() {
             let client = new_client(&members, options(&members));
             assert!(matches!(request_each_member_once(&client), Err(GroupCallError::Failed(_))));
             assert_eq!(members.each_ref().map(SimulatedMember::calls), [1, 1]);
-            while client.selector.may_retry() {}
+            while client.servers.get().selector.may_retry() {}
             assert!(matches!(request_each_member_once(&client), Err(GroupCallError::Failed(_))));
             let calls: u32 = members.iter().map(SimulatedMember::calls).sum();
             if calls == 3 { Ok(()) } else { Err(format!("{kind:?}: {calls} calls")) }
@@ -456,7 +460,7 @@ fn failure_of_the_only_member_uses_no_retry_budget() {
     for _ in 0..10 {
         assert!(matches!(request_each_member_once(&client), Err(GroupCallError::Failed(_))));
     }
-    let left = (0..200).take_while(|_| client.selector.may_retry()).count();
+    let left = (0..200).take_while(|_| client.servers.get().selector.may_retry()).count();
     assert!(left as f64 >= limits::RETRY_BUDGET_MAX, "{left}");
 }
 
@@ -468,7 +472,7 @@ fn single_round_does_not_wait_for_missing_members() {
     std::fs::remove_file(&members[0].path).expect("exists");
     let start = Clock.now();
     assert!(matches!(request_each_member_once(&client), Err(GroupCallError::Unreachable)));
-    assert!(start.elapsed() < client.timeout / 2, "{:?}", start.elapsed());
+    assert!(start.elapsed() < client.servers.get().timeout / 2, "{:?}", start.elapsed());
 }
 
 /// A member whose token hangs closes the connection after this answer.

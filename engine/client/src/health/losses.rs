@@ -8,6 +8,12 @@ use keyraft_core::limits::MEMBERS_LOST_PER_REQUEST;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LostMembers(u8);
 
+impl From<u8> for LostMembers {
+    fn from(count: u8) -> Self {
+        Self(count)
+    }
+}
+
 impl LostMembers {
     /// Counts a loss.
     pub fn record(&mut self) {

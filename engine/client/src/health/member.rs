@@ -4,6 +4,7 @@
 use super::outlier_detection::ResponseTimes;
 use super::{CallOutcome, HealthState, Probe};
 use keyraft_core::limits;
+use keyraft_protocol::ListedState;
 use std::time::{Duration, Instant};
 
 /// Why a member is not used.
@@ -51,6 +52,10 @@ enum State {
 pub(super) struct MemberHealth {
     cluster: usize,
     state: State,
+    /// Its state according to the group.
+    listed: ListedState,
+    /// True if it has answered a call since it was last down.
+    has_answered: bool,
     /// Number of ejections without a long healthy period in between.
     ejections: u32,
     /// Failures since the last answer. A late answer counts as several.
@@ -72,6 +77,8 @@ impl MemberHealth {
         Self {
             cluster,
             state: State::Admitted { since: None },
+            listed: ListedState::InSync,
+            has_answered: false,
             ejections: 0,
             failures: 0,
             not_serving: None,
@@ -79,6 +86,38 @@ impl MemberHealth {
             last_contact: None,
             response_times: ResponseTimes::default(),
         }
+    }
+
+    /// Takes the member's state from a new topology, and continues with what was observed before.
+    pub fn inherit(&mut self, old: Option<&Self>, listed: ListedState) {
+        // What was observed while a member was away is outdated once the group has readmitted it.
+        let has_returned = |old: &Self| old.listed != listed && listed == ListedState::InSync;
+        if let Some(old) = old.filter(|old| !has_returned(old)) {
+            // Calls in progress end in the old list.
+            *self = Self { cluster: self.cluster, pending: 0, ..old.clone() };
+        }
+        self.listed = listed;
+    }
+
+    /// True if it counts for the failover threshold of its cluster.
+    pub fn is_available(&self) -> bool {
+        (self.is_admitted() || self.is_outlier()) && self.is_expected_to_serve() && self.not_serving.is_none()
+    }
+
+    fn is_expected_to_serve(&self) -> bool {
+        match self.listed {
+            ListedState::InSync => true,
+            // A member that the leader cannot reach may still serve this client.
+            ListedState::OutOfSync => self.has_answered,
+            ListedState::Standby => false,
+        }
+    }
+
+    /// True if it has refused its last call, and it is time to try again.
+    pub fn is_retry_due(&self, now: Instant) -> bool {
+        self.is_admitted()
+            && self.is_expected_to_serve()
+            && self.not_serving.is_some_and(|(until, _)| now >= until)
     }
 
     /// Its cluster.
@@ -103,6 +142,7 @@ impl MemberHealth {
             State::Admitted { .. } if self.not_serving.is_some_and(|(until, _)| now < until) => {
                 HealthState::NotServing
             }
+            State::Admitted { .. } if !self.is_expected_to_serve() => HealthState::NotServing,
             State::Admitted { .. } if self.is_silent(now) => HealthState::Suspect,
             State::Admitted { since } => HealthState::Healthy(since.map_or(1.0, |since| share(now, since))),
         }
@@ -129,6 +169,11 @@ impl MemberHealth {
 
     /// Starts a probe by one caller. None if another caller is already probing.
     pub fn begin_probe(&mut self, now: Instant, none_healthy: bool) -> Option<Probe> {
+        if self.is_retry_due(now) {
+            self.not_serving =
+                self.not_serving.map(|(_, count)| (now + limits::NOT_SERVING_PAUSE_MAX, count));
+            return Some(Probe::Call);
+        }
         if self.health_state(now, none_healthy) != HealthState::ProbeDue {
             return None;
         }
@@ -192,7 +237,7 @@ impl MemberHealth {
             return;
         }
         match outcome {
-            CallOutcome::Answered => (self.failures, self.not_serving) = (0, None),
+            CallOutcome::Answered => (self.failures, self.not_serving, self.has_answered) = (0, None, true),
             CallOutcome::NotServing => {
                 let count = self.not_serving.map_or(0, |(_, count)| count);
                 let pause = doubled(limits::NOT_SERVING_PAUSE_MIN, limits::NOT_SERVING_PAUSE_MAX, count);
@@ -243,6 +288,7 @@ impl MemberHealth {
         let until = now + doubled(min, max, self.ejections);
         self.ejections = self.ejections.saturating_add(1);
         (self.failures, self.not_serving) = (0, None);
+        self.has_answered &= cause == EjectionCause::Outlier;
         self.state = State::Ejected { at: now, until, cause };
     }
 }

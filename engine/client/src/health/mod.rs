@@ -91,7 +91,7 @@ pub enum HealthState {
     Healthy(f64),
     /// It has not answered a call in progress: others are tried first.
     Suspect,
-    /// It reported that it does not serve: others are tried first.
+    /// It or the group reported that it does not serve: others are tried first.
     NotServing,
     /// It was ejected for errors or slow answers, but responds: it is tried last.
     Ejected,
@@ -106,7 +106,7 @@ pub enum HealthState {
 pub enum Probe {
     /// With a greeting that may take this long.
     Greet(Duration),
-    /// With a call, because it was ejected for its answers.
+    /// With a call, because it has refused calls, or was ejected for its answers.
     Call,
 }
 

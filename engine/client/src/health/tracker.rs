@@ -3,6 +3,7 @@
 use super::member::{EjectionCause, MemberHealth};
 use super::outlier_detection::Times;
 use super::{Call, CallOutcome, Class, HealthState, Probe};
+use keyraft_protocol::ListedState;
 use std::time::Instant;
 
 /// The health of each member, by its index in the caller's configuration.
@@ -21,13 +22,23 @@ impl HealthTracker {
         self.0.iter().map(move |health| health.health_state(now, none_healthy))
     }
 
-    /// Whether each member is available: connected or not tried yet. Slow members are available. Members that are down or
-    /// not serving are not.
-    pub fn availability(&self, now: Instant) -> impl Iterator<Item = bool> {
-        self.0.iter().map(move |health| {
-            let health_state = health.health_state(now, false);
-            health.is_outlier() || matches!(health_state, HealthState::Healthy(_) | HealthState::Suspect)
-        })
+    /// Continues with what was observed for an earlier list. For each member, `old_indexes` has its index in
+    /// that list, and `states` its state according to the group.
+    pub fn inherit(&mut self, old: &Self, old_indexes: &[Option<usize>], states: &[ListedState]) {
+        for ((health, old_index), listed) in self.0.iter_mut().zip(old_indexes).zip(states) {
+            health.inherit(old_index.and_then(|index| old.0.get(index)), *listed);
+        }
+    }
+
+    /// Whether each member is available: connected, or not tried yet and in sync. Slow members are available.
+    /// Members that are down, refuse calls or are on standby are not.
+    pub fn availability(&self) -> impl Iterator<Item = bool> {
+        self.0.iter().map(MemberHealth::is_available)
+    }
+
+    /// True if a member has refused its last call, and it is time to try again.
+    pub fn is_retry_due(&self, member: usize, now: Instant) -> bool {
+        self.0.get(member).is_some_and(|health| health.is_retry_due(now))
     }
 
     /// True if no member is healthy.

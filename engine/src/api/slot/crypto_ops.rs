@@ -49,7 +49,7 @@ impl Core {
             return None;
         }
         match to_slot_result(self.try_use_key_inline(call, key, kind, mechanism, &data.0)) {
-            Ok(answer) => Some(Ok(Answer::Slot(Box::new(SlotReply { index, answer })))),
+            Ok(answer) => Some(Ok(Answer::Slot(Box::new(SlotReply::new(index, answer))))),
             // This may require waiting.
             Err(failure) if failure.is_not_found() && self.needs_lease() => None,
             Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.is_doubtful() => {

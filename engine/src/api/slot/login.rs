@@ -354,7 +354,7 @@ impl Core {
         let version = self.run_in_turn(&pin_attempt, self.verify_pin_isolated(&pin_attempt)).await?;
         let ticket = self.ticket(attempt.client, &call.who, *role, version)?;
         let index = self.state.read(|state| state.applied());
-        Ok(Answer::Slot(Box::new(SlotReply { index, answer: SlotAnswer::Ticket(ticket) })))
+        Ok(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Ticket(ticket)))))
     }
 
     /// True if an error means that there is no quorum: there is no leader, or this member is the leader and

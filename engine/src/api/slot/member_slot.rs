@@ -66,7 +66,7 @@ impl Core {
             if is_change(&call.request) { answer.await } else { self.run_until(until, answer).await };
         let answer = answer.map_err(|failure| self.without_retry(failure))?;
         let index = self.state.read(|state| state.applied());
-        Ok(Answer::Slot(Box::new(SlotReply { index, answer })))
+        Ok(Answer::Slot(Box::new(SlotReply::new(index, answer))))
     }
 
     /// No other member can execute this, so an error that suggests another member would only lead to retries

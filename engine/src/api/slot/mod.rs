@@ -89,6 +89,8 @@ impl Core {
         let until = self.clock.now() + call.time_left();
         let repeatable = matches!(&call.request, SlotRequest::Use { .. } | SlotRequest::Wrap { .. });
         let failure = match self.slot_here(&call).await {
+            // The caller may reach members that this one is cut off from.
+            Err(failure) if call.ranked && failure.kind == FailureKind::NoQuorum => return Err(failure),
             Err(failure) if failure.retry_advice() != RetryAdvice::Fail => failure,
             Err(failure) if repeatable && failure.is_doubtful() => failure,
             final_result => return final_result,
@@ -164,7 +166,8 @@ impl Core {
         self.wait_for_seen_index(call).await?;
         let answer = self.slot_answer(call, until).await?;
         let index = self.state.read(|state| state.applied());
-        Ok(Answer::Slot(Box::new(SlotReply { index, answer })))
+        let may_be_stale = matches!(answer, SlotAnswer::Found { .. }) && !self.has_primary_contact();
+        Ok(Answer::Slot(Box::new(SlotReply { may_be_stale, ..SlotReply::new(index, answer) })))
     }
 
     /// `until` is the time at which the caller stops waiting.
@@ -277,7 +280,14 @@ impl Core {
         if let Some(name) = self.active_content(object) {
             return Ok(name);
         }
-        self.wait_read_index_with_retry().await?;
+        tokio::select! {
+            biased;
+            result = self.wait_read_index_with_retry() => result?,
+            () = self.wait_until_quorum_is_lost() => {
+                let text = format!("{} does not know object {object}, and reaches no quorum", self.named(self.me));
+                return Err(ApiError::new(FailureKind::NoQuorum, text));
+            }
+        };
         let not_found = || ApiError::pkcs11(code, format!("there is no object {object}"));
         self.active_content(object).ok_or_else(not_found)
     }

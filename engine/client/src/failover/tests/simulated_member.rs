@@ -129,7 +129,7 @@ fn serve(
 
 fn answer(behaviour: Behaviour, id: u64, request: Request, stream: &mut UnixStream) -> Option<Response> {
     let response = |answer| {
-        let reply = SlotReply { index: LogIndex(1), answer };
+        let reply = SlotReply::new(LogIndex(1), answer);
         Response::Client(Answer::Slot(Box::new(reply)))
     };
     match behaviour {

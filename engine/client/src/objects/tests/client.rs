@@ -65,7 +65,7 @@ impl SendRequest for Group {
         }
         let index = LogIndex(call.seen.0 + 50);
         self.0.lock().expect("no panic").push(*call);
-        Ok(Answer::Operator { by: MemberId(2), reply: Box::new(SlotReply { index, answer: answer? }) })
+        Ok(Answer::Operator { by: MemberId(2), reply: Box::new(SlotReply::new(index, answer?)) })
     }
 }
 

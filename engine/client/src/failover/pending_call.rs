@@ -1,0 +1,108 @@
+//! A call to the group, with what is known about its attempts.
+
+use super::error::GroupCallError;
+use crate::health::{CallClass, LostMembers};
+use keyraft_core::clock::Clock;
+use keyraft_protocol::{Answer, ClientRequest, InDoubt, SlotRequest};
+use std::time::{Duration, Instant};
+
+/// The result of a call, and whether an attempt may have been executed although its answer was lost.
+#[derive(Debug)]
+pub struct GroupCallResult<A = Answer> {
+    /// The answer.
+    pub answer: Result<A, GroupCallError>,
+    /// The answer to an attempt was lost: it may have been executed.
+    pub answer_lost: bool,
+}
+
+/// A call in progress.
+pub(super) struct PendingCall {
+    pub request: ClientRequest,
+    pub class: CallClass,
+    pub started: Instant,
+    pub deadline: Instant,
+    /// The timeout at one member, unless no other one is healthy.
+    pub attempt_timeout: Duration,
+    /// What is unknown if an attempt has no answer.
+    pub in_doubt: InDoubt,
+    /// True if it may be sent again after a loss.
+    pub repeatable: bool,
+    pub answer_lost: bool,
+    /// The number of members that refused this application in the last round.
+    pub refusals: usize,
+    /// The number of rounds that were started.
+    pub rounds: u32,
+    pub members_lost: LostMembers,
+}
+
+impl PendingCall {
+    pub fn new(request: ClientRequest, class: CallClass, timeout: Duration, replay_bytes_max: usize) -> Self {
+        let started = Clock.now();
+        // A member that distributes a call continues the count of its caller.
+        let members_lost = match &request {
+            ClientRequest::Slot(call) => LostMembers::from(call.members_lost),
+            _ => LostMembers::default(),
+        };
+        Self {
+            repeatable: data_bytes(&request) <= replay_bytes_max,
+            in_doubt: request.in_doubt(),
+            request,
+            class,
+            started,
+            deadline: started + timeout,
+            attempt_timeout: class.attempt(),
+            answer_lost: false,
+            refusals: 0,
+            rounds: 0,
+            members_lost,
+        }
+    }
+
+    pub fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Clock.now())
+    }
+
+    pub fn mechanism(&self) -> Option<u64> {
+        match &self.request {
+            ClientRequest::Slot(call) => call.request.mechanism(),
+            _ => None,
+        }
+    }
+
+    /// Tells the member how long its answer is awaited, and what happened to earlier attempts. `ranked`
+    /// is true if the member was selected among several.
+    pub fn describe_attempt(&mut self, ranked: bool) {
+        self.request.set_time_left(self.time_left());
+        if let ClientRequest::Slot(call) = &mut self.request {
+            call.ranked |= ranked;
+            call.tries = call.tries.saturating_add(1);
+            call.members_lost = self.members_lost.count();
+        }
+    }
+
+    /// True if the answer belongs to the kind of request that was sent.
+    pub fn is_answered_by(&self, answer: &Answer) -> bool {
+        matches!(self.request, ClientRequest::Slot(_)) == matches!(answer, Answer::Slot(_))
+    }
+
+    pub fn end(self, answer: Result<Answer, GroupCallError>) -> GroupCallResult {
+        let answer = answer.map_err(|error| match error {
+            GroupCallError::Failed(failure) if self.answer_lost => {
+                GroupCallError::Failed(failure.or_indeterminate(self.in_doubt))
+            }
+            error => error,
+        });
+        GroupCallResult { answer, answer_lost: self.answer_lost }
+    }
+}
+
+/// The length of the application's data in a request, bytes.
+fn data_bytes(request: &ClientRequest) -> usize {
+    match request {
+        ClientRequest::Slot(call) => match &call.request {
+            SlotRequest::Use { data, .. } => data.0.len(),
+            _ => 0,
+        },
+        _ => 0,
+    }
+}

@@ -1,0 +1,297 @@
+//! One round of a call: an attempt at each server of a fixed list, in the order of the load balancing.
+
+use super::error::GroupCallError;
+use super::io::{Attempt, AttemptEnd, AttemptResult, Io};
+use super::member_selector::MemberSelector;
+use super::options::ClientOptions;
+use super::pending_call::PendingCall;
+use crate::CallError;
+use crate::health::{Call, CallOutcome, DEAD_AFTER, Probe, RetryDecision, evaluate_error};
+use crate::topology::{Endpoint, Routes};
+use keyraft_core::clock::Clock;
+use keyraft_protocol::{Answer, FailureKind, SlotAnswer};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A list of servers, with their connections and their health.
+pub(super) struct Servers<I> {
+    pub io: Arc<I>,
+    /// The total timeout of a call.
+    pub timeout: Duration,
+    request_timeout: Duration,
+    pub selector: MemberSelector,
+    /// Identifies the servers when the list is replaced. Empty without a subscription.
+    endpoints: Vec<Endpoint>,
+}
+
+/// What to do after an attempt.
+pub(super) enum NextStep {
+    /// Return this result.
+    End(Result<Answer, GroupCallError>),
+    /// Try another member. This does not use the retry budget.
+    Retry(GroupCallError),
+    /// Try another member if the retry budget allows.
+    RetryWithinBudget(GroupCallError),
+}
+
+impl<I: Io> Servers<I> {
+    /// The members in a client's own configuration.
+    pub fn new(io: I, options: ClientOptions) -> Self {
+        let seeds = options.subscription.iter().flat_map(|subscription| &subscription.seeds);
+        Self {
+            io: Arc::new(io),
+            timeout: options.timeout,
+            request_timeout: DEAD_AFTER,
+            endpoints: seeds.map(|seed| Endpoint::single(seed)).collect(),
+            selector: MemberSelector::new(options.ranking, options.weights, options.clusters),
+        }
+    }
+
+    /// The servers of a host configuration. Those that are in this list too keep their health. None if the
+    /// transport cannot reach other servers.
+    pub fn with_routes(&self, routes: Routes) -> Option<Self> {
+        let io = Arc::new(self.io.for_servers(&routes.servers)?);
+        let endpoints = routes.servers.endpoints;
+        let old_index = |endpoint| self.endpoints.iter().position(|old| old == endpoint);
+        let old_indexes: Vec<_> = endpoints.iter().map(old_index).collect();
+        let mut selector = MemberSelector::new(routes.ranking, routes.weights, routes.clusters);
+        selector.inherit(&self.selector, &old_indexes, &routes.states);
+        Some(Self {
+            io,
+            timeout: routes.timeout,
+            request_timeout: routes.request_timeout,
+            selector,
+            endpoints,
+        })
+    }
+
+    /// The number of servers.
+    pub fn count(&self) -> usize {
+        self.selector.members()
+    }
+
+    /// One attempt at one server. A problem is reported to the transport.
+    pub async fn try_member(&self, member: usize, call: &mut PendingCall) -> Option<Answer> {
+        match self.attempt(self.selector.begin(member, call.class), call).await {
+            NextStep::End(result) => result.inspect_err(|error| self.io.report_problem(member, error)).ok(),
+            NextStep::Retry(_) | NextStep::RetryWithinBudget(_) => None,
+        }
+    }
+
+    /// One attempt at each available member, in the order of the load balancing. Returns the member that
+    /// answered, and its answer.
+    pub async fn try_members(&self, call: &mut PendingCall) -> Result<(usize, Answer), GroupCallError> {
+        let mut last = GroupCallError::Unreachable;
+        call.refusals = 0;
+        let now = if call.rounds == 0 { call.started } else { Clock.now() };
+        let (order, mut first_call) = self.selector.select(call.class, now, call.rounds == 0);
+        call.rounds = call.rounds.saturating_add(1);
+        let returned_member = match order.probe_due {
+            Some(returned_member) if self.probe_member(returned_member, call).await => Some(returned_member),
+            _ => None,
+        };
+        let others = order.members.into_iter().filter(|member| Some(*member) != returned_member);
+        let mut members: VecDeque<usize> = returned_member.into_iter().chain(others).collect();
+        let mut was_repeated = false;
+        let mut stale_answer = None;
+        while let Some(member) = members.pop_front() {
+            let sent = first_call.take().unwrap_or_else(|| self.selector.begin(member, call.class));
+            let (error, mut is_free) = match self.attempt(sent, call).await {
+                NextStep::End(Ok(answer)) if is_stale_and_empty(&answer) => {
+                    stale_answer = Some((member, answer));
+                    members.retain(|other| !self.selector.is_same_cluster(member, *other));
+                    continue;
+                }
+                NextStep::End(result) => return result.map(|answer| (member, answer)),
+                NextStep::Retry(error) => (error, true),
+                NextStep::RetryWithinBudget(error) => (error, false),
+            };
+            call.refusals += usize::from(error.is_refusal());
+            self.selector.reorder(members.make_contiguous());
+            is_free |= error.is_no_quorum() && self.leave_cluster(member, &mut members);
+            // A member that does not serve forwards a repeated call. The other members know this application by another name, for
+            // which it is not logged in.
+            let others_follow = members.front().is_some_and(|next| !self.selector.is_preferred(*next));
+            if error.is_not_serving() && self.selector.is_preferred(member) && others_follow && !was_repeated
+            {
+                was_repeated = true;
+                members.push_front(member);
+            }
+            if error.takes_precedence(&last) {
+                last = error;
+            }
+            // If no member is left, the retry budget is not the reason.
+            if call.time_left().is_zero() || members.is_empty() || !(is_free || self.selector.may_retry()) {
+                break;
+            }
+        }
+        stale_answer.ok_or(last)
+    }
+
+    /// A member reaches no quorum. Its whole site may be cut off, so other clusters are tried first. True if there
+    /// is one.
+    fn leave_cluster(&self, member: usize, rest: &mut VecDeque<usize>) -> bool {
+        // The application is not logged in under the name that the other members know.
+        rest.retain(|other| self.selector.is_preferred(*other) == self.selector.is_preferred(member));
+        let is_same = |other: &usize| self.selector.is_same_cluster(member, *other);
+        rest.make_contiguous().sort_by_key(is_same);
+        rest.front().is_some_and(|next| !is_same(next))
+    }
+
+    /// Checks whether a member that was down is back. Only one caller does this at a time, with a greeting. A
+    /// member that was ejected for errors or slow answers is known to send greetings, so it is checked with
+    /// the call itself.
+    async fn probe_member(&self, member: usize, call: &PendingCall) -> bool {
+        let limit = match self.selector.begin_probe(member) {
+            Some(Probe::Greet(limit)) => limit.min(call.time_left()),
+            Some(Probe::Call) => return true,
+            None => return false,
+        };
+        // Calls do not wait for a member that may be down, unless there is no other one.
+        match self.io.probe(member, limit, self.selector.has_no_healthy()).await {
+            Ok(true) => {
+                self.selector.probe_succeeded(member);
+                true
+            }
+            Ok(false) => {
+                if self.selector.probe_pending(member) {
+                    self.io.close(member);
+                }
+                false
+            }
+            // This says nothing about the member.
+            Err(error) if error.is_local() => {
+                self.io.report_problem(member, &error);
+                self.selector.probe_pending(member);
+                false
+            }
+            // It is alive. Its error will be the answer to the call.
+            Err(CallError::Failed(_)) => {
+                self.selector.probe_succeeded(member);
+                true
+            }
+            Err(error) => {
+                self.io.report_problem(member, &error);
+                self.selector.probe_failed(member, error.is_timeout());
+                false
+            }
+        }
+    }
+
+    /// One attempt at a member, which is already registered.
+    async fn attempt(&self, sent: Call, call: &mut PendingCall) -> NextStep {
+        call.describe_attempt(self.count() > 1);
+        call.attempt_timeout = call.attempt_timeout.max(self.request_timeout);
+        let mut abandon_at = sent.started + call.attempt_timeout;
+        let (timeout, repeatable) = (call.attempt_timeout, call.repeatable);
+        let mut keep_waiting = || {
+            self.selector.record_progress(&sent);
+            if Clock.now() < abandon_at {
+                return true;
+            }
+            abandon_at += timeout;
+            !(repeatable && self.selector.may_abandon(sent.member))
+        };
+        let attempt = Attempt {
+            member: sent.member,
+            request: &call.request,
+            deadline: call.deadline,
+            silence_max: self.request_timeout,
+            // After a loss, the member must send a greeting first. It may be the lost one, which must not be
+            // counted again.
+            may_resend: call.repeatable && !call.members_lost.is_any(),
+            keep_waiting: &mut keep_waiting,
+        };
+        let AttemptResult { end, answer_lost, mut member_lost } = self.io.attempt(attempt).await;
+        call.answer_lost |= answer_lost;
+        if let AttemptEnd::Done(Err(CallError::Failed(failure))) = &end {
+            // The request was forwarded, and may still be executed.
+            call.answer_lost |= failure.may_have_happened();
+            member_lost = failure.kind == FailureKind::MemberLost;
+        }
+        let (outcome, next) = self.evaluate(&sent, end, call);
+        self.selector.end(&sent, outcome);
+        if member_lost {
+            call.members_lost.record();
+        }
+        match next {
+            NextStep::Retry(_) | NextStep::RetryWithinBudget(_) if call.members_lost.is_exhausted() => {
+                NextStep::End(Err(GroupCallError::SuspectRequest(call.mechanism())))
+            }
+            next => next,
+        }
+    }
+
+    /// What the end of an attempt says about the member, and what to do next.
+    fn evaluate(&self, sent: &Call, end: AttemptEnd, call: &mut PendingCall) -> (CallOutcome, NextStep) {
+        let member = sent.member;
+        match end {
+            AttemptEnd::Done(Ok(answer)) if call.is_answered_by(&answer) => {
+                self.io.clear_problem(member);
+                (CallOutcome::Answered, NextStep::End(Ok(answer)))
+            }
+            AttemptEnd::Done(Ok(_)) => {
+                self.io.report_problem(member, &"it sent an unexpected answer");
+                (CallOutcome::Failed, NextStep::RetryWithinBudget(GroupCallError::Unreachable))
+            }
+            AttemptEnd::Done(Err(CallError::Failed(failure))) => {
+                let (outcome, decision) = evaluate_error(&failure);
+                if decision != RetryDecision::End {
+                    self.io.report_problem(member, &failure);
+                }
+                let error = GroupCallError::Failed(failure);
+                let next = match decision {
+                    RetryDecision::End => NextStep::End(Err(error)),
+                    RetryDecision::Retry => NextStep::Retry(error),
+                    RetryDecision::RetryWithinBudget => NextStep::RetryWithinBudget(error),
+                };
+                (outcome, next)
+            }
+            AttemptEnd::Done(Err(error)) => {
+                self.io.report_problem(member, &error);
+                self.evaluate_silence(sent, &error, call)
+            }
+            AttemptEnd::Abandoned => {
+                self.io.report_problem(member, &"no answer yet: trying another member");
+                // The next attempt has more time, because an operation that takes long at every member has to
+                // complete somewhere.
+                call.attempt_timeout *= 2;
+                (CallOutcome::Late, NextStep::Retry(GroupCallError::Unreachable))
+            }
+        }
+    }
+
+    /// The same for an attempt without an answer.
+    pub fn evaluate_silence(
+        &self,
+        sent: &Call,
+        error: &CallError,
+        call: &mut PendingCall,
+    ) -> (CallOutcome, NextStep) {
+        let was_sent = matches!(error, CallError::Lost(_));
+        call.answer_lost |= was_sent;
+        let now = Clock.now();
+        let outcome = match error.is_timeout() {
+            // It is unknown how the member would have responded.
+            _ if error.is_local() => CallOutcome::Unknown,
+            true if now < call.deadline => CallOutcome::Silent,
+            true if now.saturating_duration_since(sent.started) >= call.class.attempt() => CallOutcome::Late,
+            true => CallOutcome::Unknown,
+            false => CallOutcome::Lost,
+        };
+        if was_sent && matches!(outcome, CallOutcome::Silent | CallOutcome::Lost) {
+            self.io.close(sent.member);
+        }
+        if was_sent && !call.repeatable {
+            return (outcome, NextStep::End(Err(GroupCallError::TooLargeToRetry)));
+        }
+        (outcome, NextStep::Retry(GroupCallError::Unreachable))
+    }
+}
+
+/// True if a search found nothing at a member that may not know the newest objects. Another cluster may have them.
+fn is_stale_and_empty(answer: &Answer) -> bool {
+    let Answer::Slot(reply) = answer else { return false };
+    reply.may_be_stale && matches!(&reply.answer, SlotAnswer::Found { objects, .. } if objects.is_empty())
+}

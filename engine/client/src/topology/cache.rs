@@ -1,0 +1,117 @@
+//! Keeps the newest topology of an application: in the user's cache directory for later processes, and in
+//! memory for forked children and for a module that is initialized again.
+
+use super::signature::verify;
+use arc_swap::ArcSwapOption;
+use keyraft_core::domain::Name;
+use keyraft_core::{atomic_file, limits};
+use keyraft_protocol::{SignedTopology, Topology};
+use rustix::process::{getegid, geteuid, getgid, getuid};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The topologies of this process by their keys. There is no lock, because a fork could leave it locked.
+static IN_MEMORY: ArcSwapOption<BTreeMap<String, Topology>> = ArcSwapOption::const_empty();
+
+/// Where one application's topology is kept.
+#[derive(Clone, Debug)]
+pub struct TopologyCache {
+    key: String,
+    dir: Option<PathBuf>,
+}
+
+impl TopologyCache {
+    /// The cache for an application's certificate (DER) and the host configuration that it requests. Without a
+    /// directory, the topology is kept in memory only.
+    pub fn new(dir: Option<PathBuf>, certificate: &[u8], host_config: Option<&Name>) -> Self {
+        let name = host_config.map(Name::to_string).unwrap_or_default();
+        let digest = Sha256::new().chain_update(certificate).chain_update(name).finalize();
+        Self { key: digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect(), dir }
+    }
+
+    /// `$XDG_CACHE_HOME/keyraft`, or else `$HOME/.cache/keyraft`. None in a setuid or setgid program, which must
+    /// not use the environment of its caller.
+    pub fn user_dir() -> Option<PathBuf> {
+        let is_setuid = getuid() != geteuid() || getgid() != getegid();
+        let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let base = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")))?;
+        (!is_setuid).then(|| base.join("keyraft"))
+    }
+
+    /// The newest topology that is kept.
+    pub(crate) fn load(&self, authority: &[u8]) -> Option<Topology> {
+        let in_memory = IN_MEMORY.load().as_ref().and_then(|all| all.get(&self.key).cloned());
+        let candidates = in_memory.into_iter().chain(self.read_file(authority));
+        // A child that runs as another user cannot read the file.
+        candidates.max_by_key(|topology| topology.version).inspect(|newest| self.keep_in_memory(newest))
+    }
+
+    /// Keeps a verified topology, unless a newer one is kept. After an error it is in memory only.
+    pub(crate) fn store(
+        &self,
+        topology: &Topology,
+        signed: &SignedTopology,
+        authority: &[u8],
+    ) -> io::Result<()> {
+        self.keep_in_memory(topology);
+        let Some(dir) = &self.dir else { return Ok(()) };
+        if !is_owned(dir) {
+            return Err(io::Error::other(format!("{} belongs to another user", dir.display())));
+        }
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        let path = dir.join(&self.key);
+        let lock = File::create(path.with_extension("lock"))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            // Another process of the application is storing it. It may be stopped, so no call waits for it.
+            Err(TryLockError::WouldBlock) => return Ok(()),
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+        let written = match self.read_file(authority) {
+            Some(stored) if stored.version >= topology.version => Ok(()),
+            _ => atomic_file::write(&path, signed, limits::TOPOLOGY_MAX_BYTES).map_err(io::Error::other),
+        };
+        // Closing the file would not release the lock if the process has forked meanwhile.
+        written.and(lock.unlock())
+    }
+
+    fn keep_in_memory(&self, topology: &Topology) {
+        IN_MEMORY.rcu(|all| {
+            let mut all = all.as_deref().cloned().unwrap_or_default();
+            if all.get(&self.key).is_none_or(|kept| kept.version < topology.version) {
+                all.insert(self.key.clone(), topology.clone());
+            }
+            Some(Arc::new(all))
+        });
+    }
+
+    /// A file that is damaged or forged counts as missing, so the next fetch replaces it.
+    fn read_file(&self, authority: &[u8]) -> Option<Topology> {
+        let path = self.dir.as_ref().filter(|dir| is_owned(dir))?.join(&self.key);
+        verify(&atomic_file::read(&path, limits::TOPOLOGY_MAX_BYTES).ok()??, authority).ok()
+    }
+}
+
+/// True if this user owns the directory, or the one in which it would be created. Another owner could put an
+/// old topology there, or a link to a file that would then be overwritten.
+fn is_owned(dir: &Path) -> bool {
+    let existing = dir.ancestors().find_map(|path| fs::symlink_metadata(path).ok());
+    existing.is_some_and(|metadata| metadata.uid() == geteuid().as_raw())
+}
+
+#[cfg(test)]
+impl TopologyCache {
+    /// For tests: forgets what a new process would not know.
+    pub(crate) fn clear_memory(&self) {
+        IN_MEMORY.rcu(|all| {
+            let mut all = all.as_deref().cloned().unwrap_or_default();
+            all.remove(&self.key);
+            Some(Arc::new(all))
+        });
+    }
+}

@@ -1,0 +1,14 @@
+//! Host configurations, as an application follows them. Each answer of a member carries the version of the
+//! group's topology. If it is newer, the client fetches the topology, verifies its signature, stores it, and
+//! uses the servers that it names.
+
+mod cache; // keeps the newest topology for later processes
+mod routes; // the servers and timeouts that follow from a topology (pure)
+mod signature; // signs and verifies topologies
+mod subscription; // what a client needs to follow its host configuration
+
+pub use cache::TopologyCache;
+pub(crate) use routes::Routes;
+pub use routes::{Endpoint, Overrides, ServerList};
+pub use signature::{TopologyError, sign, verify};
+pub use subscription::Subscription;

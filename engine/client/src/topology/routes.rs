@@ -1,0 +1,181 @@
+//! The servers, clusters and timeouts that follow from a topology and from the client's own configuration. Pure.
+
+use crate::balance::{Clusters, Ranking};
+use crate::health::DEAD_AFTER;
+use keyraft_core::domain::{Fingerprint, HostConfig, PoolSize, Server};
+use keyraft_protocol::{ClientRequest, ListedState, SlotRequest, TopologyMember};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// What a client's own configuration sets explicitly. It takes precedence over the host configuration.
+#[derive(Clone, Debug, Default)]
+pub struct Overrides {
+    /// The total timeout of a call.
+    pub timeout: Option<Duration>,
+    /// How the servers of a cluster are ranked.
+    pub ranking: Option<Ranking>,
+    /// The failover threshold, percent.
+    pub failover_threshold: Option<u8>,
+    /// The weights of servers by `host:port`.
+    pub weights: BTreeMap<String, u32>,
+    /// The cluster of each seed, if the client has clusters of its own. They replace all servers.
+    pub clusters: Option<Vec<usize>>,
+}
+
+/// The `host:port` of a server for each kind of call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// For work with objects.
+    pub az: String,
+    /// For logins and PINs.
+    pub auth: String,
+    /// For the status and the topology.
+    pub acct: String,
+}
+
+impl Endpoint {
+    /// One address for all calls.
+    pub fn single(address: &str) -> Self {
+        Self { az: address.into(), auth: address.into(), acct: address.into() }
+    }
+
+    /// The address for a request.
+    pub fn address_for(&self, request: &ClientRequest) -> &str {
+        let ClientRequest::Slot(call) = request else { return &self.acct };
+        match call.request {
+            SlotRequest::Info => &self.acct,
+            SlotRequest::Login { .. }
+            | SlotRequest::Renew
+            | SlotRequest::SetPin { .. }
+            | SlotRequest::InitPin { .. }
+            | SlotRequest::InitToken { .. } => &self.auth,
+            _ => &self.az,
+        }
+    }
+}
+
+/// The servers that a transport connects to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerList {
+    /// The servers, by the index that the failover uses.
+    pub endpoints: Vec<Endpoint>,
+    /// The TLS keys of the members. No other key may be trusted.
+    pub trusted_keys: BTreeSet<Fingerprint>,
+    /// The connections to each address.
+    pub connections: PoolSize,
+}
+
+/// How a client uses the servers of a host configuration.
+#[derive(Clone, Debug)]
+pub(crate) struct Routes {
+    pub servers: ServerList,
+    /// The state of each server. An address that is not a member's counts as in sync.
+    pub states: Vec<ListedState>,
+    pub weights: Vec<u32>,
+    pub clusters: Clusters,
+    pub ranking: Ranking,
+    pub request_timeout: Duration,
+    pub timeout: Duration,
+}
+
+impl Routes {
+    /// The routes of calls.
+    pub fn new(
+        config: &HostConfig,
+        members: &[TopologyMember],
+        seeds: &[String],
+        overrides: &Overrides,
+    ) -> Self {
+        let (servers, ranking) = match &overrides.clusters {
+            Some(clusters) => {
+                let seeds = seeds.iter().map(|seed| Endpoint::single(seed));
+                (clusters.iter().copied().zip(seeds).collect(), Ranking::default())
+            }
+            None => select_servers(config, members),
+        };
+        let (of_members, endpoints): (Vec<usize>, Vec<Endpoint>) = servers.into_iter().unzip();
+        let settings = &config.settings;
+        let has_clusters =
+            overrides.clusters.is_some() || config.clusters.iter().any(|cluster| !cluster.servers.is_empty());
+        let threshold = overrides.failover_threshold.unwrap_or(settings.failover_threshold);
+        let clusters = Clusters::new(of_members, if has_clusters { threshold } else { 0 });
+        let state = |endpoint: &Endpoint| {
+            let member = members.iter().find(|member| member.address == endpoint.az);
+            member.map_or(ListedState::InSync, |member| member.state)
+        };
+        let weight = |endpoint: &Endpoint| overrides.weights.get(&endpoint.az).copied().unwrap_or(1);
+        let timeout = overrides.timeout.unwrap_or(settings.deadline);
+        Self {
+            states: endpoints.iter().map(state).collect(),
+            weights: endpoints.iter().map(weight).collect(),
+            servers: ServerList {
+                endpoints,
+                trusted_keys: members.iter().map(|member| member.tls).collect(),
+                connections: settings.connections,
+            },
+            clusters: clusters.with_failback_delay(settings.failback_delay),
+            ranking: overrides.ranking.unwrap_or(ranking),
+            // The client's own timeout may leave no time for a second server otherwise.
+            request_timeout: if settings.request_timeout < timeout {
+                settings.request_timeout
+            } else {
+                DEAD_AFTER
+            },
+            timeout,
+        }
+    }
+
+    /// The routes to all other known addresses. They are asked for a newer topology while no server answers.
+    pub fn to_others(&self, members: &[TopologyMember], seeds: &[String]) -> Self {
+        let known: BTreeSet<&String> = members.iter().map(|member| &member.address).chain(seeds).collect();
+        let mut endpoints: Vec<Endpoint> =
+            known.into_iter().map(|address| Endpoint::single(address)).collect();
+        endpoints.retain(|endpoint| !self.servers.endpoints.contains(endpoint));
+        let count = endpoints.len();
+        Self {
+            servers: ServerList {
+                endpoints,
+                trusted_keys: self.servers.trusted_keys.clone(),
+                connections: PoolSize { max: 1, min: 0, step: 1 },
+            },
+            states: vec![ListedState::InSync; count],
+            weights: vec![1; count],
+            clusters: Clusters::single(count),
+            ranking: Ranking::RoundRobin,
+            request_timeout: DEAD_AFTER,
+            timeout: self.timeout,
+        }
+    }
+}
+
+/// The servers with the numbers of their clusters: those in clusters, or else the others, or else all members.
+fn select_servers(config: &HostConfig, members: &[TopologyMember]) -> (Vec<(usize, Endpoint)>, Ranking) {
+    let locate = |(cluster, server): (usize, &Server)| Some((cluster, endpoint(server, members)?));
+    let clusters = config.clusters.iter().enumerate();
+    let clustered =
+        clusters.flat_map(|(number, cluster)| cluster.servers.iter().map(move |server| (number, server)));
+    let mut servers: Vec<_> = clustered.filter_map(locate).collect();
+    if servers.is_empty() {
+        // Failover in the order of the list is the same as a cluster for each server.
+        let cluster = |position| if config.settings.enable_failover { position } else { 0 };
+        let plain = config.servers.iter().enumerate().map(|(position, server)| (cluster(position), server));
+        servers = plain.filter_map(locate).collect();
+    }
+    if servers.is_empty() {
+        let all = members.iter().map(|member| (0, Endpoint::single(&member.address)));
+        return (all.collect(), Ranking::default());
+    }
+    (servers, Ranking::ResponseTime)
+}
+
+fn endpoint(server: &Server, members: &[TopologyMember]) -> Option<Endpoint> {
+    match server {
+        Server::Member(id) => {
+            members.iter().find(|member| member.member == *id).map(|member| Endpoint::single(&member.address))
+        }
+        Server::Address { host, ports } => {
+            let [az, auth, acct] = [ports.az, ports.auth, ports.acct].map(|port| format!("{host}:{port}"));
+            Some(Endpoint { az, auth, acct })
+        }
+    }
+}
