@@ -15,6 +15,8 @@ for group in "${@:-build}"; do
         build) packages+=(gcc libc6-dev make perl libclang-dev) ;;
         test)
             packages+=(softhsm2 opensc e2fsprogs iproute2 nftables git faketime)
+            # Delay between sites.
+            packages+=(vde-switch vde-wirefilter)
             # Programs that load a PKCS#11 module.
             packages+=(gnutls-bin openssl libengine-pkcs11-openssl openssh-client libnss3-tools openjdk-17-jdk-headless)
             packages+=(python3-venv)

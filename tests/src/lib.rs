@@ -1,6 +1,7 @@
 //! Test groups of real `keyraft serve` processes on 127.0.0.1, each with its own token, directory and socket.
 //! They are ended when the [`Group`] is dropped.
 
+pub mod address_listener; // which members answer for an address
 pub mod clients; // runs programs that load the module
 pub mod disk; // a full disk
 pub mod group; // a group of processes
@@ -9,6 +10,7 @@ pub mod network; // network namespaces
 pub mod packet_capture; // captures network traffic
 mod root; // tests that require root
 pub mod search; // searches files for a secret
+pub mod signers; // an application that signs during faults
 pub mod test_application; // controls `pkcs11-client`
 pub mod token; // inspects the token of a stopped member
 pub mod wall_clock; // changes the wall clock of processes

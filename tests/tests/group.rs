@@ -14,6 +14,8 @@ mod full; // full tokens and disks
 mod invalid_input; // invalid input
 #[path = "group/isolation.rs"]
 mod isolation; // members without a quorum
+#[path = "group/listener.rs"]
+mod listener; // detecting two holders of an address
 #[path = "group/load_balancer.rs"]
 mod load_balancer; // HAProxy in front of the members
 #[path = "group/login.rs"]

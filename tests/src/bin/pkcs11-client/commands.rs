@@ -1,7 +1,7 @@
 //! Executes calls that are read from standard input, one per line. Prints `ok ...` with the result, or `error
 //! 0x.. FUNCTION`.
 
-use crate::load::Load;
+use crate::load::{Load, LoadKind};
 use crate::raw::{
     CallResult, Module, OperationKind, Parameter, become_other_user, close_descriptors, in_child,
 };
@@ -122,7 +122,9 @@ impl CommandRunner {
                 format_value(self.fork(session()?, object()?, words.get(3).copied().unwrap_or_default()))
             }
             "fork-as-other-user" => format_value(self.fork_as_other_user(words.get(1) == Some(&"finalized"))),
-            "start-load" => format_done(self.load(number(1)?, number(2)? as CK_OBJECT_HANDLE)),
+            "start-load" => format_done(self.load(LoadKind::SigningAndChanges, number(1)?, object()?)),
+            "start-signing" => format_done(self.load(LoadKind::PacedSigning, number(1)?, object()?)),
+            "load-signatures" => format_value(Ok(self.load_guard().as_ref()?.signatures())),
             "load-pauses" => {
                 let (operations, changes) = self.load_guard().as_ref()?.pauses();
                 format_value(Ok(format!("{operations} {changes}")))
@@ -136,8 +138,8 @@ impl CommandRunner {
         self.load.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn load(&self, threads: u64, key: CK_OBJECT_HANDLE) -> CallResult<()> {
-        let load = Load::start(&self.module, self.slot, threads, key)?;
+    fn load(&self, kind: LoadKind, threads: u64, key: CK_OBJECT_HANDLE) -> CallResult<()> {
+        let load = Load::start(&self.module, self.slot, kind, threads, key)?;
         *self.load_guard() = Some(load);
         Ok(())
     }

@@ -11,6 +11,18 @@ use std::time::{Duration, Instant};
 /// Errors that are printed. Further ones are only counted.
 const PRINTED_ERRORS_MAX: usize = 5;
 
+/// The pause before each signature of [`LoadKind::PacedSigning`].
+const PACE: Duration = Duration::from_millis(40);
+
+/// What the threads do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LoadKind {
+    /// They sign as fast as possible, and one more thread changes keys.
+    SigningAndChanges,
+    /// They only sign, which needs no quorum, and leave processor time for a large group.
+    PacedSigning,
+}
+
 /// The results of one thread.
 #[derive(Debug)]
 struct ThreadStats {
@@ -46,7 +58,7 @@ impl ThreadStats {
 pub struct Load {
     stop: Arc<AtomicBool>,
     signers: Vec<(Arc<Mutex<ThreadStats>>, JoinHandle<()>)>,
-    key_writer: (Arc<Mutex<ThreadStats>>, JoinHandle<()>),
+    key_writer: Option<(Arc<Mutex<ThreadStats>>, JoinHandle<()>)>,
 }
 
 impl Load {
@@ -54,6 +66,7 @@ impl Load {
     pub fn start(
         module: &Arc<Module>,
         slot: CK_SLOT_ID,
+        kind: LoadKind,
         threads: u64,
         key: CK_OBJECT_HANDLE,
     ) -> CallResult<Self> {
@@ -82,7 +95,15 @@ impl Load {
         let mut signers = Vec::new();
         for _ in 0..threads {
             let (module, session) = (module.clone(), module.open(slot, false)?);
-            signers.push(start_thread(Box::new(move |_| module.sign(session, key).map(|_| ()))));
+            signers.push(start_thread(Box::new(move |_| {
+                if kind == LoadKind::PacedSigning {
+                    std::thread::sleep(PACE);
+                }
+                module.sign(session, key).map(|_| ())
+            })));
+        }
+        if kind == LoadKind::PacedSigning {
+            return Ok(Self { stop, signers, key_writer: None });
         }
         let (module, session) = (module.clone(), module.open(slot, true)?);
         let key_writer = start_thread(Box::new(move |round| {
@@ -90,7 +111,14 @@ impl Load {
             module.encrypt_zeros(session, key)?;
             if round % 2 == 0 { Ok(()) } else { module.destroy(session, key) }
         }));
-        Ok(Self { stop, signers, key_writer })
+        Ok(Self { stop, signers, key_writer: Some(key_writer) })
+    }
+
+    /// The number of signatures of each thread, separated by spaces.
+    pub fn signatures(&self) -> String {
+        let count =
+            |stats: &Mutex<ThreadStats>| stats.lock().unwrap_or_else(PoisonError::into_inner).succeeded;
+        self.signers.iter().map(|(stats, _)| count(stats).to_string()).collect::<Vec<_>>().join(" ")
     }
 
     /// The longest pauses since the last query, milliseconds: of operations, and of changes.
@@ -101,7 +129,7 @@ impl Load {
             std::mem::take(&mut stats.longest_pause).max(current).as_millis()
         };
         let operations = self.signers.iter().map(|(stats, _)| longest(stats)).max().unwrap_or_default();
-        (operations, longest(&self.key_writer.0))
+        (operations, self.key_writer.as_ref().map_or(0, |(stats, _)| longest(stats)))
     }
 
     /// Ends the threads. Returns the numbers of successful operations and changes, the number of failures,
@@ -109,7 +137,11 @@ impl Load {
     pub fn end(self) -> String {
         self.stop.store(true, Ordering::Relaxed);
         let (mut counts, mut failed, mut errors) = ([0, 0], 0, Vec::new());
-        let all = self.signers.into_iter().map(|thread| (0, thread)).chain([(1, self.key_writer)]);
+        let all = self
+            .signers
+            .into_iter()
+            .map(|thread| (0, thread))
+            .chain(self.key_writer.map(|thread| (1, thread)));
         for (kind, (stats, thread)) in all {
             if thread.join().is_err() {
                 errors.push("a thread panicked".into());
