@@ -2,22 +2,27 @@
 
 mod diagnostics; // `explain` and `drill`
 mod force_quorum; // `force-quorum`
+mod host_config; // `host-config`
 mod keys; // `key`
 mod member_roles; // roles and recovery of members
+mod operators; // `operator` and `settings`
 mod pins; // applications and their PINs
 
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
 pub use diagnostics::{Drill, Explain};
 pub use force_quorum::ForceQuorum;
+pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
 pub use keys::{
     Bytes, Format, ImportKind, Key, KeyCipher, KeyCreate, KeyImport, KeySign, KeyTraits, KeyUse, KeyVerify,
     Streams, Usage,
 };
+pub use operators::{OperatorCommand, SettingsCommand};
 pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
 
 use crate::exit::Exit;
-use clap::{Args, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use std::path::PathBuf;
@@ -35,6 +40,20 @@ pub struct Cli {
     pub command: Command,
 }
 
+impl Cli {
+    /// Reads the command line of this process, or exits with a usage error.
+    pub fn read() -> Self {
+        let matches = Self::command().get_matches();
+        let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        let is_explicit = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        // A variable in the environment must not send a command for a named member to another group.
+        if !is_explicit("operator") && (is_explicit("config") || is_explicit("socket")) {
+            cli.global.operator = None;
+        }
+        cli
+    }
+}
+
 /// Options of all commands.
 #[derive(Clone, Debug, Args)]
 pub struct Global {
@@ -50,6 +69,13 @@ pub struct Global {
     /// Socket of the member to connect to, instead of the one in the configuration file
     #[arg(long, global = true, value_name = "PATH", env = "KEYRAFT_SOCKET")]
     pub socket: Option<PathBuf>,
+    /// Folder written by 'keyraft operator add': manage its group over the network, instead of a member on this
+    /// machine
+    #[arg(long, global = true, value_name = "FOLDER", env = "KEYRAFT_OPERATOR")]
+    pub operator: Option<PathBuf>,
+    /// With --operator: use only the member at this address, instead of those in the folder
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    pub via: Option<String>,
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,
@@ -97,6 +123,15 @@ pub enum Command {
     /// Manage applications
     #[command(subcommand)]
     Client(ClientCommand),
+    /// Manage host configurations, which say which members and sites applications use
+    #[command(subcommand)]
+    HostConfig(HostConfigCommand),
+    /// Manage the certificates of operators on other machines
+    #[command(subcommand)]
+    Operator(OperatorCommand),
+    /// Copy options and host configurations to another group
+    #[command(subcommand)]
+    Settings(SettingsCommand),
     /// Manage members: list, roles, recovery, removal
     #[command(subcommand)]
     Member(Member),

@@ -114,9 +114,10 @@ impl From<ApiError> for CommandError {
     fn from(failure: ApiError) -> Self {
         let (exit, remedy) = match failure.kind {
             FailureKind::BadRequest => (Exit::Usage, ""),
-            FailureKind::Forbidden => {
-                (Exit::Refused, "run this command as root, or as the user that runs the member")
-            }
+            FailureKind::Forbidden => (
+                Exit::Refused,
+                "run this command as root, or as the user that runs the member, or with --operator",
+            ),
             FailureKind::NotFound => (Exit::NotFound, "'keyraft key list' shows the existing keys"),
             FailureKind::Refused => (Exit::Refused, ""),
             FailureKind::Pkcs11 { code: CKR_SIGNATURE_INVALID | CKR_SIGNATURE_LEN_RANGE } => {

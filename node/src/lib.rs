@@ -14,10 +14,12 @@ pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them
+pub mod operator_client; // sends requests with an operator's certificate
 pub mod output; // tables and JSON
 pub mod process; // environment, core files and signals
 pub mod run; // executes the command line
 pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member
+pub mod settings_plan; // what `settings push` changes (pure)
 pub mod supervisor; // restarts a crashed member
 pub mod time_format; // times and durations

@@ -77,6 +77,14 @@ pub async fn status(client: &dyn MemberClient, limit: Duration) -> Result<GroupS
     }
 }
 
+/// The addresses of all members.
+pub async fn member_addresses(
+    client: &dyn MemberClient,
+    limit: Duration,
+) -> Result<Vec<String>, CommandError> {
+    Ok(objects(client, limit)?.settings().await?.members.into_values().map(|member| member.address).collect())
+}
+
 /// The error for an answer of an unexpected type.
 pub fn unexpected_answer(answer: &Answer) -> CommandError {
     let kind = match answer {
@@ -91,6 +99,8 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Slot(_) => "slot",
         Answer::Certified { .. } => "a certificate",
         Answer::Clients(_) => "clients",
+        Answer::Settings(_) => "settings",
+        Answer::Operators(_) => "operators",
         Answer::Synchronized { .. } => "a comparison",
         Answer::HealthReports(_) => "health reports",
         Answer::Operations { .. } => "operations",

@@ -1,9 +1,11 @@
 //! Formats results as tables, or as JSON with `--json`. Pure.
 
+mod host_config; // `host-config` and `settings push`
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
 mod status; // `status`
 
+pub use host_config::{host_config, host_configs, settings_push};
 pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
 pub use status::status;
@@ -11,10 +13,9 @@ pub use status::status;
 use crate::encoding::hex;
 use comfy_table::{Table, presets};
 use keyraft_core::domain::{
-    ApplicationName, AttributeType, AttributeValue, Attributes, Fingerprint, OPTIONS, ObjectClass,
-    OptionValue,
+    AttributeType, AttributeValue, Attributes, Fingerprint, Name, OPTIONS, ObjectClass, OptionValue,
 };
-use keyraft_protocol::{CoverageRow, CoverageState, GroupStatus, ObjectRow};
+use keyraft_protocol::{ClientRow, CoverageRow, CoverageState, GroupStatus, ObjectRow};
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
@@ -78,16 +79,33 @@ pub fn client_config(sockets: &[PathBuf]) -> CommandOutput {
 }
 
 /// `client list`.
-pub fn clients(clients: &[(ApplicationName, Fingerprint)]) -> CommandOutput {
-    let rows = clients.iter().map(|(name, tls)| vec![name.to_string(), hex(&tls.0)]);
-    let json: Vec<Value> =
-        clients.iter().map(|(name, tls)| json!({"client": name.to_string(), "key": hex(&tls.0)})).collect();
+pub fn clients(clients: &[ClientRow]) -> CommandOutput {
+    let rows = clients.iter().map(|row| {
+        vec![row.name.to_string(), row.host_config.clone().map_or("-".into(), String::from), hex(&row.tls.0)]
+    });
+    let json: Vec<Value> = clients
+        .iter()
+        .map(|row| json!({"client": row.name, "host_config": row.host_config, "key": hex(&row.tls.0)}))
+        .collect();
     let text = if clients.is_empty() {
         "no client has a certificate: 'keyraft client add' creates one".into()
     } else {
-        table(&["CLIENT", "KEY (SHA-256)"], rows)
+        table(&["CLIENT", "HOST CONFIG", "KEY (SHA-256)"], rows)
     };
     CommandOutput { text, json: json!({"clients": json}) }
+}
+
+/// `operator list`.
+pub fn operators(operators: &[(Name, Fingerprint)]) -> CommandOutput {
+    let rows = operators.iter().map(|(name, tls)| vec![name.to_string(), hex(&tls.0)]);
+    let json: Vec<Value> =
+        operators.iter().map(|(name, tls)| json!({"operator": name, "key": hex(&tls.0)})).collect();
+    let text = if operators.is_empty() {
+        "no operator has a certificate: 'keyraft operator add' creates one".into()
+    } else {
+        table(&["OPERATOR", "KEY (SHA-256)"], rows)
+    };
+    CommandOutput { text, json: json!({"operators": json}) }
 }
 
 /// `member list`.
@@ -134,12 +152,6 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
 /// `option show`.
 pub fn options(status: &GroupStatus) -> CommandOutput {
     let values = OPTIONS.iter().map(|option| (option.name, (option.value)(&status.options)));
-    let text = |value| match value {
-        OptionValue::Word(word) => word.to_string(),
-        OptionValue::Flag(flag) => flag.to_string(),
-        OptionValue::Number(number) => number.to_string(),
-        OptionValue::Recovery(recovery) => recovery_text(&recovery),
-    };
     let json = |value| match value {
         OptionValue::Word(word) => json!(word),
         OptionValue::Flag(flag) => json!(flag),
@@ -147,8 +159,20 @@ pub fn options(status: &GroupStatus) -> CommandOutput {
         OptionValue::Recovery(recovery) => recovery_json(&recovery),
     };
     CommandOutput {
-        text: table(&["OPTION", "VALUE"], values.clone().map(|(name, value)| vec![name.into(), text(value)])),
+        text: table(
+            &["OPTION", "VALUE"],
+            values.clone().map(|(name, value)| vec![name.into(), option_text(value)]),
+        ),
         json: values.map(|(name, value)| (name.to_string(), json(value))).collect::<Map<_, _>>().into(),
+    }
+}
+
+fn option_text(value: OptionValue) -> String {
+    match value {
+        OptionValue::Word(word) => word.to_string(),
+        OptionValue::Flag(flag) => flag.to_string(),
+        OptionValue::Number(number) => number.to_string(),
+        OptionValue::Recovery(recovery) => recovery_text(&recovery),
     }
 }
 

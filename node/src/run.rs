@@ -6,10 +6,10 @@ use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
 use crate::member_client::MemberClient;
+use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use crate::secret::{self, SecretPurpose, SecretSource};
 use crate::{command, demo, encoding, process, serve, supervisor};
-use clap::Parser;
 use keyraft_protocol::SecretBytes;
 use serde_json::json;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Executes the command line. The exit codes are defined in `exit`.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::read();
     let result = match &cli.command {
         Command::Serve(options) if options.supervised.is_none() => supervise(&cli, options.end_with_parent),
         _ => dispatch(&cli).map(|()| Exit::Done.code()),
@@ -54,6 +54,7 @@ fn supervise(cli: &Cli, parent: Option<u32>) -> Result<u8, CommandError> {
 }
 
 fn dispatch(cli: &Cli) -> Result<(), CommandError> {
+    check_operator_options(cli)?;
     match &cli.command {
         Command::Config(ConfigCommand::Example) => command::write_out(config::example().as_bytes()),
         Command::Demo(options) => runtime(false)?.block_on(demo::run(options, cli.global.json)),
@@ -113,18 +114,43 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             start_quiet_log()?;
             print(cli, &runtime(true)?.block_on(command::force_quorum::run(&config, options))?)
         }
-        _ => {
-            let socket = SocketClient::new(socket_path(cli)?);
-            runtime(false)?.block_on(async {
-                socket.connect().await?;
-                let client: &dyn MemberClient = &socket;
-                match command::run(client, cli).await? {
-                    Some(output) => command::print(&output, cli.global.json),
-                    None => Ok(()),
-                }
-            })
-        }
+        _ => runtime(false)?.block_on(async {
+            match command::run(&*connect(cli).await?, cli).await? {
+                Some(output) => print(cli, &output),
+                None => Ok(()),
+            }
+        }),
     }
+}
+
+/// Refuses commands that would concern another member than the operator expects.
+fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
+    match (&cli.global.operator, &cli.global.via, &cli.command) {
+        (None, Some(_), _) => Err(CommandError::usage("--via needs a certificate", "add --operator FOLDER")),
+        (Some(_), _, Command::Init(_) | Command::Join(_) | Command::ForceQuorum(_)) => {
+            Err(CommandError::usage(
+                "this command works on the data directory of a member, not over the network",
+                "run it on the member's machine, without --operator and KEYRAFT_OPERATOR",
+            ))
+        }
+        (Some(_), None, Command::Check | Command::Recover(_)) => {
+            Err(CommandError::usage("this command concerns one member", "name its address with --via"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Connects to the group in the operator's folder, or else to the member on this machine.
+async fn connect(cli: &Cli) -> Result<Box<dyn MemberClient>, CommandError> {
+    let global = &cli.global;
+    if let Some(folder) = &global.operator {
+        return Ok(Box::new(
+            OperatorClient::connect(folder, global.via.as_deref(), global.deadline()).await?,
+        ));
+    }
+    let socket = SocketClient::new(socket_path(cli)?);
+    socket.connect().await?;
+    Ok(Box::new(socket))
 }
 
 fn print(cli: &Cli, output: &CommandOutput) -> Result<(), CommandError> {
@@ -175,8 +201,8 @@ fn socket_path(cli: &Cli) -> Result<PathBuf, CommandError> {
 /// True if a member answers at the socket. In this case it executes the command, because only one process can
 /// use a token.
 fn is_member_running(cli: &Cli) -> Result<bool, CommandError> {
-    let path = socket_path(cli)?;
-    Ok(cli.global.socket.is_some() || std::os::unix::net::UnixStream::connect(path).is_ok())
+    let is_named = cli.global.socket.is_some() || cli.global.operator.is_some();
+    Ok(is_named || std::os::unix::net::UnixStream::connect(socket_path(cli)?).is_ok())
 }
 
 fn created_member_json(created: &engine::CreatedMember) -> serde_json::Value {
@@ -332,6 +358,7 @@ fn check(cli: &Cli) -> Result<(), CommandError> {
 mod tests {
     use super::*;
     use aws_lc_rs::signature::KeyPair;
+    use clap::Parser;
 
     #[test]
     fn a_recovery_key_must_be_public() {

@@ -24,6 +24,8 @@ mod login; // PINs and tickets
 mod long_running; // applications that run for months
 #[path = "group/lost.rs"]
 mod lost; // lost tokens and data directories
+#[path = "group/management.rs"]
+mod management; // host configurations, operators and `settings push`
 #[path = "group/members.rs"]
 mod members; // removed members
 #[path = "group/mixed.rs"]

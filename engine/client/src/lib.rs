@@ -13,6 +13,7 @@ mod connection; // a connection to one member
 pub mod failover; // retries at other members
 pub mod health; // health of each member, as a client sees it
 pub mod objects; // token objects, for programs without the PKCS#11 module
+pub mod operator_folder; // the files of `keyraft operator add`
 pub mod tcp; // socket options
 pub mod tls; // the client side of TLS
 pub mod topology; // host configurations that the group publishes

@@ -115,7 +115,7 @@ events! {
     InvitationRefused = "1302";
     /// A join was refused during the handshake.
     HandshakeRefused = "1303";
-    /// An application has a certificate.
+    /// An application or an operator has a certificate.
     ClientCertified = "1304";
     /// A connection was refused because of the caller's data about itself.
     ConnectionRefused = "1305";

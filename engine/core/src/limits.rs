@@ -298,6 +298,23 @@ pub const SUPERSEDED_TRIES: u32 = 8;
 /// Attempts to create a key while the SMK generation changes.
 pub const STALE_GENERATION_TRIES: u32 = 3;
 
+// Host configurations and operators.
+
+/// Host configurations of a group. All of them fit into one answer.
+pub const HOST_CONFIGS_MAX: usize = 128;
+/// Clusters in a host configuration.
+pub const HOST_CLUSTERS_MAX: usize = 32;
+/// Servers in all clusters of a host configuration together, and also its servers without a cluster.
+pub const HOST_SERVERS_MAX: usize = 32;
+/// The shortest request timeout of a host configuration. A working member is silent for [`MEMBER_HEARTBEAT`].
+pub const HOST_REQUEST_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// The longest deadline of a host configuration.
+pub const HOST_DEADLINE_MAX: Duration = CALLER_WAITS_MAX;
+/// The longest failback delay of a host configuration.
+pub const HOST_FAILBACK_DELAY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Operators with a certificate.
+pub const REMOTE_OPERATORS_MAX: usize = 256;
+
 // Standby members and recovery.
 
 /// How often a standby member checks whether an active member serves.

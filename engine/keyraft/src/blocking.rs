@@ -10,6 +10,10 @@
 //! # Ok::<(), keyraft::Error>(())
 //! ```
 
+mod host_config; // host configurations
+
+pub use host_config::{Cluster, HostConfig};
+
 use crate::error::fill_random;
 use crate::link::Link;
 use crate::{ConnectOptions, Error, KeySpec, Mechanism};

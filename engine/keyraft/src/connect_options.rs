@@ -3,10 +3,11 @@
 use crate::{Credentials, Error};
 use keyraft_client::balance::Clusters;
 use keyraft_client::failover::ClientOptions;
+use keyraft_client::operator_folder::OperatorFolder;
 use keyraft_client::topology::{Overrides, Subscription};
 use keyraft_client::{MemberAddress, limits};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -69,6 +70,16 @@ impl ConnectOptions {
     #[must_use]
     pub fn remote_member(self, address: impl Into<String>, credentials: &Credentials) -> Self {
         self.add(MemberAddress::HostPort(address.into(), credentials.clone()))
+    }
+
+    /// Adds the members in a folder that `keyraft operator add` wrote, with its credentials. Needs no PIN.
+    ///
+    /// # Errors
+    /// A file in the folder is missing or invalid, or other users may read the key.
+    pub fn operator(self, folder: impl AsRef<Path>) -> Result<Self, Error> {
+        let OperatorFolder { members, credentials } =
+            OperatorFolder::read(folder.as_ref()).map_err(Error::Refused)?;
+        Ok(members.into_iter().fold(self, |options, address| options.remote_member(address, &credentials)))
     }
 
     /// The members that are added from now on belong to another site. They are used while too few members of the earlier

@@ -24,7 +24,7 @@ use keyraft_client::protocol::{ApiError, FailureKind, RetryAdvice};
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The group has no such key.
+    /// The group has no such key, member or host configuration.
     #[error("{0}")]
     NotFound(String),
     /// Several keys have this label.

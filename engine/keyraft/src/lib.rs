@@ -48,6 +48,11 @@
 //! [`SigningKey`] is a key for rustls, rcgen, and for code that accepts the traits of the crate `signature`. The directory `examples`
 //! has a TLS server whose key stays in the group, and a small certificate authority.
 //!
+//! # Manage a group
+//!
+//! [`HostConfig`] says which members and sites applications use. [`ConnectOptions::operator`] connects as an operator from
+//! another machine.
+//!
 //! # Threads
 //!
 //! The types in this module have async functions, which run in any async runtime. [`blocking`] has the same functions
@@ -61,6 +66,7 @@ pub mod blocking; // the interface without async functions
 mod connect_options; // members, login and timeout
 mod error; // why a call failed
 mod group; // the async interface
+mod host_config; // the async interface to host configurations
 mod key_spec; // descriptions of new keys
 mod link; // how requests reach the group
 #[cfg(feature = "member")]
@@ -68,6 +74,7 @@ mod local_member; // requests to the member in this process
 #[cfg(feature = "member")]
 mod member; // a member in this process
 mod runtime; // the threads of this library
+mod server; // the servers of host configurations
 #[cfg(feature = "member")]
 pub mod setup; // creates members
 mod signing_key; // keys for other libraries
@@ -75,9 +82,12 @@ mod signing_key; // keys for other libraries
 pub use connect_options::ConnectOptions;
 pub use error::Error;
 pub use group::{Group, Key};
+pub use host_config::{Cluster, HostConfig};
 pub use key_spec::KeySpec;
 pub use keyraft_client::Credentials;
+pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports};
 pub use keyraft_client::objects::NamedMechanism as Mechanism;
 #[cfg(feature = "member")]
 pub use member::{Member, MemberOptions};
+pub use server::Server;
 pub use signing_key::{Signature, SigningKey};

@@ -1,7 +1,8 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
 use keyraft::{
-    ConnectOptions, Error, Group, KeySpec, Mechanism, Member, MemberOptions, Signature, SigningKey,
+    ConnectOptions, Error, Group, HostSettings, KeySpec, Mechanism, Member, MemberOptions, Signature,
+    SigningKey,
 };
 use keyraft_client::clock::Clock;
 use sha2::{Digest, Sha256};
@@ -284,4 +285,59 @@ async fn certificate_authority_signs_with_a_key_of_the_group() {
     let verified =
         Command::new("openssl").arg("verify").arg("-CAfile").args([&ca, &leaf]).output().expect("runs");
     assert!(verified.status.success(), "{verified:?}");
+}
+
+#[tokio::test]
+async fn host_config_example_prints_what_the_original_prints() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let output = example("host_config").arg(dir.path().join("a/keyraft.sock")).output().expect("runs");
+    assert!(output.status.success(), "{output:?}");
+    let expected = [
+        "Server: 1.1.1.1,44443,44442,44441",
+        "Server: 2.2.2.2,44443,44442,44441",
+        "Cluster 1 Server: 1.1.1.1,44443",
+        "Cluster 1 Server: 2.2.2.2,44443",
+        "Cluster 2 Server: 3.3.3.3,44443",
+        "Cluster 2 Server: 4.4.4.4,44443",
+    ];
+    assert_eq!(String::from_utf8_lossy(&output.stdout).lines().collect::<Vec<_>>(), expected);
+    let host = member.group().host_config("host").await.expect("exists");
+    assert_eq!(host.warnings().await.expect("reads"), ["no server is named, so the whole group serves"]);
+    member.stop().await;
+}
+
+#[tokio::test]
+async fn host_configuration_is_changed_and_read() -> Result<(), Error> {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let member = options(dir.path(), "a").create_group("test").await?;
+    let web = member.group().create_host_config("web", HostSettings::default()).await?;
+    let request_timeout = Duration::from_secs(3);
+    web.set_enable_failover(false).await?;
+    web.set_failover_threshold(61).await?;
+    web.set_request_timeout(request_timeout).await?;
+    assert!(matches!(web.set_request_timeout(Duration::from_secs(20)).await, Err(Error::Refused(_))));
+    let expected = HostSettings {
+        enable_failover: false,
+        failover_threshold: 61,
+        request_timeout,
+        ..HostSettings::default()
+    };
+    assert_eq!(web.settings().await?, expected);
+
+    let (paris, berlin) = (web.add_cluster("paris").await?, web.add_cluster("berlin").await?);
+    berlin.move_to(1).await?;
+    assert_eq!(web.clusters().await?[0].name(), "berlin");
+    assert!(matches!(paris.add_member("b").await, Err(Error::NotFound(_))));
+    paris.add_member("a").await?;
+    let server = paris.servers().await?.remove(0);
+    assert_eq!((server.member(), server.address()), (Some("a"), "127.0.0.1"));
+    paris.remove_server(server).await?;
+    assert_eq!(paris.servers().await?, []);
+    paris.clone().remove().await?;
+    assert!(matches!(paris.servers().await, Err(Error::NotFound(_))));
+    web.delete().await?;
+    assert!(member.group().host_configs().await?.is_empty());
+    member.stop().await;
+    Ok(())
 }

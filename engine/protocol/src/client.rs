@@ -1,6 +1,7 @@
 //! Requests of clients. A client may send them to any member, which forwards them to the right one.
 
 use super::failure::InDoubt;
+use super::management::{ClientRow, GroupSettings, ManagementRequest};
 use super::retired::{CreateKey, Deletion, ImportKey, UseRequest};
 use super::retired_requests;
 use super::secret_bytes::SecretBytes;
@@ -78,6 +79,8 @@ pub enum ClientRequest {
         name: ApplicationName,
         /// A certificate request with the application's own TLS key (PKCS#10 DER), without a subject.
         signing_request: Vec<u8>,
+        /// The host configuration that it is bound to.
+        host_config: Option<Name>,
     },
     /// Removes an application.
     RemoveClient(ApplicationName),
@@ -126,6 +129,8 @@ pub enum ClientRequest {
         /// The host configuration. None for the one that the application is bound to.
         host_config: Option<Name>,
     },
+    /// Reads or changes host configurations and operators.
+    Management(Box<ManagementRequest>),
 }
 
 impl ClientRequest {
@@ -156,6 +161,7 @@ impl ClientRequest {
         match self {
             Self::Slot(call) => call.request.in_doubt(),
             Self::Operator(call) => call.request.in_doubt(),
+            Self::Management(request) => request.in_doubt(),
             Self::CompareAndSet(_) => InDoubt::Modification,
             retired_requests!()
             | Self::Status
@@ -249,15 +255,15 @@ pub enum Answer {
     Findings(Vec<String>),
     /// The answer to Slot.
     Slot(Box<SlotReply>),
-    /// The answer to AddClient.
+    /// The answer to AddClient and AddOperator.
     Certified {
-        /// The application's certificate, DER.
+        /// The new certificate, DER.
         certificate: Vec<u8>,
         /// The certificate of the group's CA, DER.
         authority: Vec<u8>,
     },
-    /// The answer to Clients: each application with the key of its certificate.
-    Clients(Vec<(ApplicationName, Fingerprint)>),
+    /// The answer to Clients.
+    Clients(Vec<ClientRow>),
     /// The answer to Synchronize.
     Synchronized {
         /// The failures first, then the changes.
@@ -287,6 +293,10 @@ pub enum Answer {
     },
     /// The answer to Topology.
     Topology(SignedTopology),
+    /// The answer to [`ManagementRequest::Settings`].
+    Settings(Box<GroupSettings>),
+    /// The answer to [`ManagementRequest::Operators`]: each operator with the key of its certificate.
+    Operators(Vec<(Name, Fingerprint)>),
 }
 
 /// The action of `synchronize` for one object on one member.

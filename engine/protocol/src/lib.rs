@@ -8,6 +8,7 @@ mod client; // requests of clients
 mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
+mod management; // host configurations and operators
 mod member; // requests between members
 mod retired; // requests that are no longer supported
 mod secret_bytes; // secrets in requests
@@ -21,6 +22,7 @@ pub use client::{
 };
 pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, JoinAnswer, JoinRequest, Roster, RosterRow};
+pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };

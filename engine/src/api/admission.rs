@@ -10,10 +10,10 @@ use crate::admission::{
 use crate::blocking;
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
-use keyraft_core::domain::{ApplicationName, Generation, InviteId, LeaveReason, MemberId, MemberInfo};
+use keyraft_core::domain::{Generation, InviteId, LeaveReason, MemberId, MemberInfo};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, Delivery, FailureKind, JoinAnswer, JoinRequest};
+use keyraft_protocol::{ApiError, Delivery, FailureKind, JoinAnswer, JoinRequest};
 use keyraft_state::{Authority, Command, CommandResult, Rejection, SyncState};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -321,32 +321,6 @@ impl Core {
         let authority_key = self.authority_key(authority)?;
         pki::sign(&authority.certificate, &authority_key, request, member, self.group)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))
-    }
-
-    /// Adds an application and signs its certificate. Runs at the primary. A repeated request for the same
-    /// key signs again, because the first answer may have been lost.
-    pub(super) async fn add_client(&self, name: ApplicationName, request: &[u8]) -> Result<Answer, ApiError> {
-        let tls = pki::request_fingerprint(request).map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
-        let group = self.state.read(|state| state.group().cloned());
-        let authority = group
-            .ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member knows no group yet"))?
-            .authority;
-        let authority_key = self.authority_key(&authority)?;
-        let certificate =
-            pki::sign_application(&authority.certificate, &authority_key, request, &name, self.group)
-                .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
-        drop(authority_key);
-        self.propose_simple(Command::AddClient { name: name.clone(), tls }).await?;
-        info!(code = Event::ClientCertified.code(), %name, "a client has a certificate");
-        Ok(Answer::Certified { certificate, authority: authority.certificate })
-    }
-
-    /// The applications that have a certificate, read at the read index.
-    pub(super) async fn clients(&self) -> Result<Answer, ApiError> {
-        self.wait_read_index_with_retry().await?;
-        Ok(Answer::Clients(
-            self.state.read(|s| s.applications().all().map(|(name, tls)| (name.clone(), tls)).collect()),
-        ))
     }
 
     pub(super) fn authority_key(&self, authority: &Authority) -> Result<Zeroizing<Vec<u8>>, ApiError> {

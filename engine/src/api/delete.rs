@@ -6,7 +6,7 @@ use keyraft_core::domain::{ObjectId, RequestId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{Answer, ApiError, Change, FailureKind};
-use keyraft_state::{Command, CommandResult, Rejection, RequestContext, RequestState};
+use keyraft_state::{Command, CommandResult, ManagementRejection, Rejection, RequestContext, RequestState};
 use std::pin::Pin;
 use std::time::Instant;
 
@@ -111,6 +111,9 @@ pub(super) fn rejection_failure(rejection: &Rejection) -> ApiError {
         Rejection::NoSuchObject(_) | Rejection::NoSuchMember(_) | Rejection::NoSuchClient(_) => {
             FailureKind::NotFound
         }
+        Rejection::Management(
+            ManagementRejection::NoSuchHostConfig(_) | ManagementRejection::NoSuchOperator(_),
+        ) => FailureKind::NotFound,
         Rejection::Expired | Rejection::ParametersDiffer => FailureKind::Expired,
         Rejection::TooManyRequests | Rejection::PinChanged(_) => FailureKind::Busy,
         Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },

@@ -17,6 +17,7 @@ mod leader_transfer; // transfers the leadership to the best candidate
 pub mod lease; // the rules for leases (pure)
 mod lease_task; // requests and grants leases
 mod local_changes; // `synchronize` for a member's own slot
+mod management; // host configurations, applications and operators
 pub mod member_reports; // what the primary knows about the members
 mod node_health; // this member's fitness to lead
 mod operation_log; // records the requests of clients
@@ -227,6 +228,9 @@ impl Service {
                 }
                 Err(failure) => Err(failure),
             },
+            (Caller::Operator(operator), Request::Client(request)) => {
+                self.0.execute_for_operator(&operator, request).await.map(Response::Client)
+            }
             (_, Request::Join(request)) => self.0.join(connection, request).await.map(Response::Join),
             _ => Err(ApiError::new(FailureKind::Forbidden, "this connection may not send this request")),
         };
@@ -276,6 +280,7 @@ impl Handler for Service {
     fn admits(&self, bearer: &CertSubject) -> bool {
         match bearer {
             CertSubject::Member(named) => self.0.is_member(named),
+            CertSubject::Operator(named) => self.0.is_listed_operator(named),
             CertSubject::Application(named) => {
                 self.0.state.read(|state| state.applications().has(&named.name, named.tls))
             }

@@ -106,6 +106,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::SetOption(_) => admin("option set"),
         ClientRequest::AddClient { .. } => admin("client add"),
         ClientRequest::RemoveClient(_) => admin("client remove"),
+        ClientRequest::Management(request) => admin(request.change_label()?),
         ClientRequest::Synchronize => admin("synchronize"),
         ClientRequest::Recover => admin("recover"),
         ClientRequest::InviteStandby { .. } => admin("member add-standby"),

@@ -9,8 +9,8 @@ use keyraft_client::health::LostMembers;
 use keyraft_core::domain::{MemberId, ServingRole};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, FailureKind, MemberAnswer, MemberRequest, Request, Response,
-    RetryAdvice, SlotCall, SlotRequest, retired_requests,
+    Answer, ApiError, Channel, ClientRequest, FailureKind, InDoubt, MemberAnswer, MemberRequest, Request,
+    Response, RetryAdvice, SlotCall, SlotRequest, retired_requests,
 };
 use keyraft_state::Command;
 use std::time::Duration;
@@ -26,6 +26,8 @@ enum Route {
 
 fn route(request: &ClientRequest) -> Route {
     match request {
+        ClientRequest::Management(request) if request.in_doubt() == InDoubt::Nothing => Route::Here,
+        ClientRequest::Management(_) => Route::Primary,
         ClientRequest::Invite { .. }
         | ClientRequest::RemoveMember(_)
         | ClientRequest::StepDown { .. }
@@ -140,10 +142,11 @@ impl Core {
             ClientRequest::Slot(call) => self.slot_here(&call).await,
             ClientRequest::Operator(call) => Box::pin(self.operator_call_here(*call)).await,
             ClientRequest::SetPin { role, pin } => self.set_pin(role, &pin).await,
-            ClientRequest::AddClient { name, signing_request } => {
-                self.add_client(name, &signing_request).await
+            ClientRequest::AddClient { name, signing_request, host_config } => {
+                self.add_client(name, &signing_request, host_config).await
             }
             ClientRequest::RemoveClient(name) => self.propose_simple(Command::RemoveClient { name }).await,
+            ClientRequest::Management(request) => self.execute_management(*request).await,
             ClientRequest::Clients => self.clients().await,
             ClientRequest::SetPriority { member, priority } => {
                 self.propose_simple(Command::SetPriority { member, priority }).await

@@ -39,7 +39,7 @@ impl CallerLimits {
 /// The number of requests that a caller may have in flight on one connection.
 pub(super) fn in_flight_max(caller: &Caller) -> usize {
     match caller {
-        Caller::Application(_) => limits::IN_FLIGHT_APPLICATION_MAX,
+        Caller::Application(_) | Caller::Operator(_) => limits::IN_FLIGHT_APPLICATION_MAX,
         Caller::Local { uid, .. } if !is_operator(*uid) => limits::IN_FLIGHT_APPLICATION_MAX,
         Caller::Member(_) | Caller::Unproven | Caller::Recovering(_) | Caller::Local { .. } => {
             limits::IN_FLIGHT_MAX

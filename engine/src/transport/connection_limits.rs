@@ -1,7 +1,7 @@
 //! Limits the number of connections. Each kind of caller has its own limit, and within it each origin (an
 //! address, a user, a client) has a share, so that no caller can use up the connections of others.
 
-use keyraft_core::domain::{ApplicationName, MemberId};
+use keyraft_core::domain::{ApplicationName, MemberId, Name};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,6 +21,8 @@ pub(super) enum Origin {
     Application(ApplicationName),
     /// A member.
     Member(MemberId),
+    /// An operator with a certificate.
+    Operator(Name),
 }
 
 impl Origin {
@@ -42,6 +44,7 @@ impl fmt::Display for Origin {
             Self::Address(address) => write!(f, "{address}"),
             Self::User(uid) => write!(f, "user {uid}"),
             Self::Application(name) => write!(f, "client '{name}'"),
+            Self::Operator(name) => write!(f, "operator '{name}'"),
             Self::Member(member) => write!(f, "{member}"),
         }
     }

@@ -44,6 +44,10 @@ pub(super) fn check_caller(
                 }
             }
         }
+        CertSubject::Operator(_) if theirs.member.is_some() => {
+            return Err(forbidden("the certificate is an operator's, not a member's".into()));
+        }
+        CertSubject::Operator(identity) => Caller::Operator(identity.clone().into()),
         CertSubject::Application(identity) => {
             if theirs.member.is_some() {
                 let message = format!(
@@ -61,7 +65,7 @@ pub(super) fn check_caller(
     Ok(caller)
 }
 
-/// The error for a member that is not in the member list, and for an application that is not in the list.
+/// The error for a member that is not in the member list, and for an application or operator that is not listed.
 pub(super) fn removed(subject: &CertSubject) -> ApiError {
     forbidden(match subject {
         CertSubject::Member(identity) => format!(
@@ -69,6 +73,11 @@ pub(super) fn removed(subject: &CertSubject) -> ApiError {
              removed, let it join again with a new invitation; if it has just joined, this member will \
              learn of it",
             identity.member
+        ),
+        CertSubject::Operator(identity) => format!(
+            "the operator '{}' with this certificate is not one that this member knows: if it was removed, \
+             it needs a new certificate from 'keyraft operator add'",
+            identity.name
         ),
         CertSubject::Application(identity) => format!(
             "the client '{}' with this certificate is not one that this member knows: if it was removed, \

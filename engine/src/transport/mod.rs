@@ -98,6 +98,8 @@ pub enum Caller {
     /// An application whose certificate is in the replicated list. May use the virtual slot and ask for the
     /// status.
     Application(ApplicationName),
+    /// An operator whose certificate is in the replicated list. May only send client requests.
+    Operator(Arc<pki::OperatorSubject>),
     /// A process on this machine, identified by the kernel. May only send client requests.
     Local {
         /// Its effective user id.

@@ -18,7 +18,7 @@ pub(super) fn may_send(caller: &Caller, request: &Request) -> bool {
                 )
             )
         }
-        Caller::Local { .. } => matches!(request, Request::Client(_)),
+        Caller::Local { .. } | Caller::Operator(_) => matches!(request, Request::Client(_)),
     }
 }
 

@@ -1,12 +1,13 @@
 //! The certificates of a group: one CA, one certificate per member, and one per application. A member's
 //! certificate contains its group and id in a URI (`keyraft:GROUP/mN`). All members have the same DNS name,
 //! because an address is not an identity. An application's certificate contains only a URI
-//! (`keyraft:GROUP/client/NAME`), so it cannot be mistaken for a member.
+//! (`keyraft:GROUP/client/NAME`), so it cannot be mistaken for a member. An operator's has another URI
+//! (`keyraft:GROUP/operator/NAME`). The signer writes the URI, and a name cannot contain a slash.
 
 use super::random::random_bytes;
 use keyraft_client::tls::SERVER_NAME;
 use keyraft_core::clock::{Clock, UnixMillis};
-use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, MemberId};
+use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, MemberId, Name};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
@@ -68,6 +69,17 @@ pub struct ApplicationSubject {
     pub tls: Fingerprint,
 }
 
+/// The operator named in a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperatorSubject {
+    /// The group.
+    pub group: GroupId,
+    /// The operator.
+    pub name: Name,
+    /// Its TLS key.
+    pub tls: Fingerprint,
+}
+
 /// The subject of a certificate of the group's CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertSubject {
@@ -75,6 +87,8 @@ pub enum CertSubject {
     Member(MemberSubject),
     /// An application.
     Application(ApplicationSubject),
+    /// An operator.
+    Operator(OperatorSubject),
 }
 
 impl CertSubject {
@@ -83,6 +97,7 @@ impl CertSubject {
         match self {
             Self::Member(identity) => identity.group,
             Self::Application(identity) => identity.group,
+            Self::Operator(identity) => identity.group,
         }
     }
 }
@@ -137,10 +152,25 @@ pub fn sign_application(
     application: &ApplicationName,
     group: GroupId,
 ) -> Result<Vec<u8>, PkiError> {
-    let mut params = parameters(&format!("keyraft client {application}"), Clock.unix(), MEMBER_LIFE)?;
-    params.subject_alt_names = vec![SanType::URI(name(&application_uri(group, application))?)];
+    sign_as(authority, authority_key, request, caller_parameters(group, "client", application)?)
+}
+
+/// Like [`sign_application`], for an operator.
+pub fn sign_operator(
+    authority: &[u8],
+    authority_key: &[u8],
+    request: &[u8],
+    operator: &Name,
+    group: GroupId,
+) -> Result<Vec<u8>, PkiError> {
+    sign_as(authority, authority_key, request, caller_parameters(group, "operator", operator)?)
+}
+
+fn caller_parameters(group: GroupId, kind: &str, caller: &Name) -> Result<CertificateParams, PkiError> {
+    let mut params = parameters(&format!("keyraft {kind} {caller}"), Clock.unix(), MEMBER_LIFE)?;
+    params.subject_alt_names = vec![SanType::URI(name(&format!("keyraft:{group}/{kind}/{caller}"))?)];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    sign_as(authority, authority_key, request, params)
+    Ok(params)
 }
 
 fn sign_as(
@@ -183,6 +213,9 @@ pub fn request_fingerprint(request: &[u8]) -> Result<Fingerprint, PkiError> {
 pub fn member_subject(certificate: &[u8]) -> Result<MemberSubject, PkiError> {
     match cert_subject(certificate)? {
         CertSubject::Member(identity) => Ok(identity),
+        CertSubject::Operator(identity) => {
+            Err(PkiError::Certificate(format!("it is the operator {}'s, not a member's", identity.name)))
+        }
         CertSubject::Application(identity) => {
             Err(PkiError::Certificate(format!("it is the client {}'s, not a member's", identity.name)))
         }
@@ -204,8 +237,7 @@ pub fn cert_subject(certificate: &[u8]) -> Result<CertSubject, PkiError> {
     match (identities.next(), identities.next()) {
         (Some(cert_subject), None) => Ok(cert_subject),
         _ => Err(PkiError::Certificate(
-            "it does not name exactly one member (keyraft:GROUP/mN) or client (keyraft:GROUP/client/NAME)"
-                .into(),
+            "it does not name exactly one member, client or operator of a group".into(),
         )),
     }
 }
@@ -214,16 +246,15 @@ fn uri(group: GroupId, member: MemberId) -> String {
     format!("keyraft:{group}/{member}")
 }
 
-fn application_uri(group: GroupId, name: &ApplicationName) -> String {
-    format!("keyraft:{group}/client/{name}")
-}
-
 fn parse_uri(text: &str, tls: Fingerprint) -> Option<CertSubject> {
     let (group, rest) = text.strip_prefix("keyraft:")?.split_once('/')?;
     let bytes = data_encoding::HEXLOWER.decode(group.as_bytes()).ok()?;
     let group = GroupId(bytes.try_into().ok()?);
     if let Some(name) = rest.strip_prefix("client/") {
         return Some(CertSubject::Application(ApplicationSubject { group, name: name.parse().ok()?, tls }));
+    }
+    if let Some(name) = rest.strip_prefix("operator/") {
+        return Some(CertSubject::Operator(OperatorSubject { group, name: name.parse().ok()?, tls }));
     }
     let member = MemberId(rest.strip_prefix('m')?.parse().ok()?);
     // Only the canonical spelling is accepted: "m+1" and "m01" are invalid.
@@ -383,5 +414,21 @@ mod tests {
         let expected = CertSubject::Application(ApplicationSubject { group: GROUP, name, tls });
         assert_eq!(cert_subject(&certificate), Ok(expected));
         assert!(member_subject(&certificate).is_err(), "it is not a member's certificate");
+    }
+
+    #[test]
+    fn application_cannot_request_an_operator_certificate() {
+        let (authority, authority_key) = new_authority(GROUP).expect("authority");
+        let (key, ann) = (generate().expect("key"), "ann".parse().expect("a name"));
+        let mut wanted = CertificateParams::default();
+        wanted.subject_alt_names =
+            caller_parameters(GROUP, "operator", &ann).expect("valid").subject_alt_names;
+        let request = wanted.serialize_request(&*key).expect("request");
+        let signed =
+            sign_application(&authority, &authority_key, request.der(), &ann, GROUP).expect("signed");
+        assert!(matches!(cert_subject(&signed), Ok(CertSubject::Application(_))));
+        let signed = sign_operator(&authority, &authority_key, request.der(), &ann, GROUP).expect("signed");
+        assert!(matches!(cert_subject(&signed), Ok(CertSubject::Operator(_))));
+        assert!(member_subject(&signed).is_err());
     }
 }

@@ -57,7 +57,7 @@ impl Refusals {
     ) {
         let member = match subject {
             Some(CertSubject::Member(identity)) => Some(identity.member),
-            Some(CertSubject::Application(_)) | None => None,
+            Some(CertSubject::Application(_) | CertSubject::Operator(_)) | None => None,
         };
         let removed = member.and_then(|member| Some((member, handler.removed(member)?)));
         let event = if removed.is_some() { Event::RemovedMemberRuns } else { event };

@@ -296,6 +296,9 @@ impl Server {
             Caller::Application(name) => {
                 self.caller_limits.applications.take(Origin::Application(name.clone()))
             }
+            Caller::Operator(operator) => {
+                Ok(self.caller_limits.operators.take_from_oldest(Origin::Operator(operator.name.clone())).0)
+            }
             // A program that an operator runs on the virtual slot counts as an application.
             Caller::Local { uid, .. } if channel != Channel::Slot && is_operator(*uid) => {
                 Ok(self.caller_limits.operators.take_from_oldest(Origin::User(*uid)).0)
@@ -392,7 +395,9 @@ impl Server {
         let in_flight_max = in_flight_max(caller);
         let limit = match caller {
             Caller::Unproven | Caller::Recovering(_) => limits::FRAME_UNPROVEN_MAX_BYTES,
-            Caller::Member(_) | Caller::Application(_) | Caller::Local { .. } => limits::FRAME_MAX_BYTES,
+            Caller::Member(_) | Caller::Application(_) | Caller::Operator(_) | Caller::Local { .. } => {
+                limits::FRAME_MAX_BYTES
+            }
         };
         loop {
             let (id, request) = match monitored_stream::read::<RequestFrame<Request>, _>(reader, limit).await
@@ -462,7 +467,7 @@ impl Server {
                     sleep(limits::UNAUTHENTICATED_LIFE_UNINVITED).await;
                 }
                 Caller::Unproven | Caller::Recovering(_) => sleep(limits::UNAUTHENTICATED_LIFE).await,
-                Caller::Member(_) | Caller::Application(_) | Caller::Local { .. } => {
+                Caller::Member(_) | Caller::Application(_) | Caller::Operator(_) | Caller::Local { .. } => {
                     std::future::pending().await
                 }
             }
@@ -473,7 +478,7 @@ impl Server {
                 tick.tick().await;
                 // An application may be idle. If its machine fails, the kernel's keepalive probes detect
                 // that.
-                let sends_pings = !matches!(peer.caller, Caller::Application(_));
+                let sends_pings = !matches!(peer.caller, Caller::Application(_) | Caller::Operator(_));
                 if sends_pings && activity.silence() > limits::SILENCE_MAX {
                     return "it is silent".to_string();
                 }
@@ -495,7 +500,7 @@ impl Server {
     }
 }
 
-/// Waits for an answer. Meanwhile, an application receives keepalives. Members use pings for
+/// Waits for an answer. Meanwhile, applications and operators receive keepalives. Members use pings for
 /// that.
 async fn answer_with_keepalives<T>(
     id: u64,
@@ -503,7 +508,7 @@ async fn answer_with_keepalives<T>(
     queue: &mpsc::Sender<Frame>,
     answer: impl Future<Output = T>,
 ) -> T {
-    let Caller::Application(_) = caller else { return answer.await };
+    let (Caller::Application(_) | Caller::Operator(_)) = caller else { return answer.await };
     tokio::pin!(answer);
     loop {
         match timeout(limits::MEMBER_HEARTBEAT, &mut answer).await {

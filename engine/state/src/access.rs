@@ -2,7 +2,7 @@
 
 use super::shared;
 use imbl::OrdMap;
-use keyraft_core::domain::{ApplicationName, HostConfig, LogIndex, Name};
+use keyraft_core::domain::{ApplicationName, Fingerprint, HostConfig, LogIndex, Name};
 use serde::{Deserialize, Serialize};
 
 /// The part of the replicated state that says how the group is reached.
@@ -15,12 +15,35 @@ pub struct Access {
     /// The host configuration of each application that has one.
     #[serde(deserialize_with = "shared::map")]
     pub(super) bindings: OrdMap<ApplicationName, Name>,
+    /// The operators on other machines, each with the key of its certificate.
+    #[serde(deserialize_with = "shared::map")]
+    pub(super) operators: OrdMap<Name, Fingerprint>,
 }
 
 impl Access {
     /// The last entry that changed something that applications fetch.
     pub fn changed(&self) -> LogIndex {
         self.changed
+    }
+
+    /// All host configurations, by name.
+    pub fn host_configs(&self) -> impl Iterator<Item = (&Name, &HostConfig)> {
+        self.host_configs.iter()
+    }
+
+    /// The applications that are bound, each with its host configuration.
+    pub fn bindings(&self) -> impl Iterator<Item = (&ApplicationName, &Name)> {
+        self.bindings.iter()
+    }
+
+    /// All operators with their TLS keys, by name.
+    pub fn operators(&self) -> impl Iterator<Item = (&Name, Fingerprint)> {
+        self.operators.iter().map(|(name, tls)| (name, *tls))
+    }
+
+    /// True if the operator is listed with this TLS key.
+    pub fn has_operator(&self, name: &Name, tls: Fingerprint) -> bool {
+        self.operators.get(name) == Some(&tls)
     }
 
     /// A host configuration.

@@ -18,6 +18,11 @@ impl Applications {
         self.0.get(name) == Some(&tls)
     }
 
+    /// True if an application has this name.
+    pub(super) fn contains(&self, name: &ApplicationName) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// All applications with their TLS keys, by name.
     pub fn all(&self) -> impl Iterator<Item = (&ApplicationName, Fingerprint)> {
         self.0.iter().map(|(name, tls)| (name, *tls))

@@ -54,7 +54,10 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::ClearPin { who, role } => Ok(state.pins.clear(who, role)),
         Command::Replace { request, object } => state.replace_object(index, &request, object),
         Command::AddClient { name, tls } => state.applications.add(name, tls),
-        Command::RemoveClient { name } => state.applications.remove(name),
+        Command::RemoveClient { name } => state.remove_client(name),
+        Command::AddBoundClient { name, tls, host_config } => state.add_bound_client(name, tls, host_config),
+        Command::AddOperator { name, tls } => state.add_operator(name, tls),
+        Command::Manage { request, change } => state.manage(index, &request, *change),
         Command::SetServingRole { member, serving_role } => {
             state.set_serving_role(index, member, serving_role)
         }

@@ -1,6 +1,7 @@
 //! The commands in the log, and their results. The order of the variants is the log format: add new ones at
 //! the end, never behind a cfg. tests/scripts/format shows the bytes.
 
+use super::management_rejection::ManagementRejection;
 use super::pins::{AttemptTag, PinHash};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ServingRole;
@@ -9,7 +10,7 @@ use keyraft_core::domain::{
     LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal, RecoveryCopy, RequestId,
     Role, Version,
 };
-use keyraft_core::domain::{GroupOption, Options};
+use keyraft_core::domain::{GroupOption, ManagementChange, Name, Options};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -206,6 +207,29 @@ pub enum Command {
         /// The compared version. Refused if the object was changed in the meantime.
         version: Version,
     },
+    /// Changes a host configuration, a binding or the list of operators, once for each request.
+    Manage {
+        /// The request.
+        request: RequestContext,
+        /// The change.
+        change: Box<ManagementChange>,
+    },
+    /// Like AddClient, for an application that is bound to a host configuration.
+    AddBoundClient {
+        /// Its name.
+        name: ApplicationName,
+        /// The key of its certificate.
+        tls: Fingerprint,
+        /// Its host configuration.
+        host_config: Name,
+    },
+    /// Allows an operator to authenticate with a certificate. Repeating this changes nothing.
+    AddOperator {
+        /// Its name.
+        name: Name,
+        /// The key of its certificate.
+        tls: Fingerprint,
+    },
 }
 
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
@@ -240,6 +264,11 @@ impl fmt::Display for Command {
                 write!(f, "Replace {} {}", request.id, object.content)
             }
             Self::AddClient { name, .. } => write!(f, "AddClient {name}"),
+            Self::AddBoundClient { name, host_config, .. } => {
+                write!(f, "AddBoundClient {name} {host_config}")
+            }
+            Self::AddOperator { name, .. } => write!(f, "AddOperator {name}"),
+            Self::Manage { request, change } => write!(f, "Manage {} {}", request.id, change.label()),
             Self::RemoveClient { name } => write!(f, "RemoveClient {name}"),
             Self::SetServingRole { member, serving_role } => {
                 write!(f, "SetServingRole {member} {serving_role}")
@@ -395,6 +424,8 @@ pub enum RequestState {
     Replaced(ObjectId),
     /// The comparison of a compare-and-set failed.
     Differs(ObjectId),
+    /// A change without objects was applied.
+    Applied,
 }
 
 /// Why `apply` rejected a command. The order of the variants is the log format.
@@ -490,6 +521,9 @@ pub enum Rejection {
          'keyraft member activate'"
     )]
     LastActive(MemberId),
+    /// A change to a host configuration, a binding or the list of operators.
+    #[error(transparent)]
+    Management(#[from] ManagementRejection),
 }
 
 /// The version of a new object.

@@ -59,6 +59,8 @@ impl State {
         row.rejoin_attempts = RejoinAttempts::default();
         row.index = applied;
         next.members = OrdMap::unit(survivor, row);
+        next.remove_former_members_from_host_configs();
+        next.access.changed = applied;
         next.next_member += FORCED_MEMBER_GAP;
         next.next_object += FORCED_GAP;
         next.reserved = OrdMap::new();

@@ -13,6 +13,8 @@ pub mod command; // commands and their results
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
 mod fencing; // members without a quorum
+mod management; // host configurations, bindings and operators
+mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
 mod objects; // objects
 pub mod pins; // PINs, and counters of wrong ones
@@ -32,6 +34,7 @@ pub use command::{
     Rejection, RequestContext, RequestState, Smk,
 };
 pub use fencing::Fence;
+pub use management_rejection::ManagementRejection;
 pub use pins::{AttemptTag, Pin, PinHash, Pins};
 pub use requests::RequestTable;
 

@@ -115,6 +115,7 @@ impl State {
     pub(super) fn remove_member(&mut self, id: MemberId) -> Applied {
         self.check_not_last(id)?;
         self.members.remove(&id);
+        self.remove_former_members_from_host_configs();
         self.reserved.remove(&id);
         self.invites = OrdMap::new();
         self.forget_fence_of(id);

@@ -391,6 +391,7 @@ fn every_command() -> Vec<Command> {
     commands.push(command(&["compare-failed", "a.4", "7", "version=2"]));
     commands.push(Command::SetOption(GroupOption::WeakKeys(WeakKeys::Allow)));
     commands.push(Command::SetOption(GroupOption::ServiceMode(ServiceMode::ActivePassive)));
+    commands.extend(management::tests::every_command());
     commands
 }
 
@@ -441,5 +442,6 @@ fn every_outcome() -> Vec<CommandResult> {
     outcomes.push(CommandResult::PinAttempts(2));
     outcomes.extend(requests.map(CommandResult::Request));
     outcomes.extend(rejections.map(CommandResult::Rejected));
+    outcomes.extend(management::tests::every_outcome());
     outcomes
 }

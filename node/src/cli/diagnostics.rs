@@ -6,7 +6,7 @@ use keyraft_core::limits;
 /// Options of `explain`.
 #[derive(Debug, Args)]
 pub struct Explain {
-    /// Only operations of this client: its name in 'keyraft client add', or uid:N for a local user
+    /// Only operations of this client: its name in 'keyraft client add', operator:NAME, or uid:N for a local user
     #[arg(long, value_name = "NAME")]
     pub client: Option<String>,
     /// Maximum number of operations

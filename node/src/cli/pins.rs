@@ -1,7 +1,7 @@
 //! Command line for applications and their PINs.
 
 use clap::{Args, Subcommand, ValueEnum};
-use keyraft_core::domain::ApplicationName;
+use keyraft_core::domain::{ApplicationName, Name};
 use std::path::PathBuf;
 
 /// The PINs that applications use to log in to the group. Members store only hashes of them.
@@ -77,6 +77,21 @@ pub enum ClientCommand {
         /// Directory for the new files client.toml, key.pem, certificate.pem and authority.pem
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
+        /// Bind the application to this host configuration
+        #[arg(long, value_name = "NAME")]
+        host_config: Option<Name>,
+    },
+    /// Bind an application to another host configuration, or to none. Its processes need no restart
+    #[command(group = clap::ArgGroup::new("binding").required(true))]
+    Set {
+        /// Name of the application
+        name: ApplicationName,
+        /// Its host configuration from now on
+        #[arg(long, value_name = "NAME", group = "binding")]
+        host_config: Option<Name>,
+        /// Bind it to no host configuration
+        #[arg(long, group = "binding")]
+        no_host_config: bool,
     },
     /// List applications with a certificate
     List,

@@ -13,6 +13,20 @@ fn the_command_line_is_consistent() {
 }
 
 #[test]
+fn deadline_of_a_host_configuration_is_not_that_of_the_command() {
+    for (line, of_command, of_calls) in [
+        ("host-config set web --deadline 7s", 20, Some(7)),
+        ("--deadline 5 host-config set web", 5, None),
+        ("host-config set web --command-deadline 5 --deadline 1m", 5, Some(60)),
+    ] {
+        let cli = parse(line).expect(line);
+        let Command::HostConfig(HostConfigCommand::Set(settings)) = cli.command else { panic!("{line}") };
+        assert_eq!(cli.global.deadline, of_command, "{line}");
+        assert_eq!(settings.update().deadline, of_calls.map(Duration::from_secs), "{line}");
+    }
+}
+
+#[test]
 fn help_names_every_key_type() {
     let mut command = Cli::command();
     let key = command.find_subcommand_mut("key").expect("exists");

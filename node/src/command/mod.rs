@@ -1,16 +1,20 @@
 //! Commands that send requests to a running member.
 
 mod client; // applications with a certificate
+mod credentials; // writes the folder of an application or an operator
 mod drill; // `drill`
 mod explain; // `explain`
 pub(crate) mod force_quorum; // `force-quorum`
 mod group; // the group and its members
 pub(crate) use group::coverage;
+mod host_config; // `host-config`
 mod key; // creates, imports, lists, shows and deletes keys
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod member_roles; // roles and recovery of members
+mod operator; // operators with a certificate
 pub(crate) mod restore; // `recover --recovery-key`
+mod settings; // `settings push`
 mod streams; // reads and writes files
 
 pub(crate) use key_lookup::with_label;
@@ -30,6 +34,9 @@ pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandO
         Command::Key(command) => key::run(client, limit, command).await,
         Command::Member(command) => group::member(client, limit, command).await.map(Some),
         Command::Client(command) => client::run(client, limit, command).await.map(Some),
+        Command::HostConfig(command) => host_config::run(client, limit, command).await.map(Some),
+        Command::Operator(command) => operator::run(client, limit, command).await.map(Some),
+        Command::Settings(command) => settings::run(client, limit, command).await.map(Some),
         Command::Explain(options) => explain::run(client, limit, options).await.map(Some),
         Command::Drill(options) => drill::run(client, limit, options, cli.global.json).await.map(Some),
         Command::Pin(command) => group::pin(client, limit, command).await.map(Some),

@@ -10,6 +10,7 @@ use keyraft_core::domain::{
     AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, ObjectClass, SessionObjectId,
     UseKind, Version,
 };
+use keyraft_core::domain::{Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Server};
 use keyraft_engine::fuzz_api;
 use keyraft_protocol::{
     Answer, ApiError, Change, Channel, ClientRequest, CompareAndSet, CreateKey, CreateMethod, CreatedObject,
@@ -18,6 +19,7 @@ use keyraft_protocol::{
     Operation, OperatorCall, Persistence, Principal, RaftCall, Report, Request, Response, Sealed, SlotAnswer,
     SlotCall, SlotReply, SlotRequest, TokenHealth, UseRequest,
 };
+use keyraft_protocol::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
 
 fn session() -> KeyRef {
     let sealed = Sealed { generation: GENERATION, envelope: envelope() };
@@ -155,6 +157,39 @@ pub fn client_requests() -> Vec<ClientRequest> {
     requests
 }
 
+fn host_config() -> (Name, HostConfig) {
+    let servers = vec![Server::Member(MEMBER), Server::parse_address("lb:1,2,3").expect("an address")];
+    ("web".parse().expect("a name"), HostConfig { servers, ..HostConfig::default() })
+}
+
+fn management_requests() -> [ClientRequest; 4] {
+    let (name, config) = host_config();
+    let change = ManagementChange::PutHostConfig { name: name.clone(), config };
+    let requests = [
+        ManagementRequest::Change { id: Change { request: request(), watermark: 1 }, change },
+        ManagementRequest::Settings,
+        ManagementRequest::AddOperator { name, signing_request: vec![0x30; 300] },
+        ManagementRequest::Operators,
+    ];
+    requests.map(|request| ClientRequest::Management(Box::new(request)))
+}
+
+fn management_answers() -> [Answer; 3] {
+    let (name, tls) = (|| host_config().0, Fingerprint([1; 32]));
+    let settings = GroupSettings {
+        group: GroupId([1; 8]),
+        options: Options::default(),
+        members: [(MEMBER, NamedMember { name: "a".into(), address: "a:1".into() })].into(),
+        host_configs: [host_config()].into(),
+        bindings: [(name(), name())].into(),
+    };
+    [
+        Answer::Settings(Box::new(settings)),
+        Answer::Operators(vec![(name(), tls)]),
+        Answer::Clients(vec![ClientRow { name: name(), tls, host_config: Some(name()) }]),
+    ]
+}
+
 fn requests() -> Vec<Request> {
     let report = ObjectReport {
         object: OBJECT,
@@ -193,6 +228,7 @@ fn requests() -> Vec<Request> {
         MemberRequest::Roster,
     ];
     let mut requests: Vec<Request> = client_requests().into_iter().map(Request::Client).collect();
+    requests.extend(management_requests().map(Request::Client));
     requests.extend(members.map(Request::Member));
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
     requests
@@ -251,6 +287,7 @@ fn responses() -> Vec<Response> {
     ];
     let reply = SlotReply::new(LogIndex(1), SlotAnswer::Output(secret(&[1; 64])));
     answers.push(Answer::Operator { by: MEMBER, reply: Box::new(reply) });
+    answers.extend(management_answers());
     answers.extend(slot_replies().into_iter().map(|reply| Answer::Slot(Box::new(reply))));
     let mut responses: Vec<Response> = answers.into_iter().map(Response::Client).collect();
     responses.extend([

@@ -2,6 +2,7 @@
 //! operator or by a user who is logged in. It needs no async runtime: [`SendRequest`] does the waiting.
 
 pub mod ecdsa; // the formats of ECDSA signatures
+mod management; // host configurations
 mod mechanism; // mechanisms by name
 mod template; // the templates of new objects
 
@@ -24,6 +25,7 @@ use keyraft_protocol::{
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// Sends requests to a member, or to the member in the same process.
 pub trait SendRequest: Sync {
@@ -33,8 +35,18 @@ pub trait SendRequest: Sync {
 
 impl<I: Io> SendRequest for GroupClient<I> {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        self.send_within(Duration::MAX, request).await
+    }
+}
+
+impl<I: Io> GroupClient<I> {
+    /// [`SendRequest::send`] with a limit in addition to the client's timeout.
+    ///
+    /// # Errors
+    /// The group refuses the request, or does not answer in time.
+    pub async fn send_within(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
         let (class, in_doubt) = (CallClass::of(&request), request.in_doubt());
-        let result = self.call(request, class).await;
+        let result = self.call_within(limit, request, class).await;
         result.answer.map_err(|error| match error {
             // Nothing was changed, so it can be repeated.
             GroupCallError::Unreachable if !result.answer_lost || in_doubt == InDoubt::Nothing => {
@@ -259,16 +271,25 @@ impl<R: SendRequest> ObjectClient<R> {
         &self,
         request: impl Fn(Change) -> Result<SlotRequest, ApiError>,
     ) -> Result<SlotAnswer, ApiError> {
+        let request = &request;
+        self.with_change_id(|id| async move { Ok(self.call(request(id)?).await?.0) }).await
+    }
+
+    /// Calls `send` with the id for a new change.
+    async fn with_change_id<T, F: Future<Output = Result<T, ApiError>>>(
+        &self,
+        send: impl Fn(Change) -> F,
+    ) -> Result<T, ApiError> {
         let open = self.open_change().await?;
-        match self.call(request(open.change)?).await {
+        match send(open.change).await {
             // The group remembers a limited number of clients, and has dropped this one. The change was not
             // executed, and needs a new identity.
             Err(failure) if failure.kind == FailureKind::Expired => {
                 lock(&self.changes).client = None;
                 let open = self.open_change().await?;
-                Ok(self.call(request(open.change)?).await?.0)
+                send(open.change).await
             }
-            result => Ok(result?.0),
+            result => result,
         }
     }
 

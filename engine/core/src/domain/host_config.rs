@@ -5,6 +5,7 @@ use super::ids::MemberId;
 use super::name::Name;
 use crate::limits;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::time::Duration;
 
 /// The servers of an application, and how it uses them. If it names no server, the whole group serves.
@@ -16,6 +17,38 @@ pub struct HostConfig {
     pub servers: Vec<Server>,
     /// The clusters, in order of preference.
     pub clusters: Vec<Cluster>,
+}
+
+impl HostConfig {
+    /// The cluster with this name.
+    pub fn cluster(&self, name: &Name) -> Option<&Cluster> {
+        self.clusters.iter().find(|cluster| cluster.name == *name)
+    }
+
+    /// The servers of all clusters.
+    pub fn cluster_servers(&self) -> impl Iterator<Item = &Server> {
+        self.clusters.iter().flat_map(|cluster| &cluster.servers)
+    }
+
+    /// The servers without a cluster, then those of the clusters.
+    pub fn all_servers(&self) -> impl Iterator<Item = &Server> {
+        self.servers.iter().chain(self.cluster_servers())
+    }
+
+    /// The same configuration with each member replaced by another one, or left out for None.
+    #[must_use]
+    pub fn map_members(&self, mut replace: impl FnMut(MemberId) -> Option<MemberId>) -> Self {
+        let mut next = self.clone();
+        let clusters = next.clusters.iter_mut().map(|cluster| &mut cluster.servers);
+        for servers in clusters.chain([&mut next.servers]) {
+            let replaced = servers.drain(..).filter_map(|server| match server {
+                Server::Member(member) => replace(member).map(Server::Member),
+                address @ Server::Address { .. } => Some(address),
+            });
+            *servers = replaced.collect();
+        }
+        next
+    }
 }
 
 /// The settings of a host configuration.
@@ -83,6 +116,33 @@ pub enum Server {
         /// Its ports.
         ports: Ports,
     },
+}
+
+impl Server {
+    /// Reads `HOST:PORT` or `HOST:AZ,AUTH,ACCT`. [`HostConfig::check`] checks the values.
+    pub fn parse_address(text: &str) -> Option<Self> {
+        let (host, ports) = text.rsplit_once(':')?;
+        let ports: Vec<u16> = ports.split(',').map(|port| port.parse().ok()).collect::<Option<_>>()?;
+        let ports = match ports[..] {
+            [port] => Ports::single(port),
+            [az, auth, acct] => Ports { az, auth, acct },
+            _ => return None,
+        };
+        Some(Self::Address { host: host.into(), ports })
+    }
+}
+
+/// As on the command line.
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Member(member) => member.fmt(f),
+            Self::Address { host, ports } if *ports == Ports::single(ports.az) => {
+                write!(f, "{host}:{}", ports.az)
+            }
+            Self::Address { host, ports: Ports { az, auth, acct } } => write!(f, "{host}:{az},{auth},{acct}"),
+        }
+    }
 }
 
 /// The ports of a server, by the kind of call.

@@ -6,9 +6,12 @@ pub mod attribute_record; // the record of an object
 pub mod digest_info; // hashes as RSA signs them
 pub mod group; // a group and its members
 pub mod host_config; // the servers that an application uses
+pub mod host_config_check; // limits of host configurations, and warnings
+pub mod host_config_edit; // changes to a host configuration
 pub mod ids; // identifiers and counters
 pub mod key_types; // key types
 pub mod login; // roles and users of a login
+pub mod management; // changes to host configurations, bindings and operators
 pub mod mechanism; // mechanisms with their parameters
 pub mod mechanism_table; // the supported mechanisms
 pub mod member; // members, and the capabilities of their tokens
@@ -24,12 +27,15 @@ pub use attribute_record::AttributeRecord;
 pub use digest_info::digest_info;
 pub use group::{InviteId, LeaveReason, RecoveryCopy};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};
+pub use host_config_check::{HostConfigError, HostConfigWarning};
+pub use host_config_edit::{HostConfigEdit, HostSettingsUpdate};
 pub use ids::{
     ClientId, ClusterEpoch, Fingerprint, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId,
     Version,
 };
 pub use key_types::{Curve, KeyAlgorithm, RSA_BITS, RSA_EXPONENT, RSA_NUMBERS, WEAK_RSA_BITS};
 pub use login::{Principal, Role};
+pub use management::ManagementChange;
 pub use mechanism::{Mechanism, MechanismInfo, Parameters};
 pub use mechanism_table::{
     FUNCTIONS, MechanismError, ParameterShape, SupportedMechanism, can_have_usage, has_usage,
@@ -40,7 +46,7 @@ pub use name::{ApplicationName, BadName, Name};
 pub use object::{ContentKey, Envelope, EnvelopeContent, WrapAlgorithm, WrappedKey};
 pub use operation::{SessionObjectId, UseKind, is_indeterminate};
 pub use options::{
-    DirectChanges, GroupOption, IsolatedService, OPTIONS, OptionValue, Options, PartialKeys, ServiceMode,
-    WeakKeys,
+    DirectChanges, GroupOption, IsolatedService, OPTIONS, OptionInfo, OptionValue, Options, PartialKeys,
+    ServiceMode, WeakKeys,
 };
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};

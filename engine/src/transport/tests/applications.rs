@@ -79,9 +79,22 @@ async fn application_may_request_only_slot_and_status() {
 #[tokio::test]
 async fn application_may_not_send_member_or_join_requests() {
     let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    member.echo.listed.lock().insert(name("web"));
+    check_is_no_member(&group, application(&group, "web")).await;
+}
+
+#[tokio::test]
+async fn operator_may_not_send_member_or_join_requests() {
+    let group = Group::new(GROUP);
     let identity = application(&group, "web");
+    let request = pki::signing_request(&identity.key).expect("request");
+    let certificate =
+        pki::sign_operator(&group.authority, &group.key, &request, &name("web"), group.id).expect("signed");
+    check_is_no_member(&group, Identity { certificate, ..identity }).await;
+}
+
+async fn check_is_no_member(group: &Group, identity: Identity) {
+    let member = serve(group).await;
+    member.echo.listed.lock().insert(name("web"));
     let mut stream = member.connect_tls(tls::mutual(&identity).expect("config")).await;
     send(&mut stream, NO_REQUEST, &RequestFrame::Hello(Hello::application())).await;
     assert!(matches!(receive(&mut stream).await, Some((_, ResponseFrame::Welcome(_)))));

@@ -132,6 +132,7 @@ impl Handler for Arc<Echo> {
     fn admits(&self, bearer: &pki::CertSubject) -> bool {
         match bearer {
             pki::CertSubject::Member(identity) => !self.removed.lock().contains(&identity.member),
+            pki::CertSubject::Operator(identity) => self.listed.lock().contains(&identity.name),
             pki::CertSubject::Application(identity) => self.listed.lock().contains(&identity.name),
         }
     }

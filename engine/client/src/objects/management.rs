@@ -1,0 +1,34 @@
+//! Reads and changes the host configurations of a group. Only operators may do that.
+
+use super::{ObjectClient, SendRequest, unexpected_answer};
+use keyraft_core::domain::ManagementChange;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupSettings, ManagementRequest};
+
+impl<R: SendRequest> ObjectClient<R> {
+    /// Makes a change, once however often its request has to be repeated.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn manage(&self, change: ManagementChange) -> Result<(), ApiError> {
+        let send = |id| self.send_management(ManagementRequest::Change { id, change: change.clone() });
+        match self.with_change_id(send).await? {
+            Answer::Done => Ok(()),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    /// The options and the host configurations, including every change that was answered before.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn settings(&self) -> Result<GroupSettings, ApiError> {
+        match self.send_management(ManagementRequest::Settings).await? {
+            Answer::Settings(settings) => Ok(*settings),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    async fn send_management(&self, request: ManagementRequest) -> Result<Answer, ApiError> {
+        self.requests.send(ClientRequest::Management(Box::new(request))).await
+    }
+}

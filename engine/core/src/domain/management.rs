@@ -1,0 +1,57 @@
+//! Changes to host configurations, to the applications that use them, and to the list of operators.
+
+use super::host_config::HostConfig;
+use super::host_config_edit::HostConfigEdit;
+use super::name::{ApplicationName, Name};
+use serde::{Deserialize, Serialize};
+
+/// A change, which is one log entry. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ManagementChange {
+    /// Creates a host configuration. Refused if a different one has this name.
+    CreateHostConfig {
+        /// Its name.
+        name: Name,
+        /// Its content.
+        config: HostConfig,
+    },
+    /// Creates or overwrites a host configuration.
+    PutHostConfig {
+        /// Its name.
+        name: Name,
+        /// Its content.
+        config: HostConfig,
+    },
+    /// Changes a host configuration.
+    EditHostConfig {
+        /// Its name.
+        name: Name,
+        /// The change.
+        edit: HostConfigEdit,
+    },
+    /// Deletes a host configuration. Refused while an application is bound to it.
+    DeleteHostConfig(Name),
+    /// Binds an application to a host configuration, or to none.
+    BindClient {
+        /// The application.
+        client: ApplicationName,
+        /// Its host configuration from now on.
+        host_config: Option<Name>,
+    },
+    /// Revokes an operator's access.
+    RemoveOperator(Name),
+}
+
+impl ManagementChange {
+    /// The name of its kind, for logs and for `explain`.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::CreateHostConfig { .. } => "host-config create",
+            Self::PutHostConfig { .. } => "host-config overwrite",
+            Self::EditHostConfig { .. } => "host-config change",
+            Self::DeleteHostConfig(_) => "host-config delete",
+            Self::BindClient { .. } => "client set",
+            Self::RemoveOperator(_) => "operator remove",
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Requests of operators about host configurations and other operators.
+
+use super::failure::{ApiError, FailureKind, InDoubt};
+use super::slot::Change;
+use keyraft_core::domain::{
+    ApplicationName, Fingerprint, GroupId, HostConfig, ManagementChange, MemberId, Name, Options, Server,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A request. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ManagementRequest {
+    /// Makes a change. The answer is Done.
+    Change {
+        /// Repeating the request with the same id executes it once, with the same result.
+        id: Change,
+        /// The change.
+        change: ManagementChange,
+    },
+    /// The options and the host configurations, at the read index.
+    Settings,
+    /// Adds an operator, and signs its certificate.
+    AddOperator {
+        /// Its name.
+        name: Name,
+        /// A certificate request with the operator's own TLS key (PKCS#10 DER), without a subject.
+        signing_request: Vec<u8>,
+    },
+    /// The operators that have a certificate, at the read index.
+    Operators,
+}
+
+impl ManagementRequest {
+    /// What is unknown if an attempt has no answer.
+    pub fn in_doubt(&self) -> InDoubt {
+        match self {
+            Self::Change { .. } => InDoubt::Modification,
+            Self::AddOperator { .. } => InDoubt::Creation,
+            Self::Settings | Self::Operators => InDoubt::Nothing,
+        }
+    }
+
+    /// The name of a change, for `explain`. None for a request that only reads.
+    pub fn change_label(&self) -> Option<&'static str> {
+        match self {
+            Self::Change { change, .. } => Some(change.label()),
+            Self::AddOperator { .. } => Some("operator add"),
+            Self::Settings | Self::Operators => None,
+        }
+    }
+}
+
+/// An application in `client list`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientRow {
+    /// Its name.
+    pub name: ApplicationName,
+    /// The key of its certificate.
+    pub tls: Fingerprint,
+    /// The host configuration that it is bound to.
+    pub host_config: Option<Name>,
+}
+
+/// The options and host configurations of a group at one log index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSettings {
+    /// The group.
+    pub group: GroupId,
+    /// Its options.
+    pub options: Options,
+    /// Its members.
+    pub members: BTreeMap<MemberId, NamedMember>,
+    /// Its host configurations.
+    pub host_configs: BTreeMap<Name, HostConfig>,
+    /// The host configuration of each application that has one.
+    pub bindings: BTreeMap<ApplicationName, Name>,
+}
+
+/// A member as operators know it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedMember {
+    /// Its name.
+    pub name: String,
+    /// The address that it advertises, `host:port`.
+    pub address: String,
+}
+
+impl GroupSettings {
+    /// A host configuration.
+    ///
+    /// # Errors
+    /// It does not exist.
+    pub fn host_config(&self, name: &Name) -> Result<&HostConfig, ApiError> {
+        self.host_configs.get(name).ok_or_else(|| {
+            let text = format!("there is no host configuration '{name}': see 'keyraft host-config list'");
+            ApiError::new(FailureKind::NotFound, text)
+        })
+    }
+
+    /// The applications that are bound to a host configuration.
+    pub fn clients_of(&self, name: &Name) -> Vec<String> {
+        self.bindings
+            .iter()
+            .filter(|(_, bound)| *bound == name)
+            .map(|(client, _)| client.to_string())
+            .collect()
+    }
+
+    /// The member with this name.
+    pub fn member_named(&self, name: &str) -> Option<MemberId> {
+        self.members.iter().find(|(_, member)| member.name == name).map(|(id, _)| *id)
+    }
+
+    /// The member with this name or id (`m3` or `3`).
+    ///
+    /// # Errors
+    /// There is none, or the text is the name of one member and the id of another.
+    pub fn find_member(&self, text: &str) -> Result<MemberId, ApiError> {
+        let id = text.strip_prefix('m').unwrap_or(text).parse().ok().map(MemberId);
+        match (self.member_named(text), id.filter(|id| self.members.contains_key(id))) {
+            (Some(named), Some(id)) if named != id => {
+                let text = format!(
+                    "'{text}' is the name of {named} and the id of {id}: write the id in its other form, with or \
+                     without the 'm'"
+                );
+                Err(ApiError::new(FailureKind::BadRequest, text))
+            }
+            (named, id) => named.or(id).ok_or_else(|| {
+                let text = format!("there is no member '{text}': see 'keyraft member list'");
+                ApiError::new(FailureKind::NotFound, text)
+            }),
+        }
+    }
+
+    /// The member with this name or id, or else this address.
+    ///
+    /// # Errors
+    /// It is neither.
+    pub fn find_server(&self, text: &str) -> Result<Server, ApiError> {
+        match self.find_member(text) {
+            Err(_) if text.contains(':') => Server::parse_address(text).ok_or_else(|| {
+                let text = format!("'{text}' is not an address: use HOST:PORT or HOST:AZ,AUTH,ACCT");
+                ApiError::new(FailureKind::BadRequest, text)
+            }),
+            found => found.map(Server::Member),
+        }
+    }
+}

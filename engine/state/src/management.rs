@@ -1,0 +1,148 @@
+//! Host configurations, the applications that are bound to them, and operators.
+//!
+//! Invariants: every host configuration passes its check and names only current members. Every binding connects
+//! an existing application with an existing host configuration.
+
+use super::apply::Applied;
+use super::{CommandResult, Effects, ManagementRejection, Rejection, RequestContext, RequestState, State};
+use imbl::OrdMap;
+use keyraft_core::domain::{
+    ApplicationName, Fingerprint, HostConfig, HostConfigError, LogIndex, ManagementChange, Name, Server,
+};
+use keyraft_core::limits::{HOST_CONFIGS_MAX, REMOTE_OPERATORS_MAX};
+
+impl State {
+    /// Applies a change once. A rejection is recorded too, because a delayed copy of the request must not
+    /// succeed after its sender was told that it had failed.
+    pub(super) fn manage(
+        &mut self,
+        index: LogIndex,
+        request: &RequestContext,
+        change: ManagementChange,
+    ) -> Applied {
+        if let Some(known) = self.requests.check(request, index)? {
+            return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
+        }
+        let result = self.apply_management_change(change);
+        let group_data_changed = result.is_ok();
+        let state = result.map_or_else(RequestState::Rejected, |()| RequestState::Applied);
+        self.requests.record(request, index, state.clone());
+        Ok(Effects { outcome: CommandResult::Request(state), group_data_changed, ..Effects::default() })
+    }
+
+    pub(super) fn add_bound_client(
+        &mut self,
+        name: ApplicationName,
+        tls: Fingerprint,
+        host_config: Name,
+    ) -> Applied {
+        self.existing_host_config(&host_config)?;
+        // A delayed copy of this command must not undo a later `client set`.
+        if self.applications.contains(&name) && self.access.binding(&name) != Some(&host_config) {
+            return Err(Rejection::ClientExists(name));
+        }
+        self.applications.add(name.clone(), tls)?;
+        self.access.bindings.insert(name, host_config);
+        Ok(Effects { group_data_changed: true, ..Effects::default() })
+    }
+
+    pub(super) fn remove_client(&mut self, name: ApplicationName) -> Applied {
+        self.applications.remove(name.clone())?;
+        Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
+    }
+
+    pub(super) fn add_operator(&mut self, name: Name, tls: Fingerprint) -> Applied {
+        if self.access.has_operator(&name, tls) {
+            return Ok(Effects::default());
+        }
+        if self.access.operators.contains_key(&name) {
+            return Err(ManagementRejection::OperatorExists(name).into());
+        }
+        if self.access.operators.len() >= REMOTE_OPERATORS_MAX {
+            return Err(ManagementRejection::TooManyOperators.into());
+        }
+        self.access.operators.insert(name, tls);
+        Ok(Effects { group_data_changed: true, ..Effects::default() })
+    }
+
+    pub(super) fn remove_former_members_from_host_configs(&mut self) {
+        let current = |member| self.members.contains_key(&member).then_some(member);
+        let configs =
+            self.access.host_configs().map(|(name, config)| (name.clone(), config.map_members(current)));
+        self.access.host_configs = configs.collect();
+    }
+
+    fn apply_management_change(&mut self, change: ManagementChange) -> Result<(), Rejection> {
+        match change {
+            ManagementChange::CreateHostConfig { name, config } => {
+                if self.access.host_config(&name).is_some_and(|existing| *existing != config) {
+                    return Err(ManagementRejection::HostConfigExists(name).into());
+                }
+                self.put_host_config(name, config)
+            }
+            ManagementChange::PutHostConfig { name, config } => self.put_host_config(name, config),
+            ManagementChange::EditHostConfig { name, edit } => {
+                let edited = self.existing_host_config(&name)?.clone().edited(edit);
+                let config = edited.map_err(|error| invalid(&name, error))?;
+                self.put_host_config(name, config)
+            }
+            ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
+            ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
+            ManagementChange::RemoveOperator(name) => {
+                self.access.operators.remove(&name).ok_or(ManagementRejection::NoSuchOperator(name))?;
+                // The operator may have created an invitation, and could use it to return as a member.
+                self.invites = OrdMap::new();
+                Ok(())
+            }
+        }
+    }
+
+    fn put_host_config(&mut self, name: Name, config: HostConfig) -> Result<(), Rejection> {
+        config.check().map_err(|error| invalid(&name, error))?;
+        for server in config.all_servers() {
+            if let Server::Member(member) = server
+                && !self.members.contains_key(member)
+            {
+                return Err(Rejection::NoSuchMember(*member));
+            }
+        }
+        if self.access.host_config(&name).is_none() && self.access.host_configs.len() >= HOST_CONFIGS_MAX {
+            return Err(ManagementRejection::TooManyHostConfigs.into());
+        }
+        self.access.host_configs.insert(name, config);
+        Ok(())
+    }
+
+    fn delete_host_config(&mut self, name: &Name) -> Result<(), Rejection> {
+        self.existing_host_config(name)?;
+        if let Some((client, _)) = self.access.bindings().find(|(_, bound)| *bound == name) {
+            return Err(ManagementRejection::HostConfigInUse(name.clone(), client.clone()).into());
+        }
+        self.access.host_configs.remove(name);
+        Ok(())
+    }
+
+    fn bind_client(&mut self, client: ApplicationName, host_config: Option<Name>) -> Result<(), Rejection> {
+        if !self.applications.contains(&client) {
+            return Err(Rejection::NoSuchClient(client));
+        }
+        if let Some(name) = host_config {
+            self.existing_host_config(&name)?;
+            self.access.bindings.insert(client, name);
+        } else {
+            self.access.bindings.remove(&client);
+        }
+        Ok(())
+    }
+
+    fn existing_host_config(&self, name: &Name) -> Result<&HostConfig, ManagementRejection> {
+        self.access.host_config(name).ok_or_else(|| ManagementRejection::NoSuchHostConfig(name.clone()))
+    }
+}
+
+fn invalid(name: &Name, error: HostConfigError) -> ManagementRejection {
+    ManagementRejection::InvalidHostConfig(name.clone(), Box::new(error))
+}
+
+#[cfg(test)]
+pub(super) mod tests;

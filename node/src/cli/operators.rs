@@ -1,0 +1,42 @@
+//! Command line for operators on other machines, and for copying settings to another group.
+
+use clap::Subcommand;
+use keyraft_core::domain::Name;
+use std::path::PathBuf;
+
+/// Commands for operators.
+#[derive(Debug, Subcommand)]
+pub enum OperatorCommand {
+    /// Create a key and a certificate for --operator. They permit every command, including the use of keys
+    Add {
+        /// Name of the operator: 1 to 64 characters of a-z, 0-9 and '-'
+        name: Name,
+        /// Directory for the new files members.txt, key.pem, certificate.pem and authority.pem
+        #[arg(long, value_name = "FOLDER")]
+        out: PathBuf,
+    },
+    /// List operators with a certificate
+    List,
+    /// Revoke the access of an operator, and all open invitations
+    Remove {
+        /// Name of the operator
+        name: Name,
+    },
+}
+
+/// Commands for the settings of two groups.
+#[derive(Debug, Subcommand)]
+pub enum SettingsCommand {
+    /// Copy this group's options and host configurations to another group. Members are matched by name
+    Push {
+        /// Folder written by 'keyraft operator add' of the other group
+        #[arg(long, value_name = "FOLDER")]
+        to: PathBuf,
+        /// Also delete the host configurations that only the other group has
+        #[arg(long)]
+        mirror: bool,
+        /// Show the difference, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}

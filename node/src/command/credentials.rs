@@ -1,0 +1,169 @@
+//! Writes the folder of a new application or operator. The private key is created here and never sent.
+//!
+//! The key is stored before the group is asked, and gets its final name last. So a command that timed out or was
+//! interrupted can be repeated: it finds the pending key, and the group accepts the same name with the same key.
+
+use crate::encoding::{from_pem, to_pem};
+use crate::exit::{CommandError, Exit};
+use crate::member_client::unexpected_answer;
+use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_engine::transport::pki::{self, PkiError};
+use keyraft_protocol::{Answer, ApiError, RetryAdvice};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
+
+/// A key that waits for its certificate.
+pub(super) struct NewCredentials {
+    folder: PathBuf,
+    pending: PathBuf,
+    /// The file that says how the group is reached.
+    config_name: &'static str,
+    key: Zeroizing<Vec<u8>>,
+    /// True if an earlier command created the key, so that the group may know it.
+    is_resumed: bool,
+}
+
+impl NewCredentials {
+    /// Stores a new key for `owner`, or reads the one that an earlier command left.
+    pub fn begin(folder: &Path, owner: &str, config_name: &'static str) -> Result<Self, CommandError> {
+        if !folder.is_dir() {
+            fs::DirBuilder::new().mode(0o700).create(folder).map_err(|e| io_error("creating", folder, &e))?;
+        }
+        let pending = folder.join(format!("{owner}.pending-key.pem"));
+        let is_resumed = pending.exists();
+        let reserved = if is_resumed { vec![KEY] } else { vec![KEY, CERTIFICATE, AUTHORITY, config_name] };
+        if let Some(path) = reserved.iter().map(|name| folder.join(name)).find(|path| path.exists()) {
+            return Err(CommandError::usage(
+                format!("{} already exists, and may belong to another client or operator", path.display()),
+                "use another directory for --out",
+            ));
+        }
+        let key = if is_resumed { read_key(&pending)? } else { create_key(&pending)? };
+        Ok(Self { folder: folder.into(), pending, config_name, key, is_resumed })
+    }
+
+    /// The certificate request for the key.
+    pub fn signing_request(&self) -> Result<Vec<u8>, CommandError> {
+        pki::signing_request(&self.key).map_err(pki_error)
+    }
+
+    /// Completes the folder with the group's answer.
+    pub fn finish(self, answer: Result<Answer, ApiError>, config: &str) -> Result<(), CommandError> {
+        let [certificate, authority] = match answer {
+            Ok(Answer::Certified { certificate, authority }) => {
+                [certificate, authority].map(|der| to_pem("CERTIFICATE", &der))
+            }
+            Ok(other) => return Err(unexpected_answer(&other)),
+            Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.may_have_happened() => {
+                if !self.is_resumed {
+                    remove(&self.pending)?;
+                }
+                return Err(failure.into());
+            }
+            Err(failure) => {
+                let help = "run the same command again: it continues with the same key".into();
+                return Err(CommandError { help, ..failure.into() });
+            }
+        };
+        for (name, text) in
+            [(CERTIFICATE, &*certificate), (AUTHORITY, &*authority), (self.config_name, config)]
+        {
+            let path = self.folder.join(name);
+            if self.is_resumed && path.exists() {
+                remove(&path)?;
+            }
+            write_new(&path, text, 0o644)?;
+        }
+        fs::rename(&self.pending, self.folder.join(KEY)).map_err(|e| io_error("renaming", &self.pending, &e))
+    }
+}
+
+fn create_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    let key = pki::new_tls_key().map_err(pki_error)?;
+    write_new(path, &Zeroizing::new(to_pem("PRIVATE KEY", &key)), 0o600)?;
+    Ok(key)
+}
+
+/// A key that another user has placed there, or can read, must not get a certificate.
+fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    let mut pem = Zeroizing::new(Vec::new());
+    let metadata =
+        File::open(path).and_then(|mut file| file.read_to_end(&mut pem).and_then(|_| file.metadata()));
+    let metadata = metadata.map_err(|e| io_error("reading", path, &e))?;
+    let is_private = metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o077 == 0;
+    from_pem(&pem).map(|(_, key)| Zeroizing::new(key)).filter(|_| is_private).ok_or_else(|| {
+        let what = format!("{} is not a key that only this user can read", path.display());
+        CommandError::usage(what, "delete it, or use another directory for --out")
+    })
+}
+
+fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CommandError> {
+    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
+    let written = file.and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    });
+    written.map_err(|e| io_error("writing", path, &e))
+}
+
+fn remove(path: &Path) -> Result<(), CommandError> {
+    fs::remove_file(path).map_err(|e| io_error("deleting", path, &e))
+}
+
+fn io_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
+    CommandError::io(format_args!("{doing} {}", path.display()), error)
+}
+
+fn pki_error(error: PkiError) -> CommandError {
+    CommandError::new(Exit::Unexpected, error, "try again")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_protocol::FailureKind;
+    use std::os::unix::fs::PermissionsExt;
+
+    fn begin(folder: &Path) -> Result<NewCredentials, CommandError> {
+        NewCredentials::begin(folder, "client-web", "client.toml")
+    }
+
+    fn fail(folder: &Path, kind: FailureKind) -> Zeroizing<Vec<u8>> {
+        let new = begin(folder).expect("begins");
+        let key = new.key.clone();
+        new.finish(Err(ApiError::new(kind, "no")), "").expect_err("fails");
+        key
+    }
+
+    #[test]
+    fn command_is_repeated_with_the_same_key_after_a_timeout() {
+        let folder = tempfile::tempdir().expect("creates a directory");
+        let folder = folder.path();
+        let key = fail(folder, FailureKind::Deadline);
+        assert_eq!(fail(folder, FailureKind::Refused), key);
+        fs::write(folder.join(CERTIFICATE), "half written").expect("writes");
+        let answer = Answer::Certified { certificate: vec![1], authority: vec![2] };
+        begin(folder).expect("resumes").finish(Ok(answer), "").expect("completes");
+        assert_eq!(read_key(&folder.join(KEY)), Ok(key));
+        assert_eq!(fs::read_dir(folder).expect("lists").count(), 4);
+        assert!(begin(folder).is_err_and(|error| error.message.contains(KEY)), "a key is never overwritten");
+    }
+
+    #[test]
+    fn refused_command_leaves_no_key() {
+        let folder = tempfile::tempdir().expect("creates a directory");
+        fail(folder.path(), FailureKind::Refused);
+        assert_eq!(fs::read_dir(folder.path()).expect("lists").count(), 0);
+    }
+
+    #[test]
+    fn pending_key_that_others_can_read_is_refused() {
+        let folder = tempfile::tempdir().expect("creates a directory");
+        let pending = begin(folder.path()).expect("begins").pending;
+        fs::set_permissions(pending, fs::Permissions::from_mode(0o644)).expect("changes the mode");
+        assert!(begin(folder.path()).is_err_and(|error| error.message.contains("only this user")));
+    }
+}

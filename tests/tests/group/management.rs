@@ -1,0 +1,195 @@
+//! The commands for host configurations, operators on other machines, and `settings push`.
+
+use keyraft_client::operator_folder::OperatorFolder;
+use keyraft_client::{CallError, Connection};
+use keyraft_node::exit::Exit;
+use keyraft_protocol::{ClientRequest, FailureKind};
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use serde_json::{Value, json};
+use std::fs;
+
+/// Runs a command that must succeed at the first member.
+async fn run(group: &Group, line: &str) -> Value {
+    group.json(0, &line.split(' ').collect::<Vec<_>>()).await
+}
+
+async fn assert_fails(group: &Group, line: &str, exit: Exit, why: &str) {
+    let output = group.run(0, &line.split(' ').collect::<Vec<_>>()).await;
+    assert!(output.code == i32::from(exit.code()) && output.stderr.contains(why), "{line}: {output:?}");
+}
+
+/// Runs `client add` or `operator add`, and returns the new folder.
+async fn add(group: &Group, line: &str, folder: &str) -> String {
+    let folder = group.path(folder).display().to_string();
+    run(group, &format!("{line} --out {folder}")).await;
+    folder
+}
+
+#[tokio::test]
+async fn host_configuration_is_managed_with_commands() {
+    let _permit = acquire_group_permit().await;
+    let group = Group::form(&[Embedded; 2]).await;
+    let created = run(&group, "host-config create web --deadline 7s --enable-failover off").await;
+    assert_eq!(created["warnings"], json!(["no server is named, so the whole group serves"]));
+    for change in [
+        "add-cluster web paris",
+        "add-cluster web berlin",
+        "add-server web --cluster paris a",
+        "add-server web --cluster berlin m2",
+        "add-server web lb:1,2,3",
+        "add-server web b",
+        "remove-server web m2",
+        "move-cluster web berlin 1",
+        "set web --failback-delay 1m --connections-min 2 --description shops",
+    ] {
+        run(&group, &format!("host-config {change}")).await;
+    }
+    add(&group, "client add shop --host-config web", "shop").await;
+    assert_eq!(run(&group, "client list").await["clients"][0]["host_config"], "web");
+    for (change, exit, why) in [
+        ("create web", Exit::Refused, "already exists"),
+        ("add-server web m9", Exit::NotFound, "no member 'm9'"),
+        ("add-server web --cluster berlin a", Exit::Refused, "one cluster only"),
+        ("set web --request-timeout 7s", Exit::Refused, "must be below the deadline"),
+        ("remove-servers db", Exit::NotFound, "no host configuration 'db'"),
+        ("delete web", Exit::Refused, "the client 'shop' uses it"),
+    ] {
+        assert_fails(&group, &format!("host-config {change}"), exit, why).await;
+    }
+    let expected = r#"host configuration web
+  description: "shops"
+  failover threshold: 60 %
+  enable failover: off
+  request timeout: 2s
+  deadline: 7s
+  failback delay: 1m
+  connections: 2 to 20, in steps of 1
+  cluster 1, berlin: m2 ('b')
+  cluster 2, paris: m1 ('a')
+  plain servers: lb:1,2,3
+  clients: shop
+warning: the servers without a cluster are unused until 'keyraft host-config remove-clusters'
+"#;
+    assert_eq!(group.run(1, &["host-config", "show", "web"]).await.stdout, expected);
+
+    run(&group, "step-down --to m1").await;
+    run(&group, "member remove m2").await;
+    let shown = run(&group, "host-config remove-servers web").await;
+    assert_eq!(shown["warnings"], json!(["the cluster 'berlin' has no server, so it is never chosen"]));
+    assert_eq!(run(&group, "host-config remove-clusters web").await["clusters"], json!([]));
+    run(&group, "client set shop --no-host-config").await;
+    run(&group, "host-config delete web").await;
+    assert_eq!(run(&group, "host-config list").await, json!({"host_configs": []}));
+}
+
+#[tokio::test]
+async fn operator_manages_the_group_until_it_is_removed() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 3]).await;
+    let ann = add(&group, "operator add ann", "ann").await;
+    let members = group.status(0).await.members;
+    // The first member must know this operator when it returns.
+    assert_eq!(run(&group, "operator list").await["operators"][0]["operator"], "ann");
+    group.stop(0).await;
+    for command in
+        ["status", "option set weak_keys allow", "key create aes:256 --label k", "host-config create web"]
+    {
+        run(&group, &format!("--operator {ann} {command}")).await;
+    }
+    let bob = add(&group, &format!("--operator {ann} operator add bob"), "bob").await;
+    let explained = run(&group, &format!("--operator {bob} explain --client operator:ann")).await;
+    assert!(explained.to_string().contains("host-config create"), "{explained}");
+    assert_fails(&group, &format!("--operator {ann} check"), Exit::Usage, "--via").await;
+    let options = keyraft::ConnectOptions::new().operator(&ann).expect("reads the folder");
+    let session = keyraft::Group::connect_with(options).expect("connects");
+    session.host_config("web").await.expect("exists").add_member("b").await.expect("adds it");
+
+    // An open connection is refused from the next request on.
+    let credentials = OperatorFolder::read(ann.as_ref()).expect("reads the folder").credentials;
+    let mut open = Connection::open_remote(&members[1].address, &credentials, STEP_LIMIT).expect("connects");
+    run(&group, &format!("--operator {bob} operator remove ann")).await;
+    match open.call(&ClientRequest::Clients, STEP_LIMIT).expect_err("was removed") {
+        CallError::Failed(failure) => assert_eq!(failure.kind, FailureKind::Forbidden),
+        error => assert!(matches!(error, CallError::Lost(_)), "{error}"),
+    }
+
+    // A member that has missed the removal still accepts the connection, but executes nothing.
+    group.kill(1);
+    group.kill(2);
+    group.start(0).await;
+    let stale = format!("--operator {ann} --via {} --deadline 4", members[0].address);
+    assert_fails(&group, &format!("{stale} key list"), Exit::TryAgain, "no quorum confirms the operator")
+        .await;
+    group.start(1).await;
+    run(&group, "operator list").await;
+    assert_fails(&group, &format!("{stale} status"), Exit::Refused, "the operator 'ann'").await;
+}
+
+#[tokio::test]
+async fn other_certificates_do_not_make_an_operator() {
+    let _permit = acquire_group_permit().await;
+    let (group, other) = (Group::form(&[Embedded]).await, Group::form(&[Embedded]).await);
+    // All four have the same name.
+    let former = add(&group, "operator add ann", "former").await;
+    run(&group, "operator remove ann").await;
+    let current = add(&group, "operator add ann", "current").await;
+    let application = add(&group, "client add ann", "application").await;
+    let foreign = add(&other, "operator add ann", "foreign").await;
+    for (folder, exit, why) in [
+        (former, Exit::Refused, "is not one that this member knows"),
+        (application, Exit::Refused, "may not send this request"),
+        (foreign, Exit::Unreachable, "no member was reached"),
+    ] {
+        for file in ["members.txt", "authority.pem"] {
+            fs::copy(format!("{current}/{file}"), format!("{folder}/{file}")).expect("copies");
+        }
+        assert_fails(&group, &format!("--operator {folder} --deadline 3 operator list"), exit, why).await;
+    }
+    run(&group, &format!("--operator {current} operator list")).await;
+}
+
+#[tokio::test]
+async fn settings_are_pushed_to_another_group() {
+    let _permit = acquire_group_permit().await;
+    let (mut source, target) = (Group::form(&[Embedded; 2]).await, Group::form(&[Embedded]).await);
+    let folder = add(&target, "operator add ann", "ann").await;
+    // The variable selects the group, unless the command line names a member, as all further commands do.
+    let mut by_variable = std::process::Command::new(keyraft_tests::group::program());
+    by_variable.args(["host-config", "create", "old"]).env("KEYRAFT_OPERATOR", &folder);
+    assert!(by_variable.output().expect("runs").status.success());
+    source.environment.push(("KEYRAFT_OPERATOR".into(), folder.clone()));
+    for change in ["create db", "create web --deadline 9s", "add-server web b", "add-server web a"] {
+        run(&source, &format!("host-config {change}")).await;
+    }
+    run(&source, "option set weak_keys allow").await;
+    run(&target, "host-config create web").await;
+    add(&target, "client add shop --host-config old", "shop").await;
+    let names = async |group| {
+        let listed = run(group, "host-config list").await;
+        listed["host_configs"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .map(|config| config["name"].clone())
+            .collect::<Value>()
+    };
+
+    let push = format!("settings push --to {folder}");
+    assert_fails(&target, &push, Exit::Refused, "belongs to this group").await;
+    assert_fails(&source, &format!("{push} --mirror"), Exit::Refused, "the client 'shop' uses it").await;
+    let planned = run(&source, &format!("{push} --dry-run")).await;
+    assert_eq!(planned["changes"][1]["new"], json!(["deadline: 9s", "plain servers: m1 ('a')"]));
+    assert!(planned["warnings"].to_string().contains("has no member 'b'"), "{planned}");
+    assert_eq!(names(&target).await, json!(["old", "web"]));
+
+    assert_eq!(run(&source, &push).await["changes"], planned["changes"]);
+    assert_eq!(run(&source, &push).await["changes"], json!([]));
+    assert_eq!(run(&target, "option show").await["weak_keys"], "allow");
+    assert_eq!(names(&target).await, json!(["db", "old", "web"]));
+    assert_eq!(names(&source).await, json!(["db", "web"]));
+
+    run(&target, "client set shop --host-config web").await;
+    run(&source, &format!("{push} --mirror")).await;
+    assert_eq!(names(&target).await, json!(["db", "web"]));
+}
