@@ -24,5 +24,7 @@ mod socket; // the socket of a running member
 mod support;
 #[path = "fuzz/text.rs"]
 mod text; // text from users
+#[path = "fuzz/topology.rs"]
+mod topology; // what applications fetch and cache
 #[path = "fuzz/wire.rs"]
 mod wire; // data from members and clients

@@ -40,6 +40,8 @@ mod sites; // clusters of members
 mod standby; // standby members and recovery
 #[path = "group/telemetry.rs"]
 mod telemetry; // diagnostics
+#[path = "group/topology.rs"]
+mod topology; // applications with host configurations
 #[path = "group/under_load.rs"]
 mod under_load; // all faults under load
 #[path = "group/unresponsive.rs"]

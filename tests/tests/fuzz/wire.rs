@@ -149,6 +149,7 @@ pub fn client_requests() -> Vec<ClientRequest> {
             request: SlotRequest::Read(OBJECT),
             time_left_ms: 20_000,
         })),
+        ClientRequest::Topology { application: "web".parse().ok(), host_config: "sites".parse().ok() },
         ClientRequest::Coverage { after: None },
         ClientRequest::HealthReports,
         ClientRequest::Explain { client: Some("web".into()), last: 20 },

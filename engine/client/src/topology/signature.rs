@@ -60,5 +60,8 @@ pub fn verify(signed: &SignedTopology, authority: &[u8]) -> Result<Topology, Top
     if !(1..=limits::MEMBERS_MAX).contains(&topology.members.len()) {
         return Err(TopologyError::Invalid(format!("it lists {} members", topology.members.len())));
     }
+    if let Some(config) = &topology.host_config {
+        config.check().map_err(|error| TopologyError::Invalid(error.to_string()))?;
+    }
     Ok(topology)
 }
