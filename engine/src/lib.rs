@@ -7,6 +7,7 @@
 pub mod admission; // how a new member receives the SMK
 pub mod api; // requests: create, use and delete keys
 pub mod blocking; // blocking work
+pub mod distribution; // which member serves which process
 pub mod envelope; // how a wrapped key is transported and stored
 #[cfg(feature = "test-hooks")]
 pub mod fuzz_api; // decoders, for fuzz targets only

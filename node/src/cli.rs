@@ -272,6 +272,15 @@ pub enum Member {
         /// 0 to 255. The lowest value is preferred. The default is 128
         priority: u8,
     },
+    /// Set a member's share of new processes in service mode 'distributed'
+    Weight {
+        /// Id of the member
+        #[arg(value_parser = member_id)]
+        member: MemberId,
+        /// 0 to 1000. The default is 1. With 0, it gets calls only while no other member is healthy
+        #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(limits::WEIGHT_MAX)))]
+        weight: u32,
+    },
 }
 
 /// Commands for the options of the group.
@@ -284,7 +293,8 @@ pub enum Options {
     /// for no limit), primary_override true|false (compare priority before uptime when the primary is
     /// selected), uptime_margin_s 0 to 86400 (uptimes that differ by at most this much count as equal),
     /// direct_changes undo|adopt, weak_keys refuse|allow (1,024-bit RSA keys), service_mode
-    /// balanced|active-passive (all active members use keys, or only the primary)
+    /// balanced|active-passive|distributed (applications select members, only the primary serves, or members
+    /// distribute calls), distribution source|fewest-connections|round-robin, session_pickup true|false
     Set {
         /// Name of the option
         name: String,

@@ -102,6 +102,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Settings(_) => "settings",
         Answer::Operators(_) => "operators",
         Answer::Synchronized { .. } => "a comparison",
+        Answer::Callers(_) => "callers",
         Answer::HealthReports(_) => "health reports",
         Answer::Operations { .. } => "operations",
         Answer::ComparedAndSet(_) => "a compare-and-set",

@@ -132,6 +132,7 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
             "address": m.address,
             "voter": m.voter,
             "priority": m.priority,
+            "weight": m.weight,
             "primary": status.primary == Some(m.member),
             "duty": m.serving_role.to_string(),
             "in_sync": m.in_sync,
@@ -320,6 +321,7 @@ mod tests {
             serving_role: if in_sync { ServingRole::Active } else { ServingRole::Standby },
             awaits_operator: false,
             priority: PRIORITY_DEFAULT,
+            weight: 1,
         };
         GroupStatus {
             answered_by: MemberId(1),

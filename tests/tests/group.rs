@@ -34,6 +34,8 @@ mod mixed; // different tokens in one group
 mod recovery; // the offline recovery key
 #[path = "group/secrets.rs"]
 mod secrets; // no plaintext keys
+#[path = "group/service_modes.rs"]
+mod service_modes; // active-passive and distributed
 #[path = "group/sites.rs"]
 mod sites; // clusters of members
 #[path = "group/standby.rs"]

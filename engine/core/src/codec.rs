@@ -51,12 +51,18 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// Encodes a secret. The buffer is allocated once with its final length, because growing it would leave
 /// copies in memory.
 pub fn encode_secret<T: Serialize>(value: &T) -> Result<Zeroizing<Vec<u8>>, CodecError> {
-    let encode_error = |e: bincode::error::EncodeError| CodecError::Encode(e.to_string());
-    let mut size = SizeWriter::default();
-    bincode::serde::encode_into_writer(value, &mut size, config()).map_err(encode_error)?;
-    let mut bytes = Zeroizing::new(vec![FORMAT_VERSION; 1 + size.bytes_written]);
-    bincode::serde::encode_into_slice(value, &mut bytes[1..], config()).map_err(encode_error)?;
+    let mut bytes = Zeroizing::new(vec![FORMAT_VERSION; 1 + encoded_len(value)?]);
+    bincode::serde::encode_into_slice(value, &mut bytes[1..], config())
+        .map_err(|e| CodecError::Encode(e.to_string()))?;
     Ok(bytes)
+}
+
+/// The length of a value's encoding without the format version, bytes.
+pub fn encoded_len<T: Serialize>(value: &T) -> Result<usize, CodecError> {
+    let mut size = SizeWriter::default();
+    bincode::serde::encode_into_writer(value, &mut size, config())
+        .map_err(|e| CodecError::Encode(e.to_string()))?;
+    Ok(size.bytes_written)
 }
 
 /// Decodes a value of at most `limit` bytes. Never allocates more than the input implies.

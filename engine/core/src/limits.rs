@@ -465,6 +465,29 @@ pub const RETRY_BUDGET_MAX: f64 = 100.0;
 /// Maximum weight of a member.
 pub const WEIGHT_MAX: u32 = 1000;
 
+// Service modes.
+
+/// How long a passive member waits for an earlier one to take over. That one may still hear the primary.
+pub const TAKEOVER_WAIT_MAX: Duration = Duration::from_millis(2_700);
+/// Weight of a member unless an operator sets one.
+pub const WEIGHT_DEFAULT: u32 = 1;
+/// Entries in a member's source table.
+pub const SOURCES_MAX: usize = 100_000;
+/// How long such an entry lasts after its last use.
+pub const SOURCE_LIFE: Duration = Duration::from_secs(10 * 60);
+/// With session pickup, a source that is older than this keeps its member when another member distributes.
+pub const PICKUP_AGE: Duration = Duration::from_secs(30);
+/// How often an entry that is in use is sent to the other members again.
+pub const PICKUP_REFRESH: Duration = Duration::from_secs(60);
+/// What a member sends for session pickup to all others together, bytes per second.
+pub const PICKUP_BYTES_PER_SECOND: usize = 1_000_000;
+/// Entries in one request of session pickup, bytes.
+pub const PICKUP_BATCH_MAX_BYTES: usize = 32 * 1024;
+/// Processes that a member counts for `status`.
+pub const CALLERS_MAX: usize = 16_384;
+/// How long a process is counted after its last use of a key.
+pub const CALLER_LIFE: Duration = Duration::from_secs(60);
+
 // Isolated members: leases of the fence, and a new cluster started with `force-quorum`.
 
 /// How often a member of a group with fencing asks the primary for a lease.

@@ -131,6 +131,15 @@ pub enum ClientRequest {
     },
     /// Reads or changes host configurations and operators.
     Management(Box<ManagementRequest>),
+    /// Sets a member's share of the sources in service mode `distributed`.
+    SetWeight {
+        /// The member.
+        member: MemberId,
+        /// Its weight. With 0, it gets calls only while no other member is healthy.
+        weight: u32,
+    },
+    /// Asks which members serve the processes of each client.
+    Callers,
 }
 
 impl ClientRequest {
@@ -170,6 +179,7 @@ impl ClientRequest {
             | Self::Synchronize
             | Self::Check
             | Self::Clients
+            | Self::Callers
             | Self::HealthReports
             | Self::Explain { .. } => InDoubt::Nothing,
             Self::Invite { .. }
@@ -183,6 +193,7 @@ impl ClientRequest {
             | Self::AddClient { .. }
             | Self::RemoveClient(_)
             | Self::SetServingRole { .. }
+            | Self::SetWeight { .. }
             | Self::SetPriority { .. }
             | Self::Adopt(_) => InDoubt::Creation,
         }
@@ -297,6 +308,8 @@ pub enum Answer {
     Settings(Box<GroupSettings>),
     /// The answer to [`ManagementRequest::Operators`]: each operator with the key of its certificate.
     Operators(Vec<(Name, Fingerprint)>),
+    /// The answer to Callers.
+    Callers(super::service::Callers),
 }
 
 /// The action of `synchronize` for one object on one member.
@@ -378,6 +391,8 @@ pub struct MemberStatus {
     pub awaits_operator: bool,
     /// Its priority as primary. The lowest value is preferred.
     pub priority: u8,
+    /// Its weight in service mode `distributed`.
+    pub weight: u32,
 }
 
 /// An object with its readable attributes.

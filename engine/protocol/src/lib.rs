@@ -12,6 +12,7 @@ mod management; // host configurations and operators
 mod member; // requests between members
 mod retired; // requests that are no longer supported
 mod secret_bytes; // secrets in requests
+mod service; // who serves which callers
 mod slot; // requests to the virtual slot
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
@@ -28,6 +29,9 @@ pub use member::{
 };
 pub use retired::{CreateKey, Deletion, ImportKey, KeyTemplate, UseRequest};
 pub use secret_bytes::SecretBytes;
+pub use service::{
+    Callers, ClientProcesses, ElectionRank, SeenProcesses, ServiceState, SourceBatch, SourceEntry,
+};
 pub use slot::{
     Change, CreateMethod, CreatedObject, KeyRef, OperatorCall, Persistence, PinMark, PinState, Principal,
     Role, Sealed, SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
@@ -87,7 +91,7 @@ pub enum Channel {
     /// Everything else: reports, forwarded requests, clients, joins.
     Calls,
     /// An application's calls to the virtual slot, one at a time, each answered on the connection's own
-    /// thread.
+    /// thread. Between members: the calls that they relay, which must not delay reports and leases.
     Slot,
     /// A member with a new token that requests the group's keys. It cannot prove that it has the envelope key
     /// yet, so no other request is accepted.

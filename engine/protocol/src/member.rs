@@ -2,7 +2,10 @@
 
 use super::client::ClientRequest;
 use super::join::JoinRequest;
+use super::service::{SeenProcesses, ServiceState, SourceBatch};
+use super::slot::SlotCall;
 use super::telemetry::{Compared, ComparisonTotals, TokenHealth};
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId, Version};
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +32,8 @@ pub enum MemberRequest {
     RejoinWithNewToken(Box<JoinRequest>),
     /// Asks for the objects that this member could not import or delete: object, reason, attempts.
     Failures,
-    /// A standby member asks whether this member serves as an active one.
-    ServesActive,
+    /// Asks whether this member serves.
+    ServiceState,
     /// Requests a full comparison with a state of at least this index.
     Compare(LogIndex),
     /// An operator has selected the receiver as primary, in this term.
@@ -56,6 +59,12 @@ pub enum MemberRequest {
     },
     /// Asks for the member list: an unknown member calls the sender, whose state may be old.
     Roster,
+    /// An application's use of a key, for which the sender has selected this member.
+    Relay(Box<SlotCall>),
+    /// Entries of the sender's source table, for session pickup.
+    Sources(SourceBatch),
+    /// Asks for the processes that this member has served recently.
+    Callers,
 }
 
 /// The kinds of Raft requests.
@@ -149,15 +158,14 @@ pub enum MemberAnswer {
     Acknowledged,
     /// The answer to ReadIndex.
     ReadIndex(LogIndex),
-    /// The answer to Forward.
+    /// The answer to Forward and Relay.
     Forwarded(Box<super::client::Answer>),
     /// The answer to RejoinWithNewToken.
     RejoinWithNewToken(Box<super::join::JoinAnswer>),
     /// The answer to Failures: object, reason, attempts.
     Failures(Vec<(ObjectId, String, u32)>),
-    /// The answer to ServesActive: true if the member is active, in sync and may use keys now, and its token
-    /// works.
-    ServesActive(bool),
+    /// The answer to ServiceState.
+    ServiceState(ServiceState),
     /// The answer to Compare.
     Compared(Comparison),
     /// The answer to Report: the order in which members start an election when the primary is lost.
@@ -170,4 +178,11 @@ pub enum MemberAnswer {
     Operations(Vec<super::telemetry::Operation>),
     /// The answer to Roster.
     Roster(super::join::Roster),
+    /// The answer to Sources.
+    SourcesStored {
+        /// When this member's process started. Entries are lost with the process.
+        started: UnixMillis,
+    },
+    /// The answer to Callers.
+    Callers(Vec<SeenProcesses>),
 }

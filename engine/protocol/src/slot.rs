@@ -8,7 +8,7 @@ use super::topology::TopologyHint;
 use cryptoki_sys::{CKF_DERIVE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ClientId, ClusterEpoch, Envelope, Generation, GroupId, LogIndex, Mechanism,
-    MechanismInfo, MemberId, ObjectId, RequestId, SessionObjectId, UseKind,
+    MechanismInfo, MemberId, ObjectId, RequestId, ServiceMode, SessionObjectId, UseKind,
 };
 pub use keyraft_core::domain::{Principal, Role};
 use keyraft_core::limits;
@@ -74,6 +74,23 @@ impl SlotCall {
     /// Sets how long the caller still waits.
     pub fn set_time_left(&mut self, left: Duration) {
         self.time_left_ms = time_left_ms(left);
+    }
+
+    /// True if an application uses a key of the group or of its session, or creates a session object: the work
+    /// that the service mode assigns to members.
+    pub fn is_use_by_application(&self) -> bool {
+        let is_use = matches!(
+            self.request,
+            SlotRequest::Use { .. }
+                | SlotRequest::Wrap { .. }
+                | SlotRequest::Create { keep: Persistence::Session, .. }
+        );
+        is_use && !self.to_member_slot && !self.who.is_operator()
+    }
+
+    /// True if the member that receives this call from its application distributes it.
+    pub fn is_distributed_in(&self, mode: ServiceMode) -> bool {
+        mode == ServiceMode::Distributed && !self.ranked && self.is_use_by_application()
     }
 }
 

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct MemberHealthReport {
     /// The reason why it does not use keys now. None if it does.
     pub refuses: Option<String>,
+    /// True if it uses keys now. False for a waiting standby member too, which gives no reason.
+    pub serves: bool,
     /// The health of its token.
     pub token: TokenHealth,
     /// The index that its reconciler has reached.

@@ -55,6 +55,7 @@ impl Core {
                     serving_role: self.current_role(state, member, row),
                     awaits_operator: row.awaits_operator(&state.options()),
                     priority: row.priority,
+                    weight: state.access().weight(member),
                 })
                 .collect();
             let active = state.objects().filter(|(_, row)| row.phase == Phase::Active).count();

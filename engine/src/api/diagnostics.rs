@@ -59,6 +59,7 @@ impl Core {
         };
         MemberHealthReport {
             refuses: self.refusal_reason(),
+            serves: self.check_may_use_keys().is_ok(),
             token: self.local.progress.token(),
             reached: self.local.progress.reached(),
             reconcile_failures: self.local.progress.reconcile_failures().len() as u64,

@@ -1,6 +1,7 @@
 //! Converts errors of Raft and of the token into errors for the caller.
 
 use crate::raft::ConsensusError;
+use crate::transport::LinkError;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_token::{TokenError, TokenErrorCause};
@@ -37,4 +38,14 @@ pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
         TokenErrorCause::Limit => FailureKind::Busy,
     };
     ApiError::new(kind, format!("{me}: {error}"))
+}
+
+/// Converts an error of a connection into an error for the caller.
+pub(super) fn link_failure(to: &str, error: &LinkError) -> ApiError {
+    let kind = match error {
+        LinkError::Unreachable(_) | LinkError::Refused(_) => FailureKind::NotPrimary { primary: None },
+        LinkError::Lost => FailureKind::MemberLost,
+        LinkError::Deadline => FailureKind::Deadline,
+    };
+    ApiError::new(kind, format!("{to} does not answer: {error}"))
 }

@@ -4,9 +4,11 @@
 mod admin; // requests of operators
 mod admission; // admits new members
 mod authorization; // what each kind of client may do
+mod callers; // counts the processes that members serve
 mod create; // creates objects
 mod delete; // deletes objects, and waits until a change is finalized
 mod diagnostics; // the status of all members, and recent operations
+mod distributor; // sends uses of keys where the service mode wants them
 mod evict; // removes members whose data was rolled back
 mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
@@ -26,13 +28,16 @@ mod peer_rosters; // recognizes members that joined while this one was away
 mod primary; // the tasks of the primary
 mod read; // lists and reads objects
 mod rejoin; // decides when members are readmitted to the in-sync set (pure)
+mod relay; // one attempt of a relayed call
 mod routing; // sends a request to a member that can execute it
+mod session_pickup; // copies the source table to the other members
 mod slot; // requests to the virtual slot
 mod standby; // the tasks of a standby member
 mod synchronize; // compares the replicated state with all tokens
 mod topology; // what applications fetch
 
 pub use admission::{Joins, authority_context};
+pub use distributor::Distributor;
 pub use evict::evict_rolled_back_members;
 pub use failures::{consensus_failure, token_failure};
 pub use leader_monitor::monitor_leader;
@@ -42,6 +47,7 @@ pub use operation_log::OperationLog;
 pub(crate) use peer_rosters::roster_of;
 pub use peer_rosters::{PeerRosters, update_peer_rosters};
 pub use primary::run_primary;
+pub use session_pickup::maintain_process_tables;
 pub use slot::Logins;
 pub use standby::run_standby;
 
@@ -97,6 +103,8 @@ pub struct Core {
     pub readiness: Readiness,
     /// What this member needs while it is the primary.
     pub primary: PrimaryState,
+    /// What this member needs to distribute calls.
+    pub distributor: Distributor,
     /// What this member needs to admit others.
     pub admission: Admission,
     /// The changes to this member's own slot.
@@ -145,6 +153,8 @@ pub struct Readiness {
     pub silent_since: Mutex<Option<std::time::Instant>>,
     /// True while this standby member serves, because no active one does.
     pub standby_serves: AtomicBool,
+    /// In active-passive mode: the other member that was last heard to serve.
+    pub serving_member: Mutex<Option<MemberId>>,
 }
 
 impl Readiness {
@@ -157,6 +167,7 @@ impl Readiness {
             fencing: FencingState::default(),
             silent_since: Mutex::default(),
             standby_serves: AtomicBool::new(false),
+            serving_member: Mutex::default(),
         }
     }
 }
@@ -368,7 +379,12 @@ impl Core {
                     reconcile_failures.map(|(id, (why, tries))| (id, why, tries)).collect(),
                 ))
             }
-            MemberRequest::ServesActive => Ok(MemberAnswer::ServesActive(self.serves_active())),
+            MemberRequest::ServiceState => Ok(MemberAnswer::ServiceState(self.service_state())),
+            MemberRequest::Relay(call) => {
+                Ok(MemberAnswer::Forwarded(Box::new(self.execute_relayed(*call).await?)))
+            }
+            MemberRequest::Sources(batch) => self.store_sources(&batch),
+            MemberRequest::Callers => Ok(MemberAnswer::Callers(self.own_callers())),
             MemberRequest::Compare(index) => Ok(MemberAnswer::Compared(self.compare_here(index).await?)),
             MemberRequest::ResolveLocalChanges => {
                 Ok(MemberAnswer::LocalChangesResolved(self.resolve_local_changes().await))
@@ -492,7 +508,7 @@ impl Core {
                 FailureKind::Internal,
                 format!("{} sent an unexpected answer", self.named(to)),
             )),
-            Err(error) => Err(routing::link_failure(&self.named(to), &error)),
+            Err(error) => Err(failures::link_failure(&self.named(to), &error)),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Core;
 use super::in_sync_set::truncated;
+use crate::distribution::CallerTable;
 use crate::telemetry::metrics::Pending;
 use crate::telemetry::{Kind, LogThrottle, Metrics, OperationResult, Ring};
 use keyraft_core::clock::UnixMillis;
@@ -26,6 +27,8 @@ pub struct OperationLog {
     pub started: UnixMillis,
     /// The latest operations of clients.
     pub(super) recent_operations: Ring<LoggedOperation>,
+    /// The processes that it has served recently.
+    pub(super) callers: Mutex<CallerTable>,
     /// Operations per second over the last few seconds.
     pub(super) rate: Mutex<f64>,
     /// Whether each member is in sync, and since when this member has observed that.
@@ -55,6 +58,7 @@ impl OperationLog {
             metrics: Arc::default(),
             started,
             recent_operations: Ring::new(limits::EXPLAIN_MAX),
+            callers: Mutex::default(),
             rate: Mutex::default(),
             known_members: Mutex::default(),
             removed: Ring::new(limits::REMOVED_MEMBERS_MAX),
@@ -112,6 +116,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::InviteStandby { .. } => admin("member add-standby"),
         ClientRequest::SetServingRole { .. } => admin("member duty"),
         ClientRequest::RecoverMember(_) => admin("member recover"),
+        ClientRequest::SetWeight { .. } => admin("member weight"),
         ClientRequest::SetPriority { .. } => admin("member priority"),
         ClientRequest::Adopt(_) => admin("adopt"),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
@@ -121,6 +126,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         | ClientRequest::Coverage { .. }
         | ClientRequest::Check
         | ClientRequest::Clients
+        | ClientRequest::Callers
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. } => return None,
     })
@@ -220,12 +226,8 @@ impl Core {
         request: ClientRequest,
     ) -> Result<Answer, ApiError> {
         let mut by = self.me;
-        // If this member crashes too, its log shows which request caused it.
-        if let ClientRequest::Slot(call) = &request
-            && call.members_lost > 0
-        {
-            let text = "a member was lost while it handled this request, which is now retried here";
-            self.warn_of_loss(&client, slot_call_info(call), text);
+        if let ClientRequest::Slot(call) = &request {
+            self.warn_if_repeated_after_loss(&client, call);
         }
         let Some(info) = operation_info(&request) else { return self.client(request, &mut by).await };
         let running = self.start_operation(info);
@@ -239,6 +241,14 @@ impl Core {
         }
         self.finish_operation(running, client, by, &result);
         result
+    }
+
+    /// Logs a call under which a member was lost. If this member crashes too, its log shows the cause.
+    pub(super) fn warn_if_repeated_after_loss(&self, client: &Principal, call: &SlotCall) {
+        if call.members_lost > 0 {
+            let text = "a member was lost while it handled this request, which is now retried here";
+            self.warn_of_loss(client, slot_call_info(call), text);
+        }
     }
 
     /// Logs a request under which members were lost, at most once in a while. The number of losses is the

@@ -1,6 +1,7 @@
 //! Routes a request to a member that can execute it, and retries after an error if the error allows it, until
 //! the deadline.
 
+use super::failures::link_failure;
 use super::fallback::count_loss;
 use super::{Core, slot};
 use crate::raft::Leadership;
@@ -37,6 +38,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::InviteStandby { .. }
         | ClientRequest::SetServingRole { .. }
         | ClientRequest::RecoverMember(_)
+        | ClientRequest::SetWeight { .. }
         | ClientRequest::SetPriority { .. }
         | ClientRequest::Adopt(_)
         | ClientRequest::CompareAndSet(_)
@@ -48,6 +50,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::Synchronize
         | ClientRequest::Recover
         | ClientRequest::Clients
+        | ClientRequest::Callers
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. }
         | ClientRequest::Slot(_)
@@ -90,7 +93,7 @@ impl Core {
             return self.execute_on_member_slot(call).await;
         }
         if !slot::is_change(&call.request) {
-            return self.execute_or_forward(call, by).await;
+            return self.execute_by_service_mode(call, by).await;
         }
         let result = match call.request {
             SlotRequest::Login { .. } => self.login_anywhere(Box::new(call)).await,
@@ -148,6 +151,10 @@ impl Core {
             ClientRequest::RemoveClient(name) => self.propose_simple(Command::RemoveClient { name }).await,
             ClientRequest::Management(request) => self.execute_management(*request).await,
             ClientRequest::Clients => self.clients().await,
+            ClientRequest::SetWeight { member, weight } => {
+                self.propose_simple(Command::SetWeight { member, weight }).await
+            }
+            ClientRequest::Callers => Ok(self.callers().await),
             ClientRequest::SetPriority { member, priority } => {
                 self.propose_simple(Command::SetPriority { member, priority }).await
             }
@@ -335,14 +342,4 @@ impl Core {
 /// True for an application's request under which a member was lost before it arrived here.
 fn has_lost_members(request: &ClientRequest) -> bool {
     matches!(request, ClientRequest::Slot(call) if call.members_lost > 0)
-}
-
-/// Converts an error of a connection into an error for the caller.
-pub(super) fn link_failure(to: &str, error: &LinkError) -> ApiError {
-    let kind = match error {
-        LinkError::Unreachable(_) | LinkError::Refused(_) => FailureKind::NotPrimary { primary: None },
-        LinkError::Lost => FailureKind::MemberLost,
-        LinkError::Deadline => FailureKind::Deadline,
-    };
-    ApiError::new(kind, format!("{to} does not answer: {error}"))
 }

@@ -1,14 +1,19 @@
 //! Standby members: they have all keys and use them only while no active member serves. Each standby member
 //! finds this out by itself by asking the others, because it has to work without a primary and without a
-//! quorum. With the option `service_mode = active-passive`, all members except for the primary are on standby.
+//! quorum. With the option `service_mode = active-passive`, all members except for the primary are on standby,
+//! and [`Takeover`] decides which of them serves.
 
 use super::Core;
+use crate::leadership::Takeover;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::{MemberId, ServiceMode, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, Channel, FailureKind, MemberAnswer, MemberRequest, Request, Response};
+use keyraft_protocol::{
+    ApiError, Channel, ElectionRank, FailureKind, MemberAnswer, MemberRequest, Request, Response,
+    ServiceState,
+};
 use keyraft_state::{Member, State, SyncState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,11 +74,6 @@ impl ActiveMemberTracker {
         }
     }
 
-    /// True if this member has been asking for as long as a member may be silent.
-    fn has_waited(&self, now: Instant) -> bool {
-        self.since.is_some_and(|since| now.saturating_duration_since(since) >= limits::MEMBER_DEAD)
-    }
-
     /// True if none of these members serves, as far as this member knows.
     fn is_alone(&self, actives: &BTreeSet<MemberId>, now: Instant) -> bool {
         let Some(since) = self.since else { return false };
@@ -91,8 +91,6 @@ struct OtherMembers {
     all: BTreeSet<MemberId>,
     /// Those that are in sync, and may serve as active members.
     actives: BTreeSet<MemberId>,
-    /// In active-passive mode, the primary, which is the only active member. It changes with each election.
-    primary: Option<Option<MemberId>>,
 }
 
 /// Keeps `Readiness::standby_serves` up to date while this member is on standby, until `stop`.
@@ -101,38 +99,44 @@ pub async fn run_standby(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut tracker = ActiveMemberTracker::default();
     let mut answers = FuturesUnordered::new();
-    let mut last_primary = None;
+    let mut takeover: Option<Takeover> = None;
+    let mut was_primary = false;
     while !*stop.borrow() {
         tokio::select! {
             _ = tick.tick() => {}
-            Some((member, serves)) = answers.next() => tracker.note(member, serves, core.clock.now()),
+            Some((member, answer)) = answers.next() => {
+                let (answer, now): (Option<ServiceState>, _) = (answer, core.clock.now());
+                tracker.note(member, answer.map(|state| state == ServiceState::Active), now);
+                if let Some((takeover, state)) = takeover.as_mut().zip(answer) {
+                    takeover.note(member, state, now);
+                }
+            }
             _ = stop.changed() => return,
         }
+        let is_active_passive =
+            core.state.read(|state| state.options().service_mode == ServiceMode::ActivePassive);
         let Some(mut others) = core.if_standby() else {
-            core.readiness.standby_serves.store(false, Ordering::Relaxed);
-            tracker = ActiveMemberTracker::default();
+            was_primary = is_active_passive && core.consensus.leadership().borrow().leader == Some(core.me);
+            core.readiness.standby_serves.store(was_primary, Ordering::Relaxed);
+            (tracker, takeover) = (ActiveMemberTracker::default(), None);
             answers.clear();
             continue;
         };
-        if last_primary != others.primary {
-            // What the members have answered before says nothing about the new primary.
-            last_primary = others.primary;
-            tracker = ActiveMemberTracker::default();
-            answers.clear();
-        }
         let now = core.clock.now();
         for member in tracker.due(&others.all, now) {
             let core = core.clone();
-            answers.push(async move { (member, core.serves_active_at(member).await) });
+            answers.push(async move { (member, core.service_state_of(member).await) });
         }
-        if others.primary.is_none() {
+        let serves = if is_active_passive {
+            takeover.get_or_insert_with(|| Takeover::new(was_primary, now)).decide(core.election_rank(), now)
+        } else {
+            (takeover, was_primary) = (None, false);
             // If a machine reports that no process listens, there is nothing to wait for.
             others.actives.retain(|member| !core.links.is_absent(*member));
-        }
-        // In active-passive mode, an election usually takes less time than a member may be silent.
-        let is_election_over = others.primary.is_none() || tracker.has_waited(now);
-        let alone = is_election_over && tracker.is_alone(&others.actives, now);
-        match (core.readiness.standby_serves.swap(alone, Ordering::Relaxed), alone) {
+            tracker.is_alone(&others.actives, now)
+        };
+        *core.readiness.serving_member.lock() = takeover.as_ref().and_then(Takeover::serving_member);
+        match (core.readiness.standby_serves.swap(serves, Ordering::Relaxed), serves) {
             (false, true) => {
                 warn!(
                     code = Event::StandbyActivated.code(), member = %core.me,
@@ -154,7 +158,7 @@ impl Core {
     /// The role of a member now. In active-passive mode it depends on who is the primary.
     pub(super) fn current_role(&self, state: &State, member: MemberId, row: &Member) -> ServingRole {
         match state.options().service_mode {
-            ServiceMode::Balanced => row.serving_role,
+            ServiceMode::Balanced | ServiceMode::Distributed => row.serving_role,
             ServiceMode::ActivePassive if self.consensus.leadership().borrow().leader == Some(member) => {
                 ServingRole::Active
             }
@@ -164,18 +168,20 @@ impl Core {
 
     /// The in-sync members in the order in which they are asked to use a key: those that are active now first.
     pub(super) fn in_serving_order(&self) -> Vec<MemberId> {
+        let serving = *self.readiness.serving_member.lock();
         self.state.read(|state| {
             let is_in_sync = |(_, row): &(MemberId, &Member)| row.sync_state == SyncState::InSync;
             let mut members: Vec<_> = state.members().filter(is_in_sync).collect();
             let roles = |id, row: &Member| [self.current_role(state, id, row), row.serving_role];
-            members.sort_by_key(|(id, row)| roles(*id, row).map(|role| role == ServingRole::Standby));
+            members.sort_by_key(|(id, row)| {
+                (Some(*id) != serving, roles(*id, row).map(|role| role == ServingRole::Standby))
+            });
             members.into_iter().map(|(id, _)| id).collect()
         })
     }
 
     /// None if this member is not a standby member.
     fn if_standby(&self) -> Option<OtherMembers> {
-        let primary = self.consensus.leadership().borrow().leader;
         self.state.read(|state| {
             let role = |member: MemberId, row: &Member| self.current_role(state, member, row);
             state.member(self.me).filter(|row| role(self.me, row) == ServingRole::Standby)?;
@@ -186,29 +192,54 @@ impl Core {
             Some(OtherMembers {
                 all: others().map(|(id, _)| id).collect(),
                 actives: others().filter(is_active).map(|(id, _)| id).collect(),
-                primary: (state.options().service_mode == ServiceMode::ActivePassive).then_some(primary),
             })
         })
     }
 
-    /// Asks a member whether it serves as an active one. None if it does not answer.
-    async fn serves_active_at(&self, member: MemberId) -> Option<bool> {
-        let request = Request::Member(MemberRequest::ServesActive);
+    /// In active-passive mode: the other members that may serve now. Raft knows a new primary first.
+    pub(super) fn probably_serving(&self) -> Vec<MemberId> {
+        let leader = self.consensus.leadership().borrow().leader;
+        let primary = leader.filter(|leader| *leader != self.me && self.has_primary_contact());
+        let heard = self.readiness.serving_member.lock().filter(|member| Some(*member) != primary);
+        primary.into_iter().chain(heard).collect()
+    }
+
+    /// Asks a member whether it serves. None if it does not answer.
+    async fn service_state_of(&self, member: MemberId) -> Option<ServiceState> {
+        let request = Request::Member(MemberRequest::ServiceState);
         match self.links.call(member, Channel::Heartbeat, request, limits::MEMBER_DEAD).await {
-            Ok(Response::Member(MemberAnswer::ServesActive(serves))) => Some(serves),
-            Ok(Response::Failed(_)) => Some(false),
+            Ok(Response::Member(MemberAnswer::ServiceState(state))) => Some(state),
+            Ok(Response::Failed(_)) => Some(ServiceState::Unable),
             Ok(_) | Err(_) => None,
         }
     }
 
-    /// True if this member serves as an active one. A standby member that serves answers false, because other
-    /// standby members would stop serving otherwise.
-    pub(super) fn serves_active(&self) -> bool {
+    /// Whether this member serves.
+    pub(super) fn service_state(&self) -> ServiceState {
         let is_active = self.state.read(|state| {
             let row = state.member(self.me);
             row.is_some_and(|row| self.current_role(state, self.me, row) == ServingRole::Active)
         });
-        is_active && self.check_may_use_keys().is_ok()
+        match self.check_may_use_keys() {
+            Ok(()) if is_active => ServiceState::Active,
+            Ok(()) => ServiceState::TakenOver(self.election_rank()),
+            Err(failure) if failure.kind == FailureKind::Standby => {
+                ServiceState::Waiting(self.election_rank())
+            }
+            Err(_) => ServiceState::Unable,
+        }
+    }
+
+    fn election_rank(&self) -> ElectionRank {
+        let position = self.primary.ranking.lock().iter().position(|member| *member == self.me);
+        let row = self.state.read(|state| state.member(self.me).map(|row| (row.serving_role, row.priority)));
+        let (role, priority) = row.unwrap_or((ServingRole::Standby, u8::MAX));
+        ElectionRank {
+            standby: role == ServingRole::Standby,
+            position: position.and_then(|position| u8::try_from(position).ok()).unwrap_or(u8::MAX),
+            priority,
+            member: self.me,
+        }
     }
 
     /// Refuses to use keys at a standby member while an active one serves.

@@ -3,11 +3,13 @@
 pub mod candidates; // the latest reports of the members
 pub mod election; // compares candidates
 pub mod leader_history; // prevents transfers to a member that has just lost the leadership
+pub mod takeover; // decides which passive member serves without a primary
 pub mod transfer_policy; // decides when the primary transfers the leadership
 pub mod voters; // decides which members vote
 
 pub use candidates::CandidateTable;
 pub use election::{Candidate, Rule, ranking, winner};
 pub use leader_history::{LeaderHistory, LeaderTransfer};
+pub use takeover::Takeover;
 pub use transfer_policy::TransferPolicy;
 pub use voters::{ClusterView, Step, next_step};

@@ -6,9 +6,9 @@ use super::{
     setup_attempt,
 };
 use crate::api::{
-    Admission, Core, Joins, LocalObjects, Logins, NodeHealth, OperationLog, PeerRosters, PrimaryState,
-    Readiness, Service, evict_rolled_back_members, monitor_leader, run_primary, run_standby,
-    update_peer_rosters,
+    Admission, Core, Distributor, Joins, LocalObjects, Logins, NodeHealth, OperationLog, PeerRosters,
+    PrimaryState, Readiness, Service, evict_rolled_back_members, maintain_process_tables, monitor_leader,
+    run_primary, run_standby, update_peer_rosters,
 };
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
@@ -245,7 +245,7 @@ impl Engine {
             peer_rosters: PeerRosters::default(),
         };
         let (dir, interfaces) = (config.dir.clone(), config.monitored_interfaces.clone());
-        let core = Arc::new(Core {
+        let core = Arc::new_cyclic(|core| Core {
             me: identity.member,
             group: identity.group,
             epoch: identity.epoch,
@@ -256,6 +256,7 @@ impl Engine {
             local,
             readiness: Readiness::new(clock.now()),
             primary: PrimaryState::default(),
+            distributor: Distributor::new(core.clone()),
             admission,
             local_changes: Arc::new(local_changes),
             local_changes_lock: tokio::sync::Mutex::new(()),
@@ -281,6 +282,7 @@ impl Engine {
         ));
         tasks.spawn(run_primary(core.clone(), stopped.clone()));
         tasks.spawn(evict_rolled_back_members(core.clone(), stopped.clone()));
+        tasks.spawn(maintain_process_tables(core.clone(), stopped.clone()));
         tasks.spawn(run_standby(core.clone(), stopped.clone()));
         tasks.spawn(update_peer_rosters(core.clone(), stopped.clone()));
         tasks.spawn(monitor_leader(core.clone(), stopped.clone()));

@@ -2,7 +2,7 @@
 
 use super::shared;
 use imbl::OrdMap;
-use keyraft_core::domain::{ApplicationName, Fingerprint, HostConfig, LogIndex, Name};
+use keyraft_core::domain::{ApplicationName, Fingerprint, HostConfig, LogIndex, MemberId, Name};
 use serde::{Deserialize, Serialize};
 
 /// The part of the replicated state that says how the group is reached.
@@ -18,6 +18,9 @@ pub struct Access {
     /// The operators on other machines, each with the key of its certificate.
     #[serde(deserialize_with = "shared::map")]
     pub(super) operators: OrdMap<Name, Fingerprint>,
+    /// The weights that operators have set.
+    #[serde(deserialize_with = "shared::map")]
+    pub(super) weights: OrdMap<MemberId, u32>,
 }
 
 impl Access {

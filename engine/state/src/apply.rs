@@ -63,6 +63,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::CountRetry { member } => state.count_retry(index, member),
         Command::RequestReadmission { member } => state.request_readmission(index, member),
+        Command::SetWeight { member, weight } => state.set_weight(member, weight),
         Command::SetPriority { member, priority } => state.set_priority(index, member, priority),
         Command::ConfirmFence { member, since } => state.confirm_fence(member, since),
         Command::CompareFailed { request, object, version } => {

@@ -230,6 +230,13 @@ pub enum Command {
         /// The key of its certificate.
         tls: Fingerprint,
     },
+    /// Sets a member's share of the sources in service mode `distributed`.
+    SetWeight {
+        /// The member.
+        member: MemberId,
+        /// Its weight. With 0, it gets calls only while no other member is healthy.
+        weight: u32,
+    },
 }
 
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
@@ -275,6 +282,7 @@ impl fmt::Display for Command {
             }
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
+            Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
             Self::SetPriority { member, priority } => write!(f, "SetPriority {member} {priority}"),
             Self::ConfirmFence { member, since } => write!(f, "ConfirmFence {member} since {since}"),
             Self::CompareFailed { request, object, .. } => write!(f, "CompareFailed {} {object}", request.id),

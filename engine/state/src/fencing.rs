@@ -64,6 +64,7 @@ impl State {
         next.next_member += FORCED_MEMBER_GAP;
         next.next_object += FORCED_GAP;
         next.reserved = OrdMap::new();
+        next.access.weights = OrdMap::unit(survivor, self.access.weight(survivor));
         next.invites = OrdMap::new();
         if let Some(fence) = &mut next.fence {
             fence.unconfirmed = BTreeSet::new();

@@ -26,6 +26,7 @@ mod requests; // the results of earlier requests
 mod scripts; // golden tests
 mod shared; // deserializes maps and sets
 pub mod store; // what Raft needs of a store
+mod weights; // the weights of members
 
 pub use access::Access;
 pub use applications::Applications;

@@ -116,6 +116,7 @@ impl State {
         self.check_not_last(id)?;
         self.members.remove(&id);
         self.remove_former_members_from_host_configs();
+        self.access.weights.remove(&id);
         self.reserved.remove(&id);
         self.invites = OrdMap::new();
         self.forget_fence_of(id);

@@ -8,8 +8,8 @@ use super::*;
 use data_encoding::HEXLOWER;
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    AutoRecovery, ClientId, DirectChanges, Fingerprint, GroupOption, InviteId, IsolatedService, PartialKeys,
-    Principal, RecoveryCopy, Role, ServiceMode, Version, WeakKeys,
+    AutoRecovery, ClientId, DirectChanges, Distribution, Fingerprint, GroupOption, InviteId, IsolatedService,
+    PartialKeys, Principal, RecoveryCopy, Role, ServiceMode, Version, WeakKeys,
 };
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -392,6 +392,10 @@ fn every_command() -> Vec<Command> {
     commands.push(Command::SetOption(GroupOption::WeakKeys(WeakKeys::Allow)));
     commands.push(Command::SetOption(GroupOption::ServiceMode(ServiceMode::ActivePassive)));
     commands.extend(management::tests::every_command());
+    commands.push(Command::SetOption(GroupOption::ServiceMode(ServiceMode::Distributed)));
+    commands.push(Command::SetOption(GroupOption::Distribution(Distribution::RoundRobin)));
+    commands.push(Command::SetOption(GroupOption::SessionPickup(true)));
+    commands.push(Command::SetWeight { member: MemberId(2), weight: 40 });
     commands
 }
 

@@ -272,6 +272,7 @@ mod tests {
             serving_role: ServingRole::Active,
             awaits_operator: false,
             priority: 0,
+            weight: 1,
         };
         GroupStatus {
             answered_by: MemberId(1),

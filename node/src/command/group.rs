@@ -7,8 +7,11 @@ use crate::member_client::{MemberClient, request, status, unexpected_answer};
 use crate::output::{self, CommandOutput};
 use crate::secret;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys};
-use keyraft_protocol::{Answer, ClientRequest, CoverageRow, FailureKind, MemberHealth};
+use keyraft_core::domain::{
+    self, DirectChanges, Distribution, GroupOption, IsolatedService, OPTIONS, ObjectId, Role, ServiceMode,
+    WeakKeys,
+};
+use keyraft_protocol::{Answer, Callers, ClientRequest, CoverageRow, FailureKind, MemberHealth};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -22,8 +25,9 @@ pub(super) async fn run(
     match command {
         Command::Status => {
             let group = status(client, limit).await?;
-            let reports = member_reports(client, limit).await?;
-            Ok(output::status(&group, reports.as_deref(), Clock.unix()))
+            // At the same time, because each waits for silent members.
+            let (reports, callers) = tokio::try_join!(member_reports(client, limit), callers(client, limit))?;
+            Ok(output::status(&group, reports.as_deref(), &callers, Clock.unix()))
         }
         Command::Invite { life } => member_roles::invitation(
             request(client, limit, ClientRequest::Invite { life_seconds: *life }).await?,
@@ -62,6 +66,16 @@ async fn member_reports(
         Ok(Answer::HealthReports(reports)) => Ok(Some(reports)),
         Ok(other) => Err(unexpected_answer(&other)),
         Err(failure) if failure.kind == FailureKind::Forbidden => Ok(None),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Where the processes of clients are served. Empty if this caller does not have the permission.
+async fn callers(client: &dyn MemberClient, limit: Duration) -> Result<Callers, CommandError> {
+    match request(client, limit, ClientRequest::Callers).await {
+        Ok(Answer::Callers(callers)) => Ok(callers),
+        Ok(other) => Err(unexpected_answer(&other)),
+        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Callers::default()),
         Err(failure) => Err(failure.into()),
     }
 }
@@ -131,6 +145,10 @@ pub(super) async fn member(
             run_change(client, limit, change).await?;
             Ok(CommandOutput::done(format!("{member} has priority {priority}")))
         }
+        Member::Weight { member, weight } => {
+            run_change(client, limit, ClientRequest::SetWeight { member: *member, weight: *weight }).await?;
+            Ok(CommandOutput::done(format!("{member} has weight {weight}")))
+        }
         other => member_roles::member(client, limit, other).await,
     }
 }
@@ -144,8 +162,16 @@ pub(super) async fn option(
         Options::Show => Ok(output::options(&status(client, limit).await?)),
         Options::Set { name, value } => {
             let option = parse_option(name, value)?;
+            let group = status(client, limit).await?;
             run_change(client, limit, ClientRequest::SetOption(option)).await?;
-            Ok(CommandOutput::done(format!("{name} is {value}{}", option_note(option))))
+            let text = format!("{name} is {value}{}", option_note(option));
+            Ok(match option_warning(option, group.options, group.members.len()) {
+                Some(warning) => CommandOutput::line(
+                    format!("{text}\nwarning: {warning}"),
+                    json!({"done": true, "warnings": [warning]}),
+                ),
+                None => CommandOutput::done(text),
+            })
         }
     }
 }
@@ -196,10 +222,38 @@ fn option_note(option: GroupOption) -> &'static str {
             ": new RSA keys of 1,024 bits are refused. Existing ones can still be used"
         }
         GroupOption::ServiceMode(ServiceMode::ActivePassive) => {
-            ": only the primary uses keys. If it is lost, the others serve until there is a new one. With \
-             isolated_service = fence they need a quorum for that, so the last member of a pair does not serve"
+            ": only the primary uses keys. While there is none, the first reachable member in election order does"
+        }
+        GroupOption::ServiceMode(ServiceMode::Distributed) => {
+            ": members distribute the calls of applications that know one address. Applications that know \
+             several select members themselves, as before"
         }
         _ => "",
+    }
+}
+
+/// What an option means together with the others, in a group with this number of members.
+fn option_warning(option: GroupOption, mut options: domain::Options, members: usize) -> Option<&'static str> {
+    options.set(option);
+    let is_fenced = options.isolated_service == IsolatedService::Fence;
+    let is_distributed = options.service_mode == ServiceMode::Distributed;
+    match option {
+        GroupOption::ServiceMode(_) | GroupOption::IsolatedService(_)
+            if is_fenced && (members == 2 || options.service_mode == ServiceMode::ActivePassive) =>
+        {
+            Some(
+                "with isolated_service = fence, a member serves only with a lease, which needs a quorum. A pair \
+                 stops serving when either member is lost: keep at least three members ('keyraft member \
+                 add-standby'), or run 'keyraft option set isolated_service serve'",
+            )
+        }
+        GroupOption::Distribution(_) | GroupOption::SessionPickup(true) if !is_distributed => {
+            Some("this has no effect until 'keyraft option set service_mode distributed'")
+        }
+        GroupOption::SessionPickup(true) if options.distribution != Distribution::Source => {
+            Some("this has no effect until 'keyraft option set distribution source'")
+        }
+        _ => None,
     }
 }
 
@@ -222,6 +276,19 @@ mod tests {
     use keyraft_core::domain::PartialKeys;
 
     #[test]
+    fn fenced_pair_is_warned_of_in_either_order() {
+        let fence = GroupOption::IsolatedService(IsolatedService::Fence);
+        let active_passive = GroupOption::ServiceMode(ServiceMode::ActivePassive);
+        for (first, second) in [(fence, active_passive), (active_passive, fence)] {
+            let mut options = domain::Options::default();
+            assert_eq!(option_warning(first, options, 3), None);
+            options.set(first);
+            let warning = option_warning(second, options, 2).expect("warns");
+            assert!(warning.contains("A pair stops serving when either member is lost"), "{warning}");
+        }
+    }
+
+    #[test]
     fn options_are_parsed_by_name() {
         assert_eq!(parse_option("partial_keys", "allow"), Ok(GroupOption::PartialKeys(PartialKeys::Allow)));
         assert_eq!(parse_option("allow_inmemory_import", "true"), Ok(GroupOption::AllowInmemoryImport(true)));
@@ -233,7 +300,7 @@ mod tests {
             ("uptime_margin_s", "86401", "from 0 to 86400"),
             ("direct_changes", "keep", "undo or adopt"),
             ("weak_keys", "true", "refuse or allow"),
-            ("service_mode", "passive", "balanced or active-passive"),
+            ("service_mode", "passive", "balanced, active-passive or distributed"),
             ("x", "y", "partial_keys"),
         ] {
             let problem = parse_option(name, value).expect_err(name);

@@ -1,16 +1,17 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
 mod redundancy; // the fault tolerance of a group
+mod service; // which mode, members, addresses and sites serve
 
 use super::member_state::{recovery_text, sync_state};
 use super::{CommandOutput, members, options, printable, table};
 use crate::time_format::{format_duration, format_utc};
 use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
-use keyraft_core::domain::{Generation, IsolatedService, LeaveReason, MemberId, RecoveryCopy, ServiceMode};
-use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT};
+use keyraft_core::domain::{Generation, IsolatedService, LeaveReason, MemberId, RecoveryCopy};
+use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
-use keyraft_protocol::{GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth};
+use keyraft_protocol::{Callers, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth};
 use redundancy::{NextLoss, Quorum, serving};
 use serde_json::{Value, json};
 
@@ -140,16 +141,20 @@ pub(super) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str 
     }
 }
 
-/// The role, and the priority if it was set.
+/// The role, and the priority and the weight if they were set.
 pub(super) fn role_text(role: &str, member: &MemberStatus) -> String {
-    match member.priority {
-        PRIORITY_DEFAULT => role.to_string(),
-        priority => format!("{role}, priority {priority}"),
-    }
+    let priority = (member.priority != PRIORITY_DEFAULT).then(|| format!(", priority {}", member.priority));
+    let weight = (member.weight != WEIGHT_DEFAULT).then(|| format!(", weight {}", member.weight));
+    format!("{role}{}{}", priority.unwrap_or_default(), weight.unwrap_or_default())
 }
 
 /// `status`. `reports` is None if they were not requested, or the caller may not.
-pub fn status(status: &GroupStatus, reports: Option<&[MemberHealth]>, now: UnixMillis) -> CommandOutput {
+pub fn status(
+    status: &GroupStatus,
+    reports: Option<&[MemberHealth]>,
+    callers: &Callers,
+    now: UnixMillis,
+) -> CommandOutput {
     let last_contact_of_primary = |member: MemberId| {
         let contacts = reports?
             .iter()
@@ -181,9 +186,11 @@ pub fn status(status: &GroupStatus, reports: Option<&[MemberHealth]>, now: UnixM
     let header: Vec<&str> = COLUMNS.iter().map(|(name, _)| *name).collect();
     let cells = rows.iter().map(|row| COLUMNS.iter().map(|(_, cell)| cell(row)).collect());
     let lines = findings.iter().chain(&notes).map(|line| format!("\n  - {line}")).collect::<String>();
+    let service = service::describe(status, reports, callers);
     let text = format!(
-        "{}{lines}\n\n{}\n\n{}",
+        "{}{lines}\n\n{}\n\n{}\n\n{}",
         summary_line(status, &rows, findings.is_empty()),
+        service.text,
         group_summary(status),
         table(&header, cells)
     );
@@ -193,7 +200,9 @@ pub fn status(status: &GroupStatus, reports: Option<&[MemberHealth]>, now: UnixM
             fields.extend(additional_fields);
         }
     }
-    CommandOutput { text, json: json(status, &rows, &findings, &notes, members) }
+    let mut json = json(status, &rows, &findings, &notes, members);
+    json["service"] = service.json;
+    CommandOutput { text, json }
 }
 
 /// The first lines of `status`. They never report a healthy group without a warning if the loss of one more
@@ -238,11 +247,6 @@ fn summary_line(status: &GroupStatus, rows: &[MemberRow], is_well: bool) -> Stri
 
 /// Remarks that do not need immediate attention.
 fn notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
-    let active_passive = status.options.service_mode == ServiceMode::ActivePassive;
-    let service_mode = active_passive.then(|| {
-        "service_mode is active-passive: only the primary uses keys, and the others are on standby"
-            .to_string()
-    });
     let changes = usize::try_from(status.leader_changes).unwrap_or(usize::MAX);
     let leader_changes = (changes >= LEADER_CHANGES_MANY).then(|| describe_leader_changes(changes));
     // A removed member is mentioned if it would make a difference.
@@ -255,7 +259,7 @@ fn notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
             format_utc(member.at)
         )
     });
-    service_mode.into_iter().chain(leader_changes).chain(removed).collect()
+    leader_changes.into_iter().chain(removed).collect()
 }
 
 fn findings(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {

@@ -13,11 +13,12 @@ use keyraft_core::domain::{
 use keyraft_core::domain::{Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Server};
 use keyraft_engine::fuzz_api;
 use keyraft_protocol::{
-    Answer, ApiError, Change, Channel, ClientRequest, CompareAndSet, CreateKey, CreateMethod, CreatedObject,
-    Deletion, FailureKind, Fitness, Hello, ImportKey, JoinAnswer, JoinRequest, KeyRef, KeyTemplate,
-    MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest, ObjectReport, ObjectRow, ObjectStatus,
-    Operation, OperatorCall, Persistence, Principal, RaftCall, Report, Request, Response, Sealed, SlotAnswer,
-    SlotCall, SlotReply, SlotRequest, TokenHealth, UseRequest,
+    Answer, ApiError, Callers, Change, Channel, ClientProcesses, ClientRequest, CompareAndSet, CreateKey,
+    CreateMethod, CreatedObject, Deletion, ElectionRank, FailureKind, Fitness, Hello, ImportKey, JoinAnswer,
+    JoinRequest, KeyRef, KeyTemplate, MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest,
+    ObjectReport, ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal, RaftCall, Report,
+    Request, Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest,
+    SourceEntry, TokenHealth, UseRequest,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
 
@@ -151,6 +152,8 @@ pub fn client_requests() -> Vec<ClientRequest> {
         })),
         ClientRequest::Topology { application: "web".parse().ok(), host_config: "sites".parse().ok() },
         ClientRequest::Coverage { after: None },
+        ClientRequest::Callers,
+        ClientRequest::SetWeight { member: MEMBER, weight: 40 },
         ClientRequest::HealthReports,
         ClientRequest::Explain { client: Some("web".into()), last: 20 },
     ];
@@ -220,6 +223,13 @@ fn requests() -> Vec<Request> {
             stuck: true,
         }),
         MemberRequest::SelectedAsPrimary(4),
+        MemberRequest::ServiceState,
+        MemberRequest::Callers,
+        MemberRequest::Relay(Box::new(slot_calls().swap_remove(0))),
+        MemberRequest::Sources(vec![(
+            [1; 4],
+            vec![SourceEntry { process: [2; 4], member: MEMBER, age: 400, idle: 3 }; 2],
+        )]),
         MemberRequest::ReadIndex,
         MemberRequest::Forward(Box::new(ClientRequest::Show(OBJECT))),
         MemberRequest::Announce(Box::new(info())),
@@ -238,6 +248,7 @@ fn requests() -> Vec<Request> {
 fn health_report() -> MemberHealthReport {
     MemberHealthReport {
         refuses: Some("not in sync".into()),
+        serves: false,
         token: TokenHealth::Failed("removed".into()),
         reached: LogIndex(9),
         reconcile_failures: 1,
@@ -278,6 +289,14 @@ fn responses() -> Vec<Response> {
         Answer::Used { output: secret(&[1; 64]), by: MEMBER },
         Answer::Invitation("kr1-abc".into()),
         Answer::Findings(vec!["one".into(), "two".into()]),
+        Answer::Callers(Callers {
+            clients: vec![ClientProcesses {
+                client: Principal("client:web".into()),
+                processes: vec![(MEMBER, 14)],
+                host_config: "web".parse().ok(),
+            }],
+            host_configs: Vec::new(),
+        }),
         Answer::ComparedAndSet(true),
         Answer::HealthReports(vec![MemberHealth {
             member: MEMBER,
@@ -293,6 +312,17 @@ fn responses() -> Vec<Response> {
     let mut responses: Vec<Response> = answers.into_iter().map(Response::Client).collect();
     responses.extend([
         Response::Member(MemberAnswer::Raft(vec![1; 40])),
+        Response::Member(MemberAnswer::ServiceState(ServiceState::Waiting(ElectionRank {
+            standby: false,
+            position: 1,
+            priority: 128,
+            member: MEMBER,
+        }))),
+        Response::Member(MemberAnswer::SourcesStored { started: UnixMillis(5) }),
+        Response::Member(MemberAnswer::Callers(vec![SeenProcesses {
+            client: Principal("uid:0".into()),
+            processes: vec![(7, 300)],
+        }])),
         Response::Member(MemberAnswer::Failures(vec![(OBJECT, "full".into(), 3)])),
         Response::Member(MemberAnswer::HealthReport(Box::new(health_report()))),
         Response::Member(MemberAnswer::Operations(vec![operation(); 2])),

@@ -54,7 +54,7 @@ async fn slot_request(
     }
 }
 
-async fn send_call(socket: &SocketClient, call: SlotCall) -> Result<SlotAnswer, ApiError> {
+pub(super) async fn send_call(socket: &SocketClient, call: SlotCall) -> Result<SlotAnswer, ApiError> {
     match socket.call(ClientRequest::Slot(Box::new(call)), STEP_LIMIT).await? {
         Answer::Slot(reply) => Ok(reply.answer),
         other => panic!("another answer: {other:?}"),
@@ -69,7 +69,7 @@ async fn failed_attempts(socket: &SocketClient) -> u32 {
     }
 }
 
-async fn login(socket: &SocketClient, role: Role, pin: &str, attempt: u64) -> Result<Ticket, u64> {
+pub(super) async fn login(socket: &SocketClient, role: Role, pin: &str, attempt: u64) -> Result<Ticket, u64> {
     let request = SlotRequest::Login { role, pin: secret(pin), attempt: request(attempt) };
     match slot_request(socket, None, request).await? {
         SlotAnswer::Ticket(ticket) => Ok(ticket),

@@ -56,14 +56,14 @@ fn http_request(port: SocketAddr, request: &str) -> Result<(u16, String), String
     Ok((status.ok_or_else(|| format!("no status: {head}"))?, body.to_string()))
 }
 
-fn health(port: SocketAddr) -> Result<(u16, Value), String> {
+pub(super) fn health(port: SocketAddr) -> Result<(u16, Value), String> {
     let (status, body) = http_request(port, "GET /healthz")?;
     let value = serde_json::from_str(&body).map_err(|error| format!("{error}: {body}"))?;
     Ok((status, value))
 }
 
 /// The status of the page for load balancers.
-fn readiness(port: SocketAddr) -> Result<u16, String> {
+pub(super) fn readiness(port: SocketAddr) -> Result<u16, String> {
     http_request(port, "GET /ready").map(|(status, _)| status)
 }
 

@@ -34,7 +34,7 @@ struct Availability {
 
 impl Availability {
     fn reaches(self, failover_threshold: u8) -> bool {
-        self.available >= required(self.members, failover_threshold)
+        self.available >= required_members(self.members, failover_threshold)
     }
 }
 
@@ -132,7 +132,7 @@ impl Clusters {
 }
 
 /// The number of members of a cluster that must be available.
-fn required(members: usize, failover_threshold: u8) -> usize {
+pub fn required_members(members: usize, failover_threshold: u8) -> usize {
     (members * usize::from(failover_threshold)).div_ceil(100).max(1)
 }
 
@@ -164,7 +164,7 @@ mod tests {
     fn matches_failover_threshold_vectors() {
         for case in cases(include_str!("../../../../tests/vectors/failover_threshold.json")) {
             assert_eq!(
-                required(number(&case, "servers"), percent(&case)),
+                required_members(number(&case, "servers"), percent(&case)),
                 number(&case, "required"),
                 "{case}"
             );

@@ -13,8 +13,9 @@ mod simulation; // tests policies with slow members and long calls
 mod source_affinity; // one member for each process
 
 pub use budget::RetryBudget;
-pub use clusters::Clusters;
+pub use clusters::{Clusters, required_members};
 use clusters::{Failback, Serving};
+pub use source_affinity::WeightedRoundRobin;
 
 use crate::health::{Call, Class, HealthState, HealthTracker};
 use peak_ewma::{PeakEwma, median};

@@ -27,23 +27,41 @@ impl Policy for Affinity {
     }
 }
 
-/// The member whose turn it is. A rotation has as many turns as the sum of all weights. Each member gets as
-/// many turns as its weight, spread over the rotation.
+/// The member whose turn it is.
 fn member_of_turn(weights: &[u32], turn: u64) -> usize {
-    let sum: i64 = weights.iter().map(|weight| i64::from(*weight)).sum();
-    let mut credits = vec![0; weights.len()];
-    let mut best = 0;
-    for _ in 0..=turn.checked_rem(sum.unsigned_abs()).unwrap_or(0) {
-        credits.iter_mut().zip(weights).for_each(|(credit, weight)| *credit += i64::from(*weight));
-        best = 0;
-        for index in 1..credits.len() {
-            if credits[index] > credits[best] {
-                best = index;
+    let sum: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
+    let mut rotation = WeightedRoundRobin::default();
+    for _ in 0..turn.checked_rem(sum).unwrap_or(0) {
+        rotation.select(weights);
+    }
+    rotation.select(weights).unwrap_or(0)
+}
+
+/// Smooth weighted round robin. A rotation has as many turns as the sum of all weights. Each member gets as many
+/// turns as its weight, spread over the rotation.
+#[derive(Debug, Default)]
+pub struct WeightedRoundRobin {
+    weights: Vec<u32>,
+    credits: Vec<i64>,
+}
+
+impl WeightedRoundRobin {
+    /// The index of the next member. Other weights start a new rotation. None if all weights are 0.
+    pub fn select(&mut self, weights: &[u32]) -> Option<usize> {
+        if self.weights != weights {
+            *self = Self { weights: weights.to_vec(), credits: vec![0; weights.len()] };
+        }
+        let (mut sum, mut best) = (0, None);
+        for (index, weight) in weights.iter().enumerate().filter(|(_, weight)| **weight > 0) {
+            sum += i64::from(*weight);
+            self.credits[index] += i64::from(*weight);
+            if best.is_none_or(|best: usize| self.credits[index] > self.credits[best]) {
+                best = Some(index);
             }
         }
-        credits[best] -= sum;
+        self.credits[best?] -= sum;
+        best
     }
-    best
 }
 
 #[cfg(test)]

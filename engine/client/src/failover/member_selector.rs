@@ -95,6 +95,7 @@ impl MemberSelector {
         class: CallClass,
         now: Instant,
         is_first_attempt: bool,
+        first_member: Option<usize>,
     ) -> (MemberOrder, Option<Call>) {
         let mut state = self.state.lock();
         if is_first_attempt {
@@ -108,6 +109,9 @@ impl MemberSelector {
         {
             order.members.retain(|member| *member != search_member);
             order.members.insert(0, search_member);
+        }
+        if let Some(position) = order.members.iter().position(|member| Some(*member) == first_member) {
+            order.members[..=position].rotate_right(1);
         }
         let first = order.members.first().filter(|_| order.probe_due.is_none());
         let call = first.map(|first| state.begin(*first, class, now));
@@ -129,6 +133,11 @@ impl MemberSelector {
     /// The member has not answered yet. True if the check timed out.
     pub fn probe_pending(&self, member: usize) -> bool {
         self.state.lock().health.probe_pending(member, Clock.now())
+    }
+
+    /// The health of each member.
+    pub fn health_states(&self) -> Vec<HealthState> {
+        self.state.lock().health.health_states(Clock.now()).collect()
     }
 
     /// True if no member is healthy.

@@ -21,9 +21,9 @@ pub use io::{Attempt, AttemptEnd, AttemptResult, Io};
 pub use options::ClientOptions;
 pub use pending_call::GroupCallResult;
 
-use crate::health::CallClass;
+use crate::health::{CallClass, HealthState};
 use keyraft_core::clock::Clock;
-use keyraft_protocol::{Answer, ClientRequest, RetryAdvice};
+use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotCall};
 use pending_call::PendingCall;
 use refresh::CurrentServers;
 use std::sync::Arc;
@@ -95,6 +95,29 @@ impl<I: Io> GroupClient<I> {
         class: CallClass,
     ) -> Result<Answer, GroupCallError> {
         self.try_servers(&mut self.new_call(request, class, Duration::MAX)).await
+    }
+
+    /// Passes on an application's call, inside a member, with the application's identity, deadline and counts. Each
+    /// member is tried at most once, beginning with `first` if there is one. It ends when a member is lost or
+    /// reports a timeout. Also returns the member that was tried last.
+    pub async fn relay(
+        &self,
+        mut call: SlotCall,
+        class: CallClass,
+        first: Option<usize>,
+    ) -> (Option<usize>, Result<Answer, GroupCallError>) {
+        // The application has counted the first attempt already.
+        call.tries = call.tries.saturating_sub(1);
+        let limit = call.time_left();
+        let call = PendingCall::new(ClientRequest::Slot(Box::new(call)), class, limit, self.replay_bytes_max);
+        let mut call = PendingCall { is_relayed: true, first_member: first, ..call };
+        let result = self.try_servers(&mut call).await;
+        (call.last_member, result)
+    }
+
+    /// The health of each server, according to the calls so far.
+    pub fn health_states(&self) -> Vec<HealthState> {
+        self.servers.get().selector.health_states()
     }
 
     fn new_call(&self, mut request: ClientRequest, class: CallClass, limit: Duration) -> PendingCall {

@@ -33,6 +33,12 @@ pub(super) struct PendingCall {
     /// The number of rounds that were started.
     pub rounds: u32,
     pub members_lost: LostMembers,
+    /// True if a member makes this call for an application, which repeats it if necessary.
+    pub is_relayed: bool,
+    /// The member to try first, instead of the one that the load balancing selects.
+    pub first_member: Option<usize>,
+    /// The member of the last attempt.
+    pub last_member: Option<usize>,
 }
 
 impl PendingCall {
@@ -55,6 +61,9 @@ impl PendingCall {
             refusals: 0,
             rounds: 0,
             members_lost,
+            is_relayed: false,
+            first_member: None,
+            last_member: None,
         }
     }
 

@@ -9,7 +9,7 @@ use crate::CallError;
 use crate::health::{Call, CallOutcome, DEAD_AFTER, Probe, RetryDecision, evaluate_error};
 use crate::topology::{Endpoint, Routes};
 use keyraft_core::clock::Clock;
-use keyraft_protocol::{Answer, FailureKind, SlotAnswer};
+use keyraft_protocol::{Answer, ApiError, FailureKind, SlotAnswer};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +85,8 @@ impl<I: Io> Servers<I> {
         let mut last = GroupCallError::Unreachable;
         call.refusals = 0;
         let now = if call.rounds == 0 { call.started } else { Clock.now() };
-        let (order, mut first_call) = self.selector.select(call.class, now, call.rounds == 0);
+        let (order, mut first_call) =
+            self.selector.select(call.class, now, call.rounds == 0, call.first_member);
         call.rounds = call.rounds.saturating_add(1);
         let returned_member = match order.probe_due {
             Some(returned_member) if self.probe_member(returned_member, call).await => Some(returned_member),
@@ -181,6 +182,7 @@ impl<I: Io> Servers<I> {
 
     /// One attempt at a member, which is already registered.
     async fn attempt(&self, sent: Call, call: &mut PendingCall) -> NextStep {
+        call.last_member = Some(sent.member);
         call.describe_attempt(self.count() > 1);
         call.attempt_timeout = call.attempt_timeout.max(self.request_timeout);
         let mut abandon_at = sent.started + call.attempt_timeout;
@@ -218,6 +220,18 @@ impl<I: Io> Servers<I> {
         match next {
             NextStep::Retry(_) | NextStep::RetryWithinBudget(_) if call.members_lost.is_exhausted() => {
                 NextStep::End(Err(GroupCallError::SuspectRequest(call.mechanism())))
+            }
+            NextStep::Retry(GroupCallError::Failed(failure))
+            | NextStep::RetryWithinBudget(GroupCallError::Failed(failure))
+                if call.is_relayed && failure.may_have_happened() =>
+            {
+                NextStep::End(Err(GroupCallError::Failed(failure)))
+            }
+            // Only the application can count the losses: the next attempt may crash the member that relays.
+            NextStep::Retry(_) if call.is_relayed && member_lost => {
+                let failure =
+                    ApiError::new(FailureKind::MemberLost, "the member that executed the call was lost");
+                NextStep::End(Err(GroupCallError::Failed(failure)))
             }
             next => next,
         }

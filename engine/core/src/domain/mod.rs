@@ -46,7 +46,7 @@ pub use name::{ApplicationName, BadName, Name};
 pub use object::{ContentKey, Envelope, EnvelopeContent, WrapAlgorithm, WrappedKey};
 pub use operation::{SessionObjectId, UseKind, is_indeterminate};
 pub use options::{
-    DirectChanges, GroupOption, IsolatedService, OPTIONS, OptionInfo, OptionValue, Options, PartialKeys,
-    ServiceMode, WeakKeys,
+    DirectChanges, Distribution, GroupOption, IsolatedService, OPTIONS, OptionInfo, OptionValue, Options,
+    PartialKeys, ServiceMode, WeakKeys,
 };
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};

@@ -60,6 +60,43 @@ pub enum ServiceMode {
     Balanced,
     /// Only the primary. The others are standby members.
     ActivePassive,
+    /// All active members. The member that is asked distributes the calls of applications that know one address.
+    Distributed,
+}
+
+impl ServiceMode {
+    /// Its name in commands.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Balanced => "balanced",
+            Self::ActivePassive => "active-passive",
+            Self::Distributed => "distributed",
+        }
+    }
+}
+
+/// How calls are distributed in [`ServiceMode::Distributed`]. The order of the variants is the log format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Distribution {
+    /// A process gets a member by weighted round robin, and keeps it.
+    #[default]
+    Source,
+    /// To the member with the fewest calls in progress.
+    FewestConnections,
+    /// To the members in turn.
+    RoundRobin,
+}
+
+impl Distribution {
+    /// Its name in commands.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::FewestConnections => "fewest-connections",
+            Self::RoundRobin => "round-robin",
+        }
+    }
 }
 
 /// The options of a group.
@@ -86,6 +123,10 @@ pub struct Options {
     pub weak_keys: WeakKeys,
     /// See [`ServiceMode`].
     pub service_mode: ServiceMode,
+    /// See [`Distribution`].
+    pub distribution: Distribution,
+    /// Members that distribute by source send their tables to the others.
+    pub session_pickup: bool,
 }
 
 /// The stored form of the options. The format cannot be extended by fields, so the last options share the
@@ -99,25 +140,28 @@ struct WrittenOptions {
     auto_recovery: AutoRecovery,
     primary_override: bool,
     uptime_margin_s: u32,
-    /// [`Self::ADOPT`], [`Self::WEAK_KEYS`] and [`Self::ACTIVE_PASSIVE`].
+    /// The bits of [`FLAGS`].
     flags: u8,
 }
 
-impl WrittenOptions {
-    /// [`DirectChanges::Adopt`]
-    const ADOPT: u8 = 1;
-    /// [`WeakKeys::Allow`]
-    const WEAK_KEYS: u8 = 2;
-    /// [`ServiceMode::ActivePassive`]
-    const ACTIVE_PASSIVE: u8 = 4;
-}
+/// The values that are stored as bits, from the lowest bit on. The order is the log format.
+const FLAGS: [GroupOption; 7] = [
+    GroupOption::DirectChanges(DirectChanges::Adopt),
+    GroupOption::WeakKeys(WeakKeys::Allow),
+    GroupOption::ServiceMode(ServiceMode::ActivePassive),
+    GroupOption::ServiceMode(ServiceMode::Distributed),
+    GroupOption::Distribution(Distribution::FewestConnections),
+    GroupOption::Distribution(Distribution::RoundRobin),
+    GroupOption::SessionPickup(true),
+];
 
 impl From<Options> for WrittenOptions {
     fn from(options: Options) -> Self {
-        let adopt = if options.direct_changes == DirectChanges::Adopt { Self::ADOPT } else { 0 };
-        let weak = if options.weak_keys == WeakKeys::Allow { Self::WEAK_KEYS } else { 0 };
-        let active_passive =
-            if options.service_mode == ServiceMode::ActivePassive { Self::ACTIVE_PASSIVE } else { 0 };
+        let has = |value: GroupOption| {
+            let mut with_value = options;
+            with_value.set(value);
+            with_value == options
+        };
         Self {
             partial_keys: options.partial_keys,
             allow_inmemory_import: options.allow_inmemory_import,
@@ -126,7 +170,7 @@ impl From<Options> for WrittenOptions {
             auto_recovery: options.auto_recovery,
             primary_override: options.primary_override,
             uptime_margin_s: options.uptime_margin_s,
-            flags: adopt | weak | active_passive,
+            flags: FLAGS.into_iter().enumerate().map(|(bit, value)| u8::from(has(value)) << bit).sum(),
         }
     }
 }
@@ -135,12 +179,7 @@ impl TryFrom<WrittenOptions> for Options {
     type Error = String;
 
     fn try_from(written: WrittenOptions) -> Result<Self, String> {
-        let has = |flag| written.flags & flag != 0;
-        let known = WrittenOptions::ADOPT | WrittenOptions::WEAK_KEYS | WrittenOptions::ACTIVE_PASSIVE;
-        if written.flags & !known != 0 {
-            return Err(format!("this version does not know the option flags {:#x}", written.flags));
-        }
-        Ok(Self {
+        let mut options = Self {
             partial_keys: written.partial_keys,
             allow_inmemory_import: written.allow_inmemory_import,
             isolated_service: written.isolated_service,
@@ -148,18 +187,18 @@ impl TryFrom<WrittenOptions> for Options {
             auto_recovery: written.auto_recovery,
             primary_override: written.primary_override,
             uptime_margin_s: written.uptime_margin_s,
-            direct_changes: if has(WrittenOptions::ADOPT) {
-                DirectChanges::Adopt
-            } else {
-                DirectChanges::Undo
-            },
-            weak_keys: if has(WrittenOptions::WEAK_KEYS) { WeakKeys::Allow } else { WeakKeys::Refuse },
-            service_mode: if has(WrittenOptions::ACTIVE_PASSIVE) {
-                ServiceMode::ActivePassive
-            } else {
-                ServiceMode::Balanced
-            },
-        })
+            ..Self::default()
+        };
+        for (bit, value) in FLAGS.into_iter().enumerate() {
+            if written.flags & (1 << bit) != 0 {
+                options.set(value);
+            }
+        }
+        // This finds unknown bits, and two values of one option.
+        if WrittenOptions::from(options).flags != written.flags {
+            return Err(format!("this version does not know the option flags {:#x}", written.flags));
+        }
+        Ok(options)
     }
 }
 
@@ -186,6 +225,10 @@ pub enum GroupOption {
     WeakKeys(WeakKeys),
     /// See [`ServiceMode`].
     ServiceMode(ServiceMode),
+    /// See [`Distribution`].
+    Distribution(Distribution),
+    /// See [`Options::session_pickup`].
+    SessionPickup(bool),
 }
 
 impl GroupOption {
@@ -220,6 +263,8 @@ impl Options {
             GroupOption::DirectChanges(value) => self.direct_changes = value,
             GroupOption::WeakKeys(value) => self.weak_keys = value,
             GroupOption::ServiceMode(value) => self.service_mode = value,
+            GroupOption::Distribution(value) => self.distribution = value,
+            GroupOption::SessionPickup(value) => self.session_pickup = value,
         }
     }
 }
@@ -345,18 +390,31 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "service_mode",
-        values: "balanced or active-passive",
+        values: "balanced, active-passive or distributed",
+        parse: |text| {
+            let all = [ServiceMode::Balanced, ServiceMode::ActivePassive, ServiceMode::Distributed];
+            all.into_iter().find(|mode| mode.name() == text).map(GroupOption::ServiceMode)
+        },
+        value: |options| OptionValue::Word(options.service_mode.name()),
+    },
+    OptionInfo {
+        name: "distribution",
+        values: "source, fewest-connections or round-robin",
+        parse: |text| {
+            let all = [Distribution::Source, Distribution::FewestConnections, Distribution::RoundRobin];
+            all.into_iter().find(|algorithm| algorithm.name() == text).map(GroupOption::Distribution)
+        },
+        value: |options| OptionValue::Word(options.distribution.name()),
+    },
+    OptionInfo {
+        name: "session_pickup",
+        values: "true or false",
         parse: |text| match text {
-            "balanced" => Some(GroupOption::ServiceMode(ServiceMode::Balanced)),
-            "active-passive" => Some(GroupOption::ServiceMode(ServiceMode::ActivePassive)),
+            "true" | "on" => Some(GroupOption::SessionPickup(true)),
+            "false" | "off" => Some(GroupOption::SessionPickup(false)),
             _ => None,
         },
-        value: |options| {
-            OptionValue::Word(match options.service_mode {
-                ServiceMode::Balanced => "balanced",
-                ServiceMode::ActivePassive => "active-passive",
-            })
-        },
+        value: |options| OptionValue::Flag(options.session_pickup),
     },
 ];
 
@@ -379,15 +437,39 @@ mod tests {
             let mut bytes = codec::encode(&options).expect("is written");
             assert_eq!(bytes.last(), Some(&flags));
             assert_eq!(codec::decode(&bytes, 100), Ok(options));
-            *bytes.last_mut().expect("is not empty") = 8;
-            assert!(codec::decode::<Options>(&bytes, 100).is_err());
+            for invalid in [128, 4 | 8, 16 | 32] {
+                *bytes.last_mut().expect("is not empty") = invalid;
+                assert!(codec::decode::<Options>(&bytes, 100).is_err());
+            }
+        }
+        for (distribution, session_pickup, flags) in [
+            (Distribution::Source, true, 8 | 64),
+            (Distribution::FewestConnections, false, 8 | 16),
+            (Distribution::RoundRobin, false, 8 | 32),
+        ] {
+            let service_mode = ServiceMode::Distributed;
+            let options = Options { service_mode, distribution, session_pickup, ..Options::default() };
+            let bytes = codec::encode(&options).expect("is written");
+            assert_eq!((bytes.last(), codec::decode(&bytes, 100)), (Some(&flags), Ok(options)));
         }
     }
 
     #[test]
     fn every_option_accepts_what_it_shows() {
-        let values =
-            ["allow", "true", "fence", "true", "5,60", "true", "7", "adopt", "allow", "active-passive"];
+        let values = [
+            "allow",
+            "true",
+            "fence",
+            "true",
+            "5,60",
+            "true",
+            "7",
+            "adopt",
+            "allow",
+            "active-passive",
+            "round-robin",
+            "true",
+        ];
         assert_eq!(OPTIONS.len(), values.len());
         for (info, text) in OPTIONS.iter().zip(values) {
             let mut options = Options::default();

@@ -41,7 +41,9 @@ impl Core {
     /// asked.
     pub(in super::super) fn try_slot_call_inline(&self, call: &SlotCall) -> Option<Result<Answer, ApiError>> {
         let SlotRequest::Use { key, kind, mechanism, data } = &call.request else { return None };
-        if call.to_member_slot {
+        if call.to_member_slot
+            || call.is_distributed_in(self.state.read(|state| state.options().service_mode))
+        {
             return None;
         }
         let index = self.state.read(|state| state.applied());
@@ -80,6 +82,7 @@ impl Core {
         let output = self.local.token.operate_blocking(&used, kind, mechanism, data);
         let output = output.map_err(|error| token_failure(self.me, &error))?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
+        self.record_caller(call);
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
 

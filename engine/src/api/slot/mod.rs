@@ -165,6 +165,7 @@ impl Core {
     async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> Result<Answer, ApiError> {
         self.wait_for_seen_index(call).await?;
         let answer = self.slot_answer(call, until).await?;
+        self.record_caller(call);
         let index = self.state.read(|state| state.applied());
         let may_be_stale = matches!(answer, SlotAnswer::Found { .. }) && !self.has_primary_contact();
         Ok(Answer::Slot(Box::new(SlotReply { may_be_stale, ..SlotReply::new(index, answer) })))

@@ -1,17 +1,23 @@
 use super::super::tests::group as sample;
 use super::*;
-use keyraft_core::domain::{LogIndex, ServiceMode, ServingRole};
+use keyraft_core::domain::{LogIndex, ServingRole};
 use keyraft_protocol::RemovedMember;
 
 const NOW: UnixMillis = UnixMillis(1_709_251_199_000);
 
-fn health(member: u64, report: Option<MemberHealthReport>) -> MemberHealth {
+/// The status of a group without callers.
+fn status(group: &GroupStatus, reports: Option<&[MemberHealth]>, now: UnixMillis) -> CommandOutput {
+    super::status(group, reports, &Callers::default(), now)
+}
+
+pub(super) fn health(member: u64, report: Option<MemberHealthReport>) -> MemberHealth {
     MemberHealth { member: MemberId(member), report, since: UnixMillis(NOW.0 - 240_000) }
 }
 
-fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> MemberHealthReport {
+pub(super) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> MemberHealthReport {
     MemberHealthReport {
         refuses: None,
+        serves: token == TokenHealth::Healthy,
         token,
         reached: LogIndex(9),
         reconcile_failures: 0,
@@ -32,6 +38,8 @@ fn status_of_a_degraded_group() {
         "DEGRADED: 1 of 2 members serve; keys can be used, but CANNOT be changed: 1 of 2 voters answer, 2 are needed; \
          if one more fails, no key can be used or changed\n  \
          - m2 ('b') is out of sync: unreachable since 2024-02-29T23:55:59.000Z (4 min)\n\
+         \n\
+         service mode balanced: m1 serves, because it is active and in sync\n\
          \n\
          group 0101010101010101 'demo', epoch 1, answered by m1\n\
          primary m2, term 3, applied #9, objects 2, pending changes 0\n\
@@ -63,10 +71,6 @@ fn status_of_a_healthy_group_and_a_failed_token() {
         first(&healthy),
         "OK, no redundancy: 2 of 2 members in sync; if one fails, keys cannot be changed"
     );
-    group.options.service_mode = ServiceMode::ActivePassive;
-    let active_passive = status(&group, None, NOW);
-    assert!(active_passive.text.contains("\n  - service_mode is active-passive: only the primary uses keys"));
-    group.options.service_mode = ServiceMode::Balanced;
     let failed = TokenHealth::Failed("gone\u{7}".into());
     let reports = [health(1, Some(report(failed, &[]))), health(2, None)];
     let view = status(&group, Some(&reports), NOW);
@@ -86,7 +90,7 @@ fn status_of_a_healthy_group_and_a_failed_token() {
 }
 
 /// A group with this number of members, all in sync.
-fn group_of(count: u64) -> GroupStatus {
+pub(super) fn group_of(count: u64) -> GroupStatus {
     let mut group = sample();
     let row = |id| MemberStatus {
         member: MemberId(id),
