@@ -1,14 +1,14 @@
 //! An application that knows only the address of a load balancer in front of the members.
 
 use super::clients::add_client;
-use super::failover::Application;
-use super::telemetry::group_with_monitoring;
+use super::telemetry::{group_with_monitoring, health, readiness};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::{free_port, write_private};
-use keyraft_tests::{Group, acquire_group_permit};
+use keyraft_tests::signers::{Signers, set_members};
+use keyraft_tests::test_application::program;
+use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command};
-use std::time::Duration;
 
 /// HAProxy in TCP mode. It ends with the test.
 struct HaProxy(Child);
@@ -39,49 +39,62 @@ async fn start_haproxy(group: &Group, monitoring: &[SocketAddr]) -> (HaProxy, St
     let log = std::fs::File::create(group.path("haproxy.log")).expect("creates the log");
     let process = Command::new("/usr/sbin/haproxy").arg("-db").arg("-f").arg(&path).stderr(log).spawn();
     let process = HaProxy(process.expect("starts: apt-get install haproxy"));
-    keyraft_tests::eventually(async || TcpStream::connect(&address).map(drop).map_err(|e| e.to_string()))
-        .await;
+    eventually(async || TcpStream::connect(&address).map(drop).map_err(|e| e.to_string())).await;
     (process, address)
 }
 
-/// Kills and restarts each member under load. No operation may fail.
-async fn check_members_are_replaced_under_load(members: usize) {
+/// Waits until all members are healthy, and those that serve in this mode are ready.
+async fn wait_until_ready(group: &Group, monitoring: &[SocketAddr], mode: &str) {
+    group.wait_in_sync().await;
+    eventually(async || {
+        let primary = group.primary(0).await;
+        for (index, port) in monitoring.iter().enumerate() {
+            let ready = if mode == "active-passive" && index != primary { 503 } else { 200 };
+            let found = (health(*port)?.0, readiness(*port)?);
+            if found != (200, ready) {
+                return Err(format!("{mode}: /healthz and /ready of member {index} are {found:?}"));
+            }
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// Kills and restarts each member, and then makes a rolling restart. An application signs all the time, and no
+/// call may fail.
+async fn check_members_are_replaced_under_load(members: usize, modes: [&str; 2]) {
     let _permit = acquire_group_permit().await;
     let (mut group, monitoring) = group_with_monitoring(&vec![Embedded; members]).await;
-    let dir = add_client(&group).await;
+    let config = add_client(&group).await.join("client.toml");
     let (_haproxy, address) = start_haproxy(&group, &monitoring).await;
-    let config = dir.join("client.toml");
-    let text = std::fs::read_to_string(&config).expect("was written");
-    let (_, rest) =
-        text.split_once("members = [").and_then(|(_, rest)| rest.split_once(']')).expect("has members");
-    write_private(&config, &format!("[[group]]\nslot = 0\nmembers = [\"{address}\"]{rest}"));
-    let mut application = Application::start(&config);
-    for index in 0..members {
-        application.work_for(Duration::from_secs(4));
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        group.kill(index);
-        let (count, longest) = application.finish_work();
-        println!("{members} members, one killed: {count} signatures, the longest pause {longest:?}");
-        assert!(count > 20, "{count} signatures");
-        group.start(index).await;
-        group.wait_in_sync().await;
-        application.work_for(Duration::from_secs(4));
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        group.stop(index).await;
-        let (count, longest) = application.finish_work();
-        println!("{members} members, one stopped: {count} signatures, the longest pause {longest:?}");
-        assert!(count > 20, "{count} signatures");
-        group.start(index).await;
-        group.wait_in_sync().await;
+    set_members(&config, &[&address]);
+    let mut signers = Signers::start(Command::new(program()), &config, 8);
+    for mode in modes {
+        group.json(0, &["option", "set", "service_mode", mode]).await;
+        wait_until_ready(&group, &monitoring, mode).await;
+        for fault in ["kill -9", "rolling restart"] {
+            for index in 0..members {
+                signers.wait_for_signatures().await;
+                match fault {
+                    "kill -9" => group.kill(index),
+                    _ => group.stop(index).await,
+                }
+                signers.wait_for_signatures().await;
+                group.start(index).await;
+                wait_until_ready(&group, &monitoring, mode).await;
+            }
+            println!("{members} members, {mode}, {fault}: the longest pause {:?}", signers.longest_pause());
+        }
     }
+    signers.finish();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_operation_fails_behind_a_load_balancer() {
-    check_members_are_replaced_under_load(3).await;
+    check_members_are_replaced_under_load(3, ["balanced", "distributed"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pair_of_members_behind_a_load_balancer_survives_the_loss_of_either() {
-    check_members_are_replaced_under_load(2).await;
+    check_members_are_replaced_under_load(2, ["balanced", "active-passive"]).await;
 }
