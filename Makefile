@@ -6,7 +6,7 @@ SHIPPED := $(TARGET)/shipped
 # Tests with simulated members, which are built with dev/simulation.toml.
 SIMULATED := --test mutants --test sim --test stalls
 
-.PHONY: help demo test test-all test-rest fresh lint doc soak bench fix build deps-build deps-test deps-bench
+.PHONY: help demo test test-all test-rest fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
@@ -78,10 +78,14 @@ soak: deps-test
 		--out $(TARGET)/soak-fence
 	KEYRAFT_MEMBERS=32 cargo test --package keyraft-tests --test engine of_nine_members -- --nocapture
 
-bench: deps-bench
+bench: deps-bench bench-addresses
 	cargo build --release --package keyraft-node --bin keyraft
 	cargo build --release --package keyraft-pkcs11 --package keyraft-shim
 	cargo run --release --package keyraft-benches
+
+bench-addresses: deps-test
+	cargo build --release --package keyraft-node --bin keyraft
+	cargo bench --package keyraft-tests --bench addresses
 
 fix:
 	cargo fmt --all

@@ -4,6 +4,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK
 pub mod api; // requests: create, use and delete keys
 pub mod blocking; // blocking work

@@ -1,5 +1,6 @@
 //! The command line.
 
+mod addresses; // `address`
 mod diagnostics; // `explain` and `drill`
 mod force_quorum; // `force-quorum`
 mod host_config; // `host-config`
@@ -10,6 +11,7 @@ mod pins; // applications and their PINs
 
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
+pub use addresses::{AddressAdd, AddressCommand};
 pub use diagnostics::{Drill, Explain};
 pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
@@ -135,6 +137,9 @@ pub enum Command {
     /// Manage members: list, roles, recovery, removal
     #[command(subcommand)]
     Member(Member),
+    /// Manage virtual addresses, which move to another member when their holder fails
+    #[command(subcommand)]
+    Address(AddressCommand),
     /// Choose whether members rejoin the in-sync set automatically or only when an operator requests it
     RecoveryMode(RecoveryMode),
     /// Show or set the options of the group

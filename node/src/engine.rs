@@ -6,6 +6,7 @@ mod new_member; // creates a member
 use new_member::check_address_free;
 pub use new_member::{NewMember, already_created, clear_attempt};
 
+use crate::addresses::LinuxHost;
 use crate::config::Config;
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
@@ -363,6 +364,7 @@ fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
             election_max: config.timings.election_max,
         },
         monitored_interfaces: config.monitored_interfaces.clone(),
+        address_host: Some(Arc::new(LinuxHost::default())),
     })
 }
 

@@ -3,6 +3,7 @@
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 
+pub mod addresses; // virtual addresses on Linux
 pub mod cli; // the command line
 pub mod command; // commands that send requests to a running member
 pub mod config; // the configuration file

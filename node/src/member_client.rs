@@ -95,6 +95,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Used { .. } => "a use",
         Answer::Coverage { .. } => "coverage",
         Answer::Invitation(_) => "an invitation",
+        Answer::Addresses(_) => "virtual addresses",
         Answer::Findings(_) => "findings",
         Answer::Slot(_) => "slot",
         Answer::Certified { .. } => "a certificate",

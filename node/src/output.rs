@@ -1,10 +1,12 @@
 //! Formats results as tables, or as JSON with `--json`. Pure.
 
+mod addresses; // `address list`
 mod host_config; // `host-config` and `settings push`
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
 mod status; // `status`
 
+pub use addresses::{AddressRow, addresses};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;

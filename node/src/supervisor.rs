@@ -2,6 +2,7 @@
 //! process never loads a library, and restarts the member's process if that happens. It exits when the member
 //! stops normally. If this process is killed, the kernel kills the member's process.
 
+use crate::addresses::release_addresses_of;
 use crate::exit::{CommandError, Exit};
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
@@ -120,9 +121,13 @@ pub async fn supervise() -> Result<u8, CommandError> {
         let start = Clock.now();
         let reason = match spawn(again) {
             Ok(mut child) => {
+                let process = child.id();
                 let (end, stopping) = wait_for_end(&mut child, &mut signals)
                     .await
                     .map_err(|e| CommandError::io("waiting for the member's process", &e))?;
+                if let Some(process) = process.filter(|_| end != ProcessEnd::Code(0)) {
+                    release_addresses(process);
+                }
                 if let Some(code) = end.exit_code(stopping) {
                     return Ok(code);
                 }
@@ -162,6 +167,24 @@ async fn wait_for_end(child: &mut Child, signals: &mut StopSignals) -> std::io::
                 }
             }
         }
+    }
+}
+
+/// Removes the virtual addresses of a process that could not release them itself.
+fn release_addresses(process: u32) {
+    match release_addresses_of(process) {
+        Ok(addresses) => {
+            for address in addresses {
+                tracing::info!(
+                    code = Event::AddressReleased.code(), %address,
+                    "released a virtual address: the member's process has ended"
+                );
+            }
+        }
+        Err(error) => tracing::warn!(
+            code = Event::AddressNotReleased.code(), %error,
+            "cannot release the member's virtual addresses: if it held any, they end with their leases"
+        ),
     }
 }
 

@@ -52,6 +52,8 @@ pub struct Member {
     pub namespace: Option<String>,
     /// The error of its wall clock in the syntax of faketime (`+25h`), from its next start.
     pub clock: Option<&'static str>,
+    /// If set, it runs in its namespace as the user 65534 with only these capabilities (`+net_raw`).
+    pub capabilities: Option<&'static str>,
     child: Option<Child>,
 }
 
@@ -251,7 +253,17 @@ impl Group {
         );
         write_private(&dir.join("keyraft.toml"), &text);
         let socket = SocketClient::new(dir.join("sock"));
-        Member { name, dir, socket, id: MemberId(0), kind, namespace: None, clock: None, child: None }
+        Member {
+            name,
+            dir,
+            socket,
+            id: MemberId(0),
+            kind,
+            namespace: None,
+            clock: None,
+            capabilities: None,
+            child: None,
+        }
     }
 
     fn command(&self, index: usize) -> Command {
@@ -259,7 +271,11 @@ impl Group {
             // The command executes the program in the same process, so the child is the member itself.
             Some(name) => {
                 let mut in_namespace = Command::new("ip");
-                in_namespace.args(["netns", "exec", name]).arg(&self.program);
+                in_namespace.args(["netns", "exec", name]);
+                if let Some(set) = self.members[index].capabilities {
+                    in_namespace.args(["setpriv", "--reuid=65534", "--inh-caps", set, "--ambient-caps", set]);
+                }
+                in_namespace.arg(&self.program);
                 in_namespace
             }
             None => Command::new(&self.program),

@@ -1,5 +1,7 @@
 //! Tests of complete groups.
 
+#[path = "group/addresses.rs"]
+mod addresses; // virtual addresses
 #[path = "group/clients.rs"]
 mod clients; // applications on other machines
 #[path = "group/crash.rs"]

@@ -195,6 +195,18 @@ events! {
     MemberRestarted = "1713";
     /// A test has enabled a deliberate defect.
     DefectEnabled = "1714";
+
+    // 18: virtual addresses
+    /// This member holds a virtual address.
+    AddressHeld = "1801";
+    /// This member has released a virtual address.
+    AddressReleased = "1802";
+    /// This member cannot hold a virtual address, and is passed over.
+    AddressUnavailable = "1803";
+    /// No primary answers, and this member holds a virtual address without a lease.
+    AddressHeldWithoutQuorum = "1804";
+    /// A virtual address could not be removed. The kernel ends it with its lease.
+    AddressNotReleased = "1805";
 }
 
 #[cfg(test)]

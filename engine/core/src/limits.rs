@@ -508,6 +508,31 @@ pub const FORCED_MEMBER_GAP: u64 = 1000;
 /// Missing keys that `force-quorum` lists by name.
 pub const FORCED_NAMED_MAX: usize = 100;
 
+// Virtual addresses.
+
+/// Virtual addresses of a group.
+pub const ADDRESSES_MAX: usize = 32;
+/// Length of the name of a network interface in Linux, bytes.
+pub const INTERFACE_NAME_MAX_BYTES: usize = 15;
+/// How long a machine answers for an address after its member has begun a lease request that was granted.
+pub const ADDRESS_LEASE: Duration = Duration::from_millis(800);
+/// How long a primary assumes that such a lease is valid: a tenth longer, for clock rates and the kernel's tick.
+pub const ADDRESS_LEASE_WAIT: Duration = Duration::from_millis(880);
+/// Timeout of a lease request. Slower answers could not renew a lease before the previous one ends.
+pub const ADDRESS_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+/// How often a member asks the primary while an address moves to it or away from it.
+pub const ADDRESS_TAKEOVER_INTERVAL: Duration = Duration::from_millis(25);
+/// How often a holder announces its address, because neighbours may have missed the last announcement.
+pub const ADDRESS_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an address stays on its interface after the last renewal, seconds.
+pub const ADDRESS_LIFETIME_SECONDS: u32 = 2;
+/// Pause after the kernel has refused an address twice. It doubles with each further failure.
+pub const ADDRESS_RETRY_MIN: Duration = Duration::from_secs(2);
+/// Maximum of that pause.
+pub const ADDRESS_RETRY_MAX: Duration = Duration::from_secs(60);
+/// Connections to a virtual address that wait to be accepted. After a takeover, all applications connect at once.
+pub const ADDRESS_LISTEN_BACKLOG: u32 = 1024;
+
 // Changes to one member's own slot.
 
 /// Objects that exist on one member only, created in its own slot, until the next `synchronize`.

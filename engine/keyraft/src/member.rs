@@ -165,6 +165,7 @@ impl MemberOptions {
             domain,
             timings: Timings::default(),
             monitored_interfaces: Vec::new(),
+            address_host: None,
         })
     }
 

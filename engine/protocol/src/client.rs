@@ -9,9 +9,10 @@ use super::slot::{OperatorCall, SlotCall, SlotReply, time_left, time_left_ms};
 use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation, RemovedMember};
 use super::topology::SignedTopology;
 use keyraft_core::domain::{
-    ApplicationName, AttributeType, AttributeValue, Attributes, ClusterEpoch, ContentKey, Envelope,
-    Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason, LogIndex, MemberId, Name,
-    ObjectClass, ObjectId, Options, RecoveryCopy, RequestId, Role, ServingRole, UnsupportedReason,
+    AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ClusterEpoch, ContentKey,
+    Envelope, Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason, LogIndex, MemberId,
+    Name, ObjectClass, ObjectId, Options, RecoveryCopy, RequestId, Role, ServingRole, UnsupportedReason,
+    VirtualAddress,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -140,6 +141,10 @@ pub enum ClientRequest {
     },
     /// Asks which members serve the processes of each client.
     Callers,
+    /// Adds, replaces or removes a virtual address.
+    ChangeAddress(AddressChange),
+    /// The virtual addresses as the member knows them, also without a quorum.
+    Addresses,
 }
 
 impl ClientRequest {
@@ -177,6 +182,7 @@ impl ClientRequest {
             | Self::Topology { .. }
             | Self::Coverage { .. }
             | Self::Synchronize
+            | Self::Addresses
             | Self::Check
             | Self::Clients
             | Self::Callers
@@ -187,6 +193,7 @@ impl ClientRequest {
             | Self::RemoveMember(_)
             | Self::StepDown { .. }
             | Self::Recover
+            | Self::ChangeAddress(_)
             | Self::RecoverMember(_)
             | Self::SetOption(_)
             | Self::SetPin { .. }
@@ -310,6 +317,8 @@ pub enum Answer {
     Operators(Vec<(Name, Fingerprint)>),
     /// The answer to Callers.
     Callers(super::service::Callers),
+    /// The answer to Addresses.
+    Addresses(Vec<VirtualAddress>),
 }
 
 /// The action of `synchronize` for one object on one member.

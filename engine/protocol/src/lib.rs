@@ -4,6 +4,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod addresses; // leases for virtual addresses
 mod client; // requests of clients
 mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
@@ -17,6 +18,7 @@ mod slot; // requests to the virtual slot
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
 
+pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
 pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, CoverageCell, CoverageRow, CoverageState,
     GroupStatus, MemberStatus, ObjectRow,

@@ -1,5 +1,6 @@
 //! Requests between members.
 
+use super::addresses::{AddressLeaseRequest, AddressLeases};
 use super::client::ClientRequest;
 use super::join::JoinRequest;
 use super::service::{SeenProcesses, ServiceState, SourceBatch};
@@ -65,6 +66,8 @@ pub enum MemberRequest {
     Sources(SourceBatch),
     /// Asks for the processes that this member has served recently.
     Callers,
+    /// Requests leases for virtual addresses from the primary.
+    AddressLeases(AddressLeaseRequest),
 }
 
 /// The kinds of Raft requests.
@@ -185,4 +188,6 @@ pub enum MemberAnswer {
     },
     /// The answer to Callers.
     Callers(Vec<SeenProcesses>),
+    /// The answer to AddressLeases.
+    AddressLeases(AddressLeases),
 }

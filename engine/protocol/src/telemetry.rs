@@ -1,8 +1,10 @@
 //! The state of members and their tokens, for operators and for the primary.
 
+use super::addresses::AddressState;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 
 /// The current status of a member, as reported by itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,6 +23,8 @@ pub struct MemberHealthReport {
     pub rate: f64,
     /// Operations in progress.
     pub pending: u64,
+    /// The virtual addresses whose order has this member.
+    pub addresses: Vec<(IpAddr, AddressState)>,
     /// When its process started.
     pub started: UnixMillis,
     /// At the primary: the time since the last contact with each member, milliseconds.

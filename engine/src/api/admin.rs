@@ -279,6 +279,7 @@ impl Core {
             findings.push(failure.message);
         }
         findings.extend(self.node_health.disk_finding());
+        findings.extend(self.addresses.findings.lock().clone());
         findings.extend(self.wrong_clocks().await);
         findings.extend(self.shared_socket.as_deref().and_then(find_inaccessible_directory));
         let unconfirmed = self.state.read(|s| s.fence().map(|f| f.unconfirmed.clone()).unwrap_or_default());

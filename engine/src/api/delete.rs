@@ -108,12 +108,13 @@ impl Core {
 /// Converts a rejection into an error for the caller.
 pub(super) fn rejection_failure(rejection: &Rejection) -> ApiError {
     let kind = match rejection {
-        Rejection::NoSuchObject(_) | Rejection::NoSuchMember(_) | Rejection::NoSuchClient(_) => {
-            FailureKind::NotFound
-        }
         Rejection::Management(
             ManagementRejection::NoSuchHostConfig(_) | ManagementRejection::NoSuchOperator(_),
         ) => FailureKind::NotFound,
+        Rejection::NoSuchAddress(_)
+        | Rejection::NoSuchObject(_)
+        | Rejection::NoSuchMember(_)
+        | Rejection::NoSuchClient(_) => FailureKind::NotFound,
         Rejection::Expired | Rejection::ParametersDiffer => FailureKind::Expired,
         Rejection::TooManyRequests | Rejection::PinChanged(_) => FailureKind::Busy,
         Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },

@@ -65,6 +65,7 @@ impl Core {
             reconcile_failures: self.local.progress.reconcile_failures().len() as u64,
             rate: *self.telemetry.rate.lock(),
             pending: self.telemetry.metrics.pending(),
+            addresses: self.addresses.states.lock().clone(),
             started: self.telemetry.started,
             last_contacts,
             clock: self.clock.unix(),

@@ -84,7 +84,7 @@ impl Core {
     }
 
     /// Lets a quorum confirm, after this call, that this member is the leader. Returns the term.
-    async fn confirm_leadership(&self) -> Result<u64, ApiError> {
+    pub(super) async fn confirm_leadership(&self) -> Result<u64, ApiError> {
         let requested = self.clock.boot();
         let mut confirmed = self.readiness.fencing.confirmed.lock().await;
         if let Some((_, term)) = confirmed.filter(|(started, _)| *started >= requested) {

@@ -1,6 +1,7 @@
 //! Executes requests: creates, uses and deletes keys, and answers questions about the group. Any member
 //! accepts any request, and forwards those that only the primary or another in-sync member can execute.
 
+mod address_task; // requests and grants leases for virtual addresses
 mod admin; // requests of operators
 mod admission; // admits new members
 mod authorization; // what each kind of client may do
@@ -36,6 +37,7 @@ mod standby; // the tasks of a standby member
 mod synchronize; // compares the replicated state with all tokens
 mod topology; // what applications fetch
 
+pub use address_task::{Addresses, hold_addresses};
 pub use admission::{Joins, authority_context};
 pub use distributor::Distributor;
 pub use evict::evict_rolled_back_members;
@@ -111,6 +113,8 @@ pub struct Core {
     pub local_changes: Arc<LocalChanges>,
     /// These changes are made one at a time.
     pub local_changes_lock: tokio::sync::Mutex<()>,
+    /// Its virtual addresses, and the leases that it has granted for them.
+    pub addresses: Addresses,
     /// Logins in progress.
     pub logins: Logins,
     /// This member's fitness to lead.
@@ -372,6 +376,9 @@ impl Core {
             MemberRequest::Lease { applied, fenced_since } => {
                 self.grant(from, applied, fenced_since).await?;
                 Ok(MemberAnswer::Acknowledged)
+            }
+            MemberRequest::AddressLeases(request) => {
+                self.grant_addresses(from, request).await.map(MemberAnswer::AddressLeases)
             }
             MemberRequest::Failures => {
                 let reconcile_failures = self.own_reconcile_failures().into_iter();

@@ -37,6 +37,8 @@ struct HealthState {
 struct MachineStatus {
     disk_healthy: bool,
     ports: u32,
+    /// The number of monitored interfaces, which changes with the virtual addresses.
+    monitored: usize,
 }
 
 impl NodeHealth {
@@ -60,8 +62,9 @@ impl NodeHealth {
     /// state.
     fn update(&self, status: MachineStatus, token_works: bool, now: Instant) {
         let mut state = self.state.lock();
-        let changed =
-            state.last.is_some_and(|(before, worked)| before.ports != status.ports || worked != token_works);
+        let changed = state.last.is_some_and(|(before, worked)| {
+            (before.monitored == status.monitored && before.ports != status.ports) || worked != token_works
+        });
         if changed {
             state.up_since = now;
         }
@@ -95,6 +98,18 @@ impl NodeHealth {
     }
 }
 
+impl Core {
+    /// The configured interfaces and those of all virtual addresses. The order of an address does not matter, or its
+    /// members would be preferred as the primary.
+    fn monitored_interfaces(&self) -> Vec<String> {
+        let mut names = self.node_health.interfaces.clone();
+        self.state.read(|state| names.extend(state.access().addresses().iter().map(|a| a.interface.clone())));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+}
+
 /// Checks the machine. Blocks if the disk hangs.
 fn check_machine(dir: &Path, interfaces: &[String]) -> MachineStatus {
     let up = |name: &&String| {
@@ -109,6 +124,7 @@ fn check_machine(dir: &Path, interfaces: &[String]) -> MachineStatus {
     MachineStatus {
         disk_healthy: rustix::fs::statvfs(dir).is_ok_and(is_usable),
         ports: u32::try_from(interfaces.iter().filter(up).count()).unwrap_or(u32::MAX),
+        monitored: interfaces.len(),
     }
 }
 
@@ -151,7 +167,7 @@ pub(super) async fn node_health_loop(core: Arc<Core>, mut stop: watch::Receiver<
         }
         // A check that hangs blocks its thread, so there is only one at a time.
         let check = running_check.get_or_insert_with(|| {
-            let (dir, interfaces) = (core.node_health.dir.clone(), core.node_health.interfaces.clone());
+            let (dir, interfaces) = (core.node_health.dir.clone(), core.monitored_interfaces());
             blocking::spawn_blocking(move || check_machine(&dir, &interfaces))
         });
         let result = tokio::time::timeout(limits::ATTEMPT, check).await;
@@ -162,7 +178,9 @@ pub(super) async fn node_health_loop(core: Arc<Core>, mut stop: watch::Receiver<
         let status = match result {
             Ok(Ok(status)) => MachineStatus { disk_healthy: status.disk_healthy && !is_stalled, ..status },
             // The disk hangs.
-            Ok(Err(_)) | Err(_) => MachineStatus { disk_healthy: false, ports: 0 },
+            Ok(Err(_)) | Err(_) => {
+                MachineStatus { disk_healthy: false, ports: 0, monitored: core.monitored_interfaces().len() }
+            }
         };
         if was_healthy && !status.disk_healthy {
             let dir = core.node_health.dir.display();
@@ -188,13 +206,14 @@ mod tests {
         let start = Clock.now();
         let health = NodeHealth::new(PathBuf::from("/"), Vec::new(), start);
         let at = |seconds| start + Duration::from_secs(seconds);
-        let status = |ports| MachineStatus { disk_healthy: true, ports };
+        let status = |ports| MachineStatus { disk_healthy: true, ports, monitored: 2 };
         let checks = [
             (status(2), true, 5, 5000),
             (status(1), true, 6, 0),
             (status(1), true, 8, 2000),
             (status(1), false, 9, 0),
-            (MachineStatus { disk_healthy: false, ports: 1 }, false, 10, 1000),
+            (MachineStatus { disk_healthy: false, ports: 1, monitored: 2 }, false, 10, 1000),
+            (MachineStatus { monitored: 3, ..status(2) }, false, 11, 2000),
         ];
         for (status, works, second, uptime_ms) in checks {
             health.update(status, works, at(second));
@@ -219,7 +238,7 @@ mod tests {
     fn counts_interfaces_that_are_up() {
         let dir = tempfile::tempdir().expect("creates a directory");
         let status = check_machine(dir.path(), &["lo".into(), "no-such-interface".into()]);
-        assert_eq!(status, MachineStatus { disk_healthy: true, ports: 1 });
+        assert_eq!(status, MachineStatus { disk_healthy: true, ports: 1, monitored: 2 });
         assert!(!check_machine(Path::new("/no/such/directory"), &[]).disk_healthy);
     }
 }

@@ -117,6 +117,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::SetServingRole { .. } => admin("member duty"),
         ClientRequest::RecoverMember(_) => admin("member recover"),
         ClientRequest::SetWeight { .. } => admin("member weight"),
+        ClientRequest::ChangeAddress(_) => admin("address"),
         ClientRequest::SetPriority { .. } => admin("member priority"),
         ClientRequest::Adopt(_) => admin("adopt"),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
@@ -125,6 +126,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
         | ClientRequest::Check
+        | ClientRequest::Addresses
         | ClientRequest::Clients
         | ClientRequest::Callers
         | ClientRequest::HealthReports

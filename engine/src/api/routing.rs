@@ -7,7 +7,7 @@ use super::{Core, slot};
 use crate::raft::Leadership;
 use crate::transport::LinkError;
 use keyraft_client::health::LostMembers;
-use keyraft_core::domain::{MemberId, ServingRole};
+use keyraft_core::domain::{AddressChange, MemberId, ServingRole};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Channel, ClientRequest, FailureKind, InDoubt, MemberAnswer, MemberRequest, Request,
@@ -32,6 +32,7 @@ fn route(request: &ClientRequest) -> Route {
         ClientRequest::Invite { .. }
         | ClientRequest::RemoveMember(_)
         | ClientRequest::StepDown { .. }
+        | ClientRequest::ChangeAddress(_)
         | ClientRequest::SetPin { .. }
         | ClientRequest::AddClient { .. }
         | ClientRequest::RemoveClient(_)
@@ -48,6 +49,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
         | ClientRequest::Synchronize
+        | ClientRequest::Addresses
         | ClientRequest::Recover
         | ClientRequest::Clients
         | ClientRequest::Callers
@@ -141,6 +143,10 @@ impl Core {
             ClientRequest::StepDown { to } => self.step_down(to).await,
             ClientRequest::Recover => self.recover(),
             ClientRequest::SetOption(option) => self.set_option(option).await,
+            ClientRequest::ChangeAddress(change) => self.propose_simple(Command::ChangeAddress(change)).await,
+            ClientRequest::Addresses => {
+                Ok(Answer::Addresses(self.state.read(|state| state.access().addresses().to_vec())))
+            }
             ClientRequest::Check => self.check().await,
             ClientRequest::Slot(call) => self.slot_here(&call).await,
             ClientRequest::Operator(call) => Box::pin(self.operator_call_here(*call)).await,
@@ -186,7 +192,12 @@ impl Core {
         let bytes = keyraft_core::codec::encode_secret(&request)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
         let mut lost = LostMembers::default();
-        let is_removal = matches!(request, ClientRequest::RemoveClient(_) | ClientRequest::RemoveMember(_));
+        let is_removal = matches!(
+            request,
+            ClientRequest::RemoveClient(_)
+                | ClientRequest::RemoveMember(_)
+                | ClientRequest::ChangeAddress(AddressChange::Remove(_))
+        );
         let in_doubt = request.in_doubt();
         // This request replaces the primary itself.
         let replaces_primary = matches!(request, ClientRequest::StepDown { .. });

@@ -5,17 +5,18 @@ use super::{
     MemberConfig, Monitor, StartError, check_member_name, check_same_epoch, member_info, open_token,
     setup_attempt,
 };
+use crate::addresses::NoAddressHost;
 use crate::api::{
-    Admission, Core, Distributor, Joins, LocalObjects, Logins, NodeHealth, OperationLog, PeerRosters,
-    PrimaryState, Readiness, Service, evict_rolled_back_members, maintain_process_tables, monitor_leader,
-    run_primary, run_standby, update_peer_rosters,
+    Addresses, Admission, Core, Distributor, Joins, LocalObjects, Logins, NodeHealth, OperationLog,
+    PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members, hold_addresses,
+    maintain_process_tables, monitor_leader, run_primary, run_standby, update_peer_rosters,
 };
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
 use crate::raft::{AppliedState, Consensus, LinkFailure, RaftTransport};
 use crate::reconciler::{Reconciler, watch_token};
 use crate::transport;
-use crate::transport::{Directory, Handler, LinkError, Links, Peers, pki};
+use crate::transport::{Directory, Handler, LinkError, Links, Peers, TcpListeners, VirtualListeners, pki};
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
 use keyraft_core::clock::MemberClock;
@@ -64,23 +65,24 @@ pub struct Environment {
 
 /// The listeners of a member.
 struct Listeners {
-    listener: TcpListener,
+    listener: TcpListeners,
+    virtual_listeners: VirtualListeners,
     socket: UnixListener,
     users: Vec<u32>,
 }
 
 impl Listeners {
     async fn open(config: &MemberConfig) -> Result<Self, StartError> {
-        let listener = TcpListener::bind(config.listen)
-            .await
-            .map_err(|source| StartError::Listen { address: config.listen.to_string(), source })?;
+        let failed = |source| StartError::Listen { address: config.listen.to_string(), source };
+        let listener = TcpListeners::from(TcpListener::bind(config.listen).await.map_err(failed)?);
+        let virtual_listeners = listener.virtual_listeners().map_err(failed)?;
         let shared = !config.socket_users.is_empty();
         if shared && let Some(finding) = transport::find_inaccessible_directory(&config.socket) {
             warn!(code = Event::SocketNotAccessible.code(), "{finding}");
         }
         let socket = transport::bind_unix(&config.socket, shared)
             .map_err(|source| StartError::Listen { address: config.socket.display().to_string(), source })?;
-        Ok(Self { listener, socket, users: config.socket_users.clone() })
+        Ok(Self { listener, virtual_listeners, socket, users: config.socket_users.clone() })
     }
 
     fn serve(
@@ -90,10 +92,11 @@ impl Listeners {
         tls: transport::Identity,
         handler: Arc<dyn Handler>,
         stopped: &watch::Receiver<bool>,
-    ) {
+    ) -> VirtualListeners {
         let hello = transport_hello(identity);
         tasks.spawn(transport::serve_tcp(self.listener, tls, hello, handler.clone(), stopped.clone()));
         tasks.spawn(transport::serve_unix(self.socket, handler, self.users, stopped.clone()));
+        self.virtual_listeners
     }
 }
 
@@ -260,6 +263,7 @@ impl Engine {
             admission,
             local_changes: Arc::new(local_changes),
             local_changes_lock: tokio::sync::Mutex::new(()),
+            addresses: Addresses::default(),
             logins: Logins::default(),
             node_health: NodeHealth::new(dir, interfaces, clock.now()),
             telemetry: OperationLog::new(clock.unix()),
@@ -268,10 +272,12 @@ impl Engine {
         let service = Service(core.clone());
         let own_info = own_member_info(&config, &identity, &core.local.token).await?;
         let mut tasks = JoinSet::new();
-        if let Some(listeners) = listeners {
+        let virtual_listeners = listeners.map(|listeners| {
             let tls = transport_identity(&identity, Some(core.local.keys.clone()));
-            listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone()), &stopped);
-        }
+            listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone()), &stopped)
+        });
+        let address_host = config.address_host.unwrap_or_else(|| Arc::new(NoAddressHost));
+        tasks.spawn(hold_addresses(core.clone(), address_host, virtual_listeners, stopped.clone()));
         tasks.spawn(reconciler(&core, comparison_requests).run(stopped.clone()));
         tasks.spawn(watch_token(
             core.local.token.clone(),

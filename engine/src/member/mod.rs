@@ -22,6 +22,7 @@ pub use setup_attempt::SetupAttempt;
 
 pub use crate::api::Service;
 
+use crate::addresses::AddressHost;
 use crate::admission::Domain;
 use crate::blocking;
 use crate::raft::{ConsensusError, Timings};
@@ -31,6 +32,7 @@ use keyraft_state::State;
 use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The configuration of a member.
 #[derive(Clone)]
@@ -55,6 +57,8 @@ pub struct MemberConfig {
     pub timings: Timings,
     /// Network interfaces whose state is considered when the primary is selected.
     pub monitored_interfaces: Vec<String>,
+    /// Holds virtual addresses on its machine. Without one, this member is passed over as a holder.
+    pub address_host: Option<Arc<dyn AddressHost>>,
 }
 
 /// Why a member cannot be created or started.

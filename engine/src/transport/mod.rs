@@ -24,6 +24,7 @@ mod refusals; // logs refused callers
 mod reply; // encodes answers
 mod server; // the answering side
 mod slot_server; // serves applications on separate threads
+mod tcp_listeners; // listens at virtual addresses too
 #[cfg(test)]
 mod tests;
 mod tls; // TLS configurations
@@ -36,6 +37,7 @@ pub use peer_links::Links;
 pub use permissions::is_operator;
 pub use random::random_bytes;
 pub use server::{serve_tcp, serve_unix};
+pub use tcp_listeners::{TcpListeners, VirtualListeners};
 pub use unix::{bind_unix, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;

@@ -10,6 +10,7 @@ use super::permissions::{check_credentials, is_operator, may_send};
 use super::pki::CertSubject;
 use super::refusals::{self, Refusals};
 use super::reply::encode;
+use super::tcp_listeners::TcpListeners;
 use super::token_proof::{Side, TokenProofs};
 use super::{Caller, ConnectionId, Handler, Identity, handshake, slot_server, tls};
 use crate::envelope::EnvelopeKeys;
@@ -27,7 +28,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
@@ -40,7 +41,7 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 /// connections and waits for their tasks. If the identity is invalid ([`Identity::check`]), logs this and
 /// returns immediately.
 pub async fn serve_tcp(
-    listener: TcpListener,
+    listener: TcpListeners,
     identity: Identity,
     hello: Hello,
     handler: Arc<dyn Handler>,

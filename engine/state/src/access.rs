@@ -2,7 +2,9 @@
 
 use super::shared;
 use imbl::OrdMap;
-use keyraft_core::domain::{ApplicationName, Fingerprint, HostConfig, LogIndex, MemberId, Name};
+use keyraft_core::domain::{
+    ApplicationName, Fingerprint, HostConfig, LogIndex, MemberId, Name, VirtualAddress,
+};
 use serde::{Deserialize, Serialize};
 
 /// The part of the replicated state that says how the group is reached.
@@ -21,6 +23,7 @@ pub struct Access {
     /// The weights that operators have set.
     #[serde(deserialize_with = "shared::map")]
     pub(super) weights: OrdMap<MemberId, u32>,
+    pub(super) addresses: Vec<VirtualAddress>,
 }
 
 impl Access {

@@ -61,6 +61,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::SetServingRole { member, serving_role } => {
             state.set_serving_role(index, member, serving_role)
         }
+        Command::ChangeAddress(change) => state.change_address(change),
         Command::CountRetry { member } => state.count_retry(index, member),
         Command::RequestReadmission { member } => state.request_readmission(index, member),
         Command::SetWeight { member, weight } => state.set_weight(member, weight),

@@ -6,14 +6,15 @@ use super::pins::{AttemptTag, PinHash};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ServingRole;
 use keyraft_core::domain::{
-    ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId, InviteId,
-    LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal, RecoveryCopy, RequestId,
-    Role, Version,
+    AddressChange, ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
+    InviteId, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal, RecoveryCopy,
+    RequestId, Role, Version,
 };
 use keyraft_core::domain::{GroupOption, ManagementChange, Name, Options};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 
 /// A client's change request: its id, and the bound below which the client will not repeat any request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -237,6 +238,8 @@ pub enum Command {
         /// Its weight. With 0, it gets calls only while no other member is healthy.
         weight: u32,
     },
+    /// Adds, replaces or removes a virtual address.
+    ChangeAddress(AddressChange),
 }
 
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
@@ -280,6 +283,7 @@ impl fmt::Display for Command {
             Self::SetServingRole { member, serving_role } => {
                 write!(f, "SetServingRole {member} {serving_role}")
             }
+            Self::ChangeAddress(change) => write!(f, "ChangeAddress {change:?}"),
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
@@ -532,6 +536,12 @@ pub enum Rejection {
     /// A change to a host configuration, a binding or the list of operators.
     #[error(transparent)]
     Management(#[from] ManagementRejection),
+    /// There is no such virtual address.
+    #[error("there is no virtual address {0}: see 'keyraft address list'")]
+    NoSuchAddress(IpAddr),
+    /// There are too many virtual addresses.
+    #[error("the group has {max} virtual addresses, which is the maximum: remove one with 'keyraft address remove'", max = keyraft_core::limits::ADDRESSES_MAX)]
+    TooManyAddresses,
 }
 
 /// The version of a new object.

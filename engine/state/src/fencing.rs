@@ -61,6 +61,7 @@ impl State {
         next.members = OrdMap::unit(survivor, row);
         next.remove_former_members_from_host_configs();
         next.access.changed = applied;
+        next.access.retain_address_holders(|member| member == survivor);
         next.next_member += FORCED_MEMBER_GAP;
         next.next_object += FORCED_GAP;
         next.reserved = OrdMap::new();
@@ -75,7 +76,7 @@ impl State {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::properties::{bootstrap, info};
     use super::*;
     use crate::{Command, CommandResult};
@@ -83,7 +84,7 @@ mod tests {
     use keyraft_core::domain::{GroupOption, InviteId};
 
     /// A group of three members. The third is not in sync.
-    fn group_of_three() -> State {
+    pub(crate) fn group_of_three() -> State {
         let mut state = State::default();
         let mut apply = |command| state.apply(LogIndex(state.applied().0 + 1), command);
         apply(bootstrap());
@@ -104,7 +105,7 @@ mod tests {
         state
     }
 
-    fn apply(state: &mut State, command: Command) -> CommandResult {
+    pub(crate) fn apply(state: &mut State, command: Command) -> CommandResult {
         state.apply(LogIndex(state.applied().0 + 1), command).outcome
     }
 

@@ -7,6 +7,7 @@
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod access; // how the group is reached
+mod addresses; // virtual addresses
 mod applications; // applications with a certificate
 mod apply; // applies a command
 pub mod command; // commands and their results

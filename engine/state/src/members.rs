@@ -118,6 +118,7 @@ impl State {
         self.remove_former_members_from_host_configs();
         self.access.weights.remove(&id);
         self.reserved.remove(&id);
+        self.access.retain_address_holders(|member| member != id);
         self.invites = OrdMap::new();
         self.forget_fence_of(id);
         Ok(members_changed())

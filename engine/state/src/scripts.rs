@@ -8,8 +8,8 @@ use super::*;
 use data_encoding::HEXLOWER;
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    AutoRecovery, ClientId, DirectChanges, Distribution, Fingerprint, GroupOption, InviteId, IsolatedService,
-    PartialKeys, Principal, RecoveryCopy, Role, ServiceMode, Version, WeakKeys,
+    AddressChange, AutoRecovery, ClientId, DirectChanges, Distribution, Fingerprint, GroupOption, InviteId,
+    IsolatedService, PartialKeys, Principal, RecoveryCopy, Role, ServiceMode, Version, WeakKeys,
 };
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -396,6 +396,9 @@ fn every_command() -> Vec<Command> {
     commands.push(Command::SetOption(GroupOption::Distribution(Distribution::RoundRobin)));
     commands.push(Command::SetOption(GroupOption::SessionPickup(true)));
     commands.push(Command::SetWeight { member: MemberId(2), weight: 40 });
+    let address = crate::addresses::tests::address("192.0.2.10", &[2, 1]);
+    commands
+        .extend([AddressChange::Remove(address.ip), AddressChange::Add(address)].map(Command::ChangeAddress));
     commands
 }
 
@@ -426,6 +429,8 @@ fn every_outcome() -> Vec<CommandResult> {
         Rejection::NoSuchClient("web".parse().expect("a name")),
         Rejection::TooManyClients,
         Rejection::LastActive(MemberId(2)),
+        Rejection::NoSuchAddress([192, 0, 2, 10].into()),
+        Rejection::TooManyAddresses,
     ];
     let requests = [
         RequestState::Creating(vec![id]),

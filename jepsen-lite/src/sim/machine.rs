@@ -86,6 +86,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
             election_max: ELECTION_MAX,
         },
         monitored_interfaces: Vec::new(),
+        address_host: None,
     })
 }
 

@@ -1,5 +1,6 @@
 //! Commands that send requests to a running member.
 
+mod addresses; // virtual addresses
 mod client; // applications with a certificate
 mod credentials; // writes the folder of an application or an operator
 mod drill; // `drill`
@@ -31,6 +32,7 @@ use std::time::Duration;
 pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandOutput>, CommandError> {
     let limit = cli.global.deadline();
     match &cli.command {
+        Command::Address(command) => addresses::run(client, limit, command).await.map(Some),
         Command::Key(command) => key::run(client, limit, command).await,
         Command::Member(command) => group::member(client, limit, command).await.map(Some),
         Command::Client(command) => client::run(client, limit, command).await.map(Some),

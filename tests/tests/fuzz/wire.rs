@@ -7,18 +7,19 @@ use crate::samples::{
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, ObjectClass, SessionObjectId,
-    UseKind, Version,
+    AddressChange, AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, ObjectClass,
+    SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
 };
 use keyraft_core::domain::{Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Server};
 use keyraft_engine::fuzz_api;
 use keyraft_protocol::{
-    Answer, ApiError, Callers, Change, Channel, ClientProcesses, ClientRequest, CompareAndSet, CreateKey,
-    CreateMethod, CreatedObject, Deletion, ElectionRank, FailureKind, Fitness, Hello, ImportKey, JoinAnswer,
-    JoinRequest, KeyRef, KeyTemplate, MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest,
-    ObjectReport, ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal, RaftCall, Report,
-    Request, Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest,
-    SourceEntry, TokenHealth, UseRequest,
+    AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, Answer, ApiError, Callers, Change,
+    Channel, ClientProcesses, ClientRequest, CompareAndSet, CreateKey, CreateMethod, CreatedObject, Deletion,
+    ElectionRank, FailureKind, Fitness, Hello, ImportKey, JoinAnswer, JoinRequest, KeyRef, KeyTemplate,
+    LastLease, LeaseId, MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest, ObjectReport,
+    ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal, RaftCall, Report, Request,
+    Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest, SourceEntry,
+    TokenHealth, UseRequest,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
 
@@ -230,6 +231,11 @@ fn requests() -> Vec<Request> {
             [1; 4],
             vec![SourceEntry { process: [2; 4], member: MEMBER, age: 400, idle: 3 }; 2],
         )]),
+        MemberRequest::AddressLeases(AddressLeaseRequest {
+            term: 4,
+            offers: vec![AddressOffer { ip: address().ip, is_ready: true, lease: LastLease::Valid(LEASE) }],
+        }),
+        MemberRequest::Forward(Box::new(ClientRequest::ChangeAddress(AddressChange::Add(address())))),
         MemberRequest::ReadIndex,
         MemberRequest::Forward(Box::new(ClientRequest::Show(OBJECT))),
         MemberRequest::Announce(Box::new(info())),
@@ -245,6 +251,19 @@ fn requests() -> Vec<Request> {
     requests
 }
 
+const LEASE: LeaseId = LeaseId { term: 4, sequence: 9 };
+
+fn address() -> VirtualAddress {
+    VirtualAddress {
+        ip: [192, 0, 2, 10].into(),
+        prefix: 24,
+        interface: "eth0".into(),
+        order: vec![MEMBER],
+        preempt: true,
+        without_quorum: WithoutQuorum::Take,
+    }
+}
+
 fn health_report() -> MemberHealthReport {
     MemberHealthReport {
         refuses: Some("not in sync".into()),
@@ -254,6 +273,7 @@ fn health_report() -> MemberHealthReport {
         reconcile_failures: 1,
         rate: 12.5,
         pending: 3,
+        addresses: vec![(address().ip, AddressState::Unable("eth0 is down".into()))],
         started: UnixMillis(5),
         last_contacts: vec![(MEMBER, 300)],
         clock: UnixMillis(6),
@@ -287,6 +307,7 @@ fn responses() -> Vec<Response> {
         Answer::Created(vec![row.clone()]),
         Answer::Objects { rows: vec![row; 3], more: true },
         Answer::Used { output: secret(&[1; 64]), by: MEMBER },
+        Answer::Addresses(vec![address()]),
         Answer::Invitation("kr1-abc".into()),
         Answer::Findings(vec!["one".into(), "two".into()]),
         Answer::Callers(Callers {
@@ -323,6 +344,11 @@ fn responses() -> Vec<Response> {
             client: Principal("uid:0".into()),
             processes: vec![(7, 300)],
         }])),
+        Response::Member(MemberAnswer::AddressLeases(AddressLeases {
+            id: LEASE,
+            granted: vec![address().ip],
+            is_successor: true,
+        })),
         Response::Member(MemberAnswer::Failures(vec![(OBJECT, "full".into(), 3)])),
         Response::Member(MemberAnswer::HealthReport(Box::new(health_report()))),
         Response::Member(MemberAnswer::Operations(vec![operation(); 2])),

@@ -161,6 +161,7 @@ impl Group {
                 election_max: Duration::from_millis(1000),
             },
             monitored_interfaces: Vec::new(),
+            address_host: None,
         };
         self.configs.insert(id, config);
     }

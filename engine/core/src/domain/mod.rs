@@ -21,6 +21,7 @@ pub mod operation; // operations with keys
 pub mod options; // the options of a group
 pub mod pkcs11_names; // names of PKCS#11 constants
 pub mod roles; // the roles of members
+pub mod virtual_address; // IP addresses that move between members
 
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
@@ -50,3 +51,4 @@ pub use options::{
     PartialKeys, ServiceMode, WeakKeys,
 };
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
+pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

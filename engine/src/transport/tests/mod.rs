@@ -161,7 +161,7 @@ fn serve_at(listener: TcpListener, identity: Identity) -> Member {
     let echo = Arc::new(Echo::default());
     let (stop, stopped) = watch::channel(false);
     let handler = Arc::new(echo.clone());
-    let task = tokio::spawn(serve_tcp(listener, identity.clone(), hello(SERVER), handler, stopped));
+    let task = tokio::spawn(serve_tcp(listener.into(), identity.clone(), hello(SERVER), handler, stopped));
     Member { address, identity, echo, stop, task }
 }
 

@@ -24,6 +24,7 @@ pub(super) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> Member
         rate: 12.34,
         pending: 2,
         started: UnixMillis(0),
+        addresses: Vec::new(),
         last_contacts: last_contacts.iter().map(|(member, millis)| (MemberId(*member), *millis)).collect(),
         clock: NOW,
     }

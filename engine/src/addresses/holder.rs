@@ -1,0 +1,297 @@
+//! The virtual addresses of one member. A round is [`Holder::prepare`], a request with [`Holder::offers`], and
+//! [`Holder::accept`] or [`Holder::note_no_answer`]. Times are arguments.
+
+use super::choice::choose_without_quorum;
+use super::host::AddressHost;
+use keyraft_core::clock::BootTime;
+use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{info, warn};
+
+/// What other members have reported about their addresses.
+pub type PeerStates = BTreeMap<MemberId, Vec<(IpAddr, AddressState)>>;
+
+/// Takes, renews and releases the addresses of a member.
+pub struct Holder {
+    me: MemberId,
+    host: Arc<dyn AddressHost>,
+    entries: BTreeMap<IpAddr, Entry>,
+    /// Why this member holds no address now.
+    refusal: Option<String>,
+    /// Since when no primary has answered.
+    unanswered_since: Option<BootTime>,
+}
+
+struct Entry {
+    address: VirtualAddress,
+    host: Arc<dyn AddressHost>,
+    phase: Phase,
+    /// The earliest end of the timer that was started in this round.
+    timer: Option<BootTime>,
+    next_announcement: BootTime,
+    /// Why this machine cannot hold the address.
+    problem: Option<String>,
+    /// The last error of the host, and when the address is tried again.
+    failure: Option<(String, BootTime)>,
+    backoff: Duration,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    /// Not held. The primary is told how the last lease ended.
+    Idle(LastLease),
+    /// Granted before a timer was started, so only the next lease can be used. This way, a backup starts no timers.
+    Selected(LeaseId),
+    /// Held, without a lease if there is no quorum.
+    Held { lease: Option<LeaseId>, until: BootTime },
+}
+
+impl Holder {
+    /// A member that holds nothing.
+    pub fn new(me: MemberId, host: Arc<dyn AddressHost>) -> Self {
+        Self { me, host, entries: BTreeMap::new(), refusal: None, unanswered_since: None }
+    }
+
+    /// Releases what this member can no longer hold, and starts the timers of the rest. `addresses` are those whose order
+    /// has this member, each with the result of listening at it. With a `refusal`, the member holds none.
+    pub fn prepare(
+        &mut self,
+        addresses: Vec<(VirtualAddress, io::Result<()>)>,
+        refusal: Option<String>,
+        now: BootTime,
+    ) {
+        self.entries.retain(|ip, entry| {
+            let old = (ip, entry.address.prefix, &entry.address.interface);
+            let is_kept = addresses.iter().any(|(new, _)| (&new.ip, new.prefix, &new.interface) == old);
+            if !is_kept {
+                entry.release("it was removed or changed");
+            }
+            is_kept
+        });
+        for (address, listening) in addresses {
+            let entry = self.entries.entry(address.ip);
+            let entry = entry.or_insert_with(|| Entry::new(address.clone(), self.host.clone()));
+            entry.address = address;
+            entry.timer = None;
+            entry.check(listening, now);
+            match entry.problem.clone().or_else(|| refusal.clone()) {
+                Some(reason) => entry.release(&reason),
+                None if matches!(entry.phase, Phase::Idle(_)) => {}
+                None => entry.start_timer(now),
+            }
+        }
+        self.refusal = refusal;
+    }
+
+    /// The content of a lease request. `now` must be read after the term that the request names.
+    pub fn offers(&self, now: BootTime) -> Vec<AddressOffer> {
+        let offer = |entry: &Entry| AddressOffer {
+            ip: entry.address.ip,
+            is_ready: self.refusal.is_none() && entry.problem.is_none(),
+            lease: entry.last_lease(now),
+        };
+        self.entries.values().map(offer).collect()
+    }
+
+    /// Follows the primary's answer to this round's request. Returns the time from this round to the next.
+    pub fn accept(&mut self, answer: &AddressLeases, now: BootTime) -> Duration {
+        self.unanswered_since = None;
+        let mut is_moving = answer.is_successor;
+        for (ip, entry) in &mut self.entries {
+            match (answer.granted.contains(ip), entry.phase) {
+                (false, Phase::Idle(LastLease::Expired)) if !answer.is_successor => {
+                    entry.phase = Phase::Idle(LastLease::Unused);
+                }
+                (false, Phase::Idle(_)) => {}
+                (true, Phase::Idle(_)) => {
+                    entry.phase = Phase::Selected(answer.id);
+                    is_moving = true;
+                }
+                (true, _) => entry.hold(Some(answer.id), now),
+                (false, _) => {
+                    entry.release("the primary has not renewed its lease");
+                    is_moving = true;
+                }
+            }
+        }
+        if is_moving { limits::ADDRESS_TAKEOVER_INTERVAL } else { limits::LEASE_REQUEST_INTERVAL }
+    }
+
+    /// No primary has answered this round's request. Returns the members whose states
+    /// [`Holder::decide_without_quorum`] needs, or None if there is nothing to decide.
+    pub fn note_no_answer(&mut self, members: &[MemberId], now: BootTime) -> Option<BTreeSet<MemberId>> {
+        let since = *self.unanswered_since.get_or_insert(now);
+        for entry in self.entries.values_mut() {
+            match entry.phase {
+                Phase::Idle(_) => {}
+                Phase::Held { until, .. } if now < until => {
+                    if entry.may_take() {
+                        entry.take(now);
+                    }
+                }
+                Phase::Held { .. } | Phase::Selected(_) => {
+                    entry.release("no primary with a quorum has renewed its lease");
+                    entry.phase = Phase::Idle(LastLease::Expired);
+                }
+            }
+        }
+        // By then an election is usually over, and the lease of a lost holder has ended.
+        let has_waited = now.0 >= since.0 + limits::ADDRESS_LEASE_WAIT;
+        let open: Vec<&Entry> = self.entries.values().filter(|entry| entry.may_take()).collect();
+        let is_peer =
+            |m: &MemberId| *m != self.me && open.iter().any(|entry| entry.address.rank(*m).is_some());
+        (has_waited && self.refusal.is_none() && !open.is_empty())
+            .then(|| members.iter().copied().filter(is_peer).collect())
+    }
+
+    /// Takes or releases the addresses that are held without a quorum, given the members that have answered.
+    pub fn decide_without_quorum(&mut self, peers: &PeerStates, now: BootTime) {
+        for (ip, entry) in self.entries.iter_mut().filter(|(_, entry)| entry.may_take()) {
+            let own = entry.state(self.refusal.as_ref(), now);
+            let others = peers.iter().filter_map(|(member, states)| {
+                states.iter().find(|(other, _)| other == ip).map(|(_, state)| (*member, state))
+            });
+            if choose_without_quorum(&entry.address, others.chain([(self.me, &own)])) == Some(self.me) {
+                entry.take(now);
+            } else {
+                entry.release("another member holds it");
+            }
+        }
+    }
+
+    /// The state of each address.
+    pub fn states(&self, now: BootTime) -> Vec<(IpAddr, AddressState)> {
+        self.entries.iter().map(|(ip, entry)| (*ip, entry.state(self.refusal.as_ref(), now))).collect()
+    }
+
+    /// What an operator has to repair before this machine can hold its addresses.
+    pub fn findings(&self) -> Vec<String> {
+        self.entries.values().filter_map(Entry::finding).collect()
+    }
+}
+
+impl Entry {
+    fn new(address: VirtualAddress, host: Arc<dyn AddressHost>) -> Self {
+        Self {
+            address,
+            host,
+            phase: Phase::Idle(LastLease::Unused),
+            timer: None,
+            next_announcement: BootTime::default(),
+            problem: None,
+            failure: None,
+            backoff: Duration::ZERO,
+        }
+    }
+
+    fn last_lease(&self, now: BootTime) -> LastLease {
+        match self.phase {
+            Phase::Idle(last) => last,
+            Phase::Selected(_) => LastLease::Unused,
+            Phase::Held { until, .. } if until <= now => LastLease::Expired,
+            Phase::Held { lease, .. } => lease.map_or(LastLease::WithoutQuorum, LastLease::Valid),
+        }
+    }
+
+    fn state(&self, refusal: Option<&String>, now: BootTime) -> AddressState {
+        match self.last_lease(now) {
+            LastLease::Valid(_) => AddressState::Held,
+            LastLease::WithoutQuorum => AddressState::HeldWithoutQuorum,
+            _ => self.problem.as_ref().or(refusal).cloned().map_or(AddressState::Ready, AddressState::Unable),
+        }
+    }
+
+    fn finding(&self) -> Option<String> {
+        let problem = self.problem.as_ref()?;
+        Some(format!("this member cannot hold the virtual address {}: {problem}", self.address))
+    }
+
+    fn may_take(&self) -> bool {
+        self.address.without_quorum == WithoutQuorum::Take && self.problem.is_none()
+    }
+
+    fn check(&mut self, listening: io::Result<()>, now: BootTime) {
+        self.failure.take_if(|(_, retry_at)| *retry_at <= now);
+        let problem = self.host.check(&self.address).and(listening).err().map(|error| error.to_string());
+        let problem = problem.or_else(|| self.failure.as_ref().map(|(error, _)| error.clone()));
+        let before = std::mem::replace(&mut self.problem, problem);
+        if let Some(finding) = self.finding().filter(|_| before != self.problem) {
+            warn!(code = Event::AddressUnavailable.code(), "{finding}");
+        }
+    }
+
+    fn start_timer(&mut self, now: BootTime) {
+        match self.host.start_timer(&self.address, limits::ADDRESS_LEASE) {
+            Ok(()) => self.timer = Some(BootTime(now.0 + limits::ADDRESS_LEASE)),
+            Err(error) => self.fail(&error, now),
+        }
+    }
+
+    fn take(&mut self, now: BootTime) {
+        self.start_timer(now);
+        self.hold(None, now);
+    }
+
+    fn hold(&mut self, lease: Option<LeaseId>, now: BootTime) {
+        let Some(until) = self.timer.take().filter(|until| now < *until) else { return };
+        let before = self.state(None, now);
+        self.phase = Phase::Held { lease, until };
+        let is_new = before != self.state(None, now);
+        let mut result = self.host.hold(&self.address);
+        if is_new || self.next_announcement <= now {
+            self.next_announcement = BootTime(now.0 + limits::ADDRESS_ANNOUNCE_INTERVAL);
+            result = result.and_then(|()| self.host.announce(&self.address));
+        }
+        if let Err(error) = result {
+            return self.fail(&error, now);
+        }
+        self.backoff = Duration::ZERO;
+        let address = &self.address;
+        if is_new && lease.is_some() {
+            info!(code = Event::AddressHeld.code(), %address, "this member holds a virtual address");
+        } else if is_new {
+            warn!(
+                code = Event::AddressHeldWithoutQuorum.code(), %address,
+                "no primary answers: this member holds a virtual address without a lease"
+            );
+        }
+    }
+
+    /// The first failure is retried at once, because a reload of the firewall causes one. After that, the backoff
+    /// keeps this member from taking the address away from a working backup again and again.
+    fn fail(&mut self, error: &io::Error, now: BootTime) {
+        self.release(&error.to_string());
+        self.failure = Some((error.to_string(), BootTime(now.0 + self.backoff)));
+        self.backoff = (self.backoff * 2).clamp(limits::ADDRESS_RETRY_MIN, limits::ADDRESS_RETRY_MAX);
+    }
+
+    fn release(&mut self, reason: &str) {
+        let lease = match self.phase {
+            Phase::Idle(_) => return,
+            Phase::Selected(lease) => Some(lease),
+            Phase::Held { lease, .. } => lease,
+        };
+        let address = &self.address;
+        self.timer = None;
+        self.phase = Phase::Idle(match self.host.release(address) {
+            Ok(()) => {
+                info!(code = Event::AddressReleased.code(), %address, "released a virtual address: {reason}");
+                lease.map_or(LastLease::Unused, LastLease::Released)
+            }
+            Err(error) => {
+                warn!(
+                    code = Event::AddressNotReleased.code(), %address, %error,
+                    "cannot release a virtual address: it ends with its lease"
+                );
+                LastLease::Unused
+            }
+        });
+    }
+}

@@ -1,0 +1,118 @@
+//! The leases for virtual addresses that a primary has granted in its term. Pure: times are arguments.
+
+use super::choice::choose_holder;
+use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
+use keyraft_core::limits::ADDRESS_LEASE_WAIT;
+use keyraft_protocol::{AddressLeases, AddressOffer, LastLease, LeaseId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Instant;
+
+/// What the primary of one term knows about the addresses.
+#[derive(Debug, Default)]
+pub struct LeaseTable {
+    term: u64,
+    answers: u64,
+    rows: BTreeMap<IpAddr, Row>,
+}
+
+#[derive(Debug)]
+struct Row {
+    /// The last lease. None while it is one of an earlier primary, which any member may have.
+    lease: Option<(MemberId, LeaseId)>,
+    /// When that lease has certainly ended.
+    free_at: Instant,
+    last_holder: Option<MemberId>,
+    /// Until when each member counts as ready.
+    ready_until: BTreeMap<MemberId, Instant>,
+}
+
+impl LeaseTable {
+    /// The table of a member that has won the election of this term.
+    pub fn new(term: u64) -> Self {
+        Self { term, ..Self::default() }
+    }
+
+    /// Its term. It must only answer requests that name this term.
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// Answers a request that has arrived by `now`. An answer that grants an address may only be sent after a quorum
+    /// has confirmed the term, so that every later primary is elected after `now`.
+    pub fn answer(
+        &mut self,
+        addresses: &[VirtualAddress],
+        in_sync: &BTreeSet<MemberId>,
+        from: MemberId,
+        offers: &[AddressOffer],
+        now: Instant,
+    ) -> AddressLeases {
+        self.answers += 1;
+        let id = LeaseId { term: self.term, sequence: self.answers };
+        let mut answer = AddressLeases { id, granted: Vec::new(), is_successor: false };
+        // A removed address may be added again while its last lease is still valid.
+        self.rows.retain(|ip, row| now < row.free_at || addresses.iter().any(|address| address.ip == *ip));
+        for address in addresses {
+            let row = self.rows.entry(address.ip).or_insert_with(|| Row::unknown(now));
+            row.ready_until.retain(|member, until| *member != from && now < *until);
+            let Some(offer) = offers.iter().find(|offer| offer.ip == address.ip) else { continue };
+            if offer.is_ready {
+                row.ready_until.insert(from, now + ADDRESS_LEASE_WAIT);
+            }
+            row.note_last_lease(address, from, offer.lease, id, now);
+            let ready = row.ready_until.keys().copied().filter(|member| in_sync.contains(member));
+            if choose_holder(address, ready, row.last_holder) != Some(from) {
+                continue;
+            }
+            if row.free_at <= now || row.lease.is_some_and(|(holder, _)| holder == from) {
+                row.record_lease(from, id, now);
+                answer.granted.push(address.ip);
+            } else {
+                answer.is_successor = true;
+            }
+        }
+        answer
+    }
+}
+
+impl Row {
+    fn unknown(now: Instant) -> Self {
+        Self {
+            lease: None,
+            free_at: now + ADDRESS_LEASE_WAIT,
+            last_holder: None,
+            ready_until: BTreeMap::new(),
+        }
+    }
+
+    fn note_last_lease(
+        &mut self,
+        address: &VirtualAddress,
+        from: MemberId,
+        last: LastLease,
+        next: LeaseId,
+        now: Instant,
+    ) {
+        match (last, self.lease) {
+            // A lease that was valid after the election is the last one of the earlier primaries. So there is no other
+            // one to wait for, and an election does not interrupt the address.
+            (LastLease::Valid(id), None) => self.record_lease(from, id, now),
+            (LastLease::Expired, None) => self.last_holder = Some(from),
+            (LastLease::Released(id), Some(lease)) if lease == (from, id) => self.free_at = now,
+            (LastLease::WithoutQuorum, lease)
+                if address.without_quorum == WithoutQuorum::Take
+                    && (lease.is_none() || self.free_at <= now) =>
+            {
+                self.record_lease(from, next, now);
+            }
+            _ => {}
+        }
+    }
+
+    fn record_lease(&mut self, holder: MemberId, id: LeaseId, now: Instant) {
+        self.lease = Some((holder, id));
+        self.free_at = now + ADDRESS_LEASE_WAIT;
+        self.last_holder = Some(holder);
+    }
+}

@@ -1,0 +1,221 @@
+//! Virtual addresses: a member requests leases for them, and the primary grants them.
+
+use super::Core;
+use crate::addresses::{AddressHost, Holder, LeaseTable, PeerStates};
+use crate::blocking::spawn_blocking;
+use crate::transport::VirtualListeners;
+use keyraft_core::clock::BootTime;
+use keyraft_core::domain::{MemberId, ServingRole, VirtualAddress};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{
+    AddressLeaseRequest, AddressLeases, AddressState, ApiError, Channel, FailureKind, MemberAnswer,
+    MemberRequest, Request, Response,
+};
+use parking_lot::Mutex;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{debug, error};
+
+/// What a member keeps in memory about virtual addresses.
+#[derive(Default)]
+pub struct Addresses {
+    /// The leases that it has granted as the primary.
+    leases: Mutex<LeaseTable>,
+    /// A copy of [`Holder::states`], so that readers never wait for the kernel.
+    pub(super) states: Mutex<Vec<(IpAddr, AddressState)>>,
+    /// A copy of [`Holder::findings`].
+    pub(super) findings: Mutex<Vec<String>>,
+}
+
+/// Holds the addresses that the primary grants to this member, and hands them over at `stop`. A simulated member has no
+/// `listeners`.
+pub async fn hold_addresses(
+    core: Arc<Core>,
+    host: Arc<dyn AddressHost>,
+    listeners: Option<VirtualListeners>,
+    stop: watch::Receiver<bool>,
+) {
+    let holder = Arc::new(Mutex::new(Holder::new(core.me, host)));
+    if let Err(error) = (AddressTask { core: core.clone(), holder, listeners }).run(stop).await {
+        core.addresses.states.lock().clear();
+        error!(
+            code = Event::BackgroundTaskFailed.code(), %error,
+            "this member no longer holds virtual addresses: restart it"
+        );
+    }
+}
+
+struct AddressTask {
+    core: Arc<Core>,
+    holder: Arc<Mutex<Holder>>,
+    listeners: Option<VirtualListeners>,
+}
+
+impl AddressTask {
+    async fn run(&self, mut stop: watch::Receiver<bool>) -> io::Result<()> {
+        let mut applied = self.core.state.applied();
+        let mut leadership = self.core.consensus.leadership();
+        while !*stop.borrow() {
+            applied.mark_unchanged();
+            leadership.mark_unchanged();
+            if self.core.addresses.states.lock().is_empty() && self.core.own_addresses().is_empty() {
+                tokio::select! {
+                    Ok(()) = applied.changed() => continue,
+                    _ = stop.changed() => break,
+                }
+            }
+            let start = Instant::now();
+            let interval = self.run_round().await?;
+            tokio::select! {
+                () = sleep_until(start + interval) => {}
+                Ok(()) = leadership.changed() => {}
+                _ = stop.changed() => break,
+            }
+        }
+        self.hand_over().await
+    }
+
+    /// Returns the time from the start of this round to the next.
+    async fn run_round(&self) -> io::Result<Duration> {
+        self.prepare(self.core.address_refusal()).await?;
+        if let Some(answer) = self.request_leases().await {
+            return self.with_holder(move |holder, now| holder.accept(&answer, now)).await;
+        }
+        let members: Vec<_> = self.core.state.read(|state| state.members().map(|(id, _)| id).collect());
+        if let Some(peers) = self.with_holder(move |holder, now| holder.note_no_answer(&members, now)).await?
+        {
+            let ask = |peer| async move { Some((peer, self.core.health_report_of(peer).await?.addresses)) };
+            let answers = futures::future::join_all(peers.into_iter().map(ask)).await;
+            let states: PeerStates = answers.into_iter().flatten().collect();
+            self.with_holder(move |holder, now| holder.decide_without_quorum(&states, now)).await?;
+        }
+        Ok(limits::LEASE_REQUEST_INTERVAL)
+    }
+
+    /// Releases all addresses and tells the primary, so that the next holders need not wait for the leases to end.
+    async fn hand_over(&self) -> io::Result<()> {
+        if self.core.addresses.states.lock().is_empty() {
+            return Ok(());
+        }
+        // This member may just have transferred the leadership, and a primary only ends a lease that it knows.
+        self.run_round().await?;
+        self.prepare(Some("the member is stopping".into())).await?;
+        self.request_leases().await;
+        Ok(())
+    }
+
+    async fn prepare(&self, refusal: Option<String>) -> io::Result<()> {
+        let addresses = self.core.own_addresses();
+        if let Some(listeners) = &self.listeners {
+            listeners.retain(|ip| addresses.iter().any(|address| address.ip == ip));
+        }
+        let listen = |address: VirtualAddress| {
+            let listening = self.listeners.as_ref().map_or(Ok(()), |listeners| listeners.listen(address.ip));
+            (address, listening)
+        };
+        let addresses = addresses.into_iter().map(listen).collect();
+        self.with_holder(move |holder, now| holder.prepare(addresses, refusal, now)).await
+    }
+
+    /// None if no primary has answered.
+    async fn request_leases(&self) -> Option<AddressLeases> {
+        let mut leadership = self.core.consensus.leadership();
+        let known = *leadership.borrow_and_update();
+        let offers = self.holder.lock().offers(self.core.clock.boot());
+        let request =
+            self.core.send_address_offers(known.leader?, AddressLeaseRequest { term: known.term, offers });
+        tokio::select! {
+            answer = timeout(limits::ADDRESS_REQUEST_TIMEOUT, request) => {
+                answer.ok()?.inspect_err(|error| debug!(%error, "no address lease was granted")).ok()
+            }
+            // The lease may end before the request to a lost primary does.
+            Ok(_) = leadership.wait_for(|now| now.term != known.term) => None,
+        }
+    }
+
+    /// Runs a step that calls the kernel. An error means that it has panicked.
+    async fn with_holder<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&mut Holder, BootTime) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let (core, holder) = (self.core.clone(), self.holder.clone());
+        spawn_blocking(move || {
+            let mut holder = holder.lock();
+            let result = step(&mut holder, core.clock.boot());
+            *core.addresses.states.lock() = holder.states(core.clock.boot());
+            *core.addresses.findings.lock() = holder.findings();
+            result
+        })
+        .await
+    }
+}
+
+impl Core {
+    /// At the primary: answers a member's request for leases.
+    pub(super) async fn grant_addresses(
+        &self,
+        to: MemberId,
+        request: AddressLeaseRequest,
+    ) -> Result<AddressLeases, ApiError> {
+        let AddressLeaseRequest { term, offers } = request;
+        if offers.len() > limits::ADDRESSES_MAX {
+            return Err(ApiError::new(FailureKind::BadRequest, "the request names too many addresses"));
+        }
+        let not_primary = || {
+            let text = format!("{} is not the primary of term {term}", self.me);
+            ApiError::new(FailureKind::NotPrimary { primary: None }, text)
+        };
+        let answer = self.state.read(|state| {
+            // The term and the time are read under the lock, so that neither goes back in the table.
+            let mut leases = self.addresses.leases.lock();
+            let leadership = *self.consensus.leadership().borrow();
+            if !leadership.is_me || leadership.term != term {
+                return Err(not_primary());
+            }
+            if leases.term() != term {
+                *leases = LeaseTable::new(term);
+            }
+            Ok(leases.answer(state.access().addresses(), &state.in_sync(), to, &offers, self.clock.now()))
+        })?;
+        if !answer.granted.is_empty() && self.confirm_leadership().await? != term {
+            return Err(not_primary());
+        }
+        Ok(answer)
+    }
+
+    async fn send_address_offers(
+        &self,
+        primary: MemberId,
+        request: AddressLeaseRequest,
+    ) -> Result<AddressLeases, ApiError> {
+        if primary == self.me {
+            return self.grant_addresses(self.me, request).await;
+        }
+        let request = Request::Member(MemberRequest::AddressLeases(request));
+        match self.links.call(primary, Channel::Heartbeat, request, limits::ADDRESS_REQUEST_TIMEOUT).await? {
+            Response::Member(MemberAnswer::AddressLeases(answer)) => Ok(answer),
+            Response::Failed(failure) => Err(failure),
+            _ => Err(ApiError::new(FailureKind::Internal, format!("{primary} sent an unexpected answer"))),
+        }
+    }
+
+    /// The addresses whose order has this member.
+    fn own_addresses(&self) -> Vec<VirtualAddress> {
+        let is_own = |address: &&VirtualAddress| address.rank(self.me).is_some();
+        self.state.read(|state| state.access().addresses().iter().filter(is_own).cloned().collect())
+    }
+
+    /// Why this member holds no address now. A passive member may hold one, because it forwards the calls.
+    fn address_refusal(&self) -> Option<String> {
+        let checked = match self.state.read(|state| state.member(self.me).map(|row| row.serving_role)) {
+            Some(ServingRole::Active) => self.check_may_answer(),
+            Some(ServingRole::Standby) | None => self.check_may_use_keys(),
+        };
+        checked.err().map(|failure| failure.message)
+    }
+}

@@ -1,0 +1,98 @@
+//! Listens at a member's own address and at its virtual addresses, with one port and common limits of connections.
+
+use super::connection_limits::Origin;
+use super::listener::Listener;
+use futures::FutureExt;
+use futures::future::{BoxFuture, select_all};
+use keyraft_core::limits;
+use rustix::net::sockopt;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
+
+type ByAddress = BTreeMap<IpAddr, Arc<TcpListener>>;
+
+/// All TCP listeners of a member.
+pub struct TcpListeners {
+    own: TcpListener,
+    others: watch::Sender<ByAddress>,
+}
+
+/// Opens and closes the listeners at virtual addresses.
+pub struct VirtualListeners {
+    own: SocketAddr,
+    /// True if the member's own listener is an IPv6 socket that also accepts IPv4.
+    is_dual_stack: bool,
+    listeners: watch::Sender<ByAddress>,
+}
+
+impl From<TcpListener> for TcpListeners {
+    fn from(own: TcpListener) -> Self {
+        Self { own, others: watch::Sender::default() }
+    }
+}
+
+impl TcpListeners {
+    /// The handle that adds virtual addresses to these listeners.
+    pub fn virtual_listeners(&self) -> io::Result<VirtualListeners> {
+        let own = self.own.local_addr()?;
+        let is_dual_stack = own.is_ipv6() && !sockopt::ipv6_v6only(&self.own)?;
+        Ok(VirtualListeners { own, is_dual_stack, listeners: self.others.clone() })
+    }
+}
+
+impl Listener for TcpListeners {
+    type Stream = TcpStream;
+    fn next(&self) -> BoxFuture<'_, io::Result<(TcpStream, Origin)>> {
+        async {
+            let mut changes = self.others.subscribe();
+            loop {
+                let others = changes.borrow_and_update().clone();
+                let mut accepts = vec![self.own.next()];
+                accepts.extend(others.values().map(|listener| listener.next()));
+                tokio::select! {
+                    (accepted, ..) = select_all(accepts) => return accepted,
+                    Ok(()) = changes.changed() => {}
+                }
+            }
+        }
+        .boxed()
+    }
+}
+
+impl VirtualListeners {
+    /// Listens at an address, also before the machine has it. Does nothing if a listener already covers it.
+    pub fn listen(&self, ip: IpAddr) -> io::Result<()> {
+        let is_covered =
+            self.own.ip().is_unspecified() && (self.is_dual_stack || self.own.is_ipv4() == ip.is_ipv4());
+        if is_covered || self.listeners.borrow().contains_key(&ip) {
+            return Ok(());
+        }
+        let address = SocketAddr::new(ip, self.own.port());
+        let listener = bind_nonlocal(address)
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
+        self.listeners.send_modify(|listeners| drop(listeners.insert(ip, Arc::new(listener))));
+        Ok(())
+    }
+
+    /// Closes the listeners at all other addresses.
+    pub fn retain(&self, is_kept: impl Fn(IpAddr) -> bool) {
+        self.listeners.send_if_modified(|listeners| {
+            let before = listeners.len();
+            listeners.retain(|ip, _| is_kept(*ip));
+            listeners.len() != before
+        });
+    }
+}
+
+fn bind_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Linux applies IP_FREEBIND to IPv6 sockets too.
+    sockopt::set_ip_freebind(&socket, true)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(limits::ADDRESS_LISTEN_BACKLOG)
+}

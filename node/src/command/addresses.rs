@@ -1,0 +1,69 @@
+//! Commands for virtual addresses.
+
+use super::run_change;
+use crate::cli::AddressCommand;
+use crate::exit::{CommandError, Exit};
+use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::output::{self, AddressRow, CommandOutput};
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{AddressChange, VirtualAddress};
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ClientRequest, MemberHealth};
+use std::time::Duration;
+
+/// Executes the commands of `address`.
+pub(super) async fn run(
+    client: &dyn MemberClient,
+    limit: Duration,
+    command: &AddressCommand,
+) -> Result<CommandOutput, CommandError> {
+    match command {
+        AddressCommand::Add(options) => add(client, limit, options.to_address()).await,
+        AddressCommand::Remove { address } => {
+            run_change(client, limit, ClientRequest::ChangeAddress(AddressChange::Remove(*address))).await?;
+            Ok(CommandOutput::done(format!("{address} was removed: its holder releases it within a second")))
+        }
+        AddressCommand::List => {
+            let answer = request(client, limit, ClientRequest::Addresses).await?;
+            let Answer::Addresses(addresses) = answer else { return Err(unexpected_answer(&answer)) };
+            let members = health_reports(client, limit).await?;
+            let rows: Vec<_> = addresses.iter().map(|address| AddressRow::new(address, &members)).collect();
+            Ok(output::addresses(&rows))
+        }
+    }
+}
+
+async fn add(
+    client: &dyn MemberClient,
+    limit: Duration,
+    address: VirtualAddress,
+) -> Result<CommandOutput, CommandError> {
+    address.check().map_err(|why| CommandError::usage(why, "see 'keyraft address add --help'"))?;
+    let deadline = Clock.now() + limit;
+    run_change(client, limit, ClientRequest::ChangeAddress(AddressChange::Add(address.clone()))).await?;
+    // Until then, members may still report what followed from the previous settings.
+    tokio::time::sleep(limits::ADDRESS_LEASE_WAIT).await;
+    loop {
+        let row = AddressRow::new(&address, &health_reports(client, limit).await?);
+        if !row.holders.is_empty() {
+            return Ok(output::addresses(&[row]));
+        }
+        if row.backups.is_empty() || Clock.now() >= deadline {
+            let what = format!("{address} was added, but no member holds it{}", row.problem_lines());
+            let remedy =
+                format!("see 'keyraft address list', or undo this with 'keyraft address remove {address}'");
+            return Err(CommandError::new(Exit::CheckFailed, what, remedy));
+        }
+        tokio::time::sleep(limits::RETRY_PAUSE).await;
+    }
+}
+
+async fn health_reports(
+    client: &dyn MemberClient,
+    limit: Duration,
+) -> Result<Vec<MemberHealth>, CommandError> {
+    match request(client, limit, ClientRequest::HealthReports).await? {
+        Answer::HealthReports(members) => Ok(members),
+        other => Err(unexpected_answer(&other)),
+    }
+}

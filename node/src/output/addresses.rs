@@ -1,0 +1,102 @@
+//! `address list`.
+
+use super::{CommandOutput, printable, table};
+use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
+use keyraft_protocol::{AddressState, MemberHealth};
+use serde_json::{Map, Value, json};
+
+/// A virtual address, and what the members of its order report about it.
+pub struct AddressRow<'a> {
+    address: &'a VirtualAddress,
+    /// The members that hold it.
+    pub holders: Vec<MemberId>,
+    /// The other members that answer and report no problem.
+    pub backups: Vec<MemberId>,
+    problems: Vec<(MemberId, String)>,
+}
+
+impl<'a> AddressRow<'a> {
+    /// Collects the reports about an address.
+    pub fn new(address: &'a VirtualAddress, members: &[MemberHealth]) -> Self {
+        let mut row = Self { address, holders: Vec::new(), backups: Vec::new(), problems: Vec::new() };
+        let mut members: Vec<_> =
+            members.iter().filter(|health| address.rank(health.member).is_some()).collect();
+        members.sort_by_key(|health| address.rank(health.member));
+        for &MemberHealth { member, ref report, .. } in members {
+            let Some(report) = report else {
+                row.problems.push((member, "it does not answer".into()));
+                continue;
+            };
+            match report.addresses.iter().find(|(ip, _)| *ip == address.ip).map(|(_, state)| state) {
+                Some(AddressState::Held) => row.holders.push(member),
+                Some(AddressState::HeldWithoutQuorum) => {
+                    row.holders.push(member);
+                    row.problems.push((member, "it has no quorum, so another member may hold it too".into()));
+                }
+                Some(AddressState::Ready) | None => row.backups.push(member),
+                Some(AddressState::Unable(why)) => row.problems.push((member, printable(why))),
+            }
+        }
+        row
+    }
+
+    /// The problems, each after a line break.
+    pub fn problem_lines(&self) -> String {
+        self.problems.iter().map(|(member, why)| format!("\n{} at {member}: {why}", self.address)).collect()
+    }
+
+    fn without_quorum(&self) -> &'static str {
+        match self.address.without_quorum {
+            WithoutQuorum::Release => "release",
+            WithoutQuorum::Take => "take",
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let list = |members: &[MemberId], empty: &str| {
+            if members.is_empty() { empty.into() } else { names(members).join(",") }
+        };
+        vec![
+            self.address.to_string(),
+            self.address.interface.clone(),
+            list(&self.holders, "none"),
+            list(&self.backups, "none"),
+            list(&self.address.order, "all"),
+            if self.address.preempt { "yes" } else { "no" }.into(),
+            self.without_quorum().into(),
+        ]
+    }
+
+    fn json(&self) -> Value {
+        let problems = self.problems.iter().map(|(member, why)| (member.to_string(), json!(why)));
+        json!({
+            "address": self.address.to_string(),
+            "interface": self.address.interface,
+            "holders": names(&self.holders),
+            "backups": names(&self.backups),
+            "order": names(&self.address.order),
+            "preempt": self.address.preempt,
+            "without_quorum": self.without_quorum(),
+            "problems": problems.collect::<Map<_, _>>(),
+        })
+    }
+}
+
+/// A table of addresses, followed by their problems.
+pub fn addresses(rows: &[AddressRow<'_>]) -> CommandOutput {
+    let json = json!({"addresses": rows.iter().map(AddressRow::json).collect::<Vec<_>>()});
+    if rows.is_empty() {
+        return CommandOutput::line(
+            "the group has no virtual addresses: see 'keyraft address add --help'",
+            json,
+        );
+    }
+    let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "WITHOUT QUORUM"];
+    let mut text = table(&header, rows.iter().map(AddressRow::cells));
+    text.extend(rows.iter().map(AddressRow::problem_lines));
+    CommandOutput { text, json }
+}
+
+fn names(members: &[MemberId]) -> Vec<String> {
+    members.iter().map(MemberId::to_string).collect()
+}
