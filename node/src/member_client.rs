@@ -77,14 +77,6 @@ pub async fn status(client: &dyn MemberClient, limit: Duration) -> Result<GroupS
     }
 }
 
-/// The addresses of all members.
-pub async fn member_addresses(
-    client: &dyn MemberClient,
-    limit: Duration,
-) -> Result<Vec<String>, CommandError> {
-    Ok(objects(client, limit)?.settings().await?.members.into_values().map(|member| member.address).collect())
-}
-
 /// The error for an answer of an unexpected type.
 pub fn unexpected_answer(answer: &Answer) -> CommandError {
     let kind = match answer {

@@ -119,15 +119,18 @@ fn to_option(info: &OptionInfo, value: OptionValue) -> Option<GroupOption> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::{GroupId, HostSettings, MemberId, Options};
+    use keyraft_core::domain::{Fingerprint, GroupId, HostSettings, MemberId, Options};
     use keyraft_protocol::NamedMember;
     use serde_json::{Value, json};
     use std::collections::BTreeMap;
 
     /// A group whose host configurations differ in their descriptions.
     fn group(id: u8, members: &[&str], configs: &Value) -> GroupSettings {
-        let members =
-            members.iter().map(|name| NamedMember { name: name.to_string(), address: "a:1".into() });
+        let members = members.iter().map(|name| NamedMember {
+            name: name.to_string(),
+            address: "a:1".into(),
+            tls: Fingerprint([2; 32]),
+        });
         let configs = configs.as_object().expect("an object").iter().map(|(name, value)| {
             let settings = HostSettings { description: value.to_string(), ..HostSettings::default() };
             (name.parse().expect("a name"), HostConfig { settings, ..HostConfig::default() })

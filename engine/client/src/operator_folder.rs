@@ -1,7 +1,10 @@
-//! The folder that `keyraft operator add` writes: an operator's credentials, and the addresses of the members.
+//! The folder that `keyraft operator add` writes: an operator's credentials, and the members that it trusts.
 
 use crate::Credentials;
+use data_encoding::HEXLOWER;
+use keyraft_core::domain::Fingerprint;
 use keyraft_core::limits::MEMBERS_MAX;
+use keyraft_protocol::GroupSettings;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::{fs, io};
@@ -13,7 +16,8 @@ pub const KEY: &str = "key.pem";
 pub const CERTIFICATE: &str = "certificate.pem";
 /// The file with the certificate of the group's CA.
 pub const AUTHORITY: &str = "authority.pem";
-/// The file with the addresses of the members, one `host:port` in each line.
+/// The file with one line for each member: its `host:port` and the fingerprint of its key. Only these keys are
+/// trusted, because former members have had access to the CA's key.
 pub const MEMBERS: &str = "members.txt";
 
 /// The content of the folder.
@@ -36,17 +40,49 @@ impl OperatorFolder {
             format!("{shown}/{name} cannot be read ({error}): use a folder that 'keyraft operator add' wrote")
         };
         let read = |name: &str| fs::read(folder.join(name)).map_err(|e| unreadable(name, e));
-        let members: Vec<String> =
-            String::from_utf8_lossy(&read(MEMBERS)?).split_whitespace().map(str::to_string).collect();
-        if !(1..=MEMBERS_MAX).contains(&members.len()) {
-            return Err(format!("{shown}/{MEMBERS} must contain 1 to {MEMBERS_MAX} lines with HOST:PORT"));
-        }
+        let members = parse_members(&String::from_utf8_lossy(&read(MEMBERS)?)).ok_or_else(|| {
+            format!(
+                "{shown}/{MEMBERS} must contain 1 to {MEMBERS_MAX} lines of the form HOST:PORT FINGERPRINT"
+            )
+        })?;
+        let (members, keys) = members.into_iter().unzip();
         if fs::metadata(folder.join(KEY)).map_err(|e| unreadable(KEY, e))?.permissions().mode() & 0o077 != 0 {
             return Err(format!("{shown}/{KEY} can be read by others: run chmod 600 on it"));
         }
         let key = Zeroizing::new(read(KEY)?);
         let credentials = Credentials::from_pem(&read(CERTIFICATE)?, &key, &read(AUTHORITY)?)
             .map_err(|why| format!("{shown}: {why}"))?;
-        Ok(Self { members, credentials })
+        Ok(Self { members, credentials: credentials.trusting(&keys) })
+    }
+}
+
+/// The content of the file [`MEMBERS`] for a group.
+pub fn format_members(group: &GroupSettings) -> String {
+    group.members.values().map(|member| format!("{} {}\n", member.address, member.tls)).collect()
+}
+
+fn parse_members(text: &str) -> Option<Vec<(String, Fingerprint)>> {
+    let parse_line = |line: &str| {
+        let (address, key) = line.split_once(' ')?;
+        let key = HEXLOWER.decode(key.trim().as_bytes()).ok()?.try_into().ok()?;
+        Some((address.to_string(), Fingerprint(key)))
+    };
+    let members: Vec<_> =
+        text.lines().map(str::trim).filter(|line| !line.is_empty()).map(parse_line).collect::<Option<_>>()?;
+    (1..=MEMBERS_MAX).contains(&members.len()).then_some(members)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_member_needs_an_address_and_a_key() {
+        let key = Fingerprint([0xab; 32]);
+        let line = format!("a:1  {key}\n\n");
+        assert_eq!(parse_members(&line), Some(vec![("a:1".into(), key)]));
+        for invalid in ["", "a:1 abab", &format!("{line}b:1"), &line.repeat(MEMBERS_MAX + 1)] {
+            assert_eq!(parse_members(invalid), None, "{invalid}");
+        }
     }
 }

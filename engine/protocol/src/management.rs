@@ -84,6 +84,8 @@ pub struct NamedMember {
     pub name: String,
     /// The address that it advertises, `host:port`.
     pub address: String,
+    /// The key of its certificate.
+    pub tls: Fingerprint,
 }
 
 impl GroupSettings {

@@ -135,7 +135,10 @@ impl Core {
 
 fn settings(group: GroupId, state: &State) -> GroupSettings {
     let members = state.members().map(|(id, row)| {
-        (id, NamedMember { name: row.info.name.clone(), address: row.info.address.clone() })
+        (
+            id,
+            NamedMember { name: row.info.name.clone(), address: row.info.address.clone(), tls: row.info.tls },
+        )
     });
     let access = state.access();
     GroupSettings {

@@ -15,6 +15,8 @@ pub enum OperatorCommand {
         #[arg(long, value_name = "FOLDER")]
         out: PathBuf,
     },
+    /// Update the members in the folder of --operator. Run it after members were added or removed
+    Refresh,
     /// List operators with a certificate
     List,
     /// Revoke the access of an operator, and all open invitations

@@ -4,7 +4,7 @@ use super::credentials::NewCredentials;
 use super::run_change;
 use crate::cli::ClientCommand;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, member_addresses, objects, request, unexpected_answer};
+use crate::member_client::{MemberClient, objects, request, unexpected_answer};
 use crate::output::{self, CommandOutput};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{ApplicationName, ManagementChange, Name};
@@ -53,7 +53,8 @@ async fn add(
     out: &Path,
     host_config: Option<Name>,
 ) -> Result<CommandOutput, CommandError> {
-    let addresses = member_addresses(client, limit).await?;
+    let members = objects(client, limit)?.settings().await?.members;
+    let addresses: Vec<String> = members.into_values().map(|member| member.address).collect();
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
     let add =
         ClientRequest::AddClient { name: name.clone(), signing_request: new.signing_request()?, host_config };

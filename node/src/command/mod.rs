@@ -37,7 +37,9 @@ pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandO
         Command::Member(command) => group::member(client, limit, command).await.map(Some),
         Command::Client(command) => client::run(client, limit, command).await.map(Some),
         Command::HostConfig(command) => host_config::run(client, limit, command).await.map(Some),
-        Command::Operator(command) => operator::run(client, limit, command).await.map(Some),
+        Command::Operator(command) => {
+            operator::run(client, limit, command, cli.global.operator.as_deref()).await.map(Some)
+        }
         Command::Settings(command) => settings::run(client, limit, command).await.map(Some),
         Command::Explain(options) => explain::run(client, limit, options).await.map(Some),
         Command::Drill(options) => drill::run(client, limit, options, cli.global.json).await.map(Some),

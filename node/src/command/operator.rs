@@ -3,35 +3,48 @@
 use super::credentials::NewCredentials;
 use crate::cli::OperatorCommand;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, member_addresses, objects, request, unexpected_answer};
+use crate::member_client::{MemberClient, objects, request, unexpected_answer};
 use crate::output::{self, CommandOutput};
-use keyraft_client::operator_folder::{KEY, MEMBERS};
+use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
 use keyraft_core::domain::ManagementChange;
 use keyraft_protocol::{Answer, ClientRequest, ManagementRequest};
 use serde_json::json;
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 pub(super) async fn run(
     client: &dyn MemberClient,
     limit: Duration,
     command: &OperatorCommand,
+    own_folder: Option<&Path>,
 ) -> Result<CommandOutput, CommandError> {
     let send = |management| request(client, limit, ClientRequest::Management(Box::new(management)));
     match command {
         OperatorCommand::Add { name, out } => {
-            let addresses = member_addresses(client, limit).await?;
+            let members = format_members(&objects(client, limit)?.settings().await?);
             let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
             let add = ManagementRequest::AddOperator {
                 name: name.clone(),
                 signing_request: new.signing_request()?,
             };
-            new.finish(send(add).await, &(addresses.join("\n") + "\n"))?;
+            new.finish(send(add).await, &members)?;
             let folder = out.display().to_string();
             let text = format!(
                 "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
                  and use it there with --operator or KEYRAFT_OPERATOR"
             );
-            Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder, "members": addresses})))
+            Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder})))
+        }
+        OperatorCommand::Refresh => {
+            let folder = own_folder
+                .ok_or_else(|| CommandError::usage("no folder was specified", "add --operator FOLDER"))?;
+            let members = format_members(&objects(client, limit)?.settings().await?);
+            let path = folder.join(MEMBERS);
+            let new = path.with_extension("new");
+            let written = fs::write(&new, members).and_then(|()| fs::rename(&new, &path));
+            written.map_err(|e| CommandError::io(format_args!("writing {}", path.display()), &e))?;
+            Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
         }
         OperatorCommand::List => match send(ManagementRequest::Operators).await? {
             Answer::Operators(operators) => Ok(output::operators(&operators)),

@@ -184,7 +184,11 @@ fn management_answers() -> [Answer; 3] {
     let settings = GroupSettings {
         group: GroupId([1; 8]),
         options: Options::default(),
-        members: [(MEMBER, NamedMember { name: "a".into(), address: "a:1".into() })].into(),
+        members: [(
+            MEMBER,
+            NamedMember { name: "a".into(), address: "a:1".into(), tls: Fingerprint([2; 32]) },
+        )]
+        .into(),
         host_configs: [host_config()].into(),
         bindings: [(name(), name())].into(),
     };

@@ -105,6 +105,15 @@ async fn operator_manages_the_group_until_it_is_removed() {
     let session = keyraft::Group::connect_with(options).expect("connects");
     session.host_config("web").await.expect("exists").add_member("b").await.expect("adds it");
 
+    // A certificate of the group's CA is not enough for a member that the folder does not list.
+    let list = format!("{bob}/members.txt");
+    let second = fs::read_to_string(&list).expect("reads").lines().nth(1).expect("has three").to_string();
+    fs::write(list, second).expect("writes");
+    let at_third = format!("--operator {bob} --via {} status", members[2].address);
+    assert_fails(&group, &format!("{at_third} --deadline 2"), Exit::Unreachable, "not in the list").await;
+    run(&group, &format!("--operator {bob} operator refresh")).await;
+    run(&group, &at_third).await;
+
     // An open connection is refused from the next request on.
     let credentials = OperatorFolder::read(ann.as_ref()).expect("reads the folder").credentials;
     let mut open = Connection::open_remote(&members[1].address, &credentials, STEP_LIMIT).expect("connects");

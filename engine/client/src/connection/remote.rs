@@ -56,7 +56,7 @@ impl Credentials {
     }
 
     /// The same credentials for members with these keys only.
-    pub(super) fn trusting(&self, keys: &BTreeSet<Fingerprint>) -> Self {
+    pub(crate) fn trusting(&self, keys: &BTreeSet<Fingerprint>) -> Self {
         Self { trusted_keys: Some(Arc::new(keys.clone())), ..self.clone() }
     }
 
@@ -75,7 +75,8 @@ impl Credentials {
         }
         Err(io::Error::other(
             "its key is not in the list of members that this application has. If all members were replaced \
-             since its last call, delete ~/.cache/keyraft and restart the application",
+             since its last call, delete ~/.cache/keyraft and restart the application. Operators run \
+             'keyraft operator refresh'",
         ))
     }
 }
