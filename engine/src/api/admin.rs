@@ -1,6 +1,6 @@
 //! Requests of operators: status, coverage, invitations, members, options, leadership transfer.
 
-use super::Core;
+use super::{Core, consensus_failure};
 use crate::admission::Invitation;
 use crate::transport::{find_inaccessible_directory, pki, random_bytes};
 use keyraft_core::domain::{GroupOption, InviteId, KeyAlgorithm, MemberId, ObjectId, Role, ServingRole};
@@ -198,6 +198,12 @@ impl Core {
                 self.named(member)
             );
             return Err(ApiError::new(FailureKind::Refused, text));
+        }
+        // One of two voters can only lose its vote with its own acknowledgement, which is no longer accepted once
+        // it has left the member list. If the removal fails after this, it gets its vote back.
+        let _voter_change = self.primary.voter_change.lock().await;
+        if self.consensus.voters().len() == 2 {
+            self.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
         }
         self.propose_simple(Command::RemoveMember { member }).await
     }

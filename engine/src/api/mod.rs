@@ -189,6 +189,8 @@ pub struct PrimaryState {
     pub leaders: Mutex<LeaderHistory>,
     /// Notified when the primary's task may have something to do.
     pub work_available: Notify,
+    /// Held while a change of the voters is chosen and made, so that a member that is being removed gets no vote.
+    pub voter_change: tokio::sync::Mutex<()>,
     /// The unused ids of this primary's block.
     pub ids: tokio::sync::Mutex<std::ops::Range<u64>>,
 }

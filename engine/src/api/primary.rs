@@ -164,6 +164,7 @@ async fn membership_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
 
 /// Makes one change. Returns false if there is nothing to change.
 async fn membership_step(core: &Core) -> Result<bool, ConsensusError> {
+    let _voter_change = core.primary.voter_change.lock().await;
     let Some(step) = next_step(&cluster_view(core)) else { return Ok(false) };
     match step {
         Step::Finish => {

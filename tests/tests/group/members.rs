@@ -162,3 +162,13 @@ async fn member_with_a_restored_old_disk_is_detected_and_removed() {
         check_usable(&group.members[2].socket, key, new, &[]).await;
     }
 }
+
+#[tokio::test]
+async fn pair_keeps_its_quorum_when_a_member_is_removed() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 2]).await;
+    group.json(0, &["step-down", "--to", "m1"]).await;
+    group.json(0, &["member", "remove", "m2"]).await;
+    group.kill(1);
+    group.json(0, &["option", "set", "weak_keys", "allow"]).await;
+}
