@@ -24,8 +24,7 @@ pub(super) async fn run(
             Ok(CommandOutput::done(format!("{address} was removed: its holder releases it within a second")))
         }
         AddressCommand::List => {
-            let answer = request(client, limit, ClientRequest::Addresses).await?;
-            let Answer::Addresses(addresses) = answer else { return Err(unexpected_answer(&answer)) };
+            let addresses = addresses(client, limit).await?;
             let members = health_reports(client, limit).await?;
             let rows: Vec<_> = addresses.iter().map(|address| AddressRow::new(address, &members)).collect();
             Ok(output::addresses(&rows))
@@ -55,6 +54,17 @@ async fn add(
             return Err(CommandError::new(Exit::CheckFailed, what, remedy));
         }
         tokio::time::sleep(limits::RETRY_PAUSE).await;
+    }
+}
+
+/// The virtual addresses of the group.
+pub(super) async fn addresses(
+    client: &dyn MemberClient,
+    limit: Duration,
+) -> Result<Vec<VirtualAddress>, CommandError> {
+    match request(client, limit, ClientRequest::Addresses).await? {
+        Answer::Addresses(addresses) => Ok(addresses),
+        other => Err(unexpected_answer(&other)),
     }
 }
 

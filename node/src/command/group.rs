@@ -1,5 +1,6 @@
 //! Commands for the group and its members.
 
+use super::addresses::addresses;
 use super::{member_roles, run_change};
 use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
@@ -27,7 +28,8 @@ pub(super) async fn run(
             let group = status(client, limit).await?;
             // At the same time, because each waits for silent members.
             let (reports, callers) = tokio::try_join!(member_reports(client, limit), callers(client, limit))?;
-            Ok(output::status(&group, reports.as_deref(), &callers, Clock.unix()))
+            let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
+            Ok(output::status(&group, reports.as_deref(), &addresses, &callers, Clock.unix()))
         }
         Command::Invite { life } => member_roles::invitation(
             request(client, limit, ClientRequest::Invite { life_seconds: *life }).await?,

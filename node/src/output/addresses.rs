@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 /// A virtual address, and what the members of its order report about it.
 pub struct AddressRow<'a> {
-    address: &'a VirtualAddress,
+    pub(super) address: &'a VirtualAddress,
     /// The members that hold it.
     pub holders: Vec<MemberId>,
     /// The other members that answer and report no problem.
@@ -45,6 +45,24 @@ impl<'a> AddressRow<'a> {
         self.problems.iter().map(|(member, why)| format!("\n{} at {member}: {why}", self.address)).collect()
     }
 
+    /// Who holds it and why, for `status`.
+    pub(super) fn sentence(&self) -> String {
+        let address = self.address;
+        let Some(holder) = self.holders.first() else {
+            return format!("no member holds {address}: see 'keyraft address list'");
+        };
+        let is_later = |member: &MemberId| address.rank(*member) > address.rank(*holder);
+        let why = match (self.backups.iter().all(is_later), address.preempt) {
+            _ if self.holders.len() > 1 => "they do not hear each other",
+            (true, _) => "it is the first available in its order",
+            (false, true) => "an earlier member has not taken it over yet",
+            (false, false) => "earlier members do not preempt",
+        };
+        let problems = self.problems.iter().filter(|(member, _)| !is_later(member));
+        let problems: String = problems.map(|(member, why)| format!(" ({member}: {why})")).collect();
+        format!("{address} is at {}, because {why}{problems}", names(&self.holders).join(", "))
+    }
+
     fn without_quorum(&self) -> &'static str {
         match self.address.without_quorum {
             WithoutQuorum::Release => "release",
@@ -67,7 +85,7 @@ impl<'a> AddressRow<'a> {
         ]
     }
 
-    fn json(&self) -> Value {
+    pub(super) fn json(&self) -> Value {
         let problems = self.problems.iter().map(|(member, why)| (member.to_string(), json!(why)));
         json!({
             "address": self.address.to_string(),

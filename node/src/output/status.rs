@@ -3,12 +3,15 @@
 mod redundancy; // the fault tolerance of a group
 mod service; // which mode, members, addresses and sites serve
 
+use super::addresses::AddressRow;
 use super::member_state::{recovery_text, sync_state};
 use super::{CommandOutput, members, options, printable, table};
 use crate::time_format::{format_duration, format_utc};
 use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
-use keyraft_core::domain::{Generation, IsolatedService, LeaveReason, MemberId, RecoveryCopy};
+use keyraft_core::domain::{
+    Generation, IsolatedService, LeaveReason, MemberId, RecoveryCopy, VirtualAddress,
+};
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
 use keyraft_protocol::{Callers, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth};
@@ -152,6 +155,7 @@ pub(super) fn role_text(role: &str, member: &MemberStatus) -> String {
 pub fn status(
     status: &GroupStatus,
     reports: Option<&[MemberHealth]>,
+    addresses: &[VirtualAddress],
     callers: &Callers,
     now: UnixMillis,
 ) -> CommandOutput {
@@ -182,11 +186,14 @@ pub fn status(
             MemberRow { member, role: role(status, member), health, last_contact_ms, now }
         })
         .collect();
-    let (findings, notes) = (findings(status, &rows), notes(status, &rows));
+    let addresses: Vec<_> =
+        addresses.iter().map(|address| AddressRow::new(address, reports.unwrap_or_default())).collect();
+    let (mut findings, notes) = (findings(status, &rows), notes(status, &rows));
+    findings.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
     let header: Vec<&str> = COLUMNS.iter().map(|(name, _)| *name).collect();
     let cells = rows.iter().map(|row| COLUMNS.iter().map(|(_, cell)| cell(row)).collect());
     let lines = findings.iter().chain(&notes).map(|line| format!("\n  - {line}")).collect::<String>();
-    let service = service::describe(status, reports, callers);
+    let service = service::describe(status, reports, &addresses, callers);
     let text = format!(
         "{}{lines}\n\n{}\n\n{}\n\n{}",
         summary_line(status, &rows, findings.is_empty()),

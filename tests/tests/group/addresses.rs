@@ -113,6 +113,11 @@ async fn backup_takes_the_address_over_under_every_fault() {
 
     site.group.kill(1);
     site.expect("kill -9 of the supervisor", 2, 0).await;
+    eventually(async || {
+        let status = site.group.run(0, &["status"]).await.stdout;
+        status.contains("10.77.0.100/24 is at m3, because").then_some(()).ok_or(status)
+    })
+    .await;
     site.wait_until_absent(1, "ip address").await;
     site.group.start(1).await;
     site.expect("the restart", 1, 1).await;

@@ -87,6 +87,9 @@ async fn running_applications_follow_their_own_host_configurations() {
     mail.wait_served_by(&group, &[2]).await;
     run(&group, 0, &["host-config move-cluster sites berlin 1"]).await;
     web.wait_served_by(&group, &[2]).await;
+    let clients = group.json(1, &["status"]).await["service"]["clients"].take();
+    assert_eq!(clients[0]["sentence"], "mail: 1 process at m3");
+    assert_eq!(clients[1]["sentence"], "web: 1 process at berlin");
     // The only server of mail is lost before it can announce the change.
     group.kill(2);
     run(&group, 0, &["host-config add-server one m2"]).await;

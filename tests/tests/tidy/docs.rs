@@ -164,9 +164,10 @@ fn comparisons_mention_existing_tests() {
     };
     for document in ["docs/LUNA.md", "docs/SITES.md"] {
         let content = text(document);
-        let table = content.split("## Not done").next().unwrap_or_default();
+        let tables = content.split("\n\n").filter(|paragraph| paragraph.contains("| shown by |"));
         let heading = |line: &&str| !line.contains("| shown by |") && !line.starts_with("| ---");
-        let rows: Vec<&str> = table.lines().filter(|line| line.starts_with("| ")).filter(heading).collect();
+        let rows: Vec<&str> =
+            tables.flat_map(str::lines).filter(|line| line.starts_with("| ")).filter(heading).collect();
         assert!(rows.len() > 10, "{document} compares nothing");
         let mut problems = Vec::new();
         for row in rows {

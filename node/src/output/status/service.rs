@@ -1,5 +1,6 @@
 //! Says which mode, members, addresses and sites serve now, and why.
 
+use super::super::addresses::AddressRow;
 use super::super::{CommandOutput, printable};
 use keyraft_client::balance::required_members;
 use keyraft_core::domain::{Cluster, Distribution, HostConfig, MemberId, Server, ServiceMode, ServingRole};
@@ -10,6 +11,7 @@ use serde_json::{Map, Value, json};
 pub(super) fn describe(
     status: &GroupStatus,
     reports: Option<&[MemberHealth]>,
+    addresses: &[AddressRow<'_>],
     callers: &Callers,
 ) -> CommandOutput {
     let serves = |row: &&MemberStatus| match reports {
@@ -19,10 +21,13 @@ pub(super) fn describe(
         None => row.in_sync && row.serving_role == ServingRole::Active,
     };
     let serving: Vec<&MemberStatus> = status.members.iter().filter(serves).collect();
-    let sentence = format!("service mode {}: {}", mode(status), serving_members(status, &serving));
+    let mut sentence = format!("service mode {}: {}", mode(status), serving_members(status, &serving));
+    for address in addresses {
+        sentence += &format!("; {}", address.sentence());
+    }
     let describe_client = |client: &ClientProcesses| {
         let config = callers.host_configs.iter().find(|(name, _)| Some(name) == client.host_config.as_ref());
-        client_sites(client, config.map(|(_, config)| config), &serving)
+        client_sites(client, config.map(|(_, config)| config), addresses, &serving)
     };
     let clients: Vec<CommandOutput> = callers.clients.iter().map(describe_client).collect();
     CommandOutput {
@@ -31,6 +36,7 @@ pub(super) fn describe(
             "mode": status.options.service_mode.name(),
             "sentence": sentence,
             "serving": serving.iter().map(|row| row.member.to_string()).collect::<Value>(),
+            "addresses": addresses.iter().map(AddressRow::json).collect::<Value>(),
             "clients": clients.into_iter().map(|client| client.json).collect::<Value>(),
         }),
     }
@@ -76,11 +82,15 @@ fn list(members: impl IntoIterator<Item = MemberId>) -> String {
 fn client_sites(
     client: &ClientProcesses,
     config: Option<&HostConfig>,
+    addresses: &[AddressRow<'_>],
     serving: &[&MemberStatus],
 ) -> CommandOutput {
     let clusters = config.map_or(&[][..], |config| &config.clusters);
-    let cluster_of =
-        |member| clusters.iter().position(|cluster| cluster.servers.contains(&Server::Member(member)));
+    let cluster_of = |member| {
+        let is_member =
+            |server| members_at(server, addresses).is_some_and(|members| members.contains(&member));
+        clusters.iter().position(|cluster| cluster.servers.iter().any(is_member))
+    };
     let mut by_cluster = vec![0; clusters.len()];
     let mut by_member = Vec::new();
     for (member, count) in &client.processes {
@@ -92,7 +102,7 @@ fn client_sites(
     let skipped = &clusters[..by_cluster.iter().rposition(|count| *count > 0).unwrap_or(0)];
     let threshold = config.map_or(0, |config| config.settings.failover_threshold);
     let reasons: Vec<String> =
-        skipped.iter().map(|cluster| why_skipped(cluster, threshold, serving)).collect();
+        skipped.iter().map(|cluster| why_skipped(cluster, threshold, addresses, serving)).collect();
     let names = clusters.iter().map(|cluster| cluster.name.to_string());
     let sites: Vec<(String, u64)> = names.zip(by_cluster).filter(|(_, count)| *count > 0).collect();
     let places = [sites.clone(), by_member].concat();
@@ -123,12 +133,28 @@ fn client_sites(
     CommandOutput { text, json }
 }
 
+/// The members that answer as this server. None for an address that the group does not manage.
+fn members_at(server: &Server, addresses: &[AddressRow<'_>]) -> Option<Vec<MemberId>> {
+    match server {
+        Server::Member(member) => Some(vec![*member]),
+        Server::Address { host, .. } => {
+            let ip = host.trim_matches(['[', ']']).parse();
+            addresses.iter().find(|row| ip == Ok(row.address.ip)).map(|row| row.holders.clone())
+        }
+    }
+}
+
 /// Why processes use a later cluster than this one, as far as the members know.
-fn why_skipped(cluster: &Cluster, threshold: u8, serving: &[&MemberStatus]) -> String {
+fn why_skipped(
+    cluster: &Cluster,
+    threshold: u8,
+    addresses: &[AddressRow<'_>],
+    serving: &[&MemberStatus],
+) -> String {
     // Only the application knows whether a load balancer answers.
-    let is_available = |server: &&Server| match server {
-        Server::Member(member) => serving.iter().any(|row| row.member == *member),
-        Server::Address { .. } => true,
+    let is_available = |server: &&Server| {
+        members_at(server, addresses)
+            .is_none_or(|members| serving.iter().any(|row| members.contains(&row.member)))
     };
     let (name, all) = (&cluster.name, cluster.servers.len());
     let (available, required) =
@@ -144,8 +170,8 @@ fn why_skipped(cluster: &Cluster, threshold: u8, serving: &[&MemberStatus]) -> S
 mod tests {
     use super::super::tests::{group_of, health, report};
     use super::*;
-    use keyraft_core::domain::{Name, Principal};
-    use keyraft_protocol::TokenHealth;
+    use keyraft_core::domain::{Name, Ports, Principal, VirtualAddress, WithoutQuorum};
+    use keyraft_protocol::{AddressState, TokenHealth};
 
     fn reports(serving: &[u64]) -> Vec<MemberHealth> {
         serving.iter().map(|member| health(*member, Some(report(TokenHealth::Healthy, &[])))).collect()
@@ -162,9 +188,33 @@ mod tests {
             (ServiceMode::ActivePassive, &[2], "it is the first reachable in election order"),
         ] {
             group.options.service_mode = mode;
-            let text = describe(&group, Some(&reports(serving)), &Callers::default()).text;
+            let text = describe(&group, Some(&reports(serving)), &[], &Callers::default()).text;
             assert!(text.ends_with(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn sentence_says_who_holds_an_address_and_why() {
+        let address = VirtualAddress {
+            ip: "2001:db8::1".parse().expect("is an address"),
+            prefix: 64,
+            interface: "eth0".into(),
+            order: vec![MemberId(2), MemberId(1)],
+            preempt: true,
+            without_quorum: WithoutQuorum::Release,
+        };
+        let mut holder = report(TokenHealth::Healthy, &[]);
+        holder.addresses.push((address.ip, AddressState::Held));
+        let reports = [health(1, Some(holder)), health(2, None)];
+        let rows = [AddressRow::new(&address, &reports)];
+        assert_eq!(
+            describe(&group_of(2), Some(&reports), &rows, &Callers::default()).text,
+            "service mode balanced: m1 serves, because it is active and in sync; 2001:db8::1/64 is at m1, \
+             because it is the first available in its order (m2: it does not answer)"
+        );
+        let server = Server::Address { host: "[2001:db8::1]".into(), ports: Ports::single(7400) };
+        assert_eq!(members_at(&server, &rows), Some(vec![MemberId(1)]));
+        assert!(AddressRow::new(&address, &reports[1..]).sentence().starts_with("no member holds"));
     }
 
     #[test]
@@ -186,7 +236,7 @@ mod tests {
         };
         let local = ClientProcesses { client: Principal("uid:33".into()), host_config: None, ..web.clone() };
         let callers = Callers { clients: vec![web, local], host_configs: vec![(name("sites"), config)] };
-        let view = describe(&group_of(4), Some(&reports(&[1, 3, 4])), &callers);
+        let view = describe(&group_of(4), Some(&reports(&[1, 3, 4])), &[], &callers);
         assert_eq!(
             view.text,
             "service mode balanced: m1, m3, m4 serve, because they are active and in sync\n\
