@@ -101,6 +101,11 @@ impl Core {
         if not_serving && call.tries == 1 && !is_change(&call.request) {
             return Err(failure);
         }
+        // The members with a lease are probably beyond the same cut as the primary. The caller may reach them.
+        let is_fenced_off = !self.has_primary_contact() && self.check_lease().is_err();
+        if is_fenced_off && call.ranked {
+            return Err(failure);
+        }
         let limit = match &call.request {
             SlotRequest::Create { .. } => limits::GENERATE_ATTEMPT,
             _ => limits::ATTEMPT,
@@ -111,6 +116,10 @@ impl Core {
         let mut lost = LostMembers::default();
         let others = self.in_serving_order();
         for member in others.into_iter().filter(|member| *member != self.me) {
+            // A connection that the cut ends must not count as a member that this call has crashed.
+            if is_fenced_off && self.health_report_of(member).await.is_none() {
+                continue;
+            }
             let remaining = until.saturating_duration_since(self.clock.now());
             if remaining.is_zero() {
                 break;
@@ -247,6 +256,9 @@ impl Core {
         let serves_isolated = || serves && !call.who.is_operator() && !self.has_primary_contact();
         if applied >= call.seen || serves_isolated() {
             return Ok(());
+        }
+        if !self.has_primary_contact() {
+            self.check_lease()?;
         }
         match self.wait_applied(call.seen, limits::SEEN_WAIT).await {
             Err(_) if serves_isolated() => Ok(()),
