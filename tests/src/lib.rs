@@ -5,6 +5,7 @@ pub mod address_listener; // which members answer for an address
 pub mod clients; // runs programs that load the module
 pub mod disk; // a full disk
 pub mod group; // a group of processes
+pub mod haproxy; // a load balancer
 pub mod keys; // creates, uses and deletes keys over a member's socket
 pub mod network; // network namespaces
 pub mod packet_capture; // captures network traffic

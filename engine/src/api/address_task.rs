@@ -173,7 +173,7 @@ impl Core {
         let answer = self.state.read(|state| {
             // The term and the time are read under the lock, so that neither goes back in the table.
             let mut leases = self.addresses.leases.lock();
-            let leadership = *self.consensus.leadership().borrow();
+            let leadership = self.consensus.current_leadership();
             if !leadership.is_me || leadership.term != term {
                 return Err(not_primary());
             }

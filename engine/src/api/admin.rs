@@ -18,7 +18,7 @@ type MemberFailures = Option<BTreeMap<ObjectId, (String, u32)>>;
 
 impl Core {
     pub(super) fn status(&self) -> Answer {
-        let leadership = *self.consensus.leadership().borrow();
+        let leadership = self.consensus.current_leadership();
         let voters = self.consensus.voters();
         let last_reports = self.primary.reports.lock().latest.clone();
         let leader_changes = self.primary.leaders.lock().changes(self.clock.now());

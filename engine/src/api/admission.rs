@@ -144,7 +144,7 @@ impl Core {
     }
 
     fn check_is_primary(&self) -> Result<(), ApiError> {
-        let leadership = *self.consensus.leadership().borrow();
+        let leadership = self.consensus.current_leadership();
         if leadership.leader == Some(self.me) && leadership.ready {
             return Ok(());
         }
@@ -338,7 +338,7 @@ impl Core {
             Some(false) => {}
             None => return false,
         }
-        let leader = self.consensus.leadership().borrow().leader;
+        let leader = self.consensus.current_leadership().leader;
         let result = match leader {
             Some(leader) if leader == self.me => self.announce(self.me, info.clone()).await,
             Some(leader) => {

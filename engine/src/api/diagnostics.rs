@@ -24,7 +24,7 @@ impl Core {
 
     /// The current values for the metrics.
     pub fn gauge_values(&self) -> GaugeValues {
-        let leadership = *self.consensus.leadership().borrow();
+        let leadership = self.consensus.current_leadership();
         let (waiting, calls) = self.local.token.load();
         self.state.read(|state| {
             let all = state.objects().count();
@@ -48,7 +48,7 @@ impl Core {
     /// This member's status.
     pub(super) fn health_report(&self) -> MemberHealthReport {
         let now = self.clock.now();
-        let leads = self.consensus.leadership().borrow().is_me;
+        let leads = self.consensus.current_leadership().is_me;
         let last_contacts = if leads {
             let reports = self.primary.reports.lock();
             let ago = |at| now.saturating_duration_since(at).as_millis();

@@ -62,7 +62,7 @@ impl Core {
 
     /// Records the current leader, and logs a warning if the leader changes often.
     pub(super) fn note_leader(&self) {
-        let (leadership, now) = (*self.consensus.leadership().borrow(), self.clock.now());
+        let (leadership, now) = (self.consensus.current_leadership(), self.clock.now());
         let Some(leader) = leadership.leader else { return };
         let transfer = self.consensus.last_transfer();
         let warning = {
@@ -87,7 +87,7 @@ impl Core {
     /// Transfers the leadership at an operator's request, which the members remember: the member that steps
     /// down is considered last from now on, and the chosen one first.
     pub(super) async fn transfer_leadership(&self, to: MemberId, chosen: bool) -> Result<(), ApiError> {
-        let term = self.consensus.leadership().borrow().term;
+        let term = self.consensus.current_leadership().term;
         // Recorded before the next primary compares the candidates for the first time.
         let before = self.node_health.note_stepped_down(Some(term));
         if let Err(error) = self.consensus.step_down(to).await {
@@ -167,7 +167,7 @@ pub(super) async fn fast_election_loop(core: Arc<Core>, mut stop: watch::Receive
             Ok(()) = absences.changed() => {}
             _ = stop.changed() => return,
         }
-        let leadership = *core.consensus.leadership().borrow();
+        let leadership = core.consensus.current_leadership();
         let Some(lost) = leadership.leader.filter(|leader| *leader != core.me) else { continue };
         let voters = core.consensus.voters();
         if !voters.contains(&core.me) || !core.links.is_absent(lost) {

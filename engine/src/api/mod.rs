@@ -326,7 +326,7 @@ impl Reporter for Core {
 impl Core {
     /// True if this member is the leader and has finished its predecessor's changes.
     fn leads(&self) -> bool {
-        let leadership = *self.consensus.leadership().borrow();
+        let leadership = self.consensus.current_leadership();
         leadership.is_me && leadership.ready
     }
 

@@ -45,7 +45,7 @@ impl Core {
 
     /// Waits until this member has applied everything that was acknowledged before this call.
     pub(super) async fn wait_read_index(&self) -> Result<LogIndex, ApiError> {
-        let leadership = *self.consensus.leadership().borrow();
+        let leadership = self.consensus.current_leadership();
         let index = match leadership.leader {
             Some(leader) if leader == self.me => {
                 self.consensus.read_index().await.map_err(|e| consensus_failure(&e))?

@@ -111,7 +111,7 @@ impl Core {
     }
 
     fn primary_or_me(&self) -> MemberId {
-        self.consensus.leadership().borrow().leader.unwrap_or(self.me)
+        self.consensus.current_leadership().leader.unwrap_or(self.me)
     }
 
     /// Executes a request at this member, or returns an error that names the right one.
@@ -314,7 +314,7 @@ impl Core {
         remaining: Duration,
         lost: LostMembers,
     ) -> Result<Answer, ApiError> {
-        let leadership = *self.consensus.leadership().borrow();
+        let leadership = self.consensus.current_leadership();
         let Some(primary) = leadership.leader else {
             return Err(ApiError::new(
                 FailureKind::NoQuorum,

@@ -116,7 +116,7 @@ pub async fn run_standby(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         let is_active_passive =
             core.state.read(|state| state.options().service_mode == ServiceMode::ActivePassive);
         let Some(mut others) = core.if_standby() else {
-            was_primary = is_active_passive && core.consensus.leadership().borrow().leader == Some(core.me);
+            was_primary = is_active_passive && core.consensus.current_leadership().leader == Some(core.me);
             core.readiness.standby_serves.store(was_primary, Ordering::Relaxed);
             (tracker, takeover) = (ActiveMemberTracker::default(), None);
             answers.clear();
@@ -159,7 +159,7 @@ impl Core {
     pub(super) fn current_role(&self, state: &State, member: MemberId, row: &Member) -> ServingRole {
         match state.options().service_mode {
             ServiceMode::Balanced | ServiceMode::Distributed => row.serving_role,
-            ServiceMode::ActivePassive if self.consensus.leadership().borrow().leader == Some(member) => {
+            ServiceMode::ActivePassive if self.consensus.current_leadership().leader == Some(member) => {
                 ServingRole::Active
             }
             ServiceMode::ActivePassive => ServingRole::Standby,
@@ -198,7 +198,7 @@ impl Core {
 
     /// In active-passive mode: the other members that may serve now. Raft knows a new primary first.
     pub(super) fn probably_serving(&self) -> Vec<MemberId> {
-        let leader = self.consensus.leadership().borrow().leader;
+        let leader = self.consensus.current_leadership().leader;
         let primary = leader.filter(|leader| *leader != self.me && self.has_primary_contact());
         let heard = self.readiness.serving_member.lock().filter(|member| Some(*member) != primary);
         primary.into_iter().chain(heard).collect()

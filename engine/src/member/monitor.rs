@@ -33,7 +33,7 @@ impl Monitor {
         match self.0.upgrade() {
             Some(core) => Health {
                 member: Some(core.me),
-                primary: core.consensus.leadership().borrow().leader,
+                primary: core.consensus.current_leadership().leader,
                 standby: core.check_may_use_keys().is_err_and(|failure| failure.kind == FailureKind::Standby),
                 refuses: core.refusal_reason(),
             },

@@ -236,7 +236,13 @@ impl Consensus {
         self.inner.rpc_server.handle(from, call, &body).await
     }
 
-    /// The current leader, with updates.
+    /// The current leader.
+    pub fn current_leadership(&self) -> Leadership {
+        *self.inner.leadership.borrow()
+    }
+
+    /// The current leader, with updates. A borrowed value holds a lock: reading the leadership again before it is
+    /// dropped deadlocks with the next update.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }

@@ -3,42 +3,19 @@
 use super::clients::add_client;
 use super::telemetry::{group_with_monitoring, health, readiness};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::group::{free_port, write_private};
+use keyraft_tests::group::free_port;
+use keyraft_tests::haproxy::{HAPROXY, HaProxy};
 use keyraft_tests::signers::{Signers, set_members};
 use keyraft_tests::test_application::program;
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command};
+use std::process::Command;
 
-/// HAProxy in TCP mode. It ends with the test.
-struct HaProxy(Child);
-
-impl Drop for HaProxy {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Starts it with the configuration from docs/SITES.md, and returns its address.
+/// Starts HAProxy, and returns its address.
 async fn start_haproxy(group: &Group, monitoring: &[SocketAddr]) -> (HaProxy, String) {
-    let document = include_str!("../../../docs/SITES.md");
-    let example =
-        document.split("```haproxy\n").nth(1).and_then(|rest| rest.split("```").next()).expect("exists");
-    let (general, _) = example.split_once("    server ").expect("has servers");
     let address = format!("127.0.0.1:{}", free_port());
-    let mut config = general.replace("bind :7400", &format!("bind {address}"));
-    for member in group.status(0).await.members {
-        let index = group.members.iter().position(|other| other.id == member.member).expect("is known");
-        let port = monitoring[index].port();
-        config.push_str(&format!("    server {} {} check port {port}\n", member.member, member.address));
-    }
-    let path = group.path("haproxy.cfg");
-    write_private(&path, &config);
-    let log = std::fs::File::create(group.path("haproxy.log")).expect("creates the log");
-    let process = Command::new("/usr/sbin/haproxy").arg("-db").arg("-f").arg(&path).stderr(log).spawn();
-    let process = HaProxy(process.expect("starts: apt-get install haproxy"));
+    let ports: Vec<u16> = monitoring.iter().map(SocketAddr::port).collect();
+    let process = HaProxy::start(Command::new(HAPROXY), group, &address, &ports).await;
     eventually(async || TcpStream::connect(&address).map(drop).map_err(|e| e.to_string())).await;
     (process, address)
 }
@@ -97,4 +74,17 @@ async fn no_operation_fails_behind_a_load_balancer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pair_of_members_behind_a_load_balancer_survives_the_loss_of_either() {
     check_members_are_replaced_under_load(2, ["balanced", "active-passive"]).await;
+}
+
+/// In this mode, a health check reads the leadership several times, while Raft updates it with each heartbeat.
+#[tokio::test(flavor = "multi_thread")]
+async fn health_checks_never_block_an_active_passive_primary() {
+    let _permit = acquire_group_permit().await;
+    let (group, monitoring) = group_with_monitoring(&[Embedded; 2]).await;
+    group.json(0, &["option", "set", "service_mode", "active-passive"]).await;
+    let port = monitoring[group.primary(0).await];
+    let check = move || (0..2_000).try_for_each(|_| readiness(port).map(drop));
+    for checks in [(); 3].map(|()| tokio::task::spawn_blocking(check)) {
+        assert_eq!(checks.await.expect("does not panic"), Ok(()));
+    }
 }

@@ -360,7 +360,7 @@ impl Core {
     /// True if an error means that there is no quorum: there is no leader, or this member is the leader and
     /// hears from no quorum.
     fn is_without_quorum(&self, failure: &ApiError) -> bool {
-        let leader = self.consensus.leadership().borrow().leader;
+        let leader = self.consensus.current_leadership().leader;
         match failure.kind {
             FailureKind::NoQuorum | FailureKind::NotPrimary { .. } => true,
             FailureKind::Deadline => leader.is_none_or(|leader| leader == self.me),
