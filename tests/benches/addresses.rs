@@ -25,8 +25,8 @@ enum Fault {
 #[tokio::main]
 async fn main() {
     if root("the benchmark of virtual addresses") {
-        measure_takeovers().await;
         measure_rates().await;
+        measure_takeovers().await;
     }
 }
 

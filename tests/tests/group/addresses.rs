@@ -122,7 +122,10 @@ async fn backup_takes_the_address_over_under_every_fault() {
     site.group.start(1).await;
     site.expect("the restart", 1, 1).await;
 
-    site.group.json(0, &["step-down", "--to", "m2"]).await;
+    site.group.wait_in_sync().await;
+    if site.group.primary(1).await != 1 {
+        site.group.json(1, &["step-down", "--to", "m2"]).await;
+    }
     site.group.pause(1);
     site.expect("SIGSTOP of the primary", 2, 0).await;
     site.group.resume(1);
@@ -228,6 +231,8 @@ async fn two_capabilities_suffice_and_members_without_them_are_passed_over() {
     let (_, added) = tokio::join!(site.add(V4, ""), site.add(V6, ""));
     assert_eq!(added["holders"], json!(["m3"]));
     site.expect("the start", 2, 2).await;
+    let rules = site.network.in_member(2, "nft list ruleset");
+    assert!(rules.contains("ip saddr 10.77.0.100 ip saddr != @"), "operators can read the rules: {rules}");
     for index in [0, 1] {
         let check = site.group.run(index, &["check"]).await.text();
         assert_eq!(check.matches("CAP_NET_ADMIN and CAP_NET_RAW").count(), 2, "{check}");
