@@ -199,10 +199,20 @@ impl Core {
             );
             return Err(ApiError::new(FailureKind::Refused, text));
         }
+        let _voter_change = self.primary.voter_change.lock().await;
+        // Members that were removed a moment ago may still be voters. Together with this one, they could leave the
+        // others without a quorum.
+        let (voters, removed): (Vec<_>, Vec<_>) = self
+            .consensus
+            .voters()
+            .into_iter()
+            .partition(|id| self.state.read(|state| state.member(*id).is_some()));
+        for removed in removed {
+            self.consensus.demote(removed).await.map_err(|e| consensus_failure(&e))?;
+        }
         // One of two voters can only lose its vote with its own acknowledgement, which is no longer accepted once
         // it has left the member list. If the removal fails after this, it gets its vote back.
-        let _voter_change = self.primary.voter_change.lock().await;
-        if self.consensus.voters().len() == 2 {
+        if voters.len() == 2 {
             self.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
         }
         self.propose_simple(Command::RemoveMember { member }).await

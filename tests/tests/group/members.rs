@@ -3,10 +3,11 @@
 
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_node::exit::Exit;
-use keyraft_protocol::GroupStatus;
+use keyraft_node::member_client::MemberClient;
+use keyraft_protocol::{ClientRequest, GroupStatus};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, list};
-use keyraft_tests::{Group, acquire_group_permit, copy_folder, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
 
 async fn create_key(group: &Group, at: usize, label: &str) -> CreatedKey {
     let key = create_at(&group.members[at].socket, label, KeyAlgorithm::Ec(Curve::P256)).await;
@@ -164,11 +165,14 @@ async fn member_with_a_restored_old_disk_is_detected_and_removed() {
 }
 
 #[tokio::test]
-async fn pair_keeps_its_quorum_when_a_member_is_removed() {
+async fn last_member_keeps_its_quorum_when_the_others_are_removed_at_once() {
     let _permit = acquire_group_permit().await;
-    let mut group = Group::form(&[Embedded; 2]).await;
+    let mut group = Group::form(&[Embedded; 3]).await;
     group.json(0, &["step-down", "--to", "m1"]).await;
-    group.json(0, &["member", "remove", "m2"]).await;
-    group.kill(1);
+    for member in &group.members[1..] {
+        let request = ClientRequest::RemoveMember(member.id);
+        group.members[0].socket.call(request, STEP_LIMIT).await.expect("is removed");
+    }
+    (1..3).for_each(|index| group.kill(index));
     group.json(0, &["option", "set", "weak_keys", "allow"]).await;
 }
