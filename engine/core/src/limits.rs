@@ -469,6 +469,8 @@ pub const WEIGHT_MAX: u32 = 1000;
 
 /// How long a passive member waits for an earlier one to take over. That one may still hear the primary.
 pub const TAKEOVER_WAIT_MAX: Duration = Duration::from_millis(2_700);
+/// A call that a member relays, bytes. The rest of a frame is for its header.
+pub const RELAYED_CALL_MAX_BYTES: usize = FRAME_MAX_BYTES - 64;
 /// Weight of a member unless an operator sets one.
 pub const WEIGHT_DEFAULT: u32 = 1;
 /// Entries in a member's source table.

@@ -135,7 +135,7 @@ impl Core {
         let until = self.clock.now() + call.time_left();
         for member in self.probably_serving() {
             *by = member;
-            let attempt = self.relay_to(member, &call, &mut || true).await;
+            let attempt = self.relay_to(member, &call, until, &mut || true).await;
             match attempt.end {
                 _ if attempt.member_lost => return Err(link_failure(&self.named(member), &LinkError::Lost)),
                 AttemptEnd::Done(Ok(answer)) => return Ok(answer),

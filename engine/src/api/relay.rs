@@ -6,7 +6,7 @@ use futures::FutureExt;
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits;
+use keyraft_core::{codec, limits};
 use keyraft_protocol::{
     Answer, ApiError, Channel, ClientRequest, FailureKind, MemberAnswer, MemberRequest, Request, Response,
     RetryAdvice, SlotCall,
@@ -45,13 +45,18 @@ impl Io for PeerIo {
             return AttemptResult::done(Err(failure.into()));
         };
         match self.core() {
-            Ok(core) => core.relay_to(self.members[attempt.member], call, attempt.keep_waiting).await,
+            Ok(core) => {
+                core.relay_to(self.members[attempt.member], call, attempt.deadline, attempt.keep_waiting)
+                    .await
+            }
             Err(error) => AttemptResult::done(Err(error)),
         }
     }
 
     async fn probe(&self, member: usize, limit: Duration, may_wait: bool) -> Result<bool, CallError> {
         let (core, id) = (self.core()?, self.members[member]);
+        // The result counts for all applications, so it must not depend on the deadline of one.
+        let limit = limit.max(limits::PROBE_TIMEOUT_STEP);
         let running = self.probes.lock().remove(&member);
         let probe =
             running.unwrap_or_else(|| tokio::spawn(async move { core.ping(id, Channel::Slot, limit).await }));
@@ -69,18 +74,18 @@ impl Io for PeerIo {
 
 impl Core {
     /// Makes one attempt at a member, which may be this one. As for an application, it lasts while the member
-    /// shows signs of life and `keep_waiting` agrees.
+    /// shows signs of life and `keep_waiting` agrees, at most `until` the caller's deadline.
     pub(super) async fn relay_to(
         &self,
         member: MemberId,
         call: &SlotCall,
+        until: Instant,
         keep_waiting: &mut (dyn FnMut() -> bool + Send),
     ) -> AttemptResult {
-        let until = self.clock.now() + call.time_left();
+        let time_left = until.saturating_duration_since(self.clock.now());
         // A member that had failed before must not count as another one that this call has crashed.
         if call.members_lost > 0
-            && let Err(error) =
-                self.ping(member, Channel::Slot, limits::MEMBER_DEAD.min(call.time_left())).await
+            && let Err(error) = self.ping(member, Channel::Slot, limits::MEMBER_DEAD.min(time_left)).await
         {
             return AttemptResult::done(Err(error));
         }
@@ -97,8 +102,13 @@ impl Core {
         if member == self.me {
             return AttemptResult::done(self.execute_relayed(call).await.map_err(CallError::Failed));
         }
-        let request = Request::Member(MemberRequest::Relay(Box::new(call)));
-        let response = self.links.call(member, Channel::Slot, request, limit).await;
+        // The connection would refuse it too, but that would count against the member.
+        if !codec::encoded_len(&call).is_ok_and(|bytes| bytes <= limits::RELAYED_CALL_MAX_BYTES) {
+            let text = format!("the call has more than {} bytes", limits::RELAYED_CALL_MAX_BYTES);
+            return AttemptResult::done(Err(ApiError::new(FailureKind::BadRequest, text).into()));
+        }
+        let response =
+            self.call_within(member, Channel::Slot, MemberRequest::Relay(Box::new(call)), limit).await;
         let member_lost = matches!(response, Err(LinkError::Lost));
         let result = match response {
             Ok(Response::Member(MemberAnswer::Forwarded(answer))) => Ok(*answer),
@@ -136,8 +146,26 @@ impl Core {
         if member == self.me {
             return Ok(());
         }
-        let request = Request::Member(MemberRequest::ServiceState);
-        self.links.call(member, channel, request, limit).await.map(drop).map_err(call_error)
+        self.call_within(member, channel, MemberRequest::ServiceState, limit)
+            .await
+            .map(drop)
+            .map_err(call_error)
+    }
+
+    /// Running out of time is a timeout also while the connection is being opened or is busy. The failover would
+    /// take any other error to mean that the member is down.
+    async fn call_within(
+        &self,
+        member: MemberId,
+        channel: Channel,
+        request: MemberRequest,
+        limit: Duration,
+    ) -> Result<Response, LinkError> {
+        let until = self.clock.now() + limit;
+        match self.links.call(member, channel, Request::Member(request), limit).await {
+            Err(LinkError::Unreachable(_)) if self.clock.now() >= until => Err(LinkError::Deadline),
+            response => response,
+        }
     }
 
     /// Executes a call that a member has relayed. It is not distributed again.

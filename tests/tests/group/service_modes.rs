@@ -5,7 +5,7 @@ use super::login::{login, send_call};
 use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, LogIndex, UseKind};
-use keyraft_core::limits;
+use keyraft_core::{codec, limits};
 use keyraft_node::mechanism;
 use keyraft_node::member_client::MemberClient;
 use keyraft_protocol::{
@@ -211,6 +211,37 @@ async fn calls_are_distributed_by_source_or_in_turn() {
     change(&group, &["member", "standby", &group.members[2].id.to_string()]).await;
     eventually(async || equal(counts(&executed_by(&group, 1, &call, &new_processes(9)).await?), [9, 0, 0]))
         .await;
+}
+
+/// The distributor's view of the members is shared by all applications.
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_cannot_be_relayed_eject_no_member() {
+    let _permit = acquire_group_permit().await;
+    let (group, _) = group_with(&[Embedded; 2]).await;
+    let call = signature(&group).await;
+    set_option(&group, "service_mode", "distributed").await;
+    // Nearly every new source gets the other member, and leaves it for good if that one is ejected.
+    set_weights(&group, &[1, 1000]).await;
+    let without_time = vec![SlotCall { seen: LogIndex(u64::MAX), time_left_ms: 3, ..call.clone() }; 100];
+    // One of these fits into a frame only until the member adds the name of its sender.
+    let of_a_full_frame = (0..6).map(|step| {
+        let mut large = call.clone();
+        let rest = limits::FRAME_MAX_BYTES - codec::encoded_len(&call).expect("encodes");
+        let SlotRequest::Use { data, .. } = &mut large.request else { unreachable!() };
+        data.0.extend(vec![0; rest - 10 - 4 * step]);
+        large
+    });
+    for hostile_calls in [without_time, of_a_full_frame.collect()] {
+        eventually(async || {
+            let process = new_processes(1)[0];
+            for hostile in &hostile_calls {
+                let hostile = SlotCall { process, ..hostile.clone() };
+                send_call(&group.members[0].socket, hostile).await.expect_err("is invalid");
+            }
+            equal(executed_by(&group, 0, &call, &[process]).await?, vec![1])
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
