@@ -2,11 +2,11 @@
 
 use super::clients::add_client;
 use super::telemetry::{group_with_monitoring, health, readiness};
-use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::group::free_port;
 use keyraft_tests::haproxy::{HAPROXY, HaProxy};
 use keyraft_tests::signers::{Signers, set_members};
-use keyraft_tests::test_application::program;
+use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
@@ -87,4 +87,21 @@ async fn health_checks_never_block_an_active_passive_primary() {
     for checks in [(); 3].map(|()| tokio::task::spawn_blocking(check)) {
         assert_eq!(checks.await.expect("does not panic"), Ok(()));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_crashes_at_most_two_members_behind_a_load_balancer() {
+    let _permit = acquire_group_permit().await;
+    let (group, monitoring) = group_with_monitoring(&[Shim; 3]).await;
+    let dir = add_client(&group).await;
+    let (_haproxy, address) = start_haproxy(&group, &monitoring).await;
+    set_members(&dir.join("client.toml"), &[&address]);
+    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
+    let session = application.login();
+    group.members.iter().for_each(|member| member.set_token_faults("C_GenerateKeyPair abort"));
+    application.request_error(&format!("ec {session} session crashes"));
+    group.members.iter().for_each(|member| member.set_token_faults(""));
+    // A member that runs again has logged its crash.
+    wait_until_ready(&group, &monitoring, "balanced").await;
+    assert_eq!(group.members.iter().filter(|member| member.log().contains("signal 6")).count(), 2);
 }

@@ -16,6 +16,7 @@ pub use sockets::{MemberAddress, Sockets, run_blocking};
 
 use crate::CallError;
 use keyraft_core::clock::Clock;
+use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
 use keyraft_protocol::frames::frame;
@@ -90,6 +91,8 @@ pub struct Connection {
     next_id: u64,
     /// The socket behind the descriptor.
     file: Option<FileId>,
+    /// The member that has answered the hello.
+    member: Option<MemberId>,
 }
 
 impl Connection {
@@ -130,7 +133,7 @@ impl Connection {
 
     fn new(stream: Stream) -> Self {
         let file = stream.file();
-        Self { frames: FrameStream::new(stream), next_id: NO_REQUEST + 1, file }
+        Self { frames: FrameStream::new(stream), next_id: NO_REQUEST + 1, file, member: None }
     }
 
     /// Closes the connection in a forked child, which inherited it. A child that closed all descriptors and
@@ -169,7 +172,10 @@ impl Connection {
 
     fn receive_welcome(&mut self) -> Result<(), CallError> {
         match self.read().map_err(CallError::Unreachable)? {
-            (_, ResponseFrame::Welcome(hello)) if hello.protocol == PROTOCOL => Ok(()),
+            (_, ResponseFrame::Welcome(hello)) if hello.protocol == PROTOCOL => {
+                self.member = hello.member;
+                Ok(())
+            }
             (_, ResponseFrame::Welcome(hello)) => {
                 let text = format!(
                     "the member speaks protocol version {} and this module version {PROTOCOL}",

@@ -8,7 +8,7 @@ use crate::CallError;
 use crate::failover::{Attempt, AttemptEnd, AttemptResult};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::PoolSize;
-use keyraft_protocol::FailureKind;
+use keyraft_protocol::{ApiError, FailureKind};
 use parking_lot::Mutex;
 use std::io;
 use std::time::{Duration, Instant};
@@ -96,6 +96,7 @@ impl ConnectionPool {
         };
         // A call that needs a new connection closes an idle one, so that the maximum holds.
         let idle = self.take_idle().filter(|_| attempt.may_resend);
+        let first_member = idle.as_ref().and_then(|connection| connection.member);
         let mut member_was_lost = None;
         if let Some(mut connection) = idle
             && connection.is_open()
@@ -110,6 +111,12 @@ impl ConnectionPool {
             member_was_lost = Some(result.member_lost);
         }
         let mut result = match self.connect(attempt.deadline, false) {
+            // A load balancer or a virtual address leads to another member now. The call may have crashed the first
+            // one, so the failover has to count that before it is sent again.
+            Ok(connection) if member_was_lost == Some(true) && connection.member != first_member => {
+                let text = "the member behind this address was lost during a call";
+                AttemptResult::done(Err(ApiError::new(FailureKind::MemberLost, text).into()))
+            }
             // The member is alive. Only the connection was broken.
             Ok(connection) => self.call_on(connection, attempt),
             Err(error) => AttemptResult {
