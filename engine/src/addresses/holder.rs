@@ -8,7 +8,7 @@ use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -124,9 +124,8 @@ impl Holder {
         if is_moving { limits::ADDRESS_TAKEOVER_INTERVAL } else { limits::LEASE_REQUEST_INTERVAL }
     }
 
-    /// No primary has answered this round's request. Returns the members whose states
-    /// [`Holder::decide_without_quorum`] needs, or None if there is nothing to decide.
-    pub fn note_no_answer(&mut self, members: &[MemberId], now: BootTime) -> Option<BTreeSet<MemberId>> {
+    /// No primary has answered this round's request. True if [`Holder::decide_without_quorum`] is due.
+    pub fn note_no_answer(&mut self, now: BootTime) -> bool {
         let since = *self.unanswered_since.get_or_insert(now);
         for entry in self.entries.values_mut() {
             match entry.phase {
@@ -144,11 +143,16 @@ impl Holder {
         }
         // By then an election is usually over, and the lease of a lost holder has ended.
         let has_waited = now.0 >= since.0 + limits::ADDRESS_LEASE_WAIT;
-        let open: Vec<&Entry> = self.entries.values().filter(|entry| entry.may_take()).collect();
-        let is_peer =
-            |m: &MemberId| *m != self.me && open.iter().any(|entry| entry.address.rank(*m).is_some());
-        (has_waited && self.refusal.is_none() && !open.is_empty())
-            .then(|| members.iter().copied().filter(is_peer).collect())
+        has_waited && self.refusal.is_none() && self.entries.values().any(Entry::may_take)
+    }
+
+    /// Another member does not accept this one. It was probably removed, or left behind by `force-quorum`, and will
+    /// never hear from a primary again. So it must not take that for the loss of the quorum.
+    pub fn note_excluded(&mut self) {
+        self.unanswered_since = None;
+        for entry in self.entries.values_mut() {
+            entry.release("another member does not accept this one, which may have been removed");
+        }
     }
 
     /// Takes or releases the addresses that are held without a quorum, given the members that have answered.

@@ -126,9 +126,11 @@ impl Group {
             let now = BootTime(self.now);
             for (member, side) in partitions.iter().flat_map(|side| side.iter().map(move |m| (*m, side))) {
                 self.send(member, true);
-                let Some(peers) = self.holders[member].note_no_answer(&MEMBERS, now) else { continue };
+                if !self.holders[member].note_no_answer(now) {
+                    continue;
+                }
                 let states = side.iter().map(|m| (MEMBERS[*m], self.holders[*m].states(now)));
-                let states: PeerStates = states.filter(|(peer, _)| peers.contains(peer)).collect();
+                let states: PeerStates = states.filter(|(peer, _)| *peer != MEMBERS[member]).collect();
                 self.holders[member].decide_without_quorum(&states, now);
             }
         }
@@ -267,7 +269,7 @@ proptest! {
                 }
                 Step::Lose(member, is_ready) => {
                     group.send(member, is_ready);
-                    group.holders[member].note_no_answer(&MEMBERS, BootTime(group.now));
+                    group.holders[member].note_no_answer(BootTime(group.now));
                 }
                 Step::Deliver(age) => drop(group.deliver(group.sent.len().saturating_sub(age))),
                 Step::Restart(member) => {

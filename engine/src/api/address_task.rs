@@ -3,7 +3,7 @@
 use super::Core;
 use crate::addresses::{AddressHost, Holder, LeaseTable, PeerStates};
 use crate::blocking::spawn_blocking;
-use crate::transport::VirtualListeners;
+use crate::transport::{LinkError, VirtualListeners};
 use keyraft_core::clock::BootTime;
 use keyraft_core::domain::{MemberId, ServingRole, VirtualAddress};
 use keyraft_core::events::Event;
@@ -50,6 +50,19 @@ pub async fn hold_addresses(
     }
 }
 
+/// Why a member has not answered a request about addresses.
+enum NoAnswer {
+    /// It does not accept the sender as a member.
+    Excluded,
+    /// It cannot be reached, or cannot answer now.
+    Unavailable,
+}
+
+fn unavailable(member: MemberId, why: &dyn std::fmt::Display) -> NoAnswer {
+    debug!(%member, %why, "a request about virtual addresses has failed");
+    NoAnswer::Unavailable
+}
+
 struct AddressTask {
     core: Arc<Core>,
     holder: Arc<Mutex<Holder>>,
@@ -83,18 +96,35 @@ impl AddressTask {
     /// Returns the time from the start of this round to the next.
     async fn run_round(&self) -> io::Result<Duration> {
         self.prepare(self.core.address_refusal()).await?;
-        if let Some(answer) = self.request_leases().await {
-            return self.with_holder(move |holder, now| holder.accept(&answer, now)).await;
-        }
-        let members: Vec<_> = self.core.state.read(|state| state.members().map(|(id, _)| id).collect());
-        if let Some(peers) = self.with_holder(move |holder, now| holder.note_no_answer(&members, now)).await?
-        {
-            let ask = |peer| async move { Some((peer, self.core.health_report_of(peer).await?.addresses)) };
-            let answers = futures::future::join_all(peers.into_iter().map(ask)).await;
-            let states: PeerStates = answers.into_iter().flatten().collect();
-            self.with_holder(move |holder, now| holder.decide_without_quorum(&states, now)).await?;
+        match self.request_leases().await {
+            Ok(answer) => return self.with_holder(move |holder, now| holder.accept(&answer, now)).await,
+            Err(NoAnswer::Excluded) => self.with_holder(|holder, _| holder.note_excluded()).await?,
+            Err(NoAnswer::Unavailable) => self.continue_without_primary().await?,
         }
         Ok(limits::LEASE_REQUEST_INTERVAL)
+    }
+
+    async fn continue_without_primary(&self) -> io::Result<()> {
+        if !self.with_holder(Holder::note_no_answer).await? {
+            return Ok(());
+        }
+        let core = &self.core;
+        // Also members that are in no order, because they may know of this one's removal.
+        let peers: Vec<_> =
+            core.state.read(|state| state.members().map(|(id, _)| id).filter(|id| *id != core.me).collect());
+        let ask =
+            |peer| async move { (peer, core.ask_about_addresses(peer, MemberRequest::HealthReport).await) };
+        let mut states = PeerStates::new();
+        for (peer, answer) in futures::future::join_all(peers.into_iter().map(ask)).await {
+            match answer {
+                Ok(MemberAnswer::HealthReport(report)) => {
+                    states.insert(peer, report.addresses);
+                }
+                Err(NoAnswer::Excluded) => return self.with_holder(|holder, _| holder.note_excluded()).await,
+                Ok(_) | Err(NoAnswer::Unavailable) => {}
+            }
+        }
+        self.with_holder(move |holder, now| holder.decide_without_quorum(&states, now)).await
     }
 
     /// Releases all addresses and tells the primary, so that the next holders need not wait for the leases to end.
@@ -105,7 +135,8 @@ impl AddressTask {
         // This member may just have transferred the leadership, and a primary only ends a lease that it knows.
         self.run_round().await?;
         self.prepare(Some("the member is stopping".into())).await?;
-        self.request_leases().await;
+        // Without an answer, the leases end by themselves.
+        let _ = self.request_leases().await;
         Ok(())
     }
 
@@ -122,19 +153,19 @@ impl AddressTask {
         self.with_holder(move |holder, now| holder.prepare(addresses, refusal, now)).await
     }
 
-    /// None if no primary has answered.
-    async fn request_leases(&self) -> Option<AddressLeases> {
+    async fn request_leases(&self) -> Result<AddressLeases, NoAnswer> {
         let mut leadership = self.core.consensus.leadership();
         let known = *leadership.borrow_and_update();
         let offers = self.holder.lock().offers(self.core.clock.boot());
+        let primary = known.leader.ok_or(NoAnswer::Unavailable)?;
         let request =
-            self.core.send_address_offers(known.leader?, AddressLeaseRequest { term: known.term, offers });
+            self.core.send_address_offers(primary, AddressLeaseRequest { term: known.term, offers });
         tokio::select! {
             answer = timeout(limits::ADDRESS_REQUEST_TIMEOUT, request) => {
-                answer.ok()?.inspect_err(|error| debug!(%error, "no address lease was granted")).ok()
+                answer.unwrap_or(Err(NoAnswer::Unavailable))
             }
             // The lease may end before the request to a lost primary does.
-            Ok(_) = leadership.wait_for(|now| now.term != known.term) => None,
+            Ok(_) = leadership.wait_for(|now| now.term != known.term) => Err(NoAnswer::Unavailable),
         }
     }
 
@@ -192,15 +223,35 @@ impl Core {
         &self,
         primary: MemberId,
         request: AddressLeaseRequest,
-    ) -> Result<AddressLeases, ApiError> {
+    ) -> Result<AddressLeases, NoAnswer> {
         if primary == self.me {
-            return self.grant_addresses(self.me, request).await;
+            return self
+                .grant_addresses(self.me, request)
+                .await
+                .map_err(|failure| unavailable(primary, &failure));
         }
-        let request = Request::Member(MemberRequest::AddressLeases(request));
-        match self.links.call(primary, Channel::Heartbeat, request, limits::ADDRESS_REQUEST_TIMEOUT).await? {
-            Response::Member(MemberAnswer::AddressLeases(answer)) => Ok(answer),
-            Response::Failed(failure) => Err(failure),
-            _ => Err(ApiError::new(FailureKind::Internal, format!("{primary} sent an unexpected answer"))),
+        match self.ask_about_addresses(primary, MemberRequest::AddressLeases(request)).await? {
+            MemberAnswer::AddressLeases(answer) => Ok(answer),
+            _ => Err(unavailable(primary, &"it sent an unexpected answer")),
+        }
+    }
+
+    async fn ask_about_addresses(
+        &self,
+        member: MemberId,
+        request: MemberRequest,
+    ) -> Result<MemberAnswer, NoAnswer> {
+        let request = Request::Member(request);
+        match self.links.call(member, Channel::Heartbeat, request, limits::ADDRESS_REQUEST_TIMEOUT).await {
+            Ok(Response::Member(answer)) => Ok(answer),
+            Err(LinkError::Refused(_)) => Err(NoAnswer::Excluded),
+            // The answer to a sender that is not in the member list, until its connection is closed.
+            Ok(Response::Failed(failure)) if failure.kind == FailureKind::NotInSync => {
+                Err(NoAnswer::Excluded)
+            }
+            Ok(Response::Failed(failure)) => Err(unavailable(member, &failure)),
+            Ok(_) => Err(unavailable(member, &"it sent an unexpected answer")),
+            Err(error) => Err(unavailable(member, &error)),
         }
     }
 

@@ -210,6 +210,25 @@ async fn address_is_given_up_without_a_quorum_unless_it_may_be_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn removed_member_that_still_runs_takes_no_address() {
+    let _permit = acquire_group_permit().await;
+    if !root("virtual addresses") {
+        return;
+    }
+    let mut site = Site::form().await;
+    site.group.json(0, &["step-down", "--to", "m1"]).await;
+    site.add(V4, "--order m3 --without-quorum take").await;
+    site.expect("the start", 2, None).await;
+    // So it cannot learn of its removal from the log.
+    site.network.cut(2);
+    site.group.wait_members_report(&[0, 1], 2).await;
+    site.group.json(0, &["member", "remove", "m3"]).await;
+    site.wait_for_log(0, "this member holds a virtual address").await;
+    site.network.reconnect(2);
+    site.expect("its return", 0, None).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_capabilities_suffice_and_members_without_them_are_passed_over() {
     let _permit = acquire_group_permit().await;
     if !root("virtual addresses") {
