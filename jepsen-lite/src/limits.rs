@@ -13,8 +13,10 @@ pub const STEPS_MAX: u64 = 50_000_000;
 /// Memory for the cache of the search for one key, bytes. Beyond that the result is `unknown`.
 pub const CACHE_MAX_BYTES: usize = 1024 * 1024 * 1024;
 
-/// Members of a group under test.
-pub const MEMBERS_MAX: usize = 9;
+/// Members of a simulated group.
+pub const MEMBERS_MAX: usize = keyraft_core::limits::MEMBERS_MAX;
+/// Members of a group of real processes.
+pub const REAL_MEMBERS_MAX: usize = 9;
 /// Clients of a run.
 pub const CLIENTS_MAX: usize = 64;
 /// Timeout for a command of a member, which may generate keys, join or start.

@@ -3,9 +3,11 @@
 
 mod simulated; // simulated runs
 mod terminal; // standard output
+mod year; // a simulated year
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
+use keyraft_core::domain::ServiceMode;
 use keyraft_core::mutant::Mutant;
 use keyraft_jepsen_lite::checker::Findings;
 use keyraft_jepsen_lite::history::{HistoryError, read};
@@ -17,7 +19,7 @@ use keyraft_jepsen_lite::nemesis::{Fault, parse_faults};
 use keyraft_jepsen_lite::netns::{
     FAULTS, Job, OUTSIDE_FAULTS, Options, check_release_build, run, run_clients,
 };
-use keyraft_jepsen_lite::sim::SeedRange;
+use keyraft_jepsen_lite::sim::{Access, SeedRange, YearOptions};
 use keyraft_jepsen_lite::wgl::Verdict;
 use keyraft_jepsen_lite::workload::{Workload, WorkloadConfig};
 use keyraft_jepsen_lite::{limits, report};
@@ -50,6 +52,18 @@ enum Command {
     /// Run clients and faults on a new group, and check the results (exit code 0 if all checks pass,
     /// otherwise 1).
     Run(Box<Run>),
+    /// Simulate the incidents of a year (exit code 0 if no use of a key fails, and uses are answered within a second
+    /// for 99.999 % of the time, otherwise 1).
+    Year {
+        #[command(flatten)]
+        service: Service,
+        /// Length of the period
+        #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=120))]
+        months: u32,
+        /// Seed that determines the order of the incidents and their members
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
     /// Internal: simulate one seed, and print its result as JSON.
     #[command(hide = true)]
     SimOne {
@@ -113,6 +127,16 @@ impl Isolated {
 }
 
 #[derive(Debug, Args)]
+struct Service {
+    /// Option service_mode of a simulated group: balanced, active-passive or distributed
+    #[arg(long, value_parser = service_mode, default_value = "balanced")]
+    service_mode: ServiceMode,
+    /// What simulated applications know: list (all members), host-config, address (one virtual address) or addresses
+    #[arg(long, value_parser = access, default_value = "list")]
+    access: Access,
+}
+
+#[derive(Debug, Args)]
 struct Run {
     #[arg(long = "rung", value_enum)]
     level: Level,
@@ -139,6 +163,8 @@ struct Run {
     /// Option isolated_service of the group: behaviour of members without a quorum
     #[arg(long, value_enum, default_value_t = Isolated::Serve)]
     mode: Isolated,
+    #[command(flatten)]
+    service: Service,
     /// Directory for the history and the reports
     #[arg(long, default_value = "jepsen-lite-run")]
     out: PathBuf,
@@ -159,15 +185,30 @@ struct Run {
     module: Option<PathBuf>,
 }
 
+fn named<T: Copy>(name: &str, all: &[T], name_of: fn(T) -> &'static str) -> Result<T, String> {
+    let known: Vec<&str> = all.iter().copied().map(name_of).collect();
+    let found = all.iter().copied().find(|one| name_of(*one) == name);
+    found.ok_or_else(|| format!("unknown name: use one of {}", known.join(", ")))
+}
+
 fn workload(name: &str) -> Result<Workload, String> {
-    let known: Vec<&str> = Workload::ALL.into_iter().map(Workload::name).collect();
-    Workload::named(name).ok_or_else(|| format!("unknown name: use one of {}", known.join(", ")))
+    named(name, &Workload::ALL, Workload::name)
+}
+
+fn service_mode(name: &str) -> Result<ServiceMode, String> {
+    named(
+        name,
+        &[ServiceMode::Balanced, ServiceMode::ActivePassive, ServiceMode::Distributed],
+        ServiceMode::name,
+    )
+}
+
+fn access(name: &str) -> Result<Access, String> {
+    named(name, &Access::ALL, Access::name)
 }
 
 fn parse_mutant(name: &str) -> Result<String, String> {
-    let known: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
-    let found = known.contains(&name).then(|| name.to_string());
-    found.ok_or_else(|| format!("unknown name: use one of {}", known.join(", ")))
+    named(name, Mutant::ALL, Mutant::name).map(|mutant| mutant.name().into())
 }
 
 /// Default duration of a run with real members, seconds.
@@ -190,6 +231,9 @@ fn main() -> ExitCode {
         Command::Check { file, steps } => check(&file, steps),
         Command::Run(options) if options.level == Level::Sim => simulated::run(&options),
         Command::Run(options) => run_real_members(&options),
+        Command::Year { service: Service { service_mode, access }, months, seed } => {
+            year::run(YearOptions { seed, months, service_mode, access })
+        }
         Command::SimOne { run, keep } => simulated::run_seed(&run, keep),
         Command::Report { dir } => recreate_report(&dir),
         Command::Clients { module, socket, workload, clients, labels, members, seed, base } => {
@@ -276,6 +320,9 @@ fn options(arguments: &Run) -> Result<Options, String> {
         ("--mutant", arguments.mutant.is_some()),
         ("--first-failure", arguments.first_failure),
         ("--jobs", arguments.jobs.is_some()),
+        ("--service-mode", arguments.service.service_mode != ServiceMode::default()),
+        ("--access", arguments.service.access != Access::default()),
+        ("this number of members", usize::from(arguments.members) > limits::REAL_MEMBERS_MAX),
     ];
     if let Some((option, _)) = simulated.into_iter().find(|(_, is_set)| *is_set) {
         return Err(format!("{option} requires --rung sim"));

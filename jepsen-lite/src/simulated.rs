@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Default duration of a seed, seconds of simulated time.
 const DEFAULT_SECONDS: u64 = 20;
-/// Timeout of a seed in real time, in addition to a multiple of its simulated time.
+/// Timeout of a seed in real time, in addition to a multiple of its simulated time, for every three members.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const TIMEOUT_FACTOR: u32 = 10;
 /// With at least this number of seeds, changes must have been executed under each fault.
@@ -38,6 +38,8 @@ fn options(arguments: &Run) -> Result<Options, String> {
         clients: usize::from(arguments.clients),
         labels: usize::from(arguments.labels),
         mode: arguments.mode.mode(),
+        service_mode: arguments.service.service_mode,
+        access: arguments.service.access,
         command: rerun_command(arguments, arguments.seed.first),
     })
 }
@@ -53,6 +55,8 @@ fn shared_arguments(arguments: &Run) -> Vec<String> {
         ("--clients", arguments.clients.to_string()),
         ("--labels", arguments.labels.to_string()),
         ("--mode", arguments.mode.mode().name().into()),
+        ("--service-mode", arguments.service.service_mode.name().into()),
+        ("--access", arguments.service.access.name().into()),
     ];
     let rows = rows.into_iter().filter(|(_, value)| !value.is_empty());
     let mutant = arguments.mutant.iter().map(|mutant| ("--mutant", mutant.clone()));
@@ -88,7 +92,7 @@ pub fn run(arguments: &Run) -> Result<u8, String> {
         environment: arguments.mutant.iter().map(|mutant| (MUTANT.to_string(), mutant.clone())).collect(),
         out: arguments.out.clone(),
         first_failure: arguments.first_failure || arguments.mutant.is_some(),
-        timeout: TIMEOUT + Duration::from_secs(arguments.time.unwrap_or(DEFAULT_SECONDS)) * TIMEOUT_FACTOR,
+        timeout: (TIMEOUT + options.time * TIMEOUT_FACTOR) * u32::from(arguments.members).div_ceil(3),
     };
     handle_signals(&STOP)?;
     let bar = ProgressBar::new(arguments.seed.last - arguments.seed.first + 1);

@@ -15,6 +15,7 @@ use std::time::Duration;
 struct MutantTest {
     mutant: Mutant,
     mode: &'static str,
+    access: &'static str,
     nemesis: &'static str,
     /// Seconds of simulated time.
     time: &'static str,
@@ -30,7 +31,7 @@ const fn mutant_test(
     seeds: u64,
     checker: &'static str,
 ) -> MutantTest {
-    MutantTest { mutant, mode, nemesis, time, seeds, checker }
+    MutantTest { mutant, mode, access: "list", nemesis, time, seeds, checker }
 }
 
 const MUTANT_TESTS: &[MutantTest] = &[
@@ -66,6 +67,10 @@ const MUTANT_TESTS: &[MutantTest] = &[
     // Several members must be killed at the same time, and another than the last primary must start the
     // election first, which is rare.
     mutant_test(Mutant::ForgetTheVote, ("serve", "kill", "12"), 12, "one primary per term"),
+    MutantTest {
+        access: "address",
+        ..mutant_test(Mutant::GrantAddressEarly, ("serve", "pause", "10"), 6, "one holder per address")
+    },
 ];
 
 /// Runs one seed with or without the defect.
@@ -75,6 +80,7 @@ fn run_seed(test: &MutantTest, seed: u64, has_defect: bool, out: &Path) -> SeedT
         ["--rung", "sim"],
         ["--workload", "lives"],
         ["--mode", test.mode],
+        ["--access", test.access],
         ["--nemesis", test.nemesis],
         ["--time", test.time],
     ];

@@ -90,3 +90,67 @@ fn many_seeds_with_all_faults_pass_every_checker() {
         eprintln!("{mode}: {}", output_text(&output));
     }
 }
+
+/// Runs one seed, which must pass with events for every checker. Returns its results.json.
+fn passing_seed(options: &str) -> serde_json::Value {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let out = dir.path().display().to_string();
+    let arguments: Vec<&str> =
+        ["run", "--rung", "sim", "--out", &out].into_iter().chain(options.split(' ')).collect();
+    let output = jepsen_lite(&arguments);
+    let text = output_text(&output);
+    assert!(output.status.success() && !text.contains("nothing to check"), "{options}: {text}");
+    let results = std::fs::read(dir.path().join("results.json")).expect("there are results");
+    serde_json::from_slice(&results).expect("is JSON")
+}
+
+#[test]
+fn distributed_group_behind_a_moving_address_passes_every_checker() {
+    let results = passing_seed(
+        "--service-mode distributed --access address --nemesis partition --mode fence --time 30",
+    );
+    assert!(
+        results["checkers"]["one holder per address"]["numbers"]["moves"].as_u64() >= Some(2),
+        "{results}"
+    );
+}
+
+#[test]
+fn active_passive_group_behind_several_addresses_passes_every_checker() {
+    let results = passing_seed("--service-mode active-passive --access addresses --nemesis pause");
+    assert!(
+        results["checkers"]["one holder per address"]["numbers"]["moves"].as_u64() >= Some(2),
+        "{results}"
+    );
+}
+
+#[test]
+fn group_whose_host_configuration_changes_passes_every_checker() {
+    let results = passing_seed("--access host-config --nemesis kill");
+    assert!(
+        results["checkers"]["host configurations"]["numbers"]["revisions"].as_u64() >= Some(5),
+        "{results}"
+    );
+}
+
+/// Each service mode with an access that is typical for it.
+const SERVICES: [(&str, &str); 3] =
+    [("balanced", "host-config"), ("active-passive", "list"), ("distributed", "address")];
+
+#[test]
+fn thirty_two_members_pass_every_checker_in_each_mode() {
+    for (mode, access) in SERVICES {
+        passing_seed(&format!(
+            "--members 32 --service-mode {mode} --access {access} --mode fence --nemesis kill --workload lives --clients 1 --time 3"
+        ));
+    }
+}
+
+/// `make soak` simulates all twelve months.
+#[test]
+fn simulated_month_is_available_in_each_mode() {
+    for (mode, access) in SERVICES {
+        let output = jepsen_lite(&["year", "--months", "1", "--service-mode", mode, "--access", access]);
+        assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
+    }
+}

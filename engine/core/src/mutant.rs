@@ -55,6 +55,8 @@ mutants! {
     ServeWithoutALease = "serve-without-a-lease";
     /// A new primary ignores the changes that were pending when it was elected.
     ResumeNothing = "resume-nothing";
+    /// A virtual address is granted before the previous lease has ended: two members answer for it.
+    GrantAddressEarly = "grant-address-early";
 }
 
 /// True if this defect is enabled.

@@ -3,6 +3,7 @@
 use super::choice::choose_holder;
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
 use keyraft_core::limits::ADDRESS_LEASE_WAIT;
+use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{AddressLeases, AddressOffer, LastLease, LeaseId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -65,7 +66,8 @@ impl LeaseTable {
             if choose_holder(address, ready, row.last_holder) != Some(from) {
                 continue;
             }
-            if row.free_at <= now || row.lease.is_some_and(|(holder, _)| holder == from) {
+            let is_free = row.free_at <= now || mutant::is_on(Mutant::GrantAddressEarly);
+            if is_free || row.lease.is_some_and(|(holder, _)| holder == from) {
                 row.record_lease(from, id, now);
                 answer.granted.push(address.ip);
             } else {

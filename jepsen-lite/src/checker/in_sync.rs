@@ -46,6 +46,10 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
         let (in_sync, member) =
             (is_true("in-sync-before") && is_true("in-sync-after"), probe.int_at("member").unwrap_or(-1));
         let result = probe.get("result").and_then(Value::text);
+        // A passive member has to refuse.
+        if result == Some("standby") {
+            continue;
+        }
         let answered = matches!(result, Some("ok" | "absent" | "lacking"));
         all.count(answered);
         if in_sync && !analysis.isolation.must_not_answer(usize::try_from(member).ok(), at) {

@@ -5,11 +5,13 @@ mod analysis; // data that the checkers derive from a history
 pub(crate) mod coverage; // a run has tested enough
 mod duplicates; // one creation creates one key
 mod equal_keys; // all members have the same keys at the end
+mod host_configs; // applications follow their host configuration
 mod in_sync; // every in-sync member has a new key
 mod isolated_elections; // isolated members start no elections
 mod leftover_objects; // tokens contain no deleted keys
 mod linear; // linearizability of each key
 mod lost_create; // no created key is lost
+mod one_holder; // one holder per virtual address
 mod one_primary; // one primary per term
 mod phantom; // no key is found that was never created
 mod plaintext_keys; // no plaintext keys on disks or in the traffic
@@ -146,6 +148,8 @@ pub fn check_all(history: &History, budget: u64) -> Result<Findings, HistoryErro
     all.extend([recovery::check(&analysis), unexpected_exits::check(&analysis)]);
     all.extend(sessions::check(&analysis));
     all.extend(plaintext_keys::check(&analysis));
+    all.extend(one_holder::check(&analysis));
+    all.extend(host_configs::check(&analysis));
     all.push(coverage::check(&analysis));
     Ok(Findings { linearizability, all })
 }

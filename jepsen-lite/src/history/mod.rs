@@ -141,6 +141,12 @@ functions! {
     TokenKeys = "held",
     /// Nemesis: a member's token has deleted its last copy of a key.
     Destroyed = "destroyed",
+    /// Nemesis: the members whose machines answer for a virtual address from now on.
+    AddressHolders = "address-holders",
+    /// Nemesis: the group has acknowledged a revision of the host configuration.
+    HostConfigChanged = "host-config-changed",
+    /// Nemesis: the revision that a client follows.
+    HostConfigFollowed = "host-config-followed",
     /// Nemesis, at the end: where plaintext keys were found, and how much was searched.
     InClear = "in-clear",
 }

@@ -2,6 +2,7 @@
 
 use super::plan::{Effect, Fault, FaultTarget, ScheduledFault};
 use crate::rng::Rng;
+use keyraft_core::limits::VOTERS_MAX;
 use std::collections::BTreeSet;
 
 /// A fault with the affected members.
@@ -109,8 +110,11 @@ pub fn quorum_state(active: &[AppliedFault], count: usize) -> QuorumState {
     let electable: Vec<usize> = (0..count).filter(reaches_majority).collect();
     let reaches_all_electable =
         |member: &usize| electable.contains(member) && electable.iter().all(|other| reaches(*member, *other));
-    let maybe_isolated =
-        (0..count).filter(|member| any_unreliable || !reaches_all_electable(member)).collect();
+    // In a large group, a minority of the members may be a majority of the voters.
+    let are_voters_unknown = count > VOTERS_MAX;
+    let maybe_isolated = (0..count)
+        .filter(|member| any_unreliable || are_voters_unknown || !reaches_all_electable(member))
+        .collect();
     QuorumState { maybe_isolated, quorum: !electable.is_empty() }
 }
 

@@ -29,6 +29,8 @@ pub enum KeyUseResult {
     Absent,
     /// The member knows the key, but its token does not have it.
     MissingInToken,
+    /// The member leaves the use of keys to an active one.
+    Standby,
     /// Unknown.
     NoAnswer(String),
 }
@@ -46,6 +48,7 @@ impl KeyUseResult {
         match answer {
             Ok(output) => Self::Output(output.0.to_vec()),
             Err(failure) if failure.kind == FailureKind::NotFound => Self::Absent,
+            Err(failure) if failure.kind == FailureKind::Standby => Self::Standby,
             Err(failure) if failure.message.contains(MISSING_IN_TOKEN) => Self::MissingInToken,
             Err(failure) => Self::NoAnswer(failure.to_string()),
         }
@@ -60,6 +63,7 @@ impl KeyUseResult {
             Self::Output(output) => Ok(output),
             Self::Absent => Ok(b"absent".to_vec()),
             Self::MissingInToken => Err(MISSING_IN_TOKEN.into()),
+            Self::Standby => Err("it is on standby".into()),
             Self::NoAnswer(why) => Err(why),
         }
     }
@@ -69,6 +73,7 @@ impl KeyUseResult {
             Self::Output(_) => "ok",
             Self::Absent => "absent",
             Self::MissingInToken => "lacking",
+            Self::Standby => "standby",
             Self::NoAnswer(_) => "silent",
         }
     }

@@ -63,6 +63,11 @@ impl Application {
         Self { group_client, objects, seed, seen: LogIndex(0), ticket: None, client: None, last_sequence: 0 }
     }
 
+    /// Its client of the group.
+    pub fn group_client(&self) -> &GroupClient<NetworkIo> {
+        &self.group_client
+    }
+
     /// Logs in if necessary. False if that fails.
     pub async fn log_in(&mut self) -> bool {
         if self.ticket.is_some() {

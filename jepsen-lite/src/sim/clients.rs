@@ -1,14 +1,14 @@
-//! The simulated clients of the workload, each of which is a separate application. Half of them use any
-//! member, the others use a single one.
+//! The simulated clients of the workload, each of which is a separate application. Half of them reach the group
+//! as the run specifies, the others use a single member.
 
+use super::access::ClientConfig;
 use super::application::{Application, SessionObjects};
-use super::network::Network;
-use super::network_io::group_client;
+use super::host_configs;
 use super::recorder::Recorder;
 use super::shared::lock;
 use crate::limits;
 use crate::observations::KeyEvent;
-use crate::workload::{Client, KnownKeys, WorkloadConfig};
+use crate::workload::{Call, Client, KnownKeys, WorkloadConfig};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,11 +19,13 @@ const LOGIN_PAUSE: Duration = Duration::from_millis(100);
 /// Clients pause this much longer than in the workload, because simulated time costs nothing, unlike the
 /// calls.
 const PAUSE_FACTOR: u32 = 4;
+/// The time after the end of the workload in which the last change of the host configuration ends.
+const LAST_CHANGE: Duration = Duration::from_millis(limits::CALL_TIMEOUT_MS);
 
 /// The common state of all clients.
 pub struct Clients {
     config: WorkloadConfig,
-    network: Network,
+    client_config: ClientConfig,
     recorder: Arc<Recorder>,
     known_keys: Mutex<KnownKeys>,
     objects: SessionObjects,
@@ -37,13 +39,13 @@ impl Clients {
     /// Creates the clients, which report events about keys to `key_events`.
     pub fn new(
         config: WorkloadConfig,
-        network: &Network,
+        client_config: ClientConfig,
         recorder: &Arc<Recorder>,
         key_events: Vec<mpsc::UnboundedSender<KeyEvent>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             config,
-            network: network.clone(),
+            client_config,
             recorder: recorder.clone(),
             known_keys: Mutex::default(),
             objects: SessionObjects::default(),
@@ -58,6 +60,11 @@ impl Clients {
         self.stop.store(true, Ordering::Relaxed);
     }
 
+    /// True until [`Clients::stop`].
+    pub fn are_running(&self) -> bool {
+        !self.stop.load(Ordering::Relaxed)
+    }
+
     /// True once all clients have received their last answer.
     pub fn have_ended(&self) -> bool {
         self.active.load(Ordering::Relaxed) == 0
@@ -66,20 +73,20 @@ impl Clients {
     /// The task of one client.
     pub async fn run_client(self: Arc<Self>, index: usize) {
         let mut client = Client::new(&self.config, index);
-        let machines = match client.member() {
-            Some(member) => vec![member],
-            None => (0..self.config.members).collect(),
+        let config = match client.member() {
+            Some(member) => self.client_config.for_member(member),
+            None => self.client_config.clone(),
         };
-        let timeout = Duration::from_millis(limits::CALL_TIMEOUT_MS);
-        let group_client = group_client(&self.network, &machines, timeout);
+        let group_client = config.client(Duration::from_millis(limits::CALL_TIMEOUT_MS));
         let mut application = Application::new(group_client, self.objects.clone(), self.config.seed);
-        while !self.stop.load(Ordering::Relaxed) {
+        let mut revision = 0;
+        while self.are_running() {
             tokio::time::sleep(Duration::from_millis(client.pause_ms()) * PAUSE_FACTOR).await;
             if !application.log_in().await {
                 tokio::time::sleep(LOGIN_PAUSE).await;
                 continue;
             }
-            if self.stop.load(Ordering::Relaxed) {
+            if !self.are_running() {
                 break;
             }
             let call = client.next(&mut lock(&self.known_keys));
@@ -92,6 +99,17 @@ impl Clients {
                 // There is no receiver at the end of the run.
                 let _ = sender.send(key_event);
             }
+            let followed = host_configs::revision_of(application.group_client());
+            if std::mem::replace(&mut revision, followed) != followed {
+                self.recorder.record(host_configs::followed_event(index, followed));
+            }
+        }
+        if config.has_host_config() {
+            tokio::time::sleep(LAST_CHANGE).await;
+            // The answer to a search includes all acknowledged changes.
+            application.execute(&Call::Find { label: String::new() }).await;
+            let followed = host_configs::revision_of(application.group_client());
+            self.recorder.record(host_configs::followed_event(index, followed));
         }
         self.active.fetch_sub(1, Ordering::Relaxed);
     }

@@ -2,6 +2,7 @@
 //! clocks), and the process that runs the real member code, which a supervisor restarts if it exits by
 //! itself.
 
+use super::addresses::Segment;
 use super::application::PIN;
 use super::host::Host;
 use super::leaks::PlaintextSearch;
@@ -25,6 +26,8 @@ use tokio::sync::mpsc;
 
 /// The prefix of the reason if a process has panicked, which is never excused.
 pub const PANICKED: &str = "it panicked";
+/// The reason of a process that was asked to end.
+const SHUT_DOWN: &str = "it was shut down";
 /// Duration of a sync on a healthy disk.
 pub const SYNC: Duration = Duration::from_millis(1);
 const SO_PIN: &str = "so-pin-5678";
@@ -35,6 +38,8 @@ const SECRET: &[u8] = b"a secret of the simulation, long enough";
 pub enum MemberCommand {
     /// Take a snapshot, and purge the log.
     Snapshot,
+    /// Shut down properly, as after SIGTERM.
+    ShutDown,
 }
 
 /// The machine of a member.
@@ -51,6 +56,7 @@ pub struct Machine {
     pub host: Host,
     config: MemberConfig,
     network: Network,
+    segment: Segment,
     commands: Option<mpsc::UnboundedSender<MemberCommand>>,
     /// The reason, if the process has exited by itself.
     exit_reason: Arc<Mutex<Option<String>>>,
@@ -116,6 +122,7 @@ impl Machine {
         index: MachineIndex,
         root: &Path,
         network: &Network,
+        segment: &Segment,
         search: &Arc<PlaintextSearch>,
     ) -> Result<Self, String> {
         let token = token(index)?;
@@ -127,6 +134,7 @@ impl Machine {
             skew: Box::leak(Box::default()),
             host: Host::default(),
             network: network.clone(),
+            segment: segment.clone(),
             commands: None,
             exit_reason: Arc::default(),
             should_run: false,
@@ -202,7 +210,8 @@ impl Machine {
         self.token.reboot();
         let (sender, commands) = mpsc::unbounded_channel();
         self.commands = Some(sender);
-        let (config, disk, skew) = (self.config.clone(), self.disk.clone(), self.skew);
+        let (mut config, disk, skew) = (self.config.clone(), self.disk.clone(), self.skew);
+        config.address_host = Some(self.segment.kernel(self.index, MemberClock::skewed(skew)));
         let (network, index, exit_reason) = (self.network.clone(), self.index, Arc::default());
         self.exit_reason = Arc::clone(&exit_reason);
         self.host.start(async move {
@@ -215,6 +224,17 @@ impl Machine {
     pub fn kill(&mut self) {
         self.should_run = false;
         self.stop_process();
+    }
+
+    /// Lets the member shut down properly, without restarting it.
+    pub fn shut_down(&mut self) {
+        self.should_run = false;
+        self.send_command(MemberCommand::ShutDown);
+    }
+
+    /// True while the member's process exists.
+    pub fn is_running(&self) -> bool {
+        self.commands.is_some()
     }
 
     fn stop_process(&mut self) {
@@ -266,7 +286,7 @@ impl Machine {
         if self.restart_at.is_some_and(|time| time <= now) {
             self.start_process(now)?;
         }
-        Ok(exit_reason)
+        Ok(exit_reason.filter(|reason| reason != SHUT_DOWN))
     }
 }
 
@@ -304,7 +324,10 @@ async fn run_member(
             Some(command) = commands.recv() => match command {
                 // If Raft has stopped, the member exits by itself.
                 MemberCommand::Snapshot => drop(engine.compact().await),
+                MemberCommand::ShutDown => break,
             },
         }
     }
+    engine.stop().await;
+    SHUT_DOWN.into()
 }

@@ -1,6 +1,8 @@
 //! Simulated runs of complete members: one process per seed, a single thread, virtual time, and random
 //! numbers that depend on the seed, so that the same seed gives exactly the same history.
 
+mod access; // how applications reach the group
+mod addresses; // virtual addresses
 mod application; // an application that uses the virtual slot
 mod clients; // the clients of the workload
 mod counts; // numbers that are added for many seeds
@@ -8,6 +10,7 @@ pub mod entropy; // replaces random numbers and the time
 mod fault_schedule; // the schedule of faults
 mod faults; // starts and ends faults
 mod host; // the clock and the tasks of a machine
+mod host_configs; // a host configuration that changes
 mod leaks; // searches for plaintext keys
 mod machine; // the machine of a member
 mod member_logs; // the logs of the members
@@ -22,10 +25,13 @@ mod shared; // what all parts use
 mod simulation; // all machines and their time
 mod stalls; // a leader with an overloaded machine
 mod tokens; // inspects the members' tokens
+mod year; // the availability during a year
 
+pub use access::Access;
 pub use run::{BY_VALUE, Options, commits_by_fault, simulate};
 pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, simulate_seeds};
 pub use stalls::leader_changes;
+pub use year::{Availability, Incident, YearOptions, simulate_year};
 
 use crate::nemesis::Fault;
 

@@ -99,13 +99,17 @@ impl Peers for Links {
     }
 }
 
+/// The port of every member.
+pub const PORT: u16 = 7400;
+
 /// The address that a member reports.
 pub fn address(machine: MachineIndex) -> String {
-    format!("m{machine}:7400")
+    format!("m{machine}:{PORT}")
 }
 
-fn machine_at(address: &str) -> Option<MachineIndex> {
-    address.strip_prefix('m')?.strip_suffix(":7400")?.parse().ok()
+/// The machine with the host name of this address.
+pub fn machine_at(address: &str) -> Option<MachineIndex> {
+    address.strip_prefix('m')?.split_once(':')?.0.parse().ok()
 }
 
 /// The connections of a joining member.

@@ -1,6 +1,7 @@
 //! Simulates one seed: the group, its clients, its faults, and the history. Needs a separate process, which
 //! does nothing else.
 
+use super::access::{Access, ClientConfig};
 use super::application::PIN;
 use super::clients::Clients;
 use super::faults::FaultInjector;
@@ -8,7 +9,7 @@ use super::leaks::PlaintextSearch;
 use super::probes::{self, GroupObserver};
 use super::recorder::Recorder;
 use super::simulation::Simulation;
-use super::{entropy, fault_schedule};
+use super::{entropy, fault_schedule, host_configs};
 use crate::checker::Analysis;
 use crate::checker::coverage::commits_under;
 use crate::edn::Value;
@@ -18,7 +19,9 @@ use crate::limits;
 use crate::nemesis::Fault;
 use crate::rng::Rng;
 use crate::workload::{Workload, WorkloadConfig, is_imported, mark};
-use keyraft_core::domain::{IsolatedService, Options as GroupOptions};
+use keyraft_core::domain::{
+    Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode,
+};
 use keyraft_engine::member::InitGroup;
 use keyraft_protocol::{Answer, ClientRequest, SecretBytes};
 use std::collections::BTreeMap;
@@ -46,6 +49,10 @@ pub struct Options {
     pub labels: usize,
     /// The behaviour of members without a quorum.
     pub mode: Mode,
+    /// Which members use keys.
+    pub service_mode: ServiceMode,
+    /// How applications reach the group.
+    pub access: Access,
     /// The command that repeats the run.
     pub command: String,
 }
@@ -92,7 +99,8 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     let mut rng = Rng::new(options.seed);
     let search = Arc::new(PlaintextSearch::new(mark(options.seed)));
     let mut simulation = Simulation::new(options.members, dir, &mut rng, &search)?;
-    form(&mut simulation, options)?;
+    form(&mut simulation, group_options(options))?;
+    let client_config = ClientConfig::set_up(&mut simulation, options.access)?;
     let faults = fault_schedule::select_faults(&options.faults, &mut rng);
     let recorder = Arc::new(Recorder::new());
     recorder.record(Event::nemesis(Function::Group, describe_group(options, &faults)));
@@ -120,9 +128,19 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
         members: options.members,
         seed: options.seed,
     };
-    let clients = Clients::new(config, &simulation.network, &recorder, key_events);
+    let clients = Clients::new(config, client_config, &recorder, key_events);
     for index in 0..options.clients {
         simulation.client_host.spawn(clients.clone().run_client(index));
+    }
+    if options.access == Access::HostConfig {
+        let operator =
+            ClientConfig::local(&simulation).client(Duration::from_millis(limits::CALL_TIMEOUT_MS));
+        let (network, recorder, clients) = (simulation.network.clone(), recorder.clone(), clients.clone());
+        let (members, rng) = (options.members, Rng::new(rng.below(u64::MAX)));
+        simulation.client_host.spawn(async move {
+            let is_running = || clients.are_running();
+            host_configs::keep_changing(operator, (&network, members), &recorder, rng, is_running).await;
+        });
     }
     let until = simulation.now() + options.time;
     let mut injector =
@@ -138,6 +156,11 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     }
     // Waits until the last changes are finalized.
     if recovered && injector.wait_recovered()? {
+        if options.service_mode == ServiceMode::ActivePassive {
+            // Keys are compared by using them, which a passive member refuses.
+            let balanced = ClientRequest::SetOption(GroupOption::ServiceMode(ServiceMode::Balanced));
+            injector.simulation.command("letting all members serve", balanced)?;
+        }
         probes::record_final_state(injector.simulation, &recorder)?;
     }
     let elapsed = simulation.now();
@@ -145,15 +168,30 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     Ok((recorder.history(), elapsed))
 }
 
-/// The first member creates the group, the others join one by one, and all are in sync.
-pub(super) fn form(simulation: &mut Simulation, options: &Options) -> Result<(), String> {
+/// The seed selects among the options that only concern the service mode `distributed`.
+fn group_options(options: &Options) -> GroupOptions {
     let isolated_service = match options.mode {
         Mode::Serve => IsolatedService::Serve,
         Mode::Fence => IsolatedService::Fence,
     };
+    let mut group =
+        GroupOptions { isolated_service, service_mode: options.service_mode, ..GroupOptions::default() };
+    if options.service_mode == ServiceMode::Distributed {
+        (group.distribution, group.session_pickup) = match options.seed % 4 {
+            0 => (Distribution::Source, false),
+            1 => (Distribution::Source, true),
+            2 => (Distribution::FewestConnections, false),
+            _ => (Distribution::RoundRobin, false),
+        };
+    }
+    group
+}
+
+/// The first member creates the group, the others join one by one, and all are in sync.
+pub(super) fn form(simulation: &mut Simulation, options: GroupOptions) -> Result<(), String> {
     let group = InitGroup {
         label: LABEL.into(),
-        options: GroupOptions { isolated_service, ..GroupOptions::default() },
+        options,
         user_pin: Some(SecretBytes(PIN.as_bytes().to_vec().into())),
         ..InitGroup::default()
     };
@@ -164,7 +202,7 @@ pub(super) fn form(simulation: &mut Simulation, options: &Options) -> Result<(),
         .ok_or_else(timeout_error)?
         .map_err(|error| format!("creating the group: {error}"))?;
     start(simulation, 0)?;
-    for index in 1..options.members {
+    for index in 1..simulation.machines.len() {
         let invitation = invitation(simulation)?;
         let join = simulation.machines[index].join_task(invitation);
         simulation
@@ -173,6 +211,11 @@ pub(super) fn form(simulation: &mut Simulation, options: &Options) -> Result<(),
             .map_err(|error| format!("member {index} joins: {error}"))?;
         start(simulation, index)?;
     }
+    wait_healthy(simulation)
+}
+
+/// Waits until every member reports that all are in sync.
+pub(super) fn wait_healthy(simulation: &mut Simulation) -> Result<(), String> {
     let end = simulation.now() + limits::RECOVERY_TIMEOUT;
     loop {
         match probes::check_recovered(simulation)? {
@@ -214,11 +257,15 @@ fn describe_group(options: &Options, faults: &[Fault]) -> Value {
         ("ok-percent", Value::Int(ANSWERED_PERCENT)),
         ("primaries", Value::Int(1)),
         ("snapshot", Value::Bool(false)),
+        ("addresses", number(options.access.addresses().into())),
+        ("host-config", Value::Bool(options.access == Access::HostConfig)),
         ("in-clear", Value::Bool(true)),
         ("functions", Value::List(functions.iter().map(|one| Value::keyword(one.name())).collect())),
     ]);
     Value::map([
         ("mode", Value::keyword(options.mode.name())),
+        ("service-mode", Value::keyword(options.service_mode.name())),
+        ("access", Value::keyword(options.access.name())),
         ("tokens", Value::Bool(true)),
         ("members", number(options.members as u64)),
         ("clients", number(options.clients as u64)),

@@ -1,5 +1,6 @@
 //! The simulation: its machines, its network and its time, which only advances when its methods are called.
 
+use super::addresses::Segment;
 use super::host::{Host, TICK};
 use super::leaks::PlaintextSearch;
 use super::machine::Machine;
@@ -7,6 +8,7 @@ use super::network::{Network, Route};
 use super::recorder::Recorder;
 use super::shared::{OUTSIDE, lock};
 use super::{entropy, member_logs, tokens};
+use crate::limits;
 use crate::rng::Rng;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::limits::FRAME_MAX_BYTES;
@@ -21,6 +23,8 @@ use std::time::Duration;
 pub struct Simulation {
     /// The network.
     pub network: Network,
+    /// The virtual addresses.
+    pub segment: Segment,
     /// The members' machines by index.
     pub machines: Vec<Machine>,
     /// The machine of clients and observers, which no fault affects.
@@ -29,7 +33,7 @@ pub struct Simulation {
     rng: Rng,
     /// Processes that have exited by themselves since the last check, with the reason.
     pub exits: VecDeque<(usize, String)>,
-    /// Records the deletions in tokens, once it is set.
+    /// Records the deletions in tokens and the holders of addresses, once it is set.
     pub recorder: Option<Arc<Recorder>>,
 }
 
@@ -54,13 +58,15 @@ impl Simulation {
         search: &Arc<PlaintextSearch>,
     ) -> Result<Self, String> {
         let network = Network::new(Rng::new(rng.below(u64::MAX)), search.clone());
+        let segment = Segment::default();
         let mut client_host = Host::default();
         client_host.start(std::future::pending())?;
         Ok(Self {
             machines: (0..machines)
-                .map(|index| Machine::new(index, dir, &network, search))
+                .map(|index| Machine::new(index, dir, &network, &segment, search))
                 .collect::<Result<_, _>>()?,
             network,
+            segment,
             client_host,
             now: entropy::elapsed(),
             rng: Rng::new(rng.below(u64::MAX)),
@@ -92,6 +98,9 @@ impl Simulation {
                 None => self.client_host.step(),
             }
         }
+        if let Some(recorder) = &self.recorder {
+            self.segment.record_holders(recorder);
+        }
         self.now += TICK;
         entropy::set_now(self.now);
         for machine in &mut self.machines {
@@ -112,6 +121,42 @@ impl Simulation {
             self.step()?;
         }
         Ok(())
+    }
+
+    /// Advances the time until a condition holds, which `what` describes.
+    ///
+    /// # Errors
+    /// It does not hold within [`limits::RECOVERY_TIMEOUT`], or like [`Simulation::step`].
+    pub fn advance_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
+        let end = self.now + limits::RECOVERY_TIMEOUT;
+        while !holds(self) {
+            if self.now >= end {
+                return Err(format!("timeout while waiting until {what}"));
+            }
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Runs a task that must succeed, because the group is healthy. `what` describes it.
+    ///
+    /// # Errors
+    /// It fails or takes too long, or like [`Simulation::step`].
+    pub fn complete<T: Send + 'static, E: std::fmt::Debug + Send + 'static>(
+        &mut self,
+        what: &str,
+        task: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Result<T, String> {
+        let result = self.run_task(task, limits::COMMAND_TIMEOUT)?;
+        result.ok_or_else(|| format!("{what} takes too long"))?.map_err(|error| format!("{what}: {error:?}"))
+    }
+
+    /// The same for an operator's request to the first member.
+    ///
+    /// # Errors
+    /// Like [`Simulation::complete`].
+    pub fn command(&mut self, what: &str, request: ClientRequest) -> Result<Answer, String> {
+        self.complete(what, send_operator_request(self.network.clone(), 0, request, limits::COMMAND_TIMEOUT))
     }
 
     /// Advances the time until a task outside of the members is complete. None if that takes longer than

@@ -72,11 +72,6 @@ impl Workload {
             Self::Mix => lives.into_iter().chain(register).chain(sessions).collect(),
         }
     }
-
-    /// The workload with this name.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|workload| workload.name() == name)
-    }
 }
 
 /// The common settings of all clients in a run.

@@ -65,7 +65,7 @@ struct State {
 
 impl ModelToken {
     /// An uninitialised token. [`initialize`](super::initialize) gives it a label and a PIN. `number` selects
-    /// its two RSA keys. There are twelve different pairs.
+    /// its two RSA keys. There are 32 different pairs.
     pub fn new(number: u8) -> Arc<Self> {
         let state = State {
             fault: None,

@@ -10,8 +10,8 @@ use zeroize::Zeroizing;
 
 /// RSA-3072 keys (PKCS#1, DER), concatenated. They are public, and for simulations only.
 static PAIRS: &[u8] = include_bytes!("pairs.der");
-/// The number of keys.
-const PAIR_COUNT: usize = 24;
+/// The number of keys: two for each member of the largest group.
+const PAIR_COUNT: usize = 64;
 const HASH_BYTES: usize = 20;
 
 /// One of the keys as PKCS#8.

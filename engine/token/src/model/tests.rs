@@ -263,10 +263,10 @@ async fn calls_to_a_hung_token_finish_after_it_recovers() {
 
 #[test]
 fn model_number_determines_its_rsa_key() {
-    let pairs: Vec<_> = (0..24).map(|index| super::oaep::pair(index).unwrap()).collect();
+    let pairs: Vec<_> = (0..64).map(|index| super::oaep::pair(index).unwrap()).collect();
     let moduli: std::collections::BTreeSet<_> =
         pairs.iter().map(|pair| super::oaep::public(pair).unwrap().0).collect();
-    assert_eq!((moduli.len(), moduli.iter().all(|modulus| modulus.len() == 384)), (24, true));
+    assert_eq!((moduli.len(), moduli.iter().all(|modulus| modulus.len() == 384)), (64, true));
     let (modulus, exponent) = super::oaep::public(&pairs[3]).unwrap();
     let ciphertext = super::oaep::encrypt(&modulus, &exponent, b"forty bytes").unwrap();
     assert_eq!(super::oaep::decrypt(&pairs[3], &ciphertext).unwrap().as_slice(), b"forty bytes");

@@ -1,0 +1,159 @@
+//! How simulated applications reach the group, and what an operator sets up for that.
+
+use super::host_configs;
+use super::network_io::{ClientNetwork, NetworkIo};
+use super::peers::{PORT, address};
+use super::simulation::Simulation;
+use crate::limits;
+use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::objects::ObjectClient;
+use keyraft_client::topology::Subscription;
+use keyraft_core::domain::{AddressChange, Name, VirtualAddress, WithoutQuorum};
+use keyraft_engine::transport::pki;
+use keyraft_protocol::{Answer, ClientRequest};
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// The virtual addresses of [`Access::Addresses`].
+const ADDRESSES: u8 = 3;
+
+/// What applications know about the group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Access {
+    /// All members.
+    #[default]
+    List,
+    /// A host configuration.
+    HostConfig,
+    /// One virtual address.
+    Address,
+    /// Several virtual addresses, each of which prefers another member.
+    Addresses,
+}
+
+impl Access {
+    /// All of them.
+    pub const ALL: [Self; 4] = [Self::List, Self::HostConfig, Self::Address, Self::Addresses];
+
+    /// Its name in `--access` and in histories.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::List => "list",
+            Self::HostConfig => "host-config",
+            Self::Address => "address",
+            Self::Addresses => "addresses",
+        }
+    }
+
+    /// The number of virtual addresses.
+    pub(super) fn addresses(self) -> u8 {
+        match self {
+            Self::List | Self::HostConfig => 0,
+            Self::Address => 1,
+            Self::Addresses => ADDRESSES,
+        }
+    }
+}
+
+/// What a `client.toml` would contain.
+#[derive(Clone)]
+pub struct ClientConfig {
+    network: ClientNetwork,
+    access: Access,
+    servers: Vec<String>,
+    /// The name in the application's certificate, and the certificate of the CA. None for a local user.
+    certificate: Option<(Name, Vec<u8>)>,
+}
+
+impl ClientConfig {
+    /// A local user who knows all members, and is an operator.
+    pub fn local(simulation: &Simulation) -> Self {
+        let network =
+            ClientNetwork { network: simulation.network.clone(), segment: simulation.segment.clone() };
+        Self {
+            network,
+            access: Access::List,
+            servers: (0..simulation.machines.len()).map(address).collect(),
+            certificate: None,
+        }
+    }
+
+    /// Prepares a healthy group for applications with this access.
+    ///
+    /// # Errors
+    /// The group refuses a step, or the simulation itself fails.
+    pub fn set_up(simulation: &mut Simulation, access: Access) -> Result<Self, String> {
+        let mut config = Self::local(simulation);
+        let name = host_configs::name("web");
+        let mut host_config = None;
+        match access {
+            Access::List => return Ok(config),
+            Access::HostConfig => {
+                let operator = ObjectClient::new(config.client(limits::COMMAND_TIMEOUT), 1);
+                let change = host_configs::first(&simulation.network, simulation.machines.len());
+                simulation.complete("creating a host configuration", async move {
+                    operator.manage(change).await
+                })?;
+                host_config = Some(host_configs::name(host_configs::NAME));
+            }
+            Access::Address | Access::Addresses => {
+                let added = (0..access.addresses()).map(|number| add_address(simulation, number));
+                config.servers = added.collect::<Result<_, _>>()?;
+            }
+        }
+        let signing_request = pki::new_tls_key().and_then(|key| pki::signing_request(&key));
+        let signing_request = signing_request.map_err(|error| error.to_string())?;
+        let request = ClientRequest::AddClient { name: name.clone(), signing_request, host_config };
+        match simulation.command("adding a client", request)? {
+            Answer::Certified { authority, .. } => {
+                Ok(Self { access, certificate: Some((name, authority)), ..config })
+            }
+            _ => Err("adding a client: the member sent an unexpected answer".into()),
+        }
+    }
+
+    /// A local user of one member.
+    pub fn for_member(&self, member: usize) -> Self {
+        Self {
+            network: self.network.clone(),
+            access: Access::List,
+            servers: vec![address(member)],
+            certificate: None,
+        }
+    }
+
+    /// True if the application follows a host configuration.
+    pub fn has_host_config(&self) -> bool {
+        self.access == Access::HostConfig
+    }
+
+    /// The client of a new process.
+    pub fn client(&self, timeout: Duration) -> GroupClient<NetworkIo> {
+        let mut options = ClientOptions::new(self.servers.len(), timeout);
+        let (name, authority) = self.certificate.clone().unzip();
+        options.subscription = authority.map(|authority| {
+            let mut subscription = Subscription::new(authority, self.servers.clone());
+            subscription.overrides.timeout = Some(timeout);
+            subscription
+        });
+        GroupClient::new(NetworkIo::new(self.network.clone(), name, self.servers.clone()), options)
+    }
+}
+
+/// Adds a virtual address, and returns it with its port once a member holds it.
+fn add_address(simulation: &mut Simulation, number: u8) -> Result<String, String> {
+    let (ip, count) = (IpAddr::from([192, 0, 2, 10 + number]), simulation.machines.len());
+    // The first address has no order, so that members that join later may hold it too.
+    let order = (0..count).filter(|_| number > 0).map(|position| (position + usize::from(number)) % count);
+    let address = VirtualAddress {
+        ip,
+        prefix: 24,
+        interface: "eth0".into(),
+        order: order.filter_map(|machine| simulation.network.member_at(machine)).collect(),
+        preempt: number + 1 < ADDRESSES,
+        without_quorum: WithoutQuorum::Release,
+    };
+    simulation.command("adding an address", ClientRequest::ChangeAddress(AddressChange::Add(address)))?;
+    simulation.advance_until("a member holds the new address", |now| now.segment.machine_at(ip).is_some())?;
+    Ok(format!("{ip}:{PORT}"))
+}
