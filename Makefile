@@ -13,7 +13,7 @@ help:
 	@echo "make test    format, lints, and the tests that every change needs (8 minutes)"
 	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, documentation (25 minutes)"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
-	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, 20,000 simulated seeds, fuzzing (hours)"
+	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing (hours)"
 	@echo "make bench   the measurements in docs/BENCHMARKS.md"
 	@echo "make fix     format, and apply clippy's automatic fixes"
 
@@ -52,9 +52,10 @@ test-rest: deps-test doc
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 # Tests build both again with test hooks.
 	mkdir -p $(SHIPPED) && cp $(TARGET)/debug/keyraft $(TARGET)/debug/libkeyraft_pkcs11.so $(SHIPPED)
-# Reports all failures in one run, not only the first.
+# Reports all failures in one run, not only the first. The two sites run alone, because their leases need processor time.
 	failed=0; \
 	dev/test.sh rest || failed=1; \
+	cargo test --workspace --test sites || failed=1; \
 	cargo test --workspace --no-fail-fast --config dev/simulation.toml $(SIMULATED) || failed=1; \
 	exit $$failed
 	$(TARGET)/debug/jepsen-lite run --rung outside --nemesis kill,pause --time 20 --out $(TARGET)/outside \
@@ -76,6 +77,8 @@ soak: deps-test
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --mode fence --seed 10001..20000 \
 		--out $(TARGET)/soak-fence
+	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture
+	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
 	KEYRAFT_MEMBERS=32 cargo test --package keyraft-tests --test engine of_nine_members -- --nocapture
 
 bench: deps-bench bench-addresses
