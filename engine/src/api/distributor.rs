@@ -75,6 +75,15 @@ impl Core {
         call: SlotCall,
         by: &mut MemberId,
     ) -> Result<Answer, ApiError> {
+        // Trying the members beyond a cut takes seconds. An application on another machine reaches them sooner by its
+        // list, its load balancer or its virtual address.
+        let is_remote_use = call.is_use_by_application() && call.who.0.starts_with("client:");
+        if is_remote_use
+            && let Err(failure) = self.check_lease()
+            && !self.has_primary_contact()
+        {
+            return Err(failure);
+        }
         let is_passive =
             || self.check_may_use_keys().is_err_and(|failure| failure.kind == FailureKind::Standby);
         // A sender that knows other members is refused once, so that it avoids the detour from then on.

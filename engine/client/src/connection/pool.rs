@@ -8,7 +8,7 @@ use crate::CallError;
 use crate::failover::{Attempt, AttemptEnd, AttemptResult};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::PoolSize;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ClientRequest, FailureKind};
 use parking_lot::Mutex;
 use std::io;
 use std::time::{Duration, Instant};
@@ -162,10 +162,17 @@ impl ConnectionPool {
                 }
                 Err(error) => {
                     let member_lost = is_broken(&error);
-                    // A member whose token hangs closes the connection after this answer.
-                    if matches!(&error, CallError::Failed(failure) if failure.kind != FailureKind::TokenFailed)
-                    {
-                        self.keep_idle(connection);
+                    match &error {
+                        CallError::Failed(failure)
+                            if needs_other_member(&self.address, attempt.request, failure) =>
+                        {
+                            self.close_idle()
+                        }
+                        // A member whose token hangs closes the connection after this answer.
+                        CallError::Failed(failure) if failure.kind != FailureKind::TokenFailed => {
+                            self.keep_idle(connection)
+                        }
+                        _ => {}
                     }
                     return AttemptResult { member_lost, ..AttemptResult::done(Err(error)) };
                 }
@@ -226,6 +233,15 @@ impl ConnectionPool {
             *since = since.checked_sub(IDLE_TIMEOUT).expect("the machine runs for longer");
         }
     }
+}
+
+/// True if the member at a client's only address can neither execute nor forward a repeated call. If the address is a
+/// load balancer, only a new connection leads to another member.
+fn needs_other_member(address: &MemberAddress, request: &ClientRequest, failure: &ApiError) -> bool {
+    use FailureKind::{NoQuorum, NotInSync, NotPrimary, Standby};
+    matches!(address, MemberAddress::HostPort(..))
+        && matches!(request, ClientRequest::Slot(call) if !call.ranked && call.tries > 1)
+        && matches!(failure.kind, NotInSync | Standby | NoQuorum | NotPrimary { .. })
 }
 
 fn is_expired(since: Instant, now: Instant) -> bool {
