@@ -58,6 +58,7 @@ impl Cli {
 
 /// Options of all commands.
 #[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
     /// Configuration file
     #[arg(
@@ -76,7 +77,7 @@ pub struct Global {
     #[arg(long, global = true, value_name = "FOLDER", env = "KEYRAFT_OPERATOR")]
     pub operator: Option<PathBuf>,
     /// With --operator: use only the member at this address, instead of those in the folder
-    #[arg(long, global = true, value_name = "HOST:PORT")]
+    #[arg(long, global = true, value_name = "HOST:PORT", value_parser = host_and_port)]
     pub via: Option<String>,
     /// Print JSON
     #[arg(long, global = true)]
@@ -92,6 +93,13 @@ impl Global {
     /// The timeout.
     pub fn deadline(&self) -> Duration {
         Duration::from_secs(self.deadline)
+    }
+}
+
+fn host_and_port(text: &str) -> Result<String, &'static str> {
+    match text.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
+        _ => Err("this is not an address: use one like 10.1.0.2:7400, as shown by 'keyraft member list'"),
     }
 }
 

@@ -145,6 +145,10 @@ impl GroupSettings {
                 let text = format!("'{text}' is not an address: use HOST:PORT or HOST:AZ,AUTH,ACCT");
                 ApiError::new(FailureKind::BadRequest, text)
             }),
+            Err(error) if error.kind == FailureKind::NotFound => Err(ApiError::new(
+                FailureKind::NotFound,
+                format!("{error}, or write an address as HOST:PORT"),
+            )),
             found => found.map(Server::Member),
         }
     }

@@ -24,6 +24,11 @@ impl Core {
         mut request: ClientRequest,
     ) -> Result<Answer, ApiError> {
         use ClientRequest::{Check, Explain, HealthReports, Status};
+        // The operator's folder may still list this member, whose diagnostics would say that all others are down.
+        if self.removed(self.me).is_some() {
+            let text = format!("{} was removed from the group: run 'keyraft operator refresh'", self.me);
+            return Err(ApiError::new(FailureKind::NotInSync, text));
+        }
         if !matches!(request, Status | HealthReports | Check | Explain { .. }) {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
             // executed, also after a timeout.

@@ -27,6 +27,13 @@ fn deadline_of_a_host_configuration_is_not_that_of_the_command() {
 }
 
 #[test]
+fn help_lists_the_options_of_a_command_before_the_global_ones() {
+    let help = parse("address add --help").expect_err("prints the help").to_string();
+    let (own, global) = help.split_once("Global options:").expect("has the heading");
+    assert!(own.contains("--without-quorum") && global.contains("--config"), "{help}");
+}
+
+#[test]
 fn help_names_every_key_type() {
     let mut command = Cli::command();
     let key = command.find_subcommand_mut("key").expect("exists");
@@ -52,6 +59,7 @@ fn valid_command_lines_are_accepted() {
         "serve --config a.toml",
         "status --json",
         "check",
+        "check --operator ann --via [::1]:7400",
         "key create ec:p256 --label x --id 0a --extractable --no-sensitive --only sign,verify",
         "key import aes:256 --in k --encoding hex --label y",
         "key import certificate --in c.pem",
@@ -109,6 +117,7 @@ fn invalid_command_lines_are_usage_errors_with_advice() {
         ("pin set --role user", "--pin-file"),
         ("invite --life 0", "1..="),
         ("status --deadline 0", "1..=3600"),
+        ("check --via m2", "not an address"),
         ("fly", "unrecognized"),
     ] {
         let error = parse(line).expect_err(line);

@@ -50,6 +50,8 @@ async fn host_configuration_is_managed_with_commands() {
     for (change, exit, why) in [
         ("create web", Exit::Refused, "already exists"),
         ("add-server web m9", Exit::NotFound, "no member 'm9'"),
+        ("add-server web 192.0.2.9", Exit::NotFound, "HOST:PORT"),
+        ("add-server web --cluster rome a", Exit::Refused, "host-config add-cluster"),
         ("add-server web --cluster berlin a", Exit::Refused, "one cluster only"),
         ("set web --request-timeout 7s", Exit::Refused, "must be below the deadline"),
         ("remove-servers db", Exit::NotFound, "no host configuration 'db'"),
@@ -133,6 +135,30 @@ async fn operator_manages_the_group_until_it_is_removed() {
     group.start(1).await;
     run(&group, "operator list").await;
     assert_fails(&group, &format!("{stale} status"), Exit::Refused, "the operator 'ann'").await;
+}
+
+#[tokio::test]
+async fn member_that_knows_of_its_removal_does_not_answer_operators() {
+    let _permit = acquire_group_permit().await;
+    let group = Group::form(&[Embedded; 3]).await;
+    let ann = add(&group, "operator add ann", "ann").await;
+    let status = group.status(0).await;
+    let index = status.members.iter().rposition(|row| Some(row.member) != status.primary).expect("has three");
+    let removed = &status.members[index];
+    run(&group, &format!("member remove {}", removed.member)).await;
+    run(&group, &format!("--operator {ann} operator list")).await;
+    // The primary may close its connections before the member has learned that its removal is committed.
+    if group.status(index).await.members.len() == 3 {
+        eprintln!("not checked: {} has missed its removal", removed.member);
+        return;
+    }
+    let at_removed = format!("--operator {ann} --via {} --deadline 3 status", removed.address);
+    assert_fails(&group, &at_removed, Exit::Unreachable, "operator refresh").await;
+    // Each command begins at a random member of the folder.
+    for _ in 0..6 {
+        let status = run(&group, &format!("--operator {ann} status")).await;
+        assert_eq!(status["can_change"], true, "{status}");
+    }
 }
 
 #[tokio::test]

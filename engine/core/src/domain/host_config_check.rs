@@ -61,7 +61,7 @@ pub enum HostConfigError {
     #[error("{0} is listed already, and a server can be in one cluster only: remove it first")]
     DuplicateServer(Server),
     /// There is no such cluster.
-    #[error("it has no cluster '{0}'")]
+    #[error("it has no cluster '{0}': 'keyraft host-config add-cluster' adds one")]
     NoSuchCluster(Name),
     /// The server to remove is not in this cluster, or not among the servers without a cluster.
     #[error("the server is not listed there (a server of a cluster needs the name of its cluster)")]
