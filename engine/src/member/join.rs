@@ -2,6 +2,7 @@
 
 use super::data_dir::{self, Identity, LockedGeneration};
 use super::engine::{SeedAddresses, transport_hello, transport_identity};
+use super::join_attempts::{JoinAttempts, is_temporary};
 use super::{MemberConfig, StartError, member_info, open_token, random, setup_attempt};
 use crate::admission::{
     ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
@@ -82,8 +83,8 @@ async fn join_with(
     let keys = token.get_or_create_member_keys().await?;
     let signing_request = pki::signing_request(&tls_key)?;
     let tls = pki::key_fingerprint(&tls_key)?;
-    let mut reasons = Vec::new();
-    for address in &invitation.addresses {
+    let mut attempts = JoinAttempts::new(invitation.addresses.len());
+    for address in invitation.addresses.iter().cycle() {
         let joiner =
             JoinerIdentity { group: invitation.group, transport_key: keys.transport_key.clone(), tls };
         let (handshake, hello) = begin_handshake(config, joiner).await?;
@@ -106,17 +107,17 @@ async fn join_with(
                 return install_secrets(token, handshake, delivery, Some(tls_key), None).await;
             }
             // Another member may be the primary. A refusal by the primary is final.
-            Err(StartError::Group(failure)) if !matches!(failure.kind, FailureKind::NotPrimary { .. }) => {
-                return Err(StartError::Group(failure));
+            Err(error @ (StartError::Group(_) | StartError::Handshake(_))) if !is_temporary(&error) => {
+                return Err(error);
             }
-            Err(StartError::Handshake(error)) => return Err(StartError::Handshake(error)),
             Err(error) => {
-                let reason = error.to_string();
-                reasons.push(if reason.contains(address) { reason } else { format!("{address}: {reason}") });
+                if !attempts.continue_after(address, &error).await {
+                    break;
+                }
             }
         }
     }
-    Err(StartError::NoMemberReachable(reasons.join("; ")))
+    Err(attempts.into_error())
 }
 
 /// Gives a member with a new (or cleared) token the group's keys again, authenticated by the member's own TLS
@@ -149,16 +150,21 @@ async fn request_secrets(
     let keys = token.get_or_create_member_keys().await?;
     let tls = pki::fingerprint(&old.certificate)?;
     let links = recovery_links(old);
-    let mut reasons = Vec::new();
-    for row in old.roster.0.iter().filter(|row| row.member != old.member) {
+    let others: Vec<_> = old.roster.0.iter().filter(|row| row.member != old.member).collect();
+    let mut attempts = JoinAttempts::new(others.len());
+    for row in others.into_iter().cycle() {
         match request_secrets_from(config, old, token, &keys, tls, &links, row.member).await {
             Ok((expect, delivery)) => {
                 return install_secrets(token, expect, delivery, None, Some(old)).await;
             }
-            Err(error) => reasons.push(format!("{}: {error}", row.address)),
+            Err(error) => {
+                if !attempts.continue_after(&row.address, &error).await {
+                    break;
+                }
+            }
         }
     }
-    Err(StartError::NoMemberReachable(reasons.join("; ")))
+    Err(attempts.into_error())
 }
 
 fn recovery_links(old: &Identity) -> Arc<Links> {

@@ -6,6 +6,7 @@ mod engine; // a running member
 mod force_quorum; // a new cluster epoch after a majority is lost
 mod init; // creates a group
 mod join; // joins a group, or gives a new token the group's keys
+mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
 mod restore; // restores a group that lost all of its tokens
 pub mod setup_attempt; // remembers unfinished commands
