@@ -1,19 +1,16 @@
 //! The replicated state in one file, which is replaced atomically.
 
 use crate::error::StorageError;
+use keyraft_state::codec;
 use keyraft_state::limits::SNAPSHOT_STATE_MAX_BYTES;
 use keyraft_state::store::Checkpoint;
-use keyraft_state::{Access, codec};
-use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Identifies the type of the file and the version of its format.
-const MAGIC: [u8; 8] = *b"KRCHECK3";
-/// The previous format, whose state ends before [`Access`].
-const MAGIC_WITHOUT_ACCESS: [u8; 8] = *b"KRCHECK2";
+const MAGIC: [u8; 8] = *b"KRCHECK4";
 /// Magic, CRC32 and length.
 const HEADER_BYTES: usize = 8 + 4 + 8;
 
@@ -77,19 +74,13 @@ pub fn decode(bytes: &[u8]) -> Result<Checkpoint, String> {
     let (header, body) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or("it has no header")?;
     let (magic, sums) = header.split_at(MAGIC.len());
     let (crc, length) = sums.split_at(4);
-    if magic != MAGIC && magic != MAGIC_WITHOUT_ACCESS {
+    if magic != MAGIC {
         return Err("it is not a checkpoint of this version".into());
     }
     if length != (body.len() as u64).to_be_bytes() || crc != crc32fast::hash(body).to_be_bytes() {
         return Err("its checksum or length differs".into());
     }
-    let mut body = Cow::Borrowed(body);
-    if magic == MAGIC_WITHOUT_ACCESS {
-        let access = codec::encode(&Access::default()).map_err(|e| e.to_string())?;
-        // The first byte is the codec's version.
-        body.to_mut().extend(access.into_iter().skip(1));
-    }
-    codec::decode(&body, SNAPSHOT_STATE_MAX_BYTES).map_err(|e| e.to_string())
+    codec::decode(body, SNAPSHOT_STATE_MAX_BYTES).map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
@@ -102,17 +93,7 @@ mod tests {
             .iter()
             .map(|b| format!("{b:02x}"))
             .collect();
-        assert_eq!(hex[..16], "4b52434845434b33"[..]);
-    }
-
-    #[test]
-    fn checkpoint_of_the_previous_format_is_read() {
-        let mut body = codec::encode(&Checkpoint::default()).expect("encodes");
-        body.truncate(body.len() + 1 - codec::encode(&Access::default()).expect("encodes").len());
-        let mut file = framed(&body);
-        assert!(decode(&file).is_err());
-        file[..MAGIC.len()].copy_from_slice(&MAGIC_WITHOUT_ACCESS);
-        assert_eq!(decode(&file), Ok(Checkpoint::default()));
+        assert_eq!(hex[..16], "4b52434845434b34"[..]);
     }
 
     #[test]

@@ -83,8 +83,8 @@ impl TableKey for ContentKey {
     }
 }
 
-/// Version of the record format. In version 1, a log id contained the leader in addition to its term.
-pub const FRAME_VERSION: u8 = 2;
+/// Version of the record format. It also changes with the format of the commands in the log.
+pub const FRAME_VERSION: u8 = 3;
 /// Version, CRC32 and length, before the first part of a record.
 const HEADER_BYTES: usize = 9;
 /// The number of the part, after the key.

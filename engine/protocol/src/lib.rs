@@ -80,7 +80,7 @@ impl Hello {
 }
 
 /// Version of the protocol between processes.
-pub const PROTOCOL: u16 = 5;
+pub const PROTOCOL: u16 = 6;
 
 /// The purpose of a connection. Members use separate connections, so that large transfers never delay a
 /// heartbeat.

@@ -22,6 +22,7 @@ pub mod pins; // PINs, and counters of wrong ones
 #[cfg(test)]
 mod properties; // properties of all sequences of commands
 pub mod raft; // openraft's types
+mod rejection; // why a command is rejected
 mod requests; // the results of earlier requests
 #[cfg(test)]
 mod scripts; // golden tests
@@ -33,11 +34,12 @@ pub use access::Access;
 pub use applications::Applications;
 pub use command::{
     Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject, Refusal,
-    Rejection, RequestContext, RequestState, Smk,
+    RequestContext, RequestState, Smk,
 };
 pub use fencing::Fence;
 pub use management_rejection::ManagementRejection;
 pub use pins::{AttemptTag, Pin, PinHash, Pins};
+pub use rejection::Rejection;
 pub use requests::RequestTable;
 
 pub use keyraft_core::{clock, codec, domain, events, limits, mutant, simulation};
@@ -189,7 +191,6 @@ pub struct State {
     pins: Pins,
     applications: Applications,
     fence: Option<Fence>,
-    /// The last field, because checkpoints of the previous format end before it.
     access: Access,
 }
 

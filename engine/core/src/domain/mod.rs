@@ -18,6 +18,7 @@ pub mod member; // members, and the capabilities of their tokens
 pub mod name; // names that operators choose
 pub mod object; // encrypted objects
 pub mod operation; // operations with keys
+pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
 pub mod pkcs11_names; // names of PKCS#11 constants
 pub mod roles; // the roles of members
@@ -46,9 +47,9 @@ pub use member::{MemberInfo, Residency, TokenCapabilities, TokenIdentity, Unsupp
 pub use name::{ApplicationName, BadName, Name};
 pub use object::{ContentKey, Envelope, EnvelopeContent, WrapAlgorithm, WrappedKey};
 pub use operation::{SessionObjectId, UseKind, is_indeterminate};
+pub use option_table::{OPTIONS, OptionInfo, OptionValue};
 pub use options::{
-    DirectChanges, Distribution, GroupOption, IsolatedService, OPTIONS, OptionInfo, OptionValue, Options,
-    PartialKeys, ServiceMode, WeakKeys,
+    DirectChanges, Distribution, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode, WeakKeys,
 };
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

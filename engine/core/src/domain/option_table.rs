@@ -1,0 +1,190 @@
+//! The names and values of the options, as commands read and show them.
+
+use super::options::{
+    DirectChanges, Distribution, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode, WeakKeys,
+};
+use super::roles::AutoRecovery;
+
+/// The value of an option, as commands show it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionValue {
+    /// One of several words.
+    Word(&'static str),
+    /// True or false.
+    Flag(bool),
+    /// A number.
+    Number(u32),
+    /// How members rejoin.
+    Recovery(AutoRecovery),
+}
+
+/// An option as commands know it.
+pub struct OptionInfo {
+    /// Its name.
+    pub name: &'static str,
+    /// The values that it accepts, for error messages.
+    pub values: &'static str,
+    /// Reads a value. None if it is not one of `values`.
+    pub parse: fn(&str) -> Option<GroupOption>,
+    /// Its current value.
+    pub value: fn(&Options) -> OptionValue,
+}
+
+/// All options, in the order in which commands show them.
+pub const OPTIONS: &[OptionInfo] = &[
+    OptionInfo {
+        name: "partial_keys",
+        values: "refuse or allow",
+        parse: |text| match text {
+            "refuse" => Some(GroupOption::PartialKeys(PartialKeys::Refuse)),
+            "allow" => Some(GroupOption::PartialKeys(PartialKeys::Allow)),
+            _ => None,
+        },
+        value: |options| {
+            OptionValue::Word(match options.partial_keys {
+                PartialKeys::Refuse => "refuse",
+                PartialKeys::Allow => "allow",
+            })
+        },
+    },
+    OptionInfo {
+        name: "allow_inmemory_import",
+        values: "true or false",
+        parse: |text| text.parse().ok().map(GroupOption::AllowInmemoryImport),
+        value: |options| OptionValue::Flag(options.allow_inmemory_import),
+    },
+    OptionInfo {
+        name: "isolated_service",
+        values: "serve or fence",
+        parse: |text| match text {
+            "serve" => Some(GroupOption::IsolatedService(IsolatedService::Serve)),
+            "fence" => Some(GroupOption::IsolatedService(IsolatedService::Fence)),
+            _ => None,
+        },
+        value: |options| {
+            OptionValue::Word(match options.isolated_service {
+                IsolatedService::Serve => "serve",
+                IsolatedService::Fence => "fence",
+            })
+        },
+    },
+    OptionInfo {
+        name: "allow_init_token",
+        values: "true or false",
+        parse: |text| text.parse().ok().map(GroupOption::AllowInitToken),
+        value: |options| OptionValue::Flag(options.allow_init_token),
+    },
+    OptionInfo {
+        name: "auto_recovery",
+        values: "the number of attempts (0 for none, -1 for no limit), and the seconds between two: 5,60",
+        parse: |text| AutoRecovery::parse(text).map(GroupOption::AutoRecovery),
+        value: |options| OptionValue::Recovery(options.auto_recovery),
+    },
+    OptionInfo {
+        name: "primary_override",
+        values: "true or false",
+        parse: |text| text.parse().ok().map(GroupOption::PrimaryOverride),
+        value: |options| OptionValue::Flag(options.primary_override),
+    },
+    OptionInfo {
+        name: "uptime_margin_s",
+        values: "a number of seconds from 0 to 86400",
+        parse: |text| {
+            text.parse().ok().map(GroupOption::UptimeMargin).filter(|option| option.check().is_ok())
+        },
+        value: |options| OptionValue::Number(options.uptime_margin_s),
+    },
+    OptionInfo {
+        name: "direct_changes",
+        values: "undo or adopt",
+        parse: |text| match text {
+            "undo" => Some(GroupOption::DirectChanges(DirectChanges::Undo)),
+            "adopt" => Some(GroupOption::DirectChanges(DirectChanges::Adopt)),
+            _ => None,
+        },
+        value: |options| {
+            OptionValue::Word(match options.direct_changes {
+                DirectChanges::Undo => "undo",
+                DirectChanges::Adopt => "adopt",
+            })
+        },
+    },
+    OptionInfo {
+        name: "weak_keys",
+        values: "refuse or allow",
+        parse: |text| match text {
+            "refuse" => Some(GroupOption::WeakKeys(WeakKeys::Refuse)),
+            "allow" => Some(GroupOption::WeakKeys(WeakKeys::Allow)),
+            _ => None,
+        },
+        value: |options| {
+            OptionValue::Word(match options.weak_keys {
+                WeakKeys::Refuse => "refuse",
+                WeakKeys::Allow => "allow",
+            })
+        },
+    },
+    OptionInfo {
+        name: "service_mode",
+        values: "balanced, active-passive or distributed",
+        parse: |text| {
+            let all = [ServiceMode::Balanced, ServiceMode::ActivePassive, ServiceMode::Distributed];
+            all.into_iter().find(|mode| mode.name() == text).map(GroupOption::ServiceMode)
+        },
+        value: |options| OptionValue::Word(options.service_mode.name()),
+    },
+    OptionInfo {
+        name: "distribution",
+        values: "source, fewest-connections or round-robin",
+        parse: |text| {
+            let all = [Distribution::Source, Distribution::FewestConnections, Distribution::RoundRobin];
+            all.into_iter().find(|algorithm| algorithm.name() == text).map(GroupOption::Distribution)
+        },
+        value: |options| OptionValue::Word(options.distribution.name()),
+    },
+    OptionInfo {
+        name: "session_pickup",
+        values: "true or false",
+        parse: |text| match text {
+            "true" | "on" => Some(GroupOption::SessionPickup(true)),
+            "false" | "off" => Some(GroupOption::SessionPickup(false)),
+            _ => None,
+        },
+        value: |options| OptionValue::Flag(options.session_pickup),
+    },
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::UPTIME_MARGIN_MAX_SECONDS;
+
+    #[test]
+    fn every_option_accepts_what_it_shows() {
+        let values = [
+            "allow",
+            "true",
+            "fence",
+            "true",
+            "5,60",
+            "true",
+            "7",
+            "adopt",
+            "allow",
+            "active-passive",
+            "round-robin",
+            "true",
+        ];
+        assert_eq!(OPTIONS.len(), values.len());
+        for (info, text) in OPTIONS.iter().zip(values) {
+            let mut options = Options::default();
+            let before = (info.value)(&options);
+            let option = (info.parse)(text).expect(info.name);
+            assert_eq!(option.check(), Ok(()), "{}", info.name);
+            options.set(option);
+            assert_ne!((info.value)(&options), before, "{}", info.name);
+            assert_eq!((info.parse)("x"), None, "{}", info.name);
+        }
+        assert!(OPTIONS.iter().any(|info| info.values.ends_with(&format!("to {UPTIME_MARGIN_MAX_SECONDS}"))));
+    }
+}
