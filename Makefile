@@ -73,10 +73,13 @@ soak: deps-test
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 	KEYRAFT_FUZZ_SECONDS=600 cargo test --package keyraft-tests --test fuzz -- --nocapture
 	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test crash -- --nocapture
-	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --package keyraft-tests --test group -- --nocapture
+	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --workspace --test commands --test group -- --nocapture
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --mode fence --seed 10001..20000 \
 		--out $(TARGET)/soak-fence
+	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis rotation,kill,power,membership --time 20 --seed 1..1000 \
+		--out $(TARGET)/soak-rotation
+	KEYRAFT_ROTATION_KEYS=10000 KEYRAFT_ROTATION_PAUSE_MS=200 cargo test --release --workspace --test commands --test group -- --nocapture rotation_under_load
 	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture
 	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
 	KEYRAFT_MEMBERS=32 cargo test --package keyraft-tests --test engine of_nine_members -- --nocapture

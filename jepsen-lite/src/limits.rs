@@ -45,3 +45,5 @@ pub const FINAL_OBSERVATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after the last call of a client in which the group comes to rest: a member continues a request that
 /// its client has given up for up to [`keyraft_core::limits::OVERALL`].
 pub const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest time from the start of a rotation to the fault that interrupts it, milliseconds.
+pub const ROTATION_LEAD_MS: u64 = 600;

@@ -8,6 +8,7 @@ mod keys; // `key`
 mod member_roles; // roles and recovery of members
 mod operators; // `operator` and `settings`
 mod pins; // applications and their PINs
+mod smk; // `smk`
 
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
@@ -21,6 +22,7 @@ pub use keys::{
 };
 pub use operators::{OperatorCommand, SettingsCommand};
 pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
+pub use smk::SmkCommand;
 
 use crate::exit::Exit;
 use clap::parser::ValueSource;
@@ -127,6 +129,9 @@ pub enum Command {
     /// Create, use and delete keys
     #[command(subcommand)]
     Key(Key),
+    /// Rotate the storage master key (SMK), which protects all keys of the group
+    #[command(subcommand)]
+    Smk(SmkCommand),
     /// Set the PINs that applications use to log in to the group
     #[command(subcommand)]
     Pin(PinCommand),
@@ -307,7 +312,8 @@ pub enum Options {
     /// selected), uptime_margin_s 0 to 86400 (uptimes that differ by at most this much count as equal),
     /// direct_changes undo|adopt, weak_keys refuse|allow (1,024-bit RSA keys), service_mode
     /// balanced|active-passive|distributed (applications select members, only the primary serves, or members
-    /// distribute calls), distribution source|fewest-connections|round-robin, session_pickup true|false
+    /// distribute calls), distribution source|fewest-connections|round-robin, session_pickup true|false,
+    /// smk_rotation off or an interval such as 90d
     Set {
         /// Name of the option
         name: String,

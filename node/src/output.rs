@@ -4,12 +4,14 @@ mod addresses; // `address list`
 mod host_config; // `host-config` and `settings push`
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
+mod smk; // `smk status`
 mod status; // `status`
 
 pub use addresses::{AddressRow, addresses};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
+pub use smk::smk;
 pub use status::status;
 
 use crate::encoding::hex;
@@ -160,6 +162,7 @@ pub fn options(status: &GroupStatus) -> CommandOutput {
         OptionValue::Flag(flag) => json!(flag),
         OptionValue::Number(number) => json!(number),
         OptionValue::Recovery(recovery) => recovery_json(&recovery),
+        OptionValue::Interval(interval) => json!(interval.to_string()),
     };
     CommandOutput {
         text: table(
@@ -176,6 +179,7 @@ fn option_text(value: OptionValue) -> String {
         OptionValue::Flag(flag) => flag.to_string(),
         OptionValue::Number(number) => number.to_string(),
         OptionValue::Recovery(recovery) => recovery_text(&recovery),
+        OptionValue::Interval(interval) => interval.to_string(),
     }
 }
 
@@ -344,8 +348,9 @@ mod tests {
             ],
             recovery: vec![(
                 Generation(1),
-                RecoveryCopy { recipient: vec![1], smk: vec![2], envelope_key: vec![3] },
+                RecoveryCopy { recipient: vec![1], smk: vec![2], envelope_key: vec![3], tag: [4; 32] },
             )],
+            smk: keyraft_protocol::SmkStatus { current: Generation(1), ..Default::default() },
             leader_changes: 0,
             removed: vec![],
         }

@@ -2,12 +2,14 @@
 //! sessions of the application, and are deleted with the session that created them.
 
 use crate::attribute;
-use keyraft_client::domain::{AttributeRecord, AttributeType as A, Attributes, ObjectId, SessionObjectId};
+use keyraft_client::domain::{
+    AttributeRecord, AttributeType as A, Attributes, Generation, ObjectId, SessionObjectId,
+};
 use keyraft_client::protocol::{KeyRef, Sealed};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// Handles of session objects have this bit. Handles of the group's objects never do.
 const SESSION_BIT: u64 = 1 << 63;
@@ -47,6 +49,14 @@ impl SessionObject {
     pub fn replace(&self, content: ObjectContent) {
         *self.content.write() = content;
     }
+
+    /// Replaces the encrypted form, unless another thread has changed the object and with it its name.
+    pub fn replace_sealed(&self, name: SessionObjectId, sealed: Sealed) {
+        let mut content = self.content.write();
+        if content.name == name {
+            content.sealed = sealed;
+        }
+    }
 }
 
 /// The object of a handle.
@@ -75,6 +85,10 @@ impl Object {
 #[derive(Default)]
 pub(crate) struct SessionObjects {
     all: RwLock<BTreeMap<u64, Arc<SessionObject>>>,
+    /// The newest generation of the SMK that a member has reported.
+    generation: AtomicU32,
+    /// The handles that existed then, and have not been resealed since.
+    to_reseal: Mutex<Vec<u64>>,
 }
 
 impl SessionObjects {
@@ -93,6 +107,25 @@ impl SessionObjects {
             handle if handle & SESSION_BIT == 0 => Some(Object::Replicated(ObjectId(handle))),
             handle => self.all.read().get(&handle).cloned().map(Object::Session),
         }
+    }
+
+    /// Records the generation in a member's answer.
+    pub fn record_generation(&self, generation: Generation) {
+        if self.generation.fetch_max(generation.0, Ordering::Relaxed) < generation.0 {
+            let handles = self.all.read().keys().copied().collect();
+            *self.to_reseal.lock() = handles;
+        }
+    }
+
+    /// True if an object is encrypted under an older generation.
+    pub fn is_outdated(&self, object: &SessionObject) -> bool {
+        object.content.read().sealed.generation.0 < self.generation.load(Ordering::Relaxed)
+    }
+
+    /// An object from before the last rotation. Each is returned once.
+    pub fn next_to_reseal(&self) -> Option<Object> {
+        let handle = self.to_reseal.lock().pop()?;
+        self.get(handle)
     }
 
     /// Removes an object.
@@ -124,7 +157,7 @@ impl SessionObjects {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_client::domain::{AttributeValue, Envelope, Generation, ObjectClass};
+    use keyraft_client::domain::{AttributeValue, Envelope, ObjectClass};
 
     fn content(private: bool) -> ObjectContent {
         let attributes = Attributes::from([(A::PRIVATE, AttributeValue::Bool(private))]);

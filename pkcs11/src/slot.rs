@@ -1,5 +1,6 @@
 //! A group as a slot: the application's identity, its login, and its session objects.
 
+mod key_refs; // how calls refer to session objects
 mod login; // the login of an application
 
 use crate::attribute_cache::AttributeCache;
@@ -128,6 +129,7 @@ impl Slot {
     ) -> std::result::Result<SlotAnswer, GroupCallError> {
         let reply = reply?;
         self.seen_index.fetch_max(reply.index.0, Ordering::Relaxed);
+        self.session_objects.record_generation(reply.generation);
         Ok(reply.answer)
     }
 
@@ -153,7 +155,7 @@ impl Slot {
         keys: &[&Object],
         request: impl Fn(Vec<KeyRef>) -> SlotRequest,
     ) -> Result<SlotAnswer> {
-        with_key_refs(keys, |keys| self.request(request(keys), class))
+        self.with_key_refs(keys, |keys| self.request(request(keys), class))
     }
 
     /// Sends a change, which is executed once even if it has to be repeated.
@@ -187,6 +189,7 @@ impl Slot {
         self.state.lock().open_changes.remove(&change.request.sequence);
         if let Ok(reply) = &result.answer {
             self.seen_index.fetch_max(reply.index.0, Ordering::Relaxed);
+            self.session_objects.record_generation(reply.generation);
         }
         Ok(result)
     }
@@ -197,7 +200,7 @@ impl Slot {
         keys: &[&Object],
         request: impl Fn(Change, Vec<KeyRef>) -> SlotRequest,
     ) -> Result<SlotAnswer> {
-        with_key_refs(keys, |keys| self.change(|change| request(change, keys.clone())))
+        self.with_key_refs(keys, |keys| self.change(|change| request(change, keys.clone())))
     }
 
     /// Information about the group, which is requested once.
@@ -361,14 +364,4 @@ impl Slot {
 /// The error for an answer of an unexpected type.
 pub(crate) fn unexpected_answer() -> GroupCallError {
     GroupCallError::Failed(ApiError::pkcs11(CKR_DEVICE_ERROR, "a member sent an unexpected answer"))
-}
-
-/// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
-/// if the member does not have them.
-fn with_key_refs(keys: &[&Object], call: impl Fn(Vec<KeyRef>) -> Result<SlotAnswer>) -> Result<SlotAnswer> {
-    let key_refs = |with_sealed| keys.iter().map(|key| key.key_ref(with_sealed)).collect::<Vec<_>>();
-    match call(key_refs(false))? {
-        SlotAnswer::SendSealed(_) => call(key_refs(true)),
-        answer => Ok(answer),
-    }
 }

@@ -70,8 +70,8 @@ fn parse(text: &str) -> Vec<StoredObject> {
     objects
 }
 
-/// The objects in a member's embedded token, except for its own three keys.
-pub async fn embedded_objects(member: &Member, group: GroupId) -> keyraft_token::Inventory {
+/// Opens a member's embedded token.
+pub async fn open_embedded(member: &Member, group: GroupId) -> Token {
     let config = TokenConfig {
         source: ModuleSource::Embedded { dir: member.token(TokenKind::Embedded) },
         slot: SlotChoice::Only,
@@ -81,6 +81,12 @@ pub async fn embedded_objects(member: &Member, group: GroupId) -> keyraft_token:
     let opened = tokio::task::spawn_blocking(move || Token::open(config)).await.expect("does not panic");
     let token = opened.unwrap_or_else(|e| panic!("the token of {} opens: {e}", member.name));
     token.set_group(group);
+    token
+}
+
+/// The objects in a member's embedded token, except for its own three keys.
+pub async fn embedded_objects(member: &Member, group: GroupId) -> keyraft_token::Inventory {
+    let token = open_embedded(member, group).await;
     let found = token.inventory().await.expect("lists");
     token.close().await;
     found

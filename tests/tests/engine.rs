@@ -376,7 +376,7 @@ async fn copied_identity_is_refused_but_new_members_are_accepted() {
     group.form(3).await;
     let clients_request = || MemberRequest::Forward(Box::new(ClientRequest::Clients));
     let copied = copied_identity(&group, 2);
-    let mut guessed = EnvelopeKeys::default();
+    let guessed = EnvelopeKeys::default();
     guessed.insert(Generation(1), EnvelopeKey::from_bytes([7; 32]));
     let refused = Outsider::new(&copied, Some(guessed)).call(1, clients_request()).await;
     assert!(

@@ -34,6 +34,8 @@ mod members; // removed members
 mod mixed; // different tokens in one group
 #[path = "group/recovery.rs"]
 mod recovery; // the offline recovery key
+#[path = "group/rotation.rs"]
+mod rotation; // the rotation of the SMK
 #[path = "group/secrets.rs"]
 mod secrets; // no plaintext keys
 #[path = "group/service_modes.rs"]

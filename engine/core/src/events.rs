@@ -207,6 +207,20 @@ events! {
     AddressHeldWithoutQuorum = "1804";
     /// A virtual address could not be removed. The kernel ends it with its lease.
     AddressNotReleased = "1805";
+
+    // 20: rotation of the SMK
+    /// The group has a new generation of the SMK and the envelope key.
+    GenerationInstalled = "2001";
+    /// This member has imported a new generation.
+    GenerationImported = "2002";
+    /// Nothing needs an old generation any more, and the group has retired it.
+    GenerationRetired = "2003";
+    /// This member has removed a retired generation from its token and its data directory.
+    GenerationDestroyed = "2004";
+    /// A step of a rotation failed, and is tried again.
+    RotationDelayed = "2005";
+    /// A public key or a new generation in the store has a wrong MAC, and is not used.
+    RotationRecordAltered = "2006";
 }
 
 #[cfg(test)]

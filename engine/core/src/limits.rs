@@ -1,8 +1,10 @@
 //! Every limit of the system in one place: queues, retries, buffers, timeouts and counts.
 
 mod availability;
+mod rotation;
 
 pub use availability::*;
+pub use rotation::*;
 
 use std::time::Duration;
 

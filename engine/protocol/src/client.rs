@@ -4,6 +4,7 @@ use super::failure::InDoubt;
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
 use super::retired::{CreateKey, Deletion, ImportKey, UseRequest};
 use super::retired_requests;
+use super::rotation::SmkStatus;
 use super::secret_bytes::SecretBytes;
 use super::slot::{OperatorCall, SlotCall, SlotReply, time_left, time_left_ms};
 use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation, RemovedMember};
@@ -145,6 +146,13 @@ pub enum ClientRequest {
     ChangeAddress(AddressChange),
     /// The virtual addresses as the member knows them, also without a quorum.
     Addresses,
+    /// Installs the next generation of the SMK.
+    RotateSmk {
+        /// The generation to replace. If it was replaced already, nothing happens, so this can be repeated.
+        after: Generation,
+    },
+    /// Like Status, but includes everything that was acknowledged before. Needs a quorum.
+    StatusAtReadIndex,
 }
 
 impl ClientRequest {
@@ -179,6 +187,7 @@ impl ClientRequest {
             Self::CompareAndSet(_) => InDoubt::Modification,
             retired_requests!()
             | Self::Status
+            | Self::StatusAtReadIndex
             | Self::Topology { .. }
             | Self::Coverage { .. }
             | Self::Synchronize
@@ -192,6 +201,7 @@ impl ClientRequest {
             | Self::InviteStandby { .. }
             | Self::RemoveMember(_)
             | Self::StepDown { .. }
+            | Self::RotateSmk { .. }
             | Self::Recover
             | Self::ChangeAddress(_)
             | Self::RecoverMember(_)
@@ -366,6 +376,8 @@ pub struct GroupStatus {
     /// The keys that the offline recovery key can decrypt, by SMK generation. Empty if there is no recovery
     /// key.
     pub recovery: Vec<(Generation, RecoveryCopy)>,
+    /// The generations of the SMK.
+    pub smk: SmkStatus,
     /// The number of leader changes within [`keyraft_core::limits::LEADER_CHANGES_WINDOW`] that this member
     /// has seen.
     pub leader_changes: u32,

@@ -12,6 +12,7 @@ mod join; // requests of joining members
 mod management; // host configurations and operators
 mod member; // requests between members
 mod retired; // requests that are no longer supported
+mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
 mod slot; // requests to the virtual slot
@@ -30,6 +31,7 @@ pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
 pub use retired::{CreateKey, Deletion, ImportKey, KeyTemplate, UseRequest};
+pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use secret_bytes::SecretBytes;
 pub use service::{
     Callers, ClientProcesses, ElectionRank, SeenProcesses, ServiceState, SourceBatch, SourceEntry,

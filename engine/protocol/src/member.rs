@@ -3,6 +3,7 @@
 use super::addresses::{AddressLeaseRequest, AddressLeases};
 use super::client::ClientRequest;
 use super::join::JoinRequest;
+use super::rotation::{RotationAnswer, RotationRequest};
 use super::service::{SeenProcesses, ServiceState, SourceBatch};
 use super::slot::SlotCall;
 use super::telemetry::{Compared, ComparisonTotals, TokenHealth};
@@ -68,6 +69,8 @@ pub enum MemberRequest {
     Callers,
     /// Requests leases for virtual addresses from the primary.
     AddressLeases(AddressLeaseRequest),
+    /// A step of the rotation of the SMK.
+    Rotation(Box<RotationRequest>),
 }
 
 /// The kinds of Raft requests.
@@ -190,4 +193,6 @@ pub enum MemberAnswer {
     Callers(Vec<SeenProcesses>),
     /// The answer to AddressLeases.
     AddressLeases(AddressLeases),
+    /// The answer to Rotation.
+    Rotation(RotationAnswer),
 }

@@ -300,6 +300,13 @@ pub enum SlotRequest {
         /// The next objects, at most [`READ_AHEAD_MAX`](keyraft_core::limits::READ_AHEAD_MAX).
         next: Vec<ObjectId>,
     },
+    /// Encrypts a session object under the current generation, so that it outlives its own.
+    Reseal {
+        /// Its name, which stays the same.
+        name: SessionObjectId,
+        /// The object.
+        sealed: Box<Sealed>,
+    },
 }
 
 impl SlotRequest {
@@ -324,6 +331,7 @@ impl SlotRequest {
             | Self::SetAttributes { key: KeyRef::Session { .. }, .. }
             | Self::Use { .. }
             | Self::Wrap { .. }
+            | Self::Reseal { .. }
             | Self::Random { .. } => InDoubt::Nothing,
         }
     }
@@ -350,6 +358,7 @@ impl SlotRequest {
             | Self::ReadAhead { .. }
             | Self::SetAttributes { .. }
             | Self::Destroy { .. }
+            | Self::Reseal { .. }
             | Self::Random { .. } => None,
         }
     }
@@ -445,12 +454,14 @@ pub struct SlotReply {
     pub may_be_stale: bool,
     /// Set for applications with a certificate, by the member that they are connected to.
     pub topology: Option<TopologyHint>,
+    /// The member's newest generation. Older session objects need [`SlotRequest::Reseal`].
+    pub generation: Generation,
 }
 
 impl SlotReply {
     /// An answer that is based on the state at this index.
     pub fn new(index: LogIndex, answer: SlotAnswer) -> Self {
-        Self { index, answer, may_be_stale: false, topology: None }
+        Self { index, answer, may_be_stale: false, topology: None, generation: Generation::default() }
     }
 }
 
@@ -484,6 +495,8 @@ pub enum SlotAnswer {
     /// [`READ_AHEAD_LIFE`](keyraft_core::limits::READ_AHEAD_LIFE): the object, then the next ones that exist
     /// and fit. A group with fencing answers Record instead.
     Records(Vec<(ObjectId, AttributeRecord)>),
+    /// The answer to Reseal.
+    Resealed(Sealed),
 }
 
 /// A created object.

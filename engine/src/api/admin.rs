@@ -78,6 +78,7 @@ impl Core {
                     .smks()
                     .filter_map(|smk| smk.recovery.clone().map(|copy| (smk.generation, copy)))
                     .collect(),
+                smk: super::rotation::smk_status(state),
                 leader_changes,
                 removed,
             }

@@ -282,19 +282,13 @@ impl Core {
         request: &[u8],
     ) -> Result<JoinAnswer, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
-        let smks: Vec<(Generation, Vec<u8>)> =
-            self.state.read(|s| s.smks().map(|smk| (smk.generation, smk.self_blob.clone())).collect());
+        let smks = self.generations_for(member).await?;
         let mut generations = Vec::with_capacity(smks.len());
         for (generation, self_blob) in smks {
             let recipient = &proven.joiner().transport_key;
             let wrapped = self.local.token.wrap_smk_for(generation, &self_blob, recipient).await;
             let wrapped_smk = wrapped.map_err(|e| token_failure(self.me, &e))?;
-            let envelope_key = self
-                .local
-                .keys
-                .get(generation)
-                .cloned()
-                .ok_or_else(|| internal(&format!("no envelope key of {generation}")))?;
+            let envelope_key = self.envelope_key(generation)?;
             generations.push(GenerationSecrets { generation, wrapped_smk, envelope_key, self_blob });
         }
         let nonce = random_bytes().map_err(|e| internal(&e))?;
@@ -327,7 +321,7 @@ impl Core {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
         let key = self.local.keys.get(Generation(1)).ok_or_else(|| internal(&"no envelope key of g1"))?;
         let context = authority_context(self.group);
-        crate::envelope::open_bytes(key, &context, &authority.sealed_key).map_err(|e| internal(&e))
+        crate::envelope::open_bytes(&key, &context, &authority.sealed_key).map_err(|e| internal(&e))
     }
 
     /// Updates this member's data in the member list. Returns true if they are up to date.

@@ -4,7 +4,6 @@
 use super::slot::{self, ObjectSource};
 use super::{Core, consensus_failure, failpoints};
 use crate::envelope;
-use crate::virtual_slot::ticket;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
     ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, PartialKeys, WeakKeys,
@@ -28,9 +27,10 @@ impl Core {
     ) -> Result<RequestContext, ApiError> {
         let bytes = keyraft_core::codec::encode_secret(parameters)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
-        let parameters = ticket::parameters_tag(&self.local.keys, &bytes)
-            .map_err(|e| ApiError::new(FailureKind::NotInSync, format!("{}: {e}", self.me)))?;
-        Ok(RequestContext { id, watermark, parameters })
+        // The MAC is in the log, and the parameters may contain a short secret, so a plain hash would not do.
+        let generation = self.local.keys.newest();
+        let mac = self.envelope_key(generation)?.mac(b"keyraft request parameters", &[&bytes]);
+        Ok(RequestContext { id, watermark, parameters: std::array::from_fn(|at| mac[at]), generation })
     }
 
     /// Creates and replicates objects. If the SMK generation changes in the meantime, the objects are
@@ -70,9 +70,7 @@ impl Core {
     async fn new_objects(&self, source: &ObjectSource) -> Result<Vec<NewObject>, ApiError> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
-        let generation = self.state.read(|s| s.generation()).ok_or_else(|| {
-            ApiError::new(FailureKind::NotInSync, format!("{} does not know the group's SMK yet", self.me))
-        })?;
+        let generation = self.writable_generation().await?;
         failpoints::point("create.checked").await;
         let ids = self.take_ids(source.count()).await?;
         let mut created = self.create_on_token(source, generation).await?;
@@ -169,11 +167,9 @@ impl Core {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
         let generation = content.generation;
         let class = body.record.class;
-        let key = self.local.keys.get(generation).ok_or_else(|| {
-            ApiError::new(FailureKind::NotInSync, format!("{} has no envelope key of {generation}", self.me))
-        })?;
+        let key = self.envelope_key(generation)?;
         let nonce = crate::transport::random_bytes().map_err(|e| internal(&e))?;
-        let envelope = envelope::seal(key, self.group, content, body, nonce).map_err(|e| internal(&e))?;
+        let envelope = envelope::seal(&key, self.group, content, body, nonce).map_err(|e| internal(&e))?;
         let excluded = if class.is_resident() { excluded.clone() } else { BTreeMap::new() };
         Ok(NewObject { content, class, envelope, excluded })
     }

@@ -117,6 +117,7 @@ pub(super) fn rejection_failure(rejection: &Rejection) -> ApiError {
         | Rejection::NoSuchClient(_) => FailureKind::NotFound,
         Rejection::Expired | Rejection::ParametersDiffer => FailureKind::Expired,
         Rejection::TooManyRequests | Rejection::PinChanged(_) => FailureKind::Busy,
+        Rejection::StaleGeneration(_) | Rejection::RecipientChanged(_) => FailureKind::Busy,
         Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },
         Rejection::PinNotSet(_) => FailureKind::Pkcs11 { code: CKR_USER_PIN_NOT_INITIALIZED },
         _ => FailureKind::Refused,

@@ -214,15 +214,10 @@ impl Core {
     /// primary.
     pub(super) async fn adopt(&self, adoption: Adoption, until: Instant) -> Result<Answer, ApiError> {
         let name = adoption.content;
-        let context = self.context(adoption.request, 0, &name)?;
+        let context = self.context(adoption.request, 0, &(name.object, name.version))?;
         let bad_request = |text: String| ApiError::new(FailureKind::BadRequest, text);
-        let key = self.local.keys.get(name.generation).ok_or_else(|| {
-            ApiError::new(
-                FailureKind::NotInSync,
-                format!("{} has no envelope key of {}", self.me, name.generation),
-            )
-        })?;
-        let content = envelope::open(key, self.group, name, &adoption.envelope)
+        let key = self.envelope_key(name.generation)?;
+        let content = envelope::open(&key, self.group, name, &adoption.envelope)
             .map_err(|error| bad_request(format!("the object is not one of this group's: {error}")))?;
         let generation = content.wrapped.is_some().then_some(name.generation);
         let source = ObjectSource::Record { generation, content: Box::new(content) };

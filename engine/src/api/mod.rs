@@ -30,6 +30,7 @@ mod primary; // the tasks of the primary
 mod read; // lists and reads objects
 mod rejoin; // decides when members are readmitted to the in-sync set (pure)
 mod relay; // one attempt of a relayed call
+mod rotation; // replaces the SMK and the envelope key
 mod routing; // sends a request to a member that can execute it
 mod session_pickup; // copies the source table to the other members
 mod slot; // requests to the virtual slot
@@ -49,6 +50,7 @@ pub use operation_log::OperationLog;
 pub(crate) use peer_rosters::roster_of;
 pub use peer_rosters::{PeerRosters, update_peer_rosters};
 pub use primary::run_primary;
+pub use rotation::run_rotation;
 pub use session_pickup::maintain_process_tables;
 pub use slot::Logins;
 pub use standby::run_standby;
@@ -141,6 +143,8 @@ pub struct LocalObjects {
     pub latest_report: watch::Sender<Option<Report>>,
     /// Recently decrypted session objects of applications.
     pub session_objects: Mutex<DecryptedSessionObjects>,
+    /// Limits the log lines about records with a wrong MAC.
+    pub altered_records: crate::telemetry::LogThrottle<String>,
 }
 
 /// Whether a member may use its keys.
@@ -381,6 +385,9 @@ impl Core {
             }
             MemberRequest::AddressLeases(request) => {
                 self.grant_addresses(from, request).await.map(MemberAnswer::AddressLeases)
+            }
+            MemberRequest::Rotation(request) => {
+                self.answer_rotation_request(from, *request).await.map(MemberAnswer::Rotation)
             }
             MemberRequest::Failures => {
                 let reconcile_failures = self.own_reconcile_failures().into_iter();

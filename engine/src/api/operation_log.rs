@@ -107,6 +107,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::Invite { .. } => admin("invite"),
         ClientRequest::RemoveMember(_) => admin("member remove"),
         ClientRequest::StepDown { .. } => admin("step-down"),
+        ClientRequest::RotateSmk { .. } => admin("smk rotate"),
         ClientRequest::SetOption(_) => admin("option set"),
         ClientRequest::AddClient { .. } => admin("client add"),
         ClientRequest::RemoveClient(_) => admin("client remove"),
@@ -123,6 +124,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
         retired_requests!()
         | ClientRequest::Status
+        | ClientRequest::StatusAtReadIndex
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
         | ClientRequest::Check
@@ -159,9 +161,11 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         SlotRequest::Use { key, kind, .. } => (kind_of_use(kind), object_of(key)),
         SlotRequest::Wrap { key, .. } => (Kind::Wrap, object_of(key)),
         SlotRequest::Random { .. } => (Kind::Random, None),
+        SlotRequest::Reseal { .. } => (Kind::Read, None),
     };
     let name = match request {
         SlotRequest::Renew => "renew",
+        SlotRequest::Reseal { .. } => "reseal",
         SlotRequest::SetPin { .. } => "set-pin",
         SlotRequest::InitPin { .. } => "init-pin",
         SlotRequest::InitToken { .. } => "init-token",

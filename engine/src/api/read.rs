@@ -181,11 +181,7 @@ impl Core {
             .content(name)
             .map_err(|e| internal(format!("the store cannot read object {name}: {e}")))?
             .ok_or_else(|| internal(format!("the store lacks the content of object {name}")))?;
-        let key = self
-            .local
-            .keys
-            .get(name.generation)
-            .ok_or_else(|| internal(format!("{} has no envelope key of {}", self.me, name.generation)))?;
-        envelope::open(key, self.group, name, &envelope).map_err(|e| internal(e.to_string()))
+        let key = self.envelope_key(name.generation)?;
+        envelope::open(&key, self.group, name, &envelope).map_err(|e| internal(e.to_string()))
     }
 }

@@ -32,6 +32,7 @@ fn route(request: &ClientRequest) -> Route {
         ClientRequest::Invite { .. }
         | ClientRequest::RemoveMember(_)
         | ClientRequest::StepDown { .. }
+        | ClientRequest::RotateSmk { .. }
         | ClientRequest::ChangeAddress(_)
         | ClientRequest::SetPin { .. }
         | ClientRequest::AddClient { .. }
@@ -46,6 +47,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::SetOption(_) => Route::Primary,
         retired_requests!()
         | ClientRequest::Status
+        | ClientRequest::StatusAtReadIndex
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
         | ClientRequest::Synchronize
@@ -119,6 +121,9 @@ impl Core {
         let until = self.clock.now() + request.time_left();
         match request {
             ClientRequest::Status => Ok(self.status()),
+            ClientRequest::StatusAtReadIndex => {
+                self.wait_read_index_with_retry().await.map(|_| self.status())
+            }
             ClientRequest::Topology { application, host_config } => {
                 self.topology(application.as_ref(), host_config.as_ref())
             }
@@ -140,6 +145,7 @@ impl Core {
                 self.propose_simple(Command::RequestReadmission { member }).await
             }
             ClientRequest::RemoveMember(member) => self.remove_member(member).await,
+            ClientRequest::RotateSmk { after } => Box::pin(self.rotate_smk(after)).await,
             ClientRequest::StepDown { to } => self.step_down(to).await,
             ClientRequest::Recover => self.recover(),
             ClientRequest::SetOption(option) => self.set_option(option).await,

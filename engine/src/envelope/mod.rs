@@ -4,6 +4,7 @@
 
 mod key; // envelope keys
 mod seal; // encryption and decryption
+pub mod tags; // MACs of records in the store
 
 pub use key::{EnvelopeKey, EnvelopeKeys};
 pub use seal::{open, open_bytes, seal, seal_bytes};

@@ -108,7 +108,7 @@ fn too_long_contents_are_refused() {
 
 #[test]
 fn envelope_keys_are_not_printed() {
-    let mut keys = crate::envelope::EnvelopeKeys::default();
+    let keys = crate::envelope::EnvelopeKeys::default();
     keys.insert(Generation(2), key());
     assert_eq!(format!("{:?} {keys:?}", key()), "EnvelopeKey(..) EnvelopeKeys([g2])");
     assert_eq!(keys.current().map(|(generation, _)| generation), Some(Generation(2)));

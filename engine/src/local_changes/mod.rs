@@ -118,7 +118,7 @@ impl Snapshot {
         for object in list.objects() {
             let content_key = object.content;
             let content = match keys.get(content_key.generation) {
-                Some(key) => envelope::open(key, group, content_key, &object.envelope),
+                Some(key) => envelope::open(&key, group, content_key, &object.envelope),
                 None => Err(EnvelopeError::DoesNotOpen),
             };
             let content =
@@ -145,7 +145,7 @@ mod tests {
     const GROUP: GroupId = GroupId([7; 8]);
 
     fn keys() -> Arc<EnvelopeKeys> {
-        let mut keys = EnvelopeKeys::default();
+        let keys = EnvelopeKeys::default();
         keys.insert(Generation(1), EnvelopeKey::from_bytes([3; 32]));
         Arc::new(keys)
     }
@@ -162,7 +162,7 @@ mod tests {
         let body = EnvelopeContent { record, wrapped: None };
         let keys = keys();
         let key = keys.get(Generation(1)).expect("exists");
-        let envelope = envelope::seal(key, GROUP, content, &body, [1; 12]).expect("seals");
+        let envelope = envelope::seal(&key, GROUP, content, &body, [1; 12]).expect("seals");
         let new = MemberObject { content, envelope, request: request(object.0), adoption: None };
         list.put(vec![new]).expect("has free space");
         object
@@ -204,7 +204,7 @@ mod tests {
         let mut list = LocalChangeList::clone(&local_changes.list());
         add_object(&mut list, "one");
         local_changes.save(&local_changes.list(), list).expect("saves");
-        let mut other = EnvelopeKeys::default();
+        let other = EnvelopeKeys::default();
         other.insert(Generation(1), EnvelopeKey::from_bytes([4; 32]));
         let opened = LocalChanges::open(dir.path(), GROUP, MemberId(2), Arc::new(other));
         assert!(matches!(opened, Err(LocalChangesError::Sealed { .. })));

@@ -45,7 +45,7 @@ pub struct Identity {
     pub tls_key: Zeroizing<Vec<u8>>,
     /// The addresses of the members when it joined, used until it has the replicated member list.
     pub roster: Roster,
-    /// All SMK generations that it received.
+    /// The SMK generations that it has received and not retired.
     pub generations: Vec<LockedGeneration>,
 }
 
@@ -135,6 +135,16 @@ pub fn owner_uid(dir: &Path) -> Option<u32> {
 /// Replaces the identity atomically. It is on disk when this returns.
 pub fn save(dir: &Path, identity: &Identity) -> Result<(), DataDirError> {
     Ok(atomic_file::write(&dir.join(IDENTITY_FILE), identity, FILE_MAX_BYTES)?)
+}
+
+/// Changes the identity of a running member. It is on disk when this returns.
+pub fn update(dir: &Path, change: impl FnOnce(&mut Identity)) -> Result<(), DataDirError> {
+    // Several tasks change the file, each its own fields.
+    static UPDATING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _updating = UPDATING.lock();
+    let mut identity = load(dir)?;
+    change(&mut identity);
+    save(dir, &identity)
 }
 
 /// Leaves a note about a `force-quorum` for the log of the next start.

@@ -9,7 +9,7 @@ use crate::addresses::NoAddressHost;
 use crate::api::{
     Addresses, Admission, Core, Distributor, Joins, LocalObjects, Logins, NodeHealth, OperationLog,
     PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members, hold_addresses,
-    maintain_process_tables, monitor_leader, run_primary, run_standby, update_peer_rosters,
+    maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby, update_peer_rosters,
 };
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
@@ -240,6 +240,7 @@ impl Engine {
             comparisons,
             latest_report: watch::Sender::new(None),
             session_objects: Mutex::default(),
+            altered_records: Default::default(),
         };
         let admission = Admission {
             domain: config.domain.clone(),
@@ -287,6 +288,7 @@ impl Engine {
             stopped.clone(),
         ));
         tasks.spawn(run_primary(core.clone(), stopped.clone()));
+        tasks.spawn(run_rotation(core.clone(), config.dir.clone(), stopped.clone()));
         tasks.spawn(evict_rolled_back_members(core.clone(), stopped.clone()));
         tasks.spawn(maintain_process_tables(core.clone(), stopped.clone()));
         tasks.spawn(run_standby(core.clone(), stopped.clone()));
@@ -408,7 +410,7 @@ fn reconciler(core: &Arc<Core>, comparisons: mpsc::Receiver<oneshot::Sender<Comp
 
 /// Decrypts the envelope keys, and checks that the token holds the SMKs that belong to them.
 pub(super) async fn unlock(token: &Token, identity: &Identity) -> Result<EnvelopeKeys, StartError> {
-    let mut keys = EnvelopeKeys::default();
+    let keys = EnvelopeKeys::default();
     for row in &identity.generations {
         let generation = row.generation;
         match token.has_smk(generation, &row.self_blob).await? {

@@ -3,7 +3,7 @@
 use super::data_dir::{self, Identity, LockedGeneration};
 use super::{FIRST_MEMBER, MemberConfig, StartError, member_info, open_token, random};
 use crate::api::authority_context;
-use crate::envelope::{EnvelopeKey, seal_bytes};
+use crate::envelope::{EnvelopeKey, seal_bytes, tags};
 use crate::raft::{Consensus, ConsensusError, LinkFailure, RaftTransport};
 use crate::transport::pki;
 use crate::virtual_slot::pin;
@@ -108,8 +108,9 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let locked_envelope_key = token.encrypt_to_self(envelope_key.expose()).await?;
     let recovery = match (group.recovery_key, smk.recovery) {
         (Some(recipient), Some(smk)) => {
+            let tag = tags::recovery_tag(&envelope_key, &recipient);
             let envelope_key = token.encrypt_to(&recipient, envelope_key.expose()).await?;
-            Some(RecoveryCopy { recipient, smk, envelope_key })
+            Some(RecoveryCopy { recipient, smk, envelope_key, tag })
         }
         _ => None,
     };

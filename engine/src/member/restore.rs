@@ -85,7 +85,7 @@ impl<L: LogStorage> Restore<L> {
         token.set_group(*id);
         let member_keys = token.get_or_create_member_keys().await?;
         let mut generations = Vec::new();
-        let mut envelope_keys = EnvelopeKeys::default();
+        let envelope_keys = EnvelopeKeys::default();
         for smk in self.plan.surviving_log.state.smks() {
             let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
             let result =
@@ -103,7 +103,7 @@ impl<L: LogStorage> Restore<L> {
             envelope_keys.insert(smk.generation, key);
         }
         let first_key = envelope_keys.get(Generation(1)).ok_or(StartError::NotInGroup)?;
-        let authority_key = open_bytes(first_key, &authority_context(*id), &authority.sealed_key)?;
+        let authority_key = open_bytes(&first_key, &authority_context(*id), &authority.sealed_key)?;
         let tls_key = pki::new_tls_key()?;
         let request = pki::signing_request(&tls_key)?;
         let certificate = pki::sign(&authority.certificate, &authority_key, &request, member, *id)?;

@@ -80,6 +80,7 @@ impl Reconciler {
         let mut tick = tokio::time::interval(limits::MEMBER_HEARTBEAT);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let state = self.state.clone();
+        let mut new_generations = self.keys.changes();
         // The caller that requested the comparison of the next round.
         let mut requester: Option<oneshot::Sender<Comparison>> = None;
         while !*stop.borrow() {
@@ -95,6 +96,7 @@ impl Reconciler {
             }
             tokio::select! {
                 () = state.changed() => {}
+                Ok(()) = new_generations.changed() => {}
                 _ = tick.tick() => {}
                 Some(sender) = self.comparisons.recv() => {
                     backlog.scope = self.all_objects();
@@ -136,13 +138,16 @@ impl Reconciler {
         });
         backlog.failed.clear();
         self.update_index(&scope, backlog);
-        self.progress.note_scanned(scanned);
+        // Objects that are already in the next scope wait for their generation.
+        if backlog.scope.is_empty() {
+            self.progress.note_scanned(scanned);
+        }
         self.run_steps(&steps, backlog).await;
         let failed = std::mem::take(&mut backlog.failed);
         backlog.reconcile_failures.retain(|id, _| failed.contains(id) || !scope.contains(id));
         let pending = self.state.read(|state| self.pending(state, &backlog.reconcile_failures));
-        let is_complete =
-            backlog.reconcile_failures.keys().all(|id| pending.iter().any(|row| row.object == *id));
+        let is_complete = backlog.scope.is_empty()
+            && backlog.reconcile_failures.keys().all(|id| pending.iter().any(|row| row.object == *id));
         self.progress.note_round(scanned, pending, backlog.reconcile_failures.clone(), is_complete);
         (scope, steps)
     }
@@ -154,6 +159,7 @@ impl Reconciler {
             match content {
                 None => self.index.remove(id),
                 Some(name) if self.index.version(id) == Some(name.version) => {}
+                Some(name) if self.defer_without_key(name, backlog) => {}
                 Some(name) => match self.open(name) {
                     Ok(content) => self.index.enter(id, name.version, &content.record),
                     Err(reason) => self.record_failure(backlog, id, reason, false),
@@ -198,6 +204,12 @@ impl Reconciler {
     async fn import(&self, batch: &[ContentKey], backlog: &mut Backlog) {
         let mut opened = Vec::with_capacity(batch.len());
         for &name in batch {
+            // During a long round, the object may have been rewrapped, and its old envelope deleted.
+            let name =
+                self.state.read(|state| state.object(name.object).map_or(name, |object| object.content));
+            if self.defer_without_key(name, backlog) {
+                continue;
+            }
             match self.open(name) {
                 Ok(content) => opened.push((name, content)),
                 Err(reason) => self.record_failure(backlog, name.object, reason, false),
@@ -218,6 +230,16 @@ impl Reconciler {
         }
     }
 
+    /// Leaves an object to the next round if this member lacks its generation: it is about to import that one, or it
+    /// has joined after its retirement and is still applying old entries.
+    fn defer_without_key(&self, name: ContentKey, backlog: &mut Backlog) -> bool {
+        let is_missing = self.keys.get_even_if_retired(name.generation).is_none();
+        if is_missing {
+            backlog.scope.insert(name.object);
+        }
+        is_missing
+    }
+
     fn open(&self, name: ContentKey) -> Result<EnvelopeContent, String> {
         let envelope = match self.state.content(name) {
             Ok(Some(envelope)) => envelope,
@@ -226,9 +248,9 @@ impl Reconciler {
         };
         let key = self
             .keys
-            .get(name.generation)
+            .get_even_if_retired(name.generation)
             .ok_or_else(|| format!("this member has no envelope key of generation {}", name.generation))?;
-        envelope::open(key, self.group, name, &envelope).map_err(|error| error.to_string())
+        envelope::open(&key, self.group, name, &envelope).map_err(|error| error.to_string())
     }
 
     fn record_failure(&self, backlog: &mut Backlog, object: ObjectId, reason: String, refused: bool) {

@@ -118,7 +118,7 @@ impl Connection {
         let mut first = encode(&RequestFrame::Hello(hello.clone()))?;
         if let Some(proofs) = proofs {
             // Sent in the same write as the hello, because a refusal could be lost if data were still unread.
-            first.extend_from_slice(&encode(&RequestFrame::Proof(proofs.ours))?);
+            first.extend_from_slice(&encode(&RequestFrame::Proof(proofs.ours.clone()))?);
         }
         stream.write_all(&first).await.map_err(|e| handshake_error(&e.into()))?;
         stream.flush().await.map_err(|e| handshake_error(&e.into()))?;

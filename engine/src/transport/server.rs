@@ -141,11 +141,14 @@ async fn accept_all<L: Listener>(
 /// Reads a member's proof that it has the envelope key. Returns this member's own proof, or None if the proof
 /// is wrong. The proof arrives in the same write as the hello, so it has a shorter timeout than the complete
 /// greeting, which leaves time for sending the refusal.
-async fn check_proof<R: AsyncRead + Unpin>(reader: &mut R, proofs: Option<&TokenProofs>) -> Option<[u8; 32]> {
+async fn check_proof<R: AsyncRead + Unpin>(
+    reader: &mut R,
+    proofs: Option<&TokenProofs>,
+) -> Option<Vec<[u8; 32]>> {
     let proof = monitored_stream::read::<RequestFrame<Request>, _>(reader, limits::FRAME_UNPROVEN_MAX_BYTES);
     match timeout(limits::CONNECT / 2, proof).await {
         Ok(Ok(Some((_, RequestFrame::Proof(theirs))))) => {
-            proofs.filter(|p| p.accept(&theirs)).map(|p| p.ours)
+            proofs.filter(|p| p.accept(&theirs)).map(|p| p.ours.clone())
         }
         _ => None,
     }
@@ -316,7 +319,7 @@ impl Server {
         writer: &mut W,
         theirs: &Hello,
         checked: Result<(Caller, ConnectionSlot), ApiError>,
-        proof: Option<[u8; 32]>,
+        proof: Option<Vec<[u8; 32]>>,
     ) -> Option<(Caller, ConnectionSlot)> {
         let (reply, admitted) = match checked {
             Ok(admitted) => (

@@ -5,15 +5,13 @@
 //!
 //! A proof is useless on another connection, because every TLS session exports different bytes. It is also
 //! useless if it is sent back to the other side, because the two sides use different contexts.
+//!
+//! Each side proves all of its live generations, and one in common is enough: a member that was away during a
+//! rotation needs a connection to receive the new one.
 
 use super::pki::PkiError;
-use crate::envelope::EnvelopeKeys;
-use hkdf::Hkdf;
-use hmac::{Hmac, KeyInit, Mac};
+use crate::envelope::{EnvelopeKeys, tags};
 use rustls::ConnectionCommon;
-use sha2::Sha256;
-use subtle::ConstantTimeEq;
-use zeroize::Zeroizing;
 
 const LABEL: &[u8] = b"EXPORTER-keyraft-member";
 const KEY_INFO: &[u8] = b"keyraft member connection";
@@ -46,8 +44,8 @@ impl Side {
 /// The proofs of both sides of a connection.
 pub(super) struct TokenProofs {
     /// The proof that this side sends.
-    pub(super) ours: [u8; 32],
-    theirs: [u8; 32],
+    pub(super) ours: Vec<[u8; 32]>,
+    theirs: Vec<[u8; 32]>,
 }
 
 impl TokenProofs {
@@ -61,25 +59,12 @@ impl TokenProofs {
             let bytes = session.export_keying_material([0; 32], LABEL, Some(side.context()));
             bytes.map_err(|e| PkiError::Key(format!("TLS exports no key: {e}")))
         };
-        let no_key = || PkiError::Key("this member has no envelope key".into());
-        let (_, key) = keys.current().ok_or_else(no_key)?;
-        let proof = |side| Ok::<_, PkiError>(mac(key.expose(), &exported(side)?));
-        Ok(Self { ours: proof(side)?, theirs: proof(side.other())? })
+        let proofs = |bytes: [u8; 32]| keys.iter().map(|(_, key)| key.mac(KEY_INFO, &[&bytes])).collect();
+        Ok(Self { ours: proofs(exported(side)?), theirs: proofs(exported(side.other())?) })
     }
 
-    /// True if the other side has sent the right proof.
-    pub(super) fn accept(&self, theirs: &[u8; 32]) -> bool {
-        self.theirs.ct_eq(theirs).into()
+    /// True if the other side has proved a generation that is live here.
+    pub(super) fn accept(&self, theirs: &[[u8; 32]]) -> bool {
+        self.theirs.iter().any(|expected| theirs.iter().any(|proof| tags::is_equal(expected, proof)))
     }
-}
-
-fn mac(envelope_key: &[u8; 32], exported: &[u8; 32]) -> [u8; 32] {
-    let mut derived = Zeroizing::new([0; 32]);
-    Hkdf::<Sha256>::new(None, envelope_key)
-        .expand(KEY_INFO, derived.as_mut_slice())
-        .expect("HKDF-SHA256 gives up to 8,160 bytes");
-    let mut mac =
-        Hmac::<Sha256>::new_from_slice(derived.as_slice()).expect("HMAC takes keys of every length");
-    mac.update(exported);
-    mac.finalize().into_bytes().into()
 }

@@ -39,9 +39,9 @@ pub fn open(
     name: SessionObjectId,
     sealed: &Sealed,
 ) -> Result<EnvelopeContent, EnvelopeError> {
-    let key = keys.get(sealed.generation).ok_or(EnvelopeError::DoesNotOpen)?;
+    let key = keys.get_even_if_retired(sealed.generation).ok_or(EnvelopeError::DoesNotOpen)?;
     let envelope: &Envelope = &sealed.envelope;
-    let plaintext = envelope::open_bytes(key, &context(group, name), envelope)?;
+    let plaintext = envelope::open_bytes(&key, &context(group, name), envelope)?;
     Ok(codec::decode(&plaintext, limits::ENVELOPE_MAX_BYTES)?)
 }
 

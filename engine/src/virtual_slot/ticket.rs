@@ -16,7 +16,6 @@ use zeroize::Zeroizing;
 const TICKET_INFO: &[u8] = b"keyraft ticket";
 const ATTEMPT_INFO: &[u8] = b"keyraft pin attempt";
 const PROVED_INFO: &[u8] = b"keyraft proved pin";
-const PARAMETERS_INFO: &[u8] = b"keyraft request parameters";
 
 /// Why a ticket is invalid. The application must log in again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +52,7 @@ pub fn make(
 ) -> Result<Ticket, TicketError> {
     let mut ticket = Ticket { client, who: who.clone(), role, pin, mac: [0; 32] };
     let (_, key) = keys.current().ok_or(TicketError::NoKey)?;
-    ticket.mac = mac(key, &ticket)?.finalize().into_bytes().into();
+    ticket.mac = mac(&key, &ticket)?.finalize().into_bytes().into();
     Ok(ticket)
 }
 
@@ -62,7 +61,7 @@ pub fn check_issued(keys: &EnvelopeKeys, ticket: &Ticket, who: &Principal) -> Re
     // A ticket remains valid when the key generation changes, so any live key may have created it.
     let mut is_issued = false;
     for (_, key) in keys.iter() {
-        is_issued |= mac(key, ticket)?.verify_slice(&ticket.mac).is_ok();
+        is_issued |= mac(&key, ticket)?.verify_slice(&ticket.mac).is_ok();
     }
     if !is_issued {
         return Err(TicketError::Forged);
@@ -101,7 +100,7 @@ pub fn attempt_tag(
     pin: &SecretBytes,
 ) -> Result<AttemptTag, TicketError> {
     let (_, key) = keys.current().ok_or(TicketError::NoKey)?;
-    let mut mac = keyed(key, ATTEMPT_INFO);
+    let mut mac = keyed(&key, ATTEMPT_INFO);
     mac.update(&attempt.client.born.0.to_be_bytes());
     mac.update(&attempt.client.nonce.to_be_bytes());
     mac.update(&attempt.sequence.to_be_bytes());
@@ -132,24 +131,11 @@ impl CachedPin {
 
     fn mac(keys: &EnvelopeKeys, version: u32, pin: &SecretBytes) -> Result<Hmac<Sha256>, TicketError> {
         let (_, key) = keys.current().ok_or(TicketError::NoKey)?;
-        let mut mac = keyed(key, PROVED_INFO);
+        let mut mac = keyed(&key, PROVED_INFO);
         mac.update(&version.to_be_bytes());
         mac.update(&pin.0);
         Ok(mac)
     }
-}
-
-/// Distinguishes a request's parameters from others with the same id. The tag is in the log, and the
-/// parameters may contain a short secret, so it must not reveal anything about them. It is created with the
-/// oldest key, which still exists when the request is repeated.
-pub fn parameters_tag(keys: &EnvelopeKeys, parameters: &[u8]) -> Result<[u8; 16], TicketError> {
-    let (_, key) = keys.iter().next().ok_or(TicketError::NoKey)?;
-    let mut mac = keyed(key, PARAMETERS_INFO);
-    mac.update(parameters);
-    let full_digest: [u8; 32] = mac.finalize().into_bytes().into();
-    let mut tag = [0; 16];
-    tag.copy_from_slice(&full_digest[..16]);
-    Ok(tag)
 }
 
 fn mac(key: &EnvelopeKey, ticket: &Ticket) -> Result<Hmac<Sha256>, TicketError> {
@@ -177,7 +163,7 @@ mod tests {
     const EPOCH: ClusterEpoch = ClusterEpoch(1);
 
     fn keys(byte: u8, generation: u32) -> EnvelopeKeys {
-        let mut keys = EnvelopeKeys::default();
+        let keys = EnvelopeKeys::default();
         keys.insert(Generation(generation), EnvelopeKey::from_bytes([byte; 32]));
         keys
     }
@@ -258,7 +244,7 @@ mod tests {
 
     #[test]
     fn ticket_survives_a_new_key_generation_but_not_a_new_pin() {
-        let mut keys = keys(1, 1);
+        let keys = keys(1, 1);
         let good = ticket(&keys, 1);
         keys.insert(Generation(2), EnvelopeKey::from_bytes([2; 32]));
         assert_eq!(check_issued(&keys, &good, &who()), Ok(()));

@@ -3,12 +3,13 @@
 
 use super::pins::{AttemptTag, PinHash};
 use super::rejection::Rejection;
+use super::rotation_change::{RotationChange, Smk};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ServingRole;
 use keyraft_core::domain::{
     AddressChange, ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
-    InviteId, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal, RecoveryCopy,
-    RequestId, Role, Version,
+    InviteId, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal, RequestId, Role,
+    Version,
 };
 use keyraft_core::domain::{GroupOption, ManagementChange, Name, Options};
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,8 @@ pub struct RequestContext {
     /// A keyed MAC of the request's parameters, which reveals nothing about them. A request with the same id
     /// and other parameters is refused.
     pub parameters: [u8; 16],
+    /// The generation of the key of that MAC. MACs of different generations cannot be compared.
+    pub generation: Generation,
 }
 
 /// A command in the log.
@@ -239,6 +242,8 @@ pub enum Command {
     },
     /// Adds, replaces or removes a virtual address.
     ChangeAddress(AddressChange),
+    /// A step of the rotation of the SMK.
+    Rotation(RotationChange),
 }
 
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
@@ -283,6 +288,7 @@ impl fmt::Display for Command {
                 write!(f, "SetServingRole {member} {serving_role}")
             }
             Self::ChangeAddress(change) => write!(f, "ChangeAddress {change:?}"),
+            Self::Rotation(change) => write!(f, "Rotation {change}"),
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
@@ -324,24 +330,6 @@ pub struct Authority {
 impl fmt::Debug for Authority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Authority(..)")
-    }
-}
-
-/// A generation of the SMK in the replicated state.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Smk {
-    /// Its number.
-    pub generation: Generation,
-    /// The SMK wrapped by itself (RFC 5649, 40 bytes). It is unwrapped during admission and is never an
-    /// application's object.
-    pub self_blob: Vec<u8>,
-    /// SMK and envelope key, encrypted to the offline recovery key, if there is one.
-    pub recovery: Option<RecoveryCopy>,
-}
-
-impl fmt::Debug for Smk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Smk({})", self.generation)
     }
 }
 

@@ -25,7 +25,7 @@ fn create_object(state: &mut State, sequence: u64, object: u64) -> CommandResult
     let content = ContentKey { object: ObjectId(object), version: Version(1), generation: Generation(1) };
     let object =
         NewObject { content, class: ObjectClass::SecretKey, envelope: envelope(), excluded: BTreeMap::new() };
-    let request = RequestContext { id, watermark: 0, parameters: [0; 16] };
+    let request = RequestContext { id, watermark: 0, parameters: [0; 16], generation: Generation(1) };
     apply(state, Command::CreateObjects { request, objects: vec![object] })
 }
 

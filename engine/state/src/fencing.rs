@@ -53,6 +53,14 @@ impl State {
         let group = next.group.as_mut()?;
         group.epoch = ClusterEpoch(group.epoch.0 + 1);
         let mut row = next.members.get(&survivor)?.clone();
+        for lost in self.members.keys().filter(|member| **member != survivor) {
+            next.record_former_member(*lost);
+        }
+        if row.info.transport_key != info.transport_key {
+            next.rotation.forget_token_of(survivor);
+        }
+        // The survivor's own token may be among the lost ones, and so may members that it has never heard of.
+        next.rotation.exposed = self.generation();
         row.info = info;
         row.sync_state = SyncState::InSync;
         row.serving_role = ServingRole::Active;

@@ -24,6 +24,8 @@ mod properties; // properties of all sequences of commands
 pub mod raft; // openraft's types
 mod rejection; // why a command is rejected
 mod requests; // the results of earlier requests
+mod rotation; // generations of the SMK
+mod rotation_change; // the commands of a rotation
 #[cfg(test)]
 mod scripts; // golden tests
 mod shared; // deserializes maps and sets
@@ -34,13 +36,15 @@ pub use access::Access;
 pub use applications::Applications;
 pub use command::{
     Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject, Refusal,
-    RequestContext, RequestState, Smk,
+    RequestContext, RequestState,
 };
 pub use fencing::Fence;
 pub use management_rejection::ManagementRejection;
 pub use pins::{AttemptTag, Pin, PinHash, Pins};
 pub use rejection::Rejection;
 pub use requests::RequestTable;
+pub use rotation::Rotation;
+pub use rotation_change::{Installation, MemberCopy, RotationChange, Smk};
 
 pub use keyraft_core::{clock, codec, domain, events, limits, mutant, simulation};
 
@@ -178,6 +182,7 @@ pub struct State {
     invites: OrdMap<InviteId, Invite>,
     #[serde(deserialize_with = "shared::map")]
     smks: OrdMap<Generation, Smk>,
+    rotation: Rotation,
     #[serde(deserialize_with = "shared::map")]
     objects: OrdMap<ObjectId, Object>,
     #[serde(deserialize_with = "shared::set")]
@@ -298,7 +303,7 @@ impl State {
         self.smks.values()
     }
 
-    /// The generation for new keys.
+    /// The current generation. See [`State::writable_generation`] for new keys.
     pub fn generation(&self) -> Option<Generation> {
         self.smks.get_max().map(|(generation, _)| *generation)
     }

@@ -38,6 +38,7 @@ impl State {
         self.set_isolated_service(index, options.isolated_service);
         self.smks.insert(smk.generation, smk);
         self.members.insert(FIRST_MEMBER, Member::new(info, SyncState::InSync, ServingRole::Active, index));
+        self.record_admitted_generation(FIRST_MEMBER);
         self.next_member = FIRST_MEMBER.0 + 1;
         self.next_object = 1;
         Ok(members_changed())
@@ -80,6 +81,7 @@ impl State {
         self.invites.remove(&invite);
         let id = MemberId(self.next_member);
         self.next_member += 1;
+        self.record_admitted_generation(id);
         self.members.insert(id, Member::new(info, SyncState::OutOfSync(None), serving_role, index));
         Ok(Effects { outcome: CommandResult::Admitted(id), ..members_changed() })
     }
@@ -98,6 +100,9 @@ impl State {
         check_member_info(&info)?;
         self.check_unique(&info, Some(id))?;
         let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        if member.info.transport_key != info.transport_key {
+            self.rotation.forget_token_of(id);
+        }
         member.info = info;
         member.index = index;
         Ok(members_changed())
@@ -121,6 +126,7 @@ impl State {
         self.access.retain_address_holders(|member| member != id);
         self.invites = OrdMap::new();
         self.forget_fence_of(id);
+        self.record_former_member(id);
         Ok(members_changed())
     }
 

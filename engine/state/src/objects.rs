@@ -90,9 +90,7 @@ impl State {
             if !excluded.is_empty() && self.options.partial_keys == PartialKeys::Refuse {
                 return Err(malformed("members are excluded, but partial_keys is refuse"));
             }
-            if Some(content.generation) != self.generation() {
-                return Err(Rejection::StaleGeneration(content.generation));
-            }
+            self.check_writable(content.generation)?;
             if self.reserver(content.object).is_none() && !mutant::is_on(Mutant::ReuseAReservedBlock) {
                 return Err(Rejection::IdNotFree(content.object));
             }
@@ -157,7 +155,7 @@ impl State {
         let id = content.object;
         check_ids(request, std::iter::once(id))?;
         check_envelope(&envelope)?;
-        let known = self.smks.contains_key(&content.generation);
+        self.check_writable(content.generation)?;
         let Some(object) = self.objects.get_mut(&id).filter(|object| object.phase == Phase::Active) else {
             return Err(Rejection::NoSuchObject(id));
         };
@@ -165,8 +163,8 @@ impl State {
         if old_version.0.checked_add(1) != Some(content.version.0) {
             return Err(Rejection::Superseded(old_version));
         }
-        if class != object.class || !known {
-            return Err(malformed("a new version must keep the object's class, and use an SMK that exists"));
+        if class != object.class {
+            return Err(malformed("a new version must keep the object's class"));
         }
         object.content = content;
         object.index = index;
@@ -306,7 +304,7 @@ impl State {
     }
 }
 
-fn check_envelope(envelope: &Envelope) -> Result<(), Rejection> {
+pub(super) fn check_envelope(envelope: &Envelope) -> Result<(), Rejection> {
     if envelope.sealed.is_empty() || envelope.sealed.len() > ENVELOPE_MAX_BYTES {
         return Err(malformed("an envelope is empty or too long"));
     }

@@ -48,6 +48,7 @@ enum Step {
     Duty(u64, bool),
     CountRetry(u64),
     RequestReadmission(u64),
+    Rotate,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -92,6 +93,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         4 => (1..4u64, any::<u8>()).prop_map(|(m, kind)| Step::Duty(m, kind % 4 != 0)),
         1 => member().prop_map(Step::CountRetry),
         1 => member().prop_map(Step::RequestReadmission),
+        8 => Just(Step::Rotate),
     ];
     vec(step, 1..120)
 }
@@ -177,7 +179,12 @@ fn client_name(who: u8) -> Principal {
 
 fn context(client: u8, sequence: u64, watermark: u64, parameters: u8) -> RequestContext {
     let client = ClientId { born: LogIndex(0), nonce: client.into() };
-    RequestContext { id: RequestId { client, sequence }, watermark, parameters: [parameters; 16] }
+    RequestContext {
+        id: RequestId { client, sequence },
+        watermark,
+        parameters: [parameters; 16],
+        generation: Generation(1),
+    }
 }
 
 fn members(bits: u32) -> BTreeSet<MemberId> {
@@ -220,7 +227,11 @@ fn command(state: &State, step: &Step) -> Command {
             let object = |pick: u8| {
                 let id = free_ids.get(usize::from(pick) % 8).copied().unwrap_or(ObjectId(pick.into()));
                 NewObject {
-                    content: ContentKey { object: id, version: Version(1), generation: Generation(1) },
+                    content: ContentKey {
+                        object: id,
+                        version: Version(1),
+                        generation: state.generation().unwrap_or_default(),
+                    },
                     class: if public { ObjectClass::PublicKey } else { ObjectClass::SecretKey },
                     envelope: envelope(),
                     excluded: refusals(excluded),
@@ -267,6 +278,7 @@ fn command(state: &State, step: &Step) -> Command {
         }
         Step::CountRetry(m) => Command::CountRetry { member: MemberId(m) },
         Step::RequestReadmission(m) => Command::RequestReadmission { member: MemberId(m) },
+        Step::Rotate => Command::Rotation(crate::rotation::tests::next_step(state)),
         Step::Partial(true) => Command::SetOption(GroupOption::PartialKeys(PartialKeys::Allow)),
         Step::Partial(false) => Command::SetOption(GroupOption::PartialKeys(PartialKeys::Refuse)),
     }

@@ -107,4 +107,12 @@ pub enum Rejection {
     /// There are too many virtual addresses.
     #[error("the group has {max} virtual addresses, which is the maximum: remove one with 'keyraft address remove'", max = keyraft_core::limits::ADDRESSES_MAX)]
     TooManyAddresses,
+    /// Too many generations of the SMK are live.
+    #[error(
+        "too many generations of the SMK are not retired yet: 'keyraft smk status' shows what they wait for"
+    )]
+    TooManyGenerations,
+    /// A generation is not encrypted to the keys that a member has now.
+    #[error("the token keys of {0} are not registered yet, or have just changed: try again")]
+    RecipientChanged(MemberId),
 }

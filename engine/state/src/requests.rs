@@ -2,7 +2,7 @@
 
 use super::{Rejection, RequestContext, RequestState};
 use imbl::OrdMap;
-use keyraft_core::domain::{ClientId, LogIndex, RequestId};
+use keyraft_core::domain::{ClientId, Generation, LogIndex, RequestId};
 use keyraft_core::limits::{CLIENTS_MAX, OUTCOMES_PER_CLIENT_MAX};
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
@@ -33,6 +33,7 @@ struct ClientRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Row {
     parameters: [u8; 16],
+    generation: Generation,
     state: RequestState,
 }
 
@@ -51,6 +52,8 @@ impl RequestTable {
             None => Ok(None),
             Some(_) if mutant::is_on(Mutant::ApplyTwice) => Ok(None),
             Some(row) if row.parameters == request.parameters => Ok(Some(row.state.clone())),
+            // The request was repeated across a rotation. Refusing it would hide that it was executed.
+            Some(row) if row.generation != request.generation => Ok(Some(row.state.clone())),
             Some(_) => Err(Rejection::ParametersDiffer),
         }
     }
@@ -113,7 +116,8 @@ impl RequestTable {
         }
         row.last = index;
         row.pending += u64::from(is_pending(&state));
-        row.outcomes.insert(sequence, Row { parameters: request.parameters, state });
+        row.outcomes
+            .insert(sequence, Row { parameters: request.parameters, generation: request.generation, state });
     }
 
     /// Finalizes a pending request.
@@ -167,7 +171,12 @@ mod tests {
 
     fn request(born: u64, nonce: u64, sequence: u64, watermark: u64) -> RequestContext {
         let client = ClientId { born: LogIndex(born), nonce };
-        RequestContext { id: RequestId { client, sequence }, watermark, parameters: [1; 16] }
+        RequestContext {
+            id: RequestId { client, sequence },
+            watermark,
+            parameters: [1; 16],
+            generation: Generation(1),
+        }
     }
 
     #[test]

@@ -179,6 +179,7 @@ fn refusals(words: &[&str]) -> BTreeMap<MemberId, Refusal> {
 
 fn context(words: &[&str]) -> RequestContext {
     RequestContext {
+        generation: Generation(1),
         id: request(words[1]),
         watermark: option(words, "watermark").map_or(0, number),
         parameters: [option(words, "parameters").map_or(0, number) as u8; 16],
@@ -361,7 +362,7 @@ fn every_command() -> Vec<Command> {
     ]);
     let Command::Bootstrap(mut bootstrap) = bootstrap() else { panic!("not a bootstrap") };
     bootstrap.smk.recovery =
-        Some(RecoveryCopy { recipient: vec![6; 2], smk: vec![7; 2], envelope_key: vec![8; 2] });
+        Some(RecoveryCopy { recipient: vec![6; 2], smk: vec![7; 2], envelope_key: vec![8; 2], tag: [9; 32] });
     commands.push(Command::Bootstrap(bootstrap));
     commands.push(Command::SetOption(GroupOption::AllowInitToken(true)));
     let more_lines = [
@@ -399,6 +400,7 @@ fn every_command() -> Vec<Command> {
     let address = crate::addresses::tests::address("192.0.2.10", &[2, 1]);
     commands
         .extend([AddressChange::Remove(address.ip), AddressChange::Add(address)].map(Command::ChangeAddress));
+    commands.extend(crate::rotation::tests::samples().map(Command::Rotation));
     commands
 }
 

@@ -143,6 +143,9 @@ pub enum TokenError {
     /// The token does not have the SMK of this generation.
     #[error("the token does not have the storage master key (SMK) {0} of this group: run 'keyraft recover'")]
     NoSmk(Generation),
+    /// A retired SMK is still in the token.
+    #[error("the token still has the storage master key (SMK) {0} after destroying it: check its storage")]
+    SmkNotDestroyed(Generation),
     /// The token has a different SMK of this generation.
     #[error(
         "the token has a storage master key (SMK) {0} that does not belong to this group. It was not \
@@ -204,6 +207,7 @@ impl TokenError {
             | Self::PinLocked
             | Self::NotDestroyed(_)
             | Self::NoSmk(_)
+            | Self::SmkNotDestroyed(_)
             | Self::ForeignSmk(_)
             | Self::Unbound
             | Self::Hangs(_)

@@ -207,7 +207,8 @@ impl TokenInner {
         let candidates: Vec<Handle> = before
             .tagged
             .iter()
-            .filter(|(name, handle)| *name == key.name && is_token_object(handle))
+            // A rewrapped key is the same key, so the generation in its tag does not matter.
+            .filter(|(name, handle)| name.version == key.name.version && is_token_object(handle))
             .map(|(_, handle)| *handle)
             .collect();
         if self.state.profile.residency == Residency::Session && candidates.is_empty() {

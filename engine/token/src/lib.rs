@@ -20,6 +20,7 @@ mod model; // a simulated token
 mod probe; // tests the capabilities of a token
 mod raw; // templates and mechanisms as C structures
 mod recovery_key; // RSA operations outside of the token
+mod rotation; // replaces the SMK
 mod session_object_cache; // keys that are in the token only while applications use them
 mod session_pool; // sessions, and the queue of tasks
 mod slot; // opens and initialises tokens
@@ -45,6 +46,7 @@ pub use error::{TokenError, TokenErrorCause};
 pub use key_check::ecdsa;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use recovery_key::RecoveryKey;
+pub use rotation::GeneratedSmk;
 pub use session_object_cache::UsedKey;
 pub use slot::{finish_initialize, initialize, refuse_existing};
 pub use smk::check_recovery_key;

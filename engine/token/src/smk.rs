@@ -88,7 +88,7 @@ impl TokenInner {
     }
 
     /// The template of the SMK as a token object, or as a session object with at least the same protection.
-    fn smk_template(&self, tag: Option<Tag>) -> Template {
+    pub fn smk_template(&self, tag: Option<Tag>) -> Template {
         let mut template = template::key(SMK, tag.is_some(), true, false)
             .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP);
         template = self.abilities.restrict_unwrapping(template, &[(A::SENSITIVE, true)]);
@@ -111,11 +111,7 @@ impl TokenInner {
         let _exclusive = self.object_lock.write();
         self.check_no_smk(generation)?;
         let mut temporary = TempObjects::new(session);
-        let extractable = template::key(SMK, false, true, true)
-            .usages(ObjectClass::SecretKey, |_| false)
-            .number(A::VALUE_LEN, 32);
-        let generator = Mechanism::plain(SMK.generator());
-        let extractable_smk = temporary.add(session.generate(&generator, &extractable)?);
+        let extractable_smk = temporary.add(generate_extractable_smk(session)?);
         let wrapped = self.wrap_for(session, extractable_smk, &transport.public)?;
         let recovery = recovery.map(|public| self.wrap_for(session, extractable_smk, &public)).transpose()?;
         let token =
@@ -304,11 +300,24 @@ impl TokenInner {
         }
     }
 
-    fn wrap_for(&self, session: &Session, key: Handle, public: &PublicKey) -> Result<Vec<u8>, TokenError> {
+    pub fn wrap_for(
+        &self,
+        session: &Session,
+        key: Handle,
+        public: &PublicKey,
+    ) -> Result<Vec<u8>, TokenError> {
         let mut temporary = TempObjects::new(session);
         let recipient = temporary.add(key_wrap::create_public(session, public, &[A::WRAP])?);
         Ok(session.wrap(&oaep(), recipient, key)?)
     }
+}
+
+/// Generates an SMK as a session object that can be wrapped, and used for nothing else.
+pub(super) fn generate_extractable_smk(session: &Session) -> Result<Handle, TokenError> {
+    let template = template::key(SMK, false, true, true)
+        .usages(ObjectClass::SecretKey, |_| false)
+        .number(A::VALUE_LEN, 32);
+    Ok(session.generate(&Mechanism::plain(SMK.generator()), &template)?)
 }
 
 /// Checks that a key can be an offline recovery key: an RSA SubjectPublicKeyInfo (DER) of 2048 to 4096 bits.
@@ -326,7 +335,7 @@ pub fn check_recovery_key(spki: &[u8]) -> Result<(), TokenError> {
 }
 
 /// Reads an RSA SubjectPublicKeyInfo of at least 2048 bits.
-fn parse_rsa(spki: &[u8]) -> Result<PublicKey, TokenError> {
+pub(super) fn parse_rsa(spki: &[u8]) -> Result<PublicKey, TokenError> {
     let key = PublicKey::parse(spki);
     match key.as_ref().map(PublicKey::algorithm) {
         Some(weak) if weak.is_weak() => {

@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 /// last handle is dropped, which waits up to [`limits::CLOSE_GRACE`] for its threads.
 #[derive(Clone)]
 pub struct Token {
-    workers: Arc<WorkerPool>,
+    pub(super) workers: Arc<WorkerPool>,
 }
 
 impl Token {
@@ -83,7 +83,7 @@ impl Token {
         }
     }
 
-    async fn with_session<T: Send + 'static>(
+    pub(super) async fn with_session<T: Send + 'static>(
         &self,
         kind: Work,
         work: impl FnOnce(&TokenInner, &Session) -> Result<T, TokenError> + Send + 'static,

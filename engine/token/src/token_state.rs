@@ -68,6 +68,8 @@ pub(super) struct Index {
     pub found: BTreeMap<Tag, Vec<Handle>>,
     pub keys: HashMap<ObjectId, Copies>,
     pub smks: BTreeMap<Generation, Smk>,
+    /// The session copies of retired SMKs.
+    pub retired_smks: BTreeMap<Generation, Handle>,
     pub transport: Option<MemberKey>,
     pub unlock: Option<MemberKey>,
     pub cached_objects: SessionObjectCache,
@@ -189,7 +191,8 @@ impl TokenInner {
     /// The handle for wrapping and unwrapping.
     pub fn smk(&self, generation: Generation) -> Result<Handle, TokenError> {
         let index = self.state.index.lock();
-        index.smks.get(&generation).map(Smk::usable).ok_or(TokenError::NoSmk(generation))
+        let retired = || index.retired_smks.get(&generation).copied();
+        index.smks.get(&generation).map(Smk::usable).or_else(retired).ok_or(TokenError::NoSmk(generation))
     }
 
     /// Executes a health check. The caller holds the lock.

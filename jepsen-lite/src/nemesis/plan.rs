@@ -65,6 +65,8 @@ faults! {
     Membership = "membership",
     /// The member takes a snapshot and purges its log.
     Snapshot = "snapshot",
+    /// The SMK is rotated, and again just before every fault that starts in the meantime.
+    Rotation = "rotation",
 }
 
 /// The effect of a fault on the affected members.
@@ -146,6 +148,7 @@ impl Fault {
             | Self::TokenSlow
             | Self::TokenHung
             | Self::TokenLying
+            | Self::Rotation
             | Self::Snapshot => Effect::Available,
         }
     }
@@ -191,7 +194,7 @@ impl Fault {
             }
             (Self::DiskFull, _) => &[FaultTarget::One],
             (Self::Membership, _) => &[FaultTarget::One, FaultTarget::Primary],
-            (Self::Snapshot, _) => &[FaultTarget::All],
+            (Self::Snapshot | Self::Rotation, _) => &[FaultTarget::All],
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::nemesis::{AppliedFault, Fault};
 use crate::rng::Rng;
 use keyraft_core::clock::Clock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// The faults that are available with real members.
 pub const FAULTS: &[Fault] = &[
@@ -29,6 +30,7 @@ pub const FAULTS: &[Fault] = &[
     Fault::TokenLying,
     Fault::Membership,
     Fault::Snapshot,
+    Fault::Rotation,
 ];
 
 /// CKR_DEVICE_REMOVED.
@@ -68,6 +70,16 @@ impl FaultInjector<'_> {
         active: &[AppliedFault],
         rng: &mut Rng,
     ) -> Result<(), String> {
+        if active.iter().any(|applied| applied.fault == Fault::Rotation) {
+            let member = self.observer.primary().unwrap_or(0);
+            match self.cluster.run_keyraft(member, &["--deadline", "5", "smk", "rotate"], self.stop) {
+                Err(why) if active.len() == 1 => {
+                    return Err(describe_failure("started", applied, member, &why));
+                }
+                // During other faults, it may not start.
+                _ => std::thread::sleep(Duration::from_millis(rng.below(limits::ROTATION_LEAD_MS))),
+            }
+        }
         self.cluster
             .set_cut_links(active.iter().flat_map(|applied| applied.cut_links.iter().copied()).collect());
         if applied.fault == Fault::Snapshot {
@@ -94,7 +106,7 @@ impl FaultInjector<'_> {
         match fault {
             Fault::Kill => cluster.kill(member),
             Fault::Pause => cluster.pause(member, true)?,
-            Fault::Partition | Fault::Snapshot => {}
+            Fault::Partition | Fault::Snapshot | Fault::Rotation => {}
             Fault::Loss => {
                 let loss = 5 + rng.below(20);
                 change_links(&|quality| quality.loss = loss);
@@ -190,7 +202,7 @@ impl FaultInjector<'_> {
         let cluster = &mut *self.cluster;
         let change_links = |change: &dyn Fn(&mut LinkQuality)| cluster.change_link_quality(member, change);
         match fault {
-            Fault::Kill | Fault::Partition | Fault::Snapshot => {}
+            Fault::Kill | Fault::Partition | Fault::Snapshot | Fault::Rotation => {}
             Fault::Pause => cluster.pause(member, false)?,
             Fault::Loss => change_links(&|quality| quality.loss = 0),
             Fault::Duplicate => change_links(&|quality| quality.duplicate = 0),

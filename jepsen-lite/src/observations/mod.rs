@@ -139,6 +139,9 @@ pub fn check_recovered(
             "member {index} sees {in_sync} of {members} in sync, {pending} pending, primary {primary:?}"
         ));
     }
+    if status.smk.is_rotating() {
+        return Err(format!("member {index} sees an unfinished rotation: {:?}", status.smk));
+    }
     if status.applied < criteria.min_applied {
         return Err(format!(
             "member {index} is behind: at {}, and another at {}",
@@ -294,6 +297,7 @@ mod tests {
             user_pin: false,
             so_pin: false,
             recovery: Vec::new(),
+            smk: Default::default(),
             leader_changes: 0,
             removed: Vec::new(),
         }

@@ -12,8 +12,8 @@ use cryptoki_sys::{
 use keyraft_client::failover::{GroupCallError, GroupClient};
 use keyraft_client::health::CallClass;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, ClientId, LogIndex, Mechanism, ObjectClass,
-    ObjectId, RequestId, SessionObjectId, UseKind,
+    AttributeType as A, AttributeValue as V, Attributes, ClientId, Generation, LogIndex, Mechanism,
+    ObjectClass, ObjectId, RequestId, SessionObjectId, UseKind,
 };
 use keyraft_protocol::{
     Answer, ApiError, Change, ClientRequest, CompareAndSet, CreateMethod, CreatedObject, FailureKind, KeyRef,
@@ -46,6 +46,7 @@ pub struct Application {
     objects: SessionObjects,
     seed: u64,
     seen: LogIndex,
+    generation: Generation,
     ticket: Option<Ticket>,
     client: Option<ClientId>,
     last_sequence: u64,
@@ -60,7 +61,16 @@ fn unexpected_answer() -> GroupCallError {
 impl Application {
     /// Creates an application that sends its requests through `group_client`.
     pub fn new(group_client: GroupClient<NetworkIo>, objects: SessionObjects, seed: u64) -> Self {
-        Self { group_client, objects, seed, seen: LogIndex(0), ticket: None, client: None, last_sequence: 0 }
+        Self {
+            group_client,
+            objects,
+            seed,
+            seen: LogIndex(0),
+            generation: Generation(0),
+            ticket: None,
+            client: None,
+            last_sequence: 0,
+        }
     }
 
     /// Its client of the group.
@@ -128,6 +138,7 @@ impl Application {
     fn slot_answer(&mut self, answer: Answer) -> RequestResult<SlotAnswer> {
         let Answer::Slot(reply) = answer else { return Err(unexpected_answer()) };
         self.seen = self.seen.max(reply.index);
+        self.generation = self.generation.max(reply.generation);
         Ok(reply.answer)
     }
 
@@ -304,12 +315,23 @@ impl Application {
         let Some((name, sealed)) = lock(&self.objects).all.get(&key).cloned() else {
             return Outcome::Absent;
         };
-        let used = match self.encrypt(KeyRef::Session { name, sealed: None }).await {
-            Ok(SlotAnswer::SendSealed(_)) => {
-                self.encrypt(KeyRef::Session { name, sealed: Some(Box::new(sealed)) }).await
-            }
-            used => used,
-        };
+        let mut used = self.encrypt(KeyRef::Session { name, sealed: None }).await;
+        let mut sealed = Box::new(sealed);
+        if sealed.generation < self.generation
+            && let Ok(SlotAnswer::Resealed(new)) =
+                self.request(SlotRequest::Reseal { name, sealed: sealed.clone() }, CallClass::Quick).await
+        {
+            lock(&self.objects).all.entry(key).and_modify(|(_, old)| *old = new.clone());
+            *sealed = new;
+        }
+        if matches!(used, Ok(SlotAnswer::SendSealed(_))) {
+            used = self.encrypt(KeyRef::Session { name, sealed: Some(sealed) }).await;
+        }
+        // The documented limit: it was idle from a rotation until all reachable members had been restarted.
+        if matches!(&used, Err(GroupCallError::Failed(failure)) if failure.message.contains("SMK was retired"))
+        {
+            used = Err(GroupCallError::Unreachable);
+        }
         to_outcome(used.map(|_| CallResult::Done))
     }
 }

@@ -111,6 +111,9 @@ impl<'a> FaultInjector<'a> {
 
     fn begin(&mut self, scheduled: ScheduledFault) -> Result<(), String> {
         let count = self.simulation.machines.len();
+        if scheduled.fault == Fault::Rotation || self.is_affected(0, Fault::Rotation) {
+            self.start_rotation()?;
+        }
         let applied = choose_targets(scheduled, count, self.observer.primary(), &mut self.rng);
         if scheduled.fault == Fault::Membership && !self.removed.is_empty() {
             // Only one member at a time, because a group of two cannot lose any.
@@ -125,6 +128,21 @@ impl<'a> FaultInjector<'a> {
         }
         self.update_links();
         Ok(())
+    }
+
+    /// Starts a rotation, and lets it run up to a random step. During other faults, it may not start.
+    fn start_rotation(&mut self) -> Result<(), String> {
+        let member = self.observer.primary().unwrap_or(0);
+        let lead = self.random_duration((1, limits::ROTATION_LEAD_MS));
+        let status = self.simulation.operator_request(member, ClientRequest::Status, OPERATOR_PAUSE)?;
+        let Ok(Answer::Status(status)) = status else { return Ok(()) };
+        let end = self.simulation.now() + lead;
+        let _ = self.simulation.operator_request(
+            member,
+            ClientRequest::RotateSmk { after: status.smk.current },
+            lead,
+        )?;
+        self.wait(end.saturating_sub(self.simulation.now()))
     }
 
     /// Updates the links for the active faults.
@@ -181,7 +199,7 @@ impl<'a> FaultInjector<'a> {
             Fault::TokenHung => machine.token.set_hung(true),
             Fault::Snapshot => machine.send_command(MemberCommand::Snapshot),
             Fault::Membership => self.remove(member)?,
-            Fault::Partition | Fault::Loss | Fault::Duplicate | Fault::Delay => {}
+            Fault::Partition | Fault::Loss | Fault::Duplicate | Fault::Delay | Fault::Rotation => {}
         }
         Ok(())
     }

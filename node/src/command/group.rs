@@ -140,7 +140,9 @@ pub(super) async fn member(
         Member::List => Ok(output::members(&status(client, limit).await?)),
         Member::Remove { member } => {
             run_change(client, limit, ClientRequest::RemoveMember(*member)).await?;
-            Ok(CommandOutput::done(format!("{member} is removed permanently")))
+            Ok(CommandOutput::done(format!(
+                "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
+            )))
         }
         Member::Priority { member, priority } => {
             let change = ClientRequest::SetPriority { member: *member, priority: *priority };

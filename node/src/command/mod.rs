@@ -16,6 +16,7 @@ mod member_roles; // roles and recovery of members
 mod operator; // operators with a certificate
 pub(crate) mod restore; // `recover --recovery-key`
 mod settings; // `settings push`
+mod smk; // `smk`
 mod streams; // reads and writes files
 
 pub(crate) use key_lookup::with_label;
@@ -34,6 +35,7 @@ pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandO
     match &cli.command {
         Command::Address(command) => addresses::run(client, limit, command).await.map(Some),
         Command::Key(command) => key::run(client, limit, command).await,
+        Command::Smk(command) => smk::run(client, limit, command).await.map(Some),
         Command::Member(command) => group::member(client, limit, command).await.map(Some),
         Command::Client(command) => client::run(client, limit, command).await.map(Some),
         Command::HostConfig(command) => host_config::run(client, limit, command).await.map(Some),

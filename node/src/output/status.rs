@@ -5,7 +5,7 @@ mod service; // which mode, members, addresses and sites serve
 
 use super::addresses::AddressRow;
 use super::member_state::{recovery_text, sync_state};
-use super::{CommandOutput, members, options, printable, table};
+use super::{CommandOutput, members, options, printable, smk, table};
 use crate::time_format::{format_duration, format_utc};
 use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
@@ -301,7 +301,7 @@ fn group_summary(status: &GroupStatus) -> String {
     let primary = status.primary.map_or("none".to_string(), |m| m.to_string());
     format!(
         "group {} '{}', epoch {}, answered by {}\nprimary {primary}, term {}, applied {}, objects {}, \
-         pending changes {}\nuser PIN {}, security officer's PIN {}\nrecovery {}",
+         pending changes {}\nuser PIN {}, security officer's PIN {}\nrecovery {}\n{}",
         status.group,
         printable(&status.label),
         status.epoch,
@@ -312,7 +312,8 @@ fn group_summary(status: &GroupStatus) -> String {
         status.pending,
         set_or_not(status.user_pin),
         set_or_not(status.so_pin),
-        recovery_text(&status.options.auto_recovery)
+        recovery_text(&status.options.auto_recovery),
+        smk::summary(&status.smk)
     )
 }
 
@@ -351,6 +352,7 @@ fn json(
         "options": options(status).json,
         "members": members,
         "recovery": recovery_copies(status),
+        "smk": smk(&status.smk).json,
     })
 }
 

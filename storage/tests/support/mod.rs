@@ -24,8 +24,12 @@ pub fn id(term: u64, index: u64) -> LogId {
 /// An entry that is identified by `tag` and takes about `bytes`.
 pub fn entry(term: u64, index: u64, tag: u64, bytes: usize) -> Entry {
     let client = ClientId { born: LogIndex(0), nonce: 0 };
-    let request =
-        RequestContext { id: RequestId { client, sequence: 1 }, watermark: tag, parameters: [tag as u8; 16] };
+    let request = RequestContext {
+        id: RequestId { client, sequence: 1 },
+        watermark: tag,
+        parameters: [tag as u8; 16],
+        generation: Generation(1),
+    };
     let object = NewObject {
         content: content(tag),
         class: ObjectClass::SecretKey,

@@ -126,7 +126,7 @@ fn application_mechanisms() {
 }
 
 fn keys() -> EnvelopeKeys {
-    let mut keys = EnvelopeKeys::default();
+    let keys = EnvelopeKeys::default();
     keys.insert(GENERATION, EnvelopeKey::from_bytes([4; 32]));
     keys
 }
@@ -167,7 +167,7 @@ fn decrypted_session_objects() {
     let seeds = contents.chain([content()]).map(|content| bytes(&content)).collect();
     fuzz(seeds, |plaintext| {
         let (generation, key) = keys.current().expect("there is a key");
-        let Ok(envelope) = seal_bytes(key, &context, plaintext, [3; 12]) else { return false };
+        let Ok(envelope) = seal_bytes(&key, &context, plaintext, [3; 12]) else { return false };
         let decrypted = sealed::open(&keys, group, name, &Sealed { generation, envelope });
         let Ok(content) = decrypted else { return false };
         let _ = (visible(&content.record), ObjectFlags::of(&content.record));

@@ -10,7 +10,9 @@ use keyraft_core::domain::{
     AddressChange, AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, ObjectClass,
     SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
 };
-use keyraft_core::domain::{Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Server};
+use keyraft_core::domain::{
+    Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Recipient, Server,
+};
 use keyraft_engine::fuzz_api;
 use keyraft_protocol::{
     AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, Answer, ApiError, Callers, Change,
@@ -21,11 +23,28 @@ use keyraft_protocol::{
     Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest, SourceEntry,
     TokenHealth, UseRequest,
 };
-use keyraft_protocol::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
+use keyraft_protocol::{
+    ClientRow, GroupSettings, ManagementRequest, NamedMember, RotationAnswer, RotationRequest,
+};
+
+fn sealed() -> Sealed {
+    Sealed { generation: GENERATION, envelope: envelope() }
+}
+
+fn rotation_requests() -> Vec<Request> {
+    let recipient = Recipient { transport_key: vec![1; 422], unlock_key: vec![2; 422], tag: [3; 32] };
+    let key = content().wrapped.expect("is a key");
+    let of_members = [
+        RotationRequest::Confirm { generation: GENERATION, recipient },
+        RotationRequest::Rewrap { from: GENERATION, to: GENERATION, record: content().record, key },
+        RotationRequest::Reseal { name: SessionObjectId([6; 16]), sealed: sealed() },
+    ];
+    let of_members = of_members.map(|request| Request::Member(MemberRequest::Rotation(Box::new(request))));
+    of_members.into_iter().chain([Request::Client(ClientRequest::RotateSmk { after: GENERATION })]).collect()
+}
 
 fn session() -> KeyRef {
-    let sealed = Sealed { generation: GENERATION, envelope: envelope() };
-    KeyRef::Session { name: SessionObjectId([6; 16]), sealed: Some(Box::new(sealed)) }
+    KeyRef::Session { name: SessionObjectId([6; 16]), sealed: Some(Box::new(sealed())) }
 }
 
 fn create_methods() -> Vec<CreateMethod> {
@@ -58,6 +77,7 @@ fn slot_calls() -> Vec<SlotCall> {
         SlotRequest::Destroy { change, object: OBJECT },
         SlotRequest::Wrap { mechanism: mechanisms().swap_remove(3), wrapping: session(), key: key.clone() },
         SlotRequest::Random { bytes: 70_000 },
+        SlotRequest::Reseal { name: SessionObjectId([6; 16]), sealed: Box::new(sealed()) },
         SlotRequest::ReadAhead { object: OBJECT, next: vec![OBJECT; 3] },
     ];
     requests.extend(create_methods().into_iter().map(|by| SlotRequest::Create {
@@ -95,6 +115,7 @@ fn slot_replies() -> Vec<SlotReply> {
         SlotAnswer::Record(Box::new(content().record)),
         SlotAnswer::Created(vec![created(), created()]),
         SlotAnswer::Output(secret(&[1; 64])),
+        SlotAnswer::Resealed(sealed()),
         SlotAnswer::SendSealed(SessionObjectId([6; 16])),
         SlotAnswer::Records(vec![(OBJECT, content().record), (OBJECT, content().record)]),
     ];
@@ -251,6 +272,7 @@ fn requests() -> Vec<Request> {
     let mut requests: Vec<Request> = client_requests().into_iter().map(Request::Client).collect();
     requests.extend(management_requests().map(Request::Client));
     requests.extend(members.map(Request::Member));
+    requests.extend(rotation_requests());
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
     requests
 }
@@ -353,6 +375,7 @@ fn responses() -> Vec<Response> {
             granted: vec![address().ip],
             is_successor: true,
         })),
+        Response::Member(MemberAnswer::Rotation(RotationAnswer::Resealed(sealed()))),
         Response::Member(MemberAnswer::Failures(vec![(OBJECT, "full".into(), 3)])),
         Response::Member(MemberAnswer::HealthReport(Box::new(health_report()))),
         Response::Member(MemberAnswer::Operations(vec![operation(); 2])),

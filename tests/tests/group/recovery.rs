@@ -18,7 +18,7 @@ use std::fs;
 use std::path::Path;
 
 /// Creates a recovery key, and writes its public and private key. Returns the paths in this order.
-fn new_key(group: &Group, name: &str) -> (String, String) {
+pub(super) fn new_key(group: &Group, name: &str) -> (String, String) {
     let key = PrivateDecryptingKey::generate(KeySize::Rsa3072).expect("creates a key");
     let public: PublicKeyX509Der = key.public_key().as_der().expect("has a public half");
     let private: Pkcs8V1Der = key.as_der().expect("is written");

@@ -101,7 +101,7 @@ impl StoredData {
     }
 
     pub fn envelope_keys(&self) -> EnvelopeKeys {
-        let mut keys = EnvelopeKeys::default();
+        let keys = EnvelopeKeys::default();
         keys.insert(Generation(1), EnvelopeKey::from_bytes(self.envelope_key));
         keys
     }

@@ -36,7 +36,10 @@ impl CallClass {
             | SlotRequest::Read(_)
             | SlotRequest::ReadAhead { .. } => Self::Search,
             SlotRequest::Use { kind: UseKind::Sign | UseKind::Decrypt, .. } => Self::Signing,
-            SlotRequest::Use { .. } | SlotRequest::Wrap { .. } | SlotRequest::Random { .. } => Self::Quick,
+            SlotRequest::Use { .. }
+            | SlotRequest::Wrap { .. }
+            | SlotRequest::Reseal { .. }
+            | SlotRequest::Random { .. } => Self::Quick,
             _ => Self::Slow,
         }
     }

@@ -49,6 +49,8 @@ pub struct RecoveryCopy {
     pub smk: Vec<u8>,
     /// The encrypted envelope key.
     pub envelope_key: Vec<u8>,
+    /// A MAC of `recipient` under that envelope key.
+    pub tag: [u8; 32],
 }
 
 impl fmt::Debug for RecoveryCopy {

@@ -22,6 +22,7 @@ pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
 pub mod pkcs11_names; // names of PKCS#11 constants
 pub mod roles; // the roles of members
+pub mod rotation; // the rotation of the SMK
 pub mod virtual_address; // IP addresses that move between members
 
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
@@ -52,4 +53,5 @@ pub use options::{
     DirectChanges, Distribution, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode, WeakKeys,
 };
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
+pub use rotation::{Recipient, RotationInterval, RotationReason};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

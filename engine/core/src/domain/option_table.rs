@@ -4,6 +4,7 @@ use super::options::{
     DirectChanges, Distribution, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode, WeakKeys,
 };
 use super::roles::AutoRecovery;
+use super::rotation::RotationInterval;
 
 /// The value of an option, as commands show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub enum OptionValue {
     Number(u32),
     /// How members rejoin.
     Recovery(AutoRecovery),
+    /// The time between rotations.
+    Interval(RotationInterval),
 }
 
 /// An option as commands know it.
@@ -152,6 +155,12 @@ pub const OPTIONS: &[OptionInfo] = &[
         },
         value: |options| OptionValue::Flag(options.session_pickup),
     },
+    OptionInfo {
+        name: "smk_rotation",
+        values: "off, or a number of days, hours or seconds: 90d, 12h, 30s",
+        parse: |text| RotationInterval::parse(text).map(GroupOption::SmkRotation),
+        value: |options| OptionValue::Interval(options.smk_rotation),
+    },
 ];
 
 #[cfg(test)]
@@ -174,6 +183,7 @@ mod tests {
             "active-passive",
             "round-robin",
             "true",
+            "90d",
         ];
         assert_eq!(OPTIONS.len(), values.len());
         for (info, text) in OPTIONS.iter().zip(values) {

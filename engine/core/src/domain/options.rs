@@ -1,6 +1,7 @@
 //! The options of a group. The order of the variants is the log format.
 
 use super::roles::AutoRecovery;
+use super::rotation::RotationInterval;
 use crate::limits::UPTIME_MARGIN_MAX_SECONDS;
 use serde::{Deserialize, Serialize};
 
@@ -126,6 +127,8 @@ pub struct Options {
     pub distribution: Distribution,
     /// Members that distribute by source send their tables to the others.
     pub session_pickup: bool,
+    /// See [`RotationInterval`].
+    pub smk_rotation: RotationInterval,
 }
 
 /// An option with its value. The order of the variants is the log format.
@@ -155,6 +158,8 @@ pub enum GroupOption {
     Distribution(Distribution),
     /// See [`Options::session_pickup`].
     SessionPickup(bool),
+    /// See [`RotationInterval`].
+    SmkRotation(RotationInterval),
 }
 
 impl GroupOption {
@@ -191,6 +196,7 @@ impl Options {
             GroupOption::ServiceMode(value) => self.service_mode = value,
             GroupOption::Distribution(value) => self.distribution = value,
             GroupOption::SessionPickup(value) => self.session_pickup = value,
+            GroupOption::SmkRotation(value) => self.smk_rotation = value,
         }
     }
 }

@@ -24,8 +24,8 @@ pub enum RequestFrame<R> {
     /// A request.
     Request(R),
     /// Sent after a member's hello: a MAC that proves on this connection that the member has its envelope
-    /// key.
-    Proof([u8; 32]),
+    /// key, for each of its generations.
+    Proof(Vec<[u8; 32]>),
 }
 
 /// A frame from the accepting side. `R` is a response, owned or borrowed. The order of the variants is the
@@ -43,8 +43,8 @@ pub enum ResponseFrame<R> {
     /// The request with this id is still being processed.
     Working,
     /// Sent after the welcome of a member: a MAC that proves on this connection that the accepting member has
-    /// its envelope key.
-    Proof([u8; 32]),
+    /// its envelope key, for each of its generations.
+    Proof(Vec<[u8; 32]>),
 }
 
 /// Why a frame is invalid. The connection is closed.
@@ -130,11 +130,11 @@ mod tests {
         assert_eq!(**ping, [0, 0, 0, 3, 1, 0, 1]);
         let working = encode(7, &ResponseFrame::<Response>::Working, FRAME_MAX_BYTES).expect("encodes");
         assert_eq!(**working, [0, 0, 0, 3, 1, 7, 4]);
-        let proof =
-            encode(NO_REQUEST, &RequestFrame::<Request>::Proof([7; 32]), FRAME_MAX_BYTES).expect("encodes");
+        let proof = encode(NO_REQUEST, &RequestFrame::<Request>::Proof(vec![[7; 32]]), FRAME_MAX_BYTES)
+            .expect("encodes");
         assert_eq!(**proof, [&[0, 0, 0, 35, 1, 0, 3][..], &[7; 32]].concat());
-        let proof =
-            encode(NO_REQUEST, &ResponseFrame::<Response>::Proof([7; 32]), FRAME_MAX_BYTES).expect("encodes");
+        let proof = encode(NO_REQUEST, &ResponseFrame::<Response>::Proof(vec![[7; 32]]), FRAME_MAX_BYTES)
+            .expect("encodes");
         assert_eq!(**proof, [&[0, 0, 0, 35, 1, 0, 5][..], &[7; 32]].concat());
         let (id, body) = decode::<RequestFrame<Request>>(&frame[HEADER_BYTES..]).expect("decodes");
         assert_eq!(id, 7);

@@ -100,7 +100,12 @@ impl TestGroup {
     }
 
     fn create_object(&mut self, sequence: u64, object: u64) {
-        let request = RequestContext { id: request(sequence), watermark: 0, parameters: [0; 16] };
+        let request = RequestContext {
+            id: request(sequence),
+            watermark: 0,
+            parameters: [0; 16],
+            generation: Generation(1),
+        };
         let content = ContentKey { object: ObjectId(object), version: Version(1), generation: Generation(1) };
         let object = NewObject {
             content,
@@ -361,7 +366,8 @@ fn group_deleting_with_fencing() -> TestGroup {
     for command in group.decide() {
         group.apply(command);
     }
-    let request = RequestContext { id: request(2), watermark: 0, parameters: [1; 16] };
+    let request =
+        RequestContext { id: request(2), watermark: 0, parameters: [1; 16], generation: Generation(1) };
     group.apply(Command::Remove { request, objects: vec![ObjectId(1)] });
     group
 }
@@ -425,7 +431,8 @@ fn deletion_finishes_when_all_in_sync_members_dropped_the_key() {
     for command in group.decide() {
         group.apply(command);
     }
-    let request = RequestContext { id: request(2), watermark: 0, parameters: [1; 16] };
+    let request =
+        RequestContext { id: request(2), watermark: 0, parameters: [1; 16], generation: Generation(1) };
     group.apply(Command::Remove { request, objects: vec![ObjectId(1)] });
     group.receive_report(1, &[(1, ObjectStatus::Dropped)], TokenHealth::Healthy);
     group.receive_report(2, &[], TokenHealth::Healthy);

@@ -56,8 +56,10 @@ impl Core {
                 let record = template::change(record, attributes, caller.role)?;
                 let content = EnvelopeContent { record, wrapped: old.content.wrapped.clone() };
                 let record = Some(visible(&content.record));
+                let generation = self.writable_generation().await?;
+                let content = self.rewrap_content(content, old.generation, generation).await?;
                 // A token finds a session object by its name, so a changed object needs a new name.
-                let key = self.seal_session(self.new_session_name()?, old.generation, content)?;
+                let key = self.seal_session(self.new_session_name()?, generation, content)?;
                 Ok(SlotAnswer::Created(vec![CreatedObject { key, record }]))
             }
         }
@@ -142,13 +144,16 @@ impl Core {
         let command = if differs {
             Command::CompareFailed { request, object, version: name.version }
         } else {
-            let next = ContentKey { version: Version(name.version.0 + 1), ..name };
+            let generation = self.run_until(swap.until, Box::pin(self.writable_generation())).await?;
+            let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
             let content = EnvelopeContent { record, wrapped: old.wrapped };
+            let rewrapped = Box::pin(self.rewrap_content(content, name.generation, generation));
+            let content = self.run_until(swap.until, rewrapped).await?;
             Command::Replace { request, object: self.seal(next, &content, &BTreeMap::new())? }
         };
         match self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1 {
             CommandResult::Request(state) => Ok(Some(state)),
-            CommandResult::Rejected(Rejection::Superseded(_)) => Ok(None),
+            CommandResult::Rejected(Rejection::Superseded(_) | Rejection::StaleGeneration(_)) => Ok(None),
             CommandResult::Rejected(Rejection::NoSuchObject(_)) => {
                 Err(ApiError::pkcs11(CKR_OBJECT_HANDLE_INVALID, "the object was destroyed in the meantime"))
             }

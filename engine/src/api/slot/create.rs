@@ -30,7 +30,7 @@ pub(in crate::api) enum ObjectSource {
     Pair { plan: PairPlan, mechanism: u64 },
     /// The token imports a value.
     Value { plan: KeyPlan, value: Zeroizing<Vec<u8>> },
-    /// No token is involved: an object without a key, or a copy with the same wrapped key.
+    /// An object without a key, or a copy of a key that is wrapped under `generation`.
     Record { generation: Option<Generation>, content: Box<EnvelopeContent> },
     /// The token unwraps it with a key of the application.
     Unwrapped { plan: ImportPlan, mechanism: Mechanism, unwrapping: UsedKey, wrapped: Vec<u8> },
@@ -94,6 +94,8 @@ impl Core {
             self.check_source_exists(by)?;
             return Ok(SlotAnswer::Created(created));
         }
+        // The template may contain a secret, whose MAC a former member must not be able to test.
+        self.writable_generation().await?;
         let context = self.context(change.request, change.watermark, &without_sealed_objects(by))?;
         let ids = match self.repeated(&context)? {
             Some(state) => self.created(self.wait_finished(change.request, state).await?)?,
@@ -137,20 +139,11 @@ impl Core {
         &self,
         source: &ObjectSource,
     ) -> Result<(Generation, Vec<EnvelopeContent>), ApiError> {
-        let newest = self.state.read(|state| state.generation()).ok_or_else(|| {
-            ApiError::new(FailureKind::NotInSync, format!("{} does not know the group's SMK yet", self.me))
-        })?;
-        match source {
-            ObjectSource::Record { generation, content } => {
-                Ok((generation.unwrap_or(newest), vec![EnvelopeContent::clone(content)]))
-            }
-            _ => {
-                let creation =
-                    tokio::time::timeout(limits::GENERATE_ATTEMPT, self.create_on_token(source, newest));
-                let text = format!("the token of {} did not answer in time", self.me);
-                Ok((newest, creation.await.map_err(|_| ApiError::new(FailureKind::TokenFailed, text))??))
-            }
-        }
+        let generation = self.writable_generation().await?;
+        let creation =
+            tokio::time::timeout(limits::GENERATE_ATTEMPT, self.create_on_token(source, generation));
+        let text = format!("the token of {} did not answer in time", self.me);
+        Ok((generation, creation.await.map_err(|_| ApiError::new(FailureKind::TokenFailed, text))??))
     }
 
     /// Creates session objects. Nothing of them is stored here.
@@ -309,11 +302,8 @@ impl Core {
                 Ok(vec![key_content(plan.clone(), created.map_err(token_error)?, Provenance::Imported)])
             }
             ObjectSource::Record { generation: wrapped_under, content } => {
-                if wrapped_under.is_some_and(|wrapped_under| wrapped_under != generation) {
-                    let text = "the original is wrapped under an SMK that is no longer current";
-                    return Err(ApiError::new(FailureKind::Refused, text));
-                }
-                Ok(vec![EnvelopeContent::clone(content)])
+                let from = wrapped_under.unwrap_or(generation);
+                Ok(vec![self.rewrap_content(EnvelopeContent::clone(content), from, generation).await?])
             }
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {
                 let ImportPlan { class, key_type, attributes, .. } = plan;

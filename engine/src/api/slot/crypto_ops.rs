@@ -8,8 +8,7 @@ use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_
 use keyraft_core::domain::{ContentKey, Mechanism, ObjectClass, ObjectId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall, SlotReply,
-    SlotRequest,
+    Answer, ApiError, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
 };
 use keyraft_token::{TokenError, UsedKey};
 use std::sync::Arc;
@@ -51,7 +50,7 @@ impl Core {
             return None;
         }
         match to_slot_result(self.try_use_key_inline(call, key, kind, mechanism, &data.0)) {
-            Ok(answer) => Some(Ok(Answer::Slot(Box::new(SlotReply::new(index, answer))))),
+            Ok(answer) => Some(Ok(Answer::Slot(Box::new(self.slot_reply(index, answer))))),
             // This may require waiting.
             Err(failure) if failure.is_not_found() && self.needs_lease() => None,
             Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.is_doubtful() => {

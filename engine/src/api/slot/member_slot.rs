@@ -21,7 +21,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
-    SlotAnswer, SlotCall, SlotReply, SlotRequest,
+    SlotAnswer, SlotCall, SlotRequest,
 };
 use keyraft_state::command::FIRST_VERSION;
 use keyraft_state::{Phase, State};
@@ -66,7 +66,7 @@ impl Core {
             if is_change(&call.request) { answer.await } else { self.run_until(until, answer).await };
         let answer = answer.map_err(|failure| self.without_retry(failure))?;
         let index = self.state.read(|state| state.applied());
-        Ok(Answer::Slot(Box::new(SlotReply::new(index, answer))))
+        Ok(Answer::Slot(Box::new(self.slot_reply(index, answer))))
     }
 
     /// No other member can execute this, so an error that suggests another member would only lead to retries
@@ -311,11 +311,9 @@ impl Core {
     ) -> Result<MemberObject, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
         let generation: Generation = content.generation;
-        let key = self.local.keys.get(generation).ok_or_else(|| {
-            ApiError::new(FailureKind::NotInSync, format!("{} has no envelope key of {generation}", self.me))
-        })?;
+        let key = self.envelope_key(generation)?;
         let nonce = crate::transport::random_bytes().map_err(|e| internal(&e))?;
-        let envelope = envelope::seal(key, self.group, content, body, nonce).map_err(|e| internal(&e))?;
+        let envelope = envelope::seal(&key, self.group, content, body, nonce).map_err(|e| internal(&e))?;
         Ok(MemberObject { content, envelope, request, adoption: None })
     }
 

@@ -22,7 +22,7 @@ use crate::virtual_slot::sealed::Opened;
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::health::LostMembers;
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, Generation, IsolatedService, MemberId, ObjectId, SessionObjectId,
+    ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, MemberId, ObjectId, SessionObjectId,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -177,7 +177,12 @@ impl Core {
         self.record_caller(call);
         let index = self.state.read(|state| state.applied());
         let may_be_stale = matches!(answer, SlotAnswer::Found { .. }) && !self.has_primary_contact();
-        Ok(Answer::Slot(Box::new(SlotReply { may_be_stale, ..SlotReply::new(index, answer) })))
+        Ok(Answer::Slot(Box::new(SlotReply { may_be_stale, ..self.slot_reply(index, answer) })))
+    }
+
+    /// An answer that is based on the state at an index.
+    fn slot_reply(&self, index: LogIndex, answer: SlotAnswer) -> SlotReply {
+        SlotReply { generation: self.local.keys.newest(), ..SlotReply::new(index, answer) }
     }
 
     /// `until` is the time at which the caller stops waiting.
@@ -212,6 +217,9 @@ impl Core {
                 to_slot_result(self.slot_wrap(mechanism, wrapping, key, caller).await)
             }
             SlotRequest::Random { bytes } => self.slot_random(*bytes).await,
+            SlotRequest::Reseal { name, sealed } => {
+                Box::pin(self.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)
+            }
             SlotRequest::Info
             | SlotRequest::Login { .. }
             | SlotRequest::Renew
@@ -312,13 +320,13 @@ impl Core {
         sealed: Option<&Sealed>,
         code: u64,
     ) -> Result<Arc<Opened>, SlotError> {
-        if let Some(opened) = self.local.session_objects.lock().get(name) {
+        if let Some(opened) = self.local.session_objects.lock().get(name)
+            && self.local.keys.get_even_if_retired(opened.generation).is_some()
+        {
             return Ok(opened);
         }
         let Some(sealed) = sealed else { return Err(SlotError::Unknown(name)) };
-        let content = sealed::open(&self.local.keys, self.group, name, sealed).map_err(|error| {
-            ApiError::pkcs11(code, format!("the session object is not one of this group's: {error}"))
-        })?;
+        let content = self.open_sealed(name, sealed, code)?;
         Ok(self.local.session_objects.lock().keep(name, sealed.generation, content))
     }
 
@@ -330,12 +338,10 @@ impl Core {
         content: EnvelopeContent,
     ) -> Result<KeyRef, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
-        let key = self.local.keys.get(generation).ok_or_else(|| {
-            ApiError::new(FailureKind::NotInSync, format!("{} has no envelope key of {generation}", self.me))
-        })?;
+        let key = self.envelope_key(generation)?;
         let nonce = crate::transport::random_bytes().map_err(|e| internal(&e))?;
         let sealed =
-            sealed::seal((generation, key), self.group, name, &content, nonce).map_err(|e| internal(&e))?;
+            sealed::seal((generation, &key), self.group, name, &content, nonce).map_err(|e| internal(&e))?;
         self.local.session_objects.lock().keep(name, generation, content);
         Ok(KeyRef::Session { name, sealed: Some(Box::new(sealed)) })
     }

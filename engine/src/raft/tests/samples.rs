@@ -87,7 +87,12 @@ pub(super) fn content_key(object: u64) -> ContentKey {
 fn context(kind: u64, object: u64) -> RequestContext {
     // Each kind of request has a client, which sends its requests in the order of object ids.
     let client = ClientId { born: LogIndex(1), nonce: kind };
-    RequestContext { id: RequestId { client, sequence: object }, watermark: object, parameters: [0; 16] }
+    RequestContext {
+        id: RequestId { client, sequence: object },
+        watermark: object,
+        parameters: [0; 16],
+        generation: Generation(1),
+    }
 }
 
 /// Creates an object that exists only as a record, so that no token is needed to finish the creation.

@@ -70,7 +70,7 @@ impl Group {
 
 /// The envelope keys of a member, derived from this byte.
 fn envelope_keys(byte: u8) -> Arc<EnvelopeKeys> {
-    let mut keys = EnvelopeKeys::default();
+    let keys = EnvelopeKeys::default();
     keys.insert(Generation(1), EnvelopeKey::from_bytes([byte; 32]));
     Arc::new(keys)
 }
@@ -191,7 +191,7 @@ impl Member {
         let mut stream = self.connect_tls(tls::mutual(&group.member(CALLER)).expect("config")).await;
         let proofs = TokenProofs::new(&envelope_keys(7), stream.get_ref().1, Side::Caller).expect("proofs");
         send(&mut stream, NO_REQUEST, &RequestFrame::Hello(hello(CALLER))).await;
-        send(&mut stream, NO_REQUEST, &RequestFrame::Proof(proofs.ours)).await;
+        send(&mut stream, NO_REQUEST, &RequestFrame::Proof(proofs.ours.clone())).await;
         assert!(matches!(receive(&mut stream).await, Some((_, ResponseFrame::Welcome(_)))));
         let proof = receive(&mut stream).await;
         assert!(matches!(proof, Some((_, ResponseFrame::Proof(theirs))) if proofs.accept(&theirs)));

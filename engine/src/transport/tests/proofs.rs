@@ -7,7 +7,7 @@ use super::*;
 async fn open_with_proof(
     stream: &mut TlsStream<TcpStream>,
     channel: Channel,
-    proof: Option<[u8; 32]>,
+    proof: Option<Vec<[u8; 32]>>,
 ) -> ResponseFrame<Response> {
     send(stream, NO_REQUEST, &RequestFrame::Hello(Hello { channel, ..hello(CALLER) })).await;
     match proof {

@@ -20,7 +20,12 @@ fn name(text: &str) -> Name {
 fn command(sequence: u64, change: ManagementChange) -> Command {
     let id = RequestId { client: ClientId { born: LogIndex(1), nonce: 7 }, sequence };
     Command::Manage {
-        request: RequestContext { id, watermark: 0, parameters: [0; 16] },
+        request: RequestContext {
+            id,
+            watermark: 0,
+            parameters: [0; 16],
+            generation: keyraft_core::domain::Generation(1),
+        },
         change: Box::new(change),
     }
 }

@@ -46,6 +46,7 @@ fn status_of_a_degraded_group() {
          primary m2, term 3, applied #9, objects 2, pending changes 0\n\
          user PIN set, security officer's PIN not set\n\
          recovery automatic, without limit, every 1 s\n\
+         SMK g1, last rotation never, next not scheduled\n\
          \n\
          MEMBER  NAME  ROLE     MODE     SYNC                      SINCE      TOKEN  OPS/S  PENDING  LAST HEARD  ADDRESS\n\
          m1      a     voter    active   in sync                   4 min ago  works  12.3   2        now         a:1\n\

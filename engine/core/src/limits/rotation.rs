@@ -1,0 +1,19 @@
+//! Limits of the rotation of the SMK.
+
+use std::time::Duration;
+
+/// With this many live generations, only the removal of a member starts another rotation. The rest of
+/// [`GENERATIONS_MAX`](super::GENERATIONS_MAX) is reserved for that, because changes wait for it.
+pub const GENERATIONS_UNFORCED_MAX: usize = 8;
+/// Retired generations that a process keeps in memory for the session objects of applications.
+pub const RETIRED_GENERATIONS_MAX: usize = 8;
+/// Objects that one log entry rewraps.
+pub const REWRAP_BATCH: usize = 64;
+/// A batch is proposed once its envelopes have this length, bytes.
+pub const REWRAP_BATCH_BYTES: usize = 256 * 1024;
+/// The pause after a batch, in which the token and the log only serve applications.
+pub const REWRAP_PAUSE: Duration = Duration::from_millis(10);
+/// The shortest time between two runs of a rotation task that no request waits for.
+pub const ROTATION_TASK_PAUSE: Duration = Duration::from_millis(200);
+/// The longest time between two runs of a rotation task, and its pause after an error.
+pub const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);

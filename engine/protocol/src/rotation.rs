@@ -1,0 +1,82 @@
+//! The rotation of the SMK: its status, and the requests between members.
+
+use super::slot::Sealed;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    AttributeRecord, Generation, MemberId, Recipient, RotationReason, SessionObjectId, WrappedKey,
+};
+use serde::{Deserialize, Serialize};
+
+/// The generations of the SMK, as one member knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SmkStatus {
+    /// The current generation.
+    pub current: Generation,
+    /// True if a former member knows it, so that changes wait for the next one.
+    pub exposed: bool,
+    /// The live generations, oldest first.
+    pub generations: Vec<GenerationStatus>,
+    /// When and why the current generation was installed. None for the first one.
+    pub last: Option<(UnixMillis, RotationReason)>,
+    /// The time of the next scheduled rotation.
+    pub next: Option<UnixMillis>,
+}
+
+impl SmkStatus {
+    /// True until only one generation is left, which no former member knows.
+    pub fn is_rotating(&self) -> bool {
+        self.exposed || self.generations.len() > 1
+    }
+}
+
+/// A live generation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GenerationStatus {
+    /// Its number.
+    pub generation: Generation,
+    /// The objects that are encrypted under it.
+    pub objects: u64,
+    /// The members that have confirmed no newer one.
+    pub members: Vec<MemberId>,
+}
+
+/// A request between members. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum RotationRequest {
+    /// Tells the primary that the sender has a generation on disk.
+    Confirm {
+        /// The generation.
+        generation: Generation,
+        /// The sender's keys for the next one.
+        recipient: Recipient,
+    },
+    /// Rewraps a key that the sender's token cannot rewrap.
+    Rewrap {
+        /// The generation that wraps it now.
+        from: Generation,
+        /// The generation that is to wrap it.
+        to: Generation,
+        /// Its attributes.
+        record: AttributeRecord,
+        /// The key.
+        key: WrappedKey,
+    },
+    /// Reseals a session object of a retired generation that the sender no longer has.
+    Reseal {
+        /// Its name.
+        name: SessionObjectId,
+        /// The object.
+        sealed: Sealed,
+    },
+}
+
+/// The answer to a [`RotationRequest`]. The order of the variants is the wire format.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum RotationAnswer {
+    /// The answer to Confirm.
+    Confirmed,
+    /// The answer to Rewrap.
+    Rewrapped(WrappedKey),
+    /// The answer to Reseal.
+    Resealed(Sealed),
+}

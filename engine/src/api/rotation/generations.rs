@@ -1,0 +1,99 @@
+//! The generations that requests use. A member imports a generation shortly after it has applied its installation.
+
+use crate::api::Core;
+use crate::api::delete::rejection_failure;
+use crate::envelope::{EnvelopeKey, tags};
+use keyraft_core::domain::{Generation, MemberId};
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, FailureKind, GenerationStatus, SmkStatus};
+use keyraft_state::{Rejection, State};
+
+impl Core {
+    /// The envelope key of a generation, also of one that was retired during the request.
+    pub(in crate::api) fn envelope_key(&self, generation: Generation) -> Result<EnvelopeKey, ApiError> {
+        self.local.keys.get_even_if_retired(generation).ok_or_else(|| {
+            let text = format!(
+                "{} does not have generation {generation} of the SMK: see 'keyraft smk status'",
+                self.named(self.me)
+            );
+            ApiError::new(FailureKind::NotInSync, text)
+        })
+    }
+
+    /// The generation for everything new. Waits briefly if it is just being replaced.
+    pub(in crate::api) async fn writable_generation(&self) -> Result<Generation, ApiError> {
+        self.wait_for_generation(State::writable_generation).await
+    }
+
+    /// Waits until `select` finds a generation that this member has imported.
+    pub(super) async fn wait_for_generation(
+        &self,
+        select: impl Fn(&State) -> Option<Generation>,
+    ) -> Result<Generation, ApiError> {
+        let (mut applied, mut imported) = (self.state.applied(), self.local.keys.changes());
+        let deadline = tokio::time::Instant::now() + limits::ATTEMPT;
+        loop {
+            if let Some(generation) =
+                self.state.read(&select).filter(|found| *found <= self.local.keys.newest())
+            {
+                return Ok(generation);
+            }
+            tokio::select! {
+                Ok(()) = applied.changed() => {}
+                Ok(()) = imported.changed() => {}
+                () = tokio::time::sleep_until(deadline) => break,
+            }
+        }
+        let text = format!(
+            "{} waits for a new generation of the SMK: see 'keyraft smk status'",
+            self.named(self.me)
+        );
+        Err(ApiError::new(FailureKind::NotInSync, text))
+    }
+
+    /// The generations that an admission delivers, each with the SMK wrapped by itself.
+    pub(in crate::api) async fn generations_for(
+        &self,
+        member: MemberId,
+    ) -> Result<Vec<(Generation, Vec<u8>)>, ApiError> {
+        // Both come from one state: a member that is removed during its admission must not get the next generation.
+        let state = self.state.read(State::clone);
+        state.member(member).ok_or_else(|| rejection_failure(&Rejection::NoSuchMember(member)))?;
+        self.wait_for_generation(|_| state.generation()).await?;
+        Ok(state.smks().map(|smk| (smk.generation, smk.self_blob.clone())).collect())
+    }
+
+    /// The group's offline recovery key (SubjectPublicKeyInfo), after its MAC was verified.
+    pub(in crate::api) fn recovery_key(&self) -> Result<Option<Vec<u8>>, ApiError> {
+        let newest = self.state.read(|state| state.smks().last().cloned());
+        let Some((generation, Some(copy))) = newest.map(|smk| (smk.generation, smk.recovery)) else {
+            return Ok(None);
+        };
+        if !tags::is_equal(&copy.tag, &tags::recovery_tag(&self.envelope_key(generation)?, &copy.recipient)) {
+            return Err(self.altered_record("the recovery key"));
+        }
+        Ok(Some(copy.recipient))
+    }
+}
+
+/// The generations for `status`.
+pub(in crate::api) fn smk_status(state: &State) -> SmkStatus {
+    let rotation = state.rotation();
+    let generations = state.smks().map(|smk| smk.generation).map(|generation| GenerationStatus {
+        generation,
+        objects: state.contents().filter(|content| content.generation == generation).count() as u64,
+        members: rotation
+            .confirmed
+            .iter()
+            .filter(|(_, newest)| **newest == generation)
+            .map(|(member, _)| *member)
+            .collect(),
+    });
+    SmkStatus {
+        current: state.generation().unwrap_or_default(),
+        exposed: state.generation() != state.writable_generation(),
+        generations: generations.collect(),
+        last: rotation.last,
+        next: state.next_rotation(),
+    }
+}

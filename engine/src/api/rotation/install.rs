@@ -1,0 +1,148 @@
+//! The primary generates the next generation, and encrypts it to the members' tokens and to the recovery key.
+
+use super::internal;
+use crate::api::delete::rejection_failure;
+use crate::api::{Core, failpoints, token_failure};
+use crate::envelope::{EnvelopeKey, tags};
+use crate::transport::random_bytes;
+use keyraft_core::domain::{Generation, MemberId, Recipient, RecoveryCopy, RotationReason};
+use keyraft_core::events::Event;
+use keyraft_protocol::{Answer, ApiError};
+use keyraft_state::{Installation, MemberCopy, Rejection, RotationChange, Smk, State};
+use keyraft_token::GeneratedSmk;
+use std::collections::BTreeMap;
+use tracing::info;
+
+/// A member whose token keys have a valid MAC.
+struct VerifiedRecipient<'a> {
+    member: MemberId,
+    keys: &'a Recipient,
+    /// The envelope key that it has confirmed, which authenticates its copy.
+    shared_key: EnvelopeKey,
+}
+
+impl Core {
+    /// `smk rotate`. Runs at the primary.
+    pub(in crate::api) async fn rotate_smk(&self, after: Generation) -> Result<Answer, ApiError> {
+        let state = self.state.read(State::clone);
+        if state.generation() < Some(after) {
+            return Err(rejection_failure(&Rejection::StaleGeneration(after)));
+        }
+        if state.generation() == Some(after) {
+            self.install_generation(&state, RotationReason::Requested).await?;
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Starts a rotation if a removal or the schedule requires one.
+    pub(super) async fn rotate_if_due(&self) -> Result<(), ApiError> {
+        let now = self.clock.unix();
+        if let Some((reason, state)) =
+            self.state.read(|state| Some((state.rotation_due(now)?, state.clone())))
+        {
+            return self.install_generation(&state, reason).await;
+        }
+        if self
+            .state
+            .read(|state| state.options().smk_rotation.millis().is_some() && state.next_rotation().is_none())
+        {
+            self.propose_rotation(RotationChange::StartSchedule(now)).await?;
+        }
+        Ok(())
+    }
+
+    /// Delivers a generation to a member whose keys were unknown at its installation.
+    pub(super) async fn deliver_missing_copy(&self) -> Result<(), ApiError> {
+        let missing = self.state.read(|state| {
+            let (member, generation) = state.undelivered_generations().next()?;
+            Some((member, state.smks().find(|smk| smk.generation == generation)?.clone(), state.clone()))
+        });
+        let Some((member, smk, state)) = missing else { return Ok(()) };
+        let (generation, recipient) = (smk.generation, self.verify_recipient(&state, member)?);
+        let envelope_key = self.envelope_key(generation)?;
+        let wrapped =
+            self.local.token.wrap_smk_for(generation, &smk.self_blob, &recipient.keys.transport_key).await;
+        let wrapped = wrapped.map_err(|error| token_failure(self.me, &error))?;
+        let copy = Box::new(self.copy_for(&recipient, &smk, wrapped, &envelope_key).await?);
+        self.propose_rotation(RotationChange::Deliver { member, generation, copy }).await
+    }
+
+    /// The primary keeps nothing of the generation. It imports its own copy from the log, like every member.
+    async fn install_generation(&self, state: &State, reason: RotationReason) -> Result<(), ApiError> {
+        let generation = state.next_generation().map_err(|rejection| rejection_failure(&rejection))?;
+        self.wait_for_generation(|_| state.generation()).await?;
+        let mut members = state.required();
+        members.extend(state.rotation().recipients.keys());
+        let recipients = members
+            .into_iter()
+            .map(|member| self.verify_recipient(state, member))
+            .collect::<Result<Vec<_>, _>>()?;
+        let recovery_key = self.recovery_key()?;
+
+        let public_keys = recipients
+            .iter()
+            .map(|recipient| &recipient.keys.transport_key)
+            .chain(&recovery_key)
+            .cloned()
+            .collect();
+        let GeneratedSmk { self_blob, wrapped } = self
+            .local
+            .token
+            .generate_smk(public_keys)
+            .await
+            .map_err(|error| token_failure(self.me, &error))?;
+        let envelope_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
+        let mut smk = Smk { generation, self_blob, recovery: None };
+        if let Some((recipient, wrapped)) = recovery_key.zip(wrapped.last()) {
+            smk.recovery = Some(RecoveryCopy {
+                smk: wrapped.clone(),
+                envelope_key: self.encrypt_envelope_key(&envelope_key, &recipient).await?,
+                tag: tags::recovery_tag(&envelope_key, &recipient),
+                recipient,
+            });
+        }
+        let mut copies = BTreeMap::new();
+        for (recipient, wrapped) in recipients.iter().zip(wrapped) {
+            copies.insert(recipient.member, self.copy_for(recipient, &smk, wrapped, &envelope_key).await?);
+        }
+
+        failpoints::point("rotation.generated").await;
+        let installation = Installation { smk, copies, at: self.clock.unix(), reason };
+        self.propose_rotation(RotationChange::Install(Box::new(installation))).await?;
+        info!(code = Event::GenerationInstalled.code(), %generation, %reason, "the SMK was rotated");
+        Ok(())
+    }
+
+    fn verify_recipient<'a>(
+        &self,
+        state: &'a State,
+        member: MemberId,
+    ) -> Result<VerifiedRecipient<'a>, ApiError> {
+        let registered =
+            state.rotation().recipients.get(&member).zip(state.rotation().confirmed.get(&member));
+        let (keys, confirmed) =
+            registered.ok_or_else(|| rejection_failure(&Rejection::RecipientChanged(member)))?;
+        let shared_key = self.envelope_key(*confirmed)?;
+        let expected = tags::recipient_tag(&shared_key, member, &keys.transport_key, &keys.unlock_key);
+        if !tags::is_equal(&keys.tag, &expected) {
+            return Err(self.altered_record(&format!("the record with the token keys of {member}")));
+        }
+        Ok(VerifiedRecipient { member, keys, shared_key })
+    }
+
+    async fn copy_for(
+        &self,
+        recipient: &VerifiedRecipient<'_>,
+        of: &Smk,
+        smk: Vec<u8>,
+        envelope_key: &EnvelopeKey,
+    ) -> Result<MemberCopy, ApiError> {
+        let envelope_key = self.encrypt_envelope_key(envelope_key, &recipient.keys.unlock_key).await?;
+        let tag = tags::copy_tag(&recipient.shared_key, of, &smk, &envelope_key);
+        Ok(MemberCopy { recipient_tag: recipient.keys.tag, smk, envelope_key, tag })
+    }
+
+    async fn encrypt_envelope_key(&self, key: &EnvelopeKey, to: &[u8]) -> Result<Vec<u8>, ApiError> {
+        self.local.token.encrypt_to(to, key.expose()).await.map_err(|error| token_failure(self.me, &error))
+    }
+}

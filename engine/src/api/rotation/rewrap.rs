@@ -1,0 +1,117 @@
+//! Moves objects to the current generation, and retires the generations that nothing needs afterwards.
+
+use super::{internal, unexpected_answer};
+use crate::api::{Core, failpoints, token_failure};
+use crate::envelope;
+use crate::transport::random_bytes;
+use keyraft_core::domain::{
+    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, WrapAlgorithm, WrappedKey,
+};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, RotationAnswer, RotationRequest};
+use keyraft_state::{RotationChange, State};
+use tracing::info;
+
+/// The key of an object, if the SMK protects it.
+pub(super) fn smk_wrapped_key(content: &EnvelopeContent) -> Option<&WrappedKey> {
+    content.wrapped.as_ref().filter(|key| key.algorithm != WrapAlgorithm::InEnvelope)
+}
+
+impl Core {
+    /// The same content with its key wrapped under generation `to`, by any member whose token can do that.
+    pub(in crate::api) async fn rewrap_content(
+        &self,
+        content: EnvelopeContent,
+        from: Generation,
+        to: Generation,
+    ) -> Result<EnvelopeContent, ApiError> {
+        let Some(key) = smk_wrapped_key(&content).filter(|_| from != to).cloned() else { return Ok(content) };
+        let request = RotationRequest::Rewrap { from, to, record: content.record.clone(), key };
+        match Box::pin(self.ask_any_member(request)).await? {
+            RotationAnswer::Rewrapped(key) => Ok(EnvelopeContent { wrapped: Some(key), ..content }),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    pub(super) async fn rewrap_here(
+        &self,
+        from: Generation,
+        to: Generation,
+        record: &AttributeRecord,
+        key: &WrappedKey,
+    ) -> Result<WrappedKey, ApiError> {
+        // The token would report a missing SMK as its own failure.
+        self.wait_for_generation(|_| Some(to)).await?;
+        self.envelope_key(from)?;
+        let rewrapped = self.local.token.rewrap(from, self.transfer_mode(to), record, key).await;
+        rewrapped.map_err(|error| token_failure(self.me, &error))
+    }
+
+    /// The envelope of the same version of an object under another generation.
+    pub(super) async fn rewrap_envelope(
+        &self,
+        old: ContentKey,
+        content: EnvelopeContent,
+        generation: Generation,
+    ) -> Result<Envelope, ApiError> {
+        let content = self.rewrap_content(content, old.generation, generation).await?;
+        let (key, nonce) = (self.envelope_key(generation)?, random_bytes().map_err(internal)?);
+        envelope::seal(&key, self.group, ContentKey { generation, ..old }, &content, nonce).map_err(internal)
+    }
+
+    /// Rewraps all objects of older generations. An object that fails does not delay the others.
+    pub(super) async fn rewrap_objects(&self) -> Result<(), ApiError> {
+        let Some((generation, mut remaining)) = self.state.read(objects_to_rewrap) else { return Ok(()) };
+        let mut result = Ok(());
+        while !remaining.is_empty() && self.leads() {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            for _ in 0..limits::REWRAP_BATCH {
+                let Some(old) = remaining.pop_if(|_| bytes < limits::REWRAP_BATCH_BYTES) else { break };
+                if !self.state.read(|state| state.has_content(old)) {
+                    continue;
+                }
+                match async { self.rewrap_envelope(old, self.content(old)?, generation).await }.await {
+                    Ok(envelope) => {
+                        bytes += envelope.sealed.len();
+                        batch.push((ContentKey { generation, ..old }, envelope));
+                    }
+                    Err(failure) => {
+                        let text = format!("no member in sync could rewrap object {}: {failure}", old.object);
+                        result = Err(ApiError::new(failure.kind, text));
+                    }
+                }
+            }
+            if !batch.is_empty() {
+                failpoints::point("rotation.rewrapped").await;
+                self.propose_rotation(RotationChange::Rewrap(batch)).await?;
+                failpoints::point("rotation.batch_committed").await;
+            }
+            tokio::time::sleep(limits::REWRAP_PAUSE).await;
+        }
+        result
+    }
+
+    /// Retires the oldest generation that nothing needs.
+    pub(super) async fn retire_generation(&self) -> Result<(), ApiError> {
+        let unused = self.state.read(|state| {
+            state.smks().map(|smk| smk.generation).find(|generation| state.can_retire(*generation))
+        });
+        let Some(generation) = unused else { return Ok(()) };
+        failpoints::point("rotation.unused").await;
+        self.propose_rotation(RotationChange::Retire(generation)).await?;
+        info!(code = Event::GenerationRetired.code(), %generation, "a generation of the SMK was retired");
+        Ok(())
+    }
+}
+
+/// The current generation, and the objects of older ones. None until all serving members can read the result.
+fn objects_to_rewrap(state: &State) -> Option<(Generation, Vec<ContentKey>)> {
+    let current = state
+        .writable_generation()
+        .filter(|_| state.smks().count() > 1 && state.is_generation_distributed())?;
+    let mut old: Vec<ContentKey> = state.contents().filter(|content| content.generation < current).collect();
+    // The oldest are taken first, from the end, so that generations retire even if the next rotation comes early.
+    old.sort_by_key(|content| std::cmp::Reverse(content.generation));
+    Some((current, old))
+}

@@ -1,0 +1,103 @@
+//! The commands of a rotation.
+
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    ContentKey, Envelope, Generation, MemberId, Recipient, RecoveryCopy, RotationReason,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// A step of a rotation. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RotationChange {
+    /// Makes the next generation the current one.
+    Install(Box<Installation>),
+    /// Adds the copy for a member whose keys were unknown at the installation.
+    Deliver {
+        /// The member.
+        member: MemberId,
+        /// The generation.
+        generation: Generation,
+        /// Its copy.
+        copy: Box<MemberCopy>,
+    },
+    /// A member has a generation in its token and on its disk.
+    Confirm {
+        /// The member.
+        member: MemberId,
+        /// The generation.
+        generation: Generation,
+        /// Its keys for the next one.
+        recipient: Recipient,
+    },
+    /// Replaces envelopes by those of the same versions under the current generation.
+    Rewrap(Vec<(ContentKey, Envelope)>),
+    /// Removes a generation that nothing needs any more.
+    Retire(Generation),
+    /// Starts the schedule of a group that has never rotated.
+    StartSchedule(UnixMillis),
+}
+
+impl fmt::Display for RotationChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Install(new) => write!(f, "Install {} ({})", new.smk.generation, new.reason),
+            Self::Deliver { member, generation, .. } => write!(f, "Deliver {generation} to {member}"),
+            Self::Confirm { member, generation, .. } => write!(f, "Confirm {generation} by {member}"),
+            Self::Rewrap(contents) => write!(f, "Rewrap {}", contents.len()),
+            Self::Retire(generation) => write!(f, "Retire {generation}"),
+            Self::StartSchedule(_) => f.write_str("StartSchedule"),
+        }
+    }
+}
+
+/// A new generation. Nothing in it is encrypted under an older one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Installation {
+    /// The generation.
+    pub smk: Smk,
+    /// A copy for each member whose keys are known.
+    pub copies: BTreeMap<MemberId, MemberCopy>,
+    /// The primary's time.
+    pub at: UnixMillis,
+    /// The reason.
+    pub reason: RotationReason,
+}
+
+/// A generation of the SMK in the replicated state.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Smk {
+    /// Its number.
+    pub generation: Generation,
+    /// The SMK wrapped by itself (RFC 5649, 40 bytes). It is unwrapped during admission and is never an
+    /// application's object.
+    pub self_blob: Vec<u8>,
+    /// SMK and envelope key, encrypted to the offline recovery key, if there is one.
+    pub recovery: Option<RecoveryCopy>,
+}
+
+impl fmt::Debug for Smk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Smk({})", self.generation)
+    }
+}
+
+/// A generation, encrypted to the token of one member (RSA-OAEP).
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberCopy {
+    /// Identifies the keys that it is encrypted to: see [`Recipient::tag`].
+    pub recipient_tag: [u8; 32],
+    /// The SMK, wrapped for the transport key.
+    pub smk: Vec<u8>,
+    /// The envelope key, encrypted to the unlock key.
+    pub envelope_key: Vec<u8>,
+    /// A MAC under a generation that the member already has.
+    pub tag: [u8; 32],
+}
+
+impl fmt::Debug for MemberCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MemberCopy(..)")
+    }
+}

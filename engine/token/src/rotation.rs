@@ -1,0 +1,139 @@
+//! The token's part of a rotation: it generates the next SMK, wraps keys with it, and destroys retired SMKs.
+
+use super::backend::{Handle, Session};
+use super::key_wrap::{self, GeneratedKey};
+use super::smk::{Purpose, generate_extractable_smk, oaep, parse_rsa};
+use super::tag::Tag;
+use super::temp_objects::TempObjects;
+use super::token_state::TokenInner;
+use super::watchdog::Work;
+use super::{Token, TokenError, TransferMode, key_check, template};
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, Generation, WrapAlgorithm, WrappedKey};
+use keyraft_core::key_encoding::PublicKey;
+use keyraft_core::limits;
+use parking_lot::RwLockWriteGuard;
+
+/// An SMK that no token has yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GeneratedSmk {
+    /// The SMK wrapped by itself.
+    pub self_blob: Vec<u8>,
+    /// The SMK wrapped (RSA-OAEP) for each recipient, in order.
+    pub wrapped: Vec<Vec<u8>>,
+}
+
+impl Token {
+    /// Generates an SMK for RSA public keys. Nothing stays in the token, because the group may never install it.
+    ///
+    /// # Errors
+    /// A recipient is not an RSA key, or the token refuses an operation.
+    pub async fn generate_smk(&self, recipients: Vec<Vec<u8>>) -> Result<GeneratedSmk, TokenError> {
+        self.with_session(Work::Write, move |inner, session| inner.generate_smk(session, &recipients)).await
+    }
+
+    /// Wraps a key of generation `from` with another SMK, and verifies the result. The copies of the key that
+    /// operations use are not touched.
+    ///
+    /// # Errors
+    /// The token does not support the key, lacks one of the SMKs, or fails.
+    pub async fn rewrap(
+        &self,
+        from: Generation,
+        to: TransferMode,
+        record: &AttributeRecord,
+        key: &WrappedKey,
+    ) -> Result<WrappedKey, TokenError> {
+        let (record, key) = (record.clone(), key.clone());
+        self.with_session(Work::Write, move |inner, session| {
+            let exclusive = inner.object_lock.write();
+            let result = inner.rewrap(session, from, &to, &record, &key);
+            // Waiting operations come before the next key.
+            RwLockWriteGuard::unlock_fair(exclusive);
+            result
+        })
+        .await
+    }
+
+    /// The generations of the group's SMKs that are token objects, from memory.
+    pub fn stored_smks(&self) -> Vec<Generation> {
+        let index = self.workers.state.index.lock();
+        let unused = index.found.keys().filter_map(|tag| match tag {
+            Tag::Smk(group, generation) if Some(*group) == index.group => Some(*generation),
+            _ => None,
+        });
+        unused.chain(index.smks.keys().copied()).collect()
+    }
+
+    /// Destroys the token object of an SMK. Its session copy stays for the session objects of applications, until
+    /// the token is closed or [`limits::RETIRED_GENERATIONS_MAX`] newer ones are retired.
+    ///
+    /// # Errors
+    /// The token fails, or still has the object.
+    pub async fn retire_smk(&self, generation: Generation) -> Result<(), TokenError> {
+        self.with_session(Work::Write, move |inner, _| inner.retire_smk(generation)).await
+    }
+}
+
+impl TokenInner {
+    fn generate_smk(&self, session: &Session, recipients: &[Vec<u8>]) -> Result<GeneratedSmk, TokenError> {
+        let transport = self.member_key(Purpose::Transport)?;
+        let _exclusive = self.object_lock.write();
+        let mut temporary = TempObjects::new(session);
+        let extractable = temporary.add(generate_extractable_smk(session)?);
+        let own = self.wrap_for(session, extractable, &transport.public)?;
+        let smk = temporary.add(session.unwrap(&oaep(), transport.handle, &own, &self.smk_template(None))?);
+        let self_blob = session.wrap(&self.abilities.rfc5649, smk, extractable)?;
+        let wrapped = recipients.iter().map(|key| self.wrap_for(session, extractable, &parse_rsa(key)?));
+        Ok(GeneratedSmk { self_blob, wrapped: wrapped.collect::<Result<_, _>>()? })
+    }
+
+    /// The caller holds the exclusive lock.
+    fn rewrap(
+        &self,
+        session: &Session,
+        from: Generation,
+        to: &TransferMode,
+        record: &AttributeRecord,
+        wrapped: &WrappedKey,
+    ) -> Result<WrappedKey, TokenError> {
+        let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
+        self.check_supported(algorithm, false)?;
+        let (mechanism, old, new) = (&self.abilities.rfc5649, self.smk(from)?, self.smk(to.generation)?);
+        let extractable = template::key(algorithm, false, true, true)
+            .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
+        let mut temporary = TempObjects::new(session);
+        let key = GeneratedKey {
+            key: temporary.add(session.unwrap(mechanism, old, &wrapped.bytes, &extractable)?),
+            public: PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO)).filter(|_| algorithm.is_pair()),
+        };
+        let bytes =
+            key_wrap::wrap_and_verify(session, (mechanism, new), algorithm, &record.attributes, &key)?;
+        Ok(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes })
+    }
+
+    fn retire_smk(&self, generation: Generation) -> Result<(), TokenError> {
+        let tag = Tag::Smk(self.group()?, generation);
+        let _exclusive = self.object_lock.write();
+        let stored: Vec<Handle> = {
+            let index = self.state.index.lock();
+            let unused = index.found.get(&tag).into_iter().flatten().copied();
+            unused.chain(index.smks.get(&generation).map(|smk| smk.token)).collect()
+        };
+        for handle in stored {
+            if !self.destroy(handle)? {
+                return Err(TokenError::SmkNotDestroyed(generation));
+            }
+        }
+        let mut index = self.state.index.lock();
+        index.found.remove(&tag);
+        let session_copy = index.smks.remove(&generation).and_then(|smk| smk.session_copy);
+        index.retired_smks.extend(session_copy.map(|copy| (generation, copy)));
+        if index.retired_smks.len() > limits::RETIRED_GENERATIONS_MAX
+            && let Some((_, oldest)) = index.retired_smks.pop_first()
+        {
+            drop(index);
+            self.destroy(oldest)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! `smk status`, and the line about the SMK in `status`.
+
+use super::{CommandOutput, table};
+use crate::time_format::format_utc;
+use keyraft_protocol::{GenerationStatus, SmkStatus};
+use serde_json::{Value, json};
+
+/// `smk status`.
+pub fn smk(status: &SmkStatus) -> CommandOutput {
+    let rows = status.generations.iter().map(|row| {
+        vec![row.generation.to_string(), row.objects.to_string(), members(row).join(" "), state(status, row)]
+    });
+    let text =
+        format!("{}\n\n{}", summary(status), table(&["GENERATION", "OBJECTS", "MEMBERS", "STATE"], rows));
+    let generations = status
+        .generations
+        .iter()
+        .map(|row| json!({"generation": row.generation.0, "objects": row.objects, "members": members(row)}));
+    let json = json!({
+        "generation": status.current.0,
+        "rotating": status.is_rotating(),
+        "generations": generations.collect::<Value>(),
+        "last_rotation": status.last.map(|(at, _)| format_utc(at)),
+        "reason": status.last.map(|(_, reason)| reason.to_string()),
+        "next_rotation": status.next.map(format_utc),
+    });
+    CommandOutput { text, json }
+}
+
+/// The current generation, and the dates of the last and the next rotation.
+pub(super) fn summary(status: &SmkStatus) -> String {
+    let progress = if status.is_rotating() { " (rotation in progress)" } else { "" };
+    let last = status.last.map_or("never".into(), |(at, reason)| format!("{} ({reason})", format_utc(at)));
+    let next = status.next.map_or("not scheduled".into(), format_utc);
+    format!("SMK {}{progress}, last rotation {last}, next {next}", status.current)
+}
+
+fn members(row: &GenerationStatus) -> Vec<String> {
+    row.members.iter().map(ToString::to_string).collect()
+}
+
+fn state(status: &SmkStatus, row: &GenerationStatus) -> String {
+    match row.generation == status.current {
+        true if status.exposed => "known to a removed member: changes wait for the next one".into(),
+        true => "current".into(),
+        false if row.objects > 0 => "its objects are being rewrapped".into(),
+        false if row.members.is_empty() => "being retired".into(),
+        false => {
+            format!("waits for {} to import {}, or to be removed", members(row).join(", "), status.current)
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! How calls refer to session objects, and how these follow the rotations of the group's SMK.
+
+use super::{Slot, unexpected_answer};
+use crate::object::{Object, ObjectContent};
+use crate::rv::{Result, debug_log};
+use keyraft_client::health::CallClass;
+use keyraft_client::protocol::{KeyRef, SlotAnswer, SlotRequest};
+
+impl Slot {
+    /// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
+    /// if the member does not have them.
+    pub(super) fn with_key_refs(
+        &self,
+        keys: &[&Object],
+        call: impl Fn(Vec<KeyRef>) -> Result<SlotAnswer>,
+    ) -> Result<SlotAnswer> {
+        let key_refs = |with_sealed| keys.iter().map(|key| key.key_ref(with_sealed)).collect::<Vec<_>>();
+        let answer = call(key_refs(false))?;
+        keys.iter().for_each(|key| self.reseal_if_outdated(key));
+        // The module has no threads. Each call takes one idle object along, so that none of them pauses for all.
+        if let Some(idle) = self.session_objects.next_to_reseal() {
+            self.reseal_if_outdated(&idle);
+        }
+        match answer {
+            SlotAnswer::SendSealed(_) => call(key_refs(true)),
+            answer => Ok(answer),
+        }
+    }
+
+    /// If this fails, the object keeps its old form, which members usually still accept. Its next use tries again.
+    fn reseal_if_outdated(&self, object: &Object) {
+        let Object::Session(object) = object else { return };
+        if !self.session_objects.is_outdated(object) {
+            return;
+        }
+        let ObjectContent { name, sealed, .. } = object.content();
+        let call = self.slot_call(SlotRequest::Reseal { name, sealed: Box::new(sealed) });
+        match self.update_seen_index(self.group.call_once(call, CallClass::Quick)) {
+            Ok(SlotAnswer::Resealed(sealed)) => object.replace_sealed(name, sealed),
+            Ok(_) => debug_log(&unexpected_answer()),
+            Err(error) => debug_log(&error),
+        }
+    }
+}

@@ -1,0 +1,384 @@
+//! The rotation of the SMK: under load, with crashes and absent members, and against attackers.
+
+use super::clients::add_client;
+use super::recovery::new_key;
+use futures::{StreamExt, stream};
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{
+    AttributeType, AttributeValue, ClientId, Curve, Generation, KeyAlgorithm, LogIndex, MemberId, RequestId,
+};
+use keyraft_core::events::Event;
+use keyraft_engine::envelope::{self, EnvelopeKey};
+use keyraft_engine::member::data_dir;
+use keyraft_node::member_client::request;
+use keyraft_protocol::{Answer, ClientRequest, CompareAndSet, SmkStatus};
+use keyraft_state::store::{Checkpoint, Store};
+use keyraft_state::{Installation, MemberCopy, RotationChange, Smk};
+use keyraft_storage::Storage;
+use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::clients::{PIN, Target, module};
+use keyraft_tests::keys::{CreatedKey, check_usable, create, create_at, objects};
+use keyraft_tests::test_application::{TestApplication, client_command, program};
+use keyraft_tests::token::{embedded_objects, open_embedded, softhsm_objects};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use std::fs;
+use std::process::Command;
+
+const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
+const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
+
+async fn new_key_at(group: &Group, at: usize, algorithm: KeyAlgorithm) -> CreatedKey {
+    create_at(&group.members[at].socket, "key", algorithm).await.expect("is created")
+}
+
+/// Waits until exactly these generations are live, and the last one has all objects.
+async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) -> SmkStatus {
+    eventually(async || {
+        let smk = group.status(at).await.smk;
+        let is_rewrapped = smk.generations.iter().rev().skip(1).all(|row| row.objects == 0);
+        let is_equal = smk.generations.iter().map(|row| &row.generation.0).eq(expected);
+        if is_rewrapped && is_equal { Ok(smk) } else { Err(format!("expected {expected:?}: {smk:?}")) }
+    })
+    .await
+}
+
+async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
+    eventually(async || {
+        let is_logged =
+            group.members[at].log().lines().any(|line| line.contains(event.code()) && line.contains(text));
+        is_logged.then_some(()).ok_or(format!("member {at} has not logged {event:?} with '{text}'"))
+    })
+    .await;
+}
+
+/// Uses each key at every running member.
+async fn check_keys(group: &Group, keys: &[CreatedKey]) {
+    let running = || group.members.iter().filter(|member| member.is_running());
+    let ids: Vec<MemberId> = running().map(|member| member.id).collect();
+    for member in running() {
+        for key in keys {
+            check_usable(&member.socket, key, member.id, &ids).await;
+        }
+    }
+}
+
+/// Changes CKA_LABEL from the number `step - 1` to `step`.
+async fn relabel(group: &Group, key: &CreatedKey, step: u64) {
+    let label = |number: u64| AttributeValue::Bytes(number.to_string().into_bytes());
+    let change = CompareAndSet {
+        request: RequestId { client: ClientId { born: LogIndex(1), nonce: 15 }, sequence: step },
+        watermark: step,
+        object: key.token_object(),
+        attribute: AttributeType::LABEL,
+        expected: Some(label(step - 1)),
+        value: label(step),
+        time_left_ms: 0,
+    };
+    let answer =
+        request(&group.members[0].socket, STEP_LIMIT, ClientRequest::CompareAndSet(Box::new(change))).await;
+    assert!(matches!(answer, Ok(Answer::ComparedAndSet(true))), "{answer:?}");
+}
+
+fn number_in(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().expect("is a number"))
+}
+
+/// `make soak` runs this with 10,000 keys and a limit for the pause.
+#[tokio::test(flavor = "multi_thread")]
+async fn rotation_under_load_fails_no_operation() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 3]).await;
+    let dir = add_client(&group).await;
+    let count = number_in("KEYRAFT_ROTATION_KEYS").unwrap_or(150);
+    let relabelled = create_at(&group.members[0].socket, "0", AES).await.expect("is created");
+    {
+        let client = objects(&group.members[0].socket, STEP_LIMIT);
+        let creations = stream::iter(0..count).map(|_| create(&client, "bulk", AES)).buffered(16);
+        creations.for_each(async |created| drop(created.expect("is created"))).await;
+    }
+    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
+    let session = application.login();
+    let key = application.request_ok(&format!("ec {session} token signs"));
+    let idle_key = application.request_ok(&format!("aes {session} session idle"));
+    let encrypt = format!("encrypt {session} {idle_key}");
+    let ciphertext = application.request_ok(&encrypt);
+    application.request_ok(&format!("start-load 4 {key}"));
+    application.request_ok("load-pauses");
+
+    let start = Clock.now();
+    assert_eq!(group.json(0, &["smk", "rotate"]).await["generation"], 2);
+    for step in 1.. {
+        relabel(&group, &relabelled, step).await;
+        let smk = group.status(0).await.smk;
+        if !smk.is_rotating() {
+            break;
+        }
+        assert!(Clock.now() < start + STEP_LIMIT * (1 + count as u32 / 1000), "{smk:?}");
+    }
+    for member in 0..3 {
+        wait_for_event(&group, member, Event::GenerationDestroyed, "g1").await;
+    }
+    let (pauses, report) = (application.request_ok("load-pauses"), application.request_ok("stop-load"));
+    println!(
+        "{count} keys in {:?}; longest pause of uses, changes: {pauses} ms; uses, changes, failures: {report}",
+        Clock.now() - start
+    );
+    let numbers = |text: &str| text.split(' ').map_while(|word| word.parse().ok()).collect::<Vec<u64>>();
+    assert!(matches!(numbers(&report)[..], [uses, _, 0] if uses > 0), "{report}");
+    assert!(number_in("KEYRAFT_ROTATION_PAUSE_MS").is_none_or(|limit| numbers(&pauses)[0] <= limit));
+
+    // After this, no member has the first generation even in memory.
+    (0..3).for_each(|member| group.kill(member));
+    (0..3).for_each(|member| group.spawn(member));
+    group.wait_in_sync().await;
+    check_keys(&group, &[relabelled]).await;
+    assert_eq!(application.request_ok(&encrypt), ciphertext, "the session key was not resealed");
+}
+
+/// In the order in which a rotation reaches them, so that one rotation is interrupted at all of them.
+const STEPS: [&str; 9] = [
+    "generated",
+    "installed",
+    "imported",
+    "saved",
+    "rewrapped",
+    "batch_committed",
+    "unused",
+    "retired",
+    "forgotten",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotation_continues_after_a_kill_at_every_step() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded, SoftHsm, Embedded, Embedded]);
+    let pauses = group.path("pauses");
+    fs::create_dir(&pauses).expect("is created");
+    group.environment.push(("KEYRAFT_PAUSE_DIR".into(), pauses.display().to_string()));
+    group.create_group().await;
+    let mut keys = Vec::new();
+    for algorithm in [AES, P256, KeyAlgorithm::Rsa { bits: 2048 }, KeyAlgorithm::GenericSecret { bytes: 32 }]
+    {
+        keys.push(new_key_at(&group, 0, algorithm).await);
+    }
+    for step in STEPS {
+        fs::write(pauses.join(format!("rotation.{step}")), "").expect("requests the pause");
+    }
+    group.stop(3).await;
+    group.json(0, &["member", "remove", "m4"]).await;
+    for step in STEPS {
+        let reached = pauses.join(format!("rotation.{step}.reached"));
+        eventually(async || reached.exists().then_some(()).ok_or(format!("'{step}' is not reached"))).await;
+        (0..3).for_each(|member| group.kill(member));
+        fs::remove_file(pauses.join(format!("rotation.{step}"))).expect("ends the pause");
+        (0..3).for_each(|member| group.spawn(member));
+    }
+    group.wait_count_in_sync(3).await;
+    wait_for_generations(&group, 0, &[2]).await;
+    check_keys(&group, &keys).await;
+
+    let id = group.status(0).await.group;
+    for member in 0..3 {
+        wait_for_event(&group, member, Event::GenerationDestroyed, "g1").await;
+    }
+    for member in 0..3 {
+        group.kill(member);
+        let identity = data_dir::load(&group.members[member].data()).expect("is read");
+        assert!(identity.generations.iter().map(|row| row.generation).eq([Generation(2)]));
+    }
+    assert_eq!(embedded_objects(&group.members[0], id).await.smks, [Generation(2)]);
+    let tags: Vec<String> = softhsm_objects(&group.members[1]).into_iter().map(|object| object.id).collect();
+    let count = |end| tags.iter().filter(|tag| tag.ends_with(end)).count();
+    assert_eq!((count("smk.1"), count("smk.2")), (0, 1), "{tags:?}");
+    assert_eq!(count(".1.1"), keys.len(), "keys were imported again: {tags:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn absent_members_delay_retirement_and_catch_up() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[SoftHsm, Embedded, Embedded, Embedded]);
+    let late = group.members.pop().expect("is prepared");
+    let (public, private) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    add_client(&group).await;
+    let config = group.path("members.toml");
+    Target::group_as("members", &group, "members.toml", 2..3, "ha_only = false");
+    let own_slot = || {
+        let mut command = Command::new(program());
+        command.arg(module()).args(["test/c", PIN, "commands"]).env("KEYRAFT_CONFIG", &config);
+        let mut application = TestApplication::start(command);
+        (application.login(), application)
+    };
+    let (session, mut application) = own_slot();
+    let own_key = application.request_ok(&format!("aes {session} token own"));
+    let ciphertext = application.request_ok(&format!("encrypt {session} {own_key}"));
+
+    // The primary's token, SoftHSM 2.6, cannot rewrap the first key.
+    group.json(0, &["option", "set", "partial_keys", "allow"]).await;
+    group.json(0, &["step-down", "--to", "m2"]).await;
+    let partial = new_key_at(&group, 1, KeyAlgorithm::GenericSecret { bytes: 33 }).await;
+    group.json(0, &["step-down", "--to", "m1"]).await;
+    let mut keys = vec![new_key_at(&group, 0, P256).await];
+
+    // One member is away. Another one joins between two rotations, and is started after them.
+    group.kill(2);
+    group.json(1, &["smk", "rotate"]).await;
+    group.members.push(late);
+    let so_pin = group.path("so-pin").display().to_string();
+    let create_token = ["--create-token", "--so-pin-file", &so_pin];
+    let joined = group.join(3, 0, &create_token).await;
+    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.members[3].id = MemberId(4);
+    for _ in 0..2 {
+        group.json(1, &["smk", "rotate"]).await;
+        keys.push(new_key_at(&group, 0, AES).await);
+    }
+    wait_for_generations(&group, 0, &[1, 2, 4]).await;
+    let text = group.run(0, &["smk", "status"]).await.stdout;
+    assert!(text.contains("waits for m3 to import g4"), "{text}");
+    check_keys(&group, &keys).await;
+    group.start(3).await;
+    wait_for_generations(&group, 0, &[1, 4]).await;
+    group.start(2).await;
+    wait_for_generations(&group, 0, &[4]).await;
+    wait_for_event(&group, 2, Event::GenerationDestroyed, "g1").await;
+
+    // Its token is lost, and replaced during the next rotation.
+    group.stop(2).await;
+    group.json(1, &["smk", "rotate"]).await;
+    fs::remove_dir_all(group.members[2].token(Embedded)).expect("the token is lost");
+    group.json(2, &[&["recover"][..], &create_token].concat()).await;
+    group.start(2).await;
+    wait_for_generations(&group, 0, &[5]).await;
+    group.wait_in_sync().await;
+    check_keys(&group, &keys).await;
+    check_usable(&group.members[2].socket, &partial, MemberId(3), &[MemberId(2)]).await;
+    let (session, mut application) = own_slot();
+    assert_eq!(application.request_ok(&format!("encrypt {session} {own_key}")), ciphertext);
+
+    // All tokens are lost during a rotation. The restored group rotates again, and then on its schedule.
+    group.kill(3);
+    group.json(1, &["smk", "rotate"]).await;
+    (0..3).for_each(|member| group.kill(member));
+    fs::remove_dir_all(group.members[1].token(Embedded)).expect("the token is lost");
+    group.json(1, &[&["recover", "--recovery-key", &private][..], &create_token].concat()).await;
+    group.start(1).await;
+    wait_for_generations(&group, 1, &[7]).await;
+    check_keys(&group, &keys).await;
+    group.json(1, &["option", "set", "smk_rotation", "90d"]).await;
+    let smk = group.status(1).await.smk;
+    assert_eq!(smk.next.map(|at| at.0), smk.last.map(|(at, _)| at.0 + 90 * 86_400_000));
+    group.json(1, &["option", "set", "smk_rotation", "1s"]).await;
+    wait_for_event(&group, 1, Event::GenerationInstalled, "scheduled").await;
+}
+
+/// The store of a stopped member, with the checkpoint that it wrote when it destroyed a generation.
+fn open_store(group: &Group, member: usize) -> (Storage, Checkpoint) {
+    let storage = Storage::open(&group.members[member].data()).expect("opens");
+    let checkpoint = storage.store.load_checkpoint().expect("is read").expect("exists");
+    (storage, checkpoint)
+}
+
+/// How many objects in a store the token and the identity of a stopped member decrypt.
+async fn readable_objects(group: &Group, reader: usize, storage: &Storage, checkpoint: &Checkpoint) -> usize {
+    let identity = data_dir::load(&group.members[reader].data()).expect("is read");
+    let token = open_embedded(&group.members[reader], identity.group).await;
+    let mut count = 0;
+    for row in &identity.generations {
+        let key = token.decrypt(&row.locked_envelope_key).await.expect("is its own");
+        let key = EnvelopeKey::from_bytes(key.as_slice().try_into().expect("has 32 bytes"));
+        for name in checkpoint.state.contents() {
+            let sealed = storage.store.content(name).expect("is read").expect("exists");
+            count += usize::from(envelope::open(&key, identity.group, name, &sealed).is_ok());
+        }
+    }
+    token.close().await;
+    count
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_member_reads_nothing_new_with_its_token_and_store() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 3]).await;
+    let old = new_key_at(&group, 0, AES).await;
+    group.json(0, &["step-down", "--to", "m1"]).await;
+    // It keeps running, and receives whatever the others still send.
+    group.json(0, &["member", "remove", "m3"]).await;
+    let new = new_key_at(&group, 0, AES).await;
+    wait_for_generations(&group, 0, &[2]).await;
+    group.kill(2);
+    group.start(2).await;
+    wait_for_event(&group, 0, Event::RemovedMemberRuns, "m3").await;
+    group.kill(2);
+    assert_eq!(group.status(0).await.members.len(), 2);
+    check_keys(&group, &[old, new]).await;
+
+    // It obtains a copy of another member's store.
+    wait_for_event(&group, 0, Event::GenerationDestroyed, "g1").await;
+    let id = group.status(0).await.group;
+    group.stop(0).await;
+    let (storage, checkpoint) = open_store(&group, 0);
+    assert_ne!(readable_objects(&group, 0, &storage, &checkpoint).await, 0);
+    assert_eq!(readable_objects(&group, 2, &storage, &checkpoint).await, 0);
+    assert_eq!(embedded_objects(&group.members[2], id).await.smks, [Generation(1)]);
+}
+
+/// The same checkpoint, with one bit changed in the middle of every occurrence of these bytes.
+fn altered(checkpoint: &Checkpoint, part: &[u8]) -> Checkpoint {
+    let mut bytes = keyraft_core::codec::encode(checkpoint).expect("encodes");
+    while let Some(at) = bytes.windows(part.len()).position(|window| window == part) {
+        bytes[at + part.len() / 2] ^= 1;
+    }
+    keyraft_core::codec::decode(&bytes, bytes.len()).expect("decodes")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edited_store_neither_redirects_nor_plants_a_generation() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded]);
+    let (public, _) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    assert_eq!(group.json(0, &["--deadline", "50", "smk", "rotate", "--wait"]).await["rotating"], false);
+    wait_for_event(&group, 0, Event::GenerationDestroyed, "g1").await;
+    group.stop(0).await;
+    let (_, intact) = open_store(&group, 0);
+    let recipient = &intact.state.rotation().recipients[&MemberId(1)];
+    let smk = intact.state.smks().next().expect("has one");
+
+    let mut planted = intact.clone();
+    let copy = MemberCopy {
+        recipient_tag: recipient.tag,
+        smk: vec![1; 384],
+        envelope_key: vec![1; 384],
+        tag: [0; 32],
+    };
+    let (at, reason) = intact.state.rotation().last.expect("has rotated");
+    let installation = Installation {
+        smk: Smk { generation: Generation(3), ..smk.clone() },
+        copies: [(MemberId(1), copy)].into(),
+        at,
+        reason,
+    };
+    planted.state.apply(
+        LogIndex(intact.state.applied().0 + 1),
+        keyraft_state::Command::Rotation(RotationChange::Install(Box::new(installation))),
+    );
+
+    for (checkpoint, what) in [
+        (altered(&intact, &recipient.unlock_key), "token keys of m1"),
+        (altered(&intact, &smk.recovery.as_ref().expect("has one").recipient), "the recovery key"),
+        (planted, "generation g3"),
+    ] {
+        open_store(&group, 0).0.store.save_checkpoint(&checkpoint).expect("is written");
+        group.start(0).await;
+        if checkpoint.state.generation() == intact.state.generation() {
+            let refused = group.run(0, &["smk", "rotate"]).await;
+            assert!(refused.stderr.contains("was altered"), "{}", refused.text());
+            assert_eq!(group.status(0).await.smk.current, Generation(2));
+        }
+        wait_for_event(&group, 0, Event::RotationRecordAltered, what).await;
+        group.kill(0);
+    }
+    let id = intact.state.group().expect("exists").id;
+    assert_eq!(embedded_objects(&group.members[0], id).await.smks, [Generation(2)]);
+}
