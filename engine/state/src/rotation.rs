@@ -95,7 +95,7 @@ impl State {
             && !self.uses_generation(generation)
     }
 
-    /// The number of the generation that can be installed now.
+    /// The lowest number of a generation that can be installed now.
     ///
     /// # Errors
     /// [`Rejection::TooManyGenerations`] until old ones are retired.
@@ -177,7 +177,7 @@ impl State {
     fn install_generation(&mut self, installation: Installation) -> Applied {
         let Installation { smk, copies, at, reason } = installation;
         let generation = smk.generation;
-        if generation != self.next_generation()? {
+        if generation < self.next_generation()? {
             return Err(Rejection::StaleGeneration(generation));
         }
         check_lengths([&smk.self_blob])?;

@@ -132,10 +132,10 @@ mod tests {
         assert_eq!(**working, [0, 0, 0, 3, 1, 7, 4]);
         let proof = encode(NO_REQUEST, &RequestFrame::<Request>::Proof(vec![[7; 32]]), FRAME_MAX_BYTES)
             .expect("encodes");
-        assert_eq!(**proof, [&[0, 0, 0, 35, 1, 0, 3][..], &[7; 32]].concat());
+        assert_eq!(**proof, [&[0, 0, 0, 36, 1, 0, 3, 1][..], &[7; 32]].concat());
         let proof = encode(NO_REQUEST, &ResponseFrame::<Response>::Proof(vec![[7; 32]]), FRAME_MAX_BYTES)
             .expect("encodes");
-        assert_eq!(**proof, [&[0, 0, 0, 35, 1, 0, 5][..], &[7; 32]].concat());
+        assert_eq!(**proof, [&[0, 0, 0, 36, 1, 0, 5, 1][..], &[7; 32]].concat());
         let (id, body) = decode::<RequestFrame<Request>>(&frame[HEADER_BYTES..]).expect("decodes");
         assert_eq!(id, 7);
         assert!(matches!(body, RequestFrame::Request(Request::Client(ClientRequest::Status))));

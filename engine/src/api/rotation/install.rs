@@ -70,6 +70,9 @@ impl Core {
     /// The primary keeps nothing of the generation. It imports its own copy from the log, like every member.
     async fn install_generation(&self, state: &State, reason: RotationReason) -> Result<(), ApiError> {
         let generation = state.next_generation().map_err(|rejection| rejection_failure(&rejection))?;
+        // After a restore, the token may have an SMK that the state does not know. Its number must not be reused.
+        let stored = self.local.token.stored_smks().into_iter().max().unwrap_or_default();
+        let generation = generation.max(Generation(stored.0.saturating_add(1)));
         self.wait_for_generation(|_| state.generation()).await?;
         let mut members = state.required();
         members.extend(state.rotation().recipients.keys());
