@@ -72,6 +72,7 @@ soak: deps-test
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 	KEYRAFT_FUZZ_SECONDS=600 cargo test --package keyraft-tests --test fuzz -- --nocapture
+	KEYRAFT_BACKUP_KEYS=10000 cargo test --package keyraft-tests --test group backup::file_and -- --nocapture
 	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test crash -- --nocapture
 	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --workspace --test commands --test group -- --nocapture
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve

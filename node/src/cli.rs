@@ -1,6 +1,7 @@
 //! The command line.
 
 mod addresses; // `address`
+mod backup; // `backup`
 mod diagnostics; // `explain` and `drill`
 mod force_quorum; // `force-quorum`
 mod host_config; // `host-config`
@@ -13,6 +14,7 @@ mod smk; // `smk`
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
 pub use addresses::{AddressAdd, AddressCommand};
+pub use backup::{BackupCommand, BackupRestore};
 pub use diagnostics::{Drill, Explain};
 pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
@@ -177,6 +179,9 @@ pub enum Command {
     /// Use this member's token again after it was repaired or replaced. With the offline recovery key,
     /// restore a group that has lost all of its tokens
     Recover(Recover),
+    /// Write a backup of the group, or create a group from one
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Start a new cluster with this member alone after a majority of the members is permanently lost. The
     /// member must be stopped
     ForceQuorum(ForceQuorum),

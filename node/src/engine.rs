@@ -471,6 +471,7 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::ClusterEpoch { .. }
         | StartError::NotInGroup
         | StartError::NoOtherMember(_)
+        | StartError::Backup(_)
         | StartError::NoRecoveryKey
         | StartError::OtherRecoveryKey
         | StartError::OtherMembersRunning(_)

@@ -85,6 +85,8 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Created(_) => "a creation",
         Answer::Objects { .. } => "objects",
         Answer::Used { .. } => "a use",
+        Answer::Backup(_) => "a backup",
+        Answer::KeyAdoption(_) => "an adoption",
         Answer::Coverage { .. } => "coverage",
         Answer::Invitation(_) => "an invitation",
         Answer::Addresses(_) => "virtual addresses",

@@ -2,6 +2,7 @@
 
 mod addresses; // `address list`
 mod host_config; // `host-config` and `settings push`
+mod key_adoption; // `key adopt`
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
 mod smk; // `smk status`
@@ -9,6 +10,7 @@ mod status; // `status`
 
 pub use addresses::{AddressRow, addresses};
 pub use host_config::{host_config, host_configs, settings_push};
+pub use key_adoption::adopted;
 pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
 pub use smk::smk;

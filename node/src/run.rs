@@ -1,6 +1,9 @@
 //! Parses the command line, executes the command, and returns the exit code.
 
-use crate::cli::{Cli, ClientCommand, Command, ConfigCommand, CreateToken, GroupPins, Init, Join};
+use crate::cli::{
+    BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken, GroupPins, Init,
+    Join, Key,
+};
 use crate::config::{self, Config, LogSection};
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
 use crate::exit::{CommandError, Exit};
@@ -75,6 +78,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Client(ClientCommand::Config { sockets }) => client_config(cli, sockets),
         Command::Init(options) => init(cli, options),
         Command::Join(options) => join(cli, options),
+        Command::Backup(BackupCommand::Restore(options)) => restore_backup(cli, options),
         Command::Check if !is_member_running(cli)? => check(cli),
         Command::Recover(options) if !is_member_running(cli)? => {
             let config = load_stopped_member_config(cli)?;
@@ -127,13 +131,18 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
 fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
     match (&cli.global.operator, &cli.global.via, &cli.command) {
         (None, Some(_), _) => Err(CommandError::usage("--via needs a certificate", "add --operator FOLDER")),
-        (Some(_), _, Command::Init(_) | Command::Join(_) | Command::ForceQuorum(_)) => {
-            Err(CommandError::usage(
-                "this command works on the data directory of a member, not over the network",
-                "run it on the member's machine, without --operator and KEYRAFT_OPERATOR",
-            ))
-        }
-        (Some(_), None, Command::Check | Command::Recover(_)) => {
+        (
+            Some(_),
+            _,
+            Command::Init(_)
+            | Command::Join(_)
+            | Command::ForceQuorum(_)
+            | Command::Backup(BackupCommand::Restore(_)),
+        ) => Err(CommandError::usage(
+            "this command works on the data directory of a member, not over the network",
+            "run it on the member's machine, without --operator and KEYRAFT_OPERATOR",
+        )),
+        (Some(_), None, Command::Check | Command::Recover(_) | Command::Key(Key::Adopt { .. })) => {
             Err(CommandError::usage("this command concerns one member", "name its address with --via"))
         }
         _ => Ok(()),
@@ -340,6 +349,14 @@ fn join(cli: &Cli, options: &Join) -> Result<(), CommandError> {
     let text = format!("joined group {} as {}: start it with 'keyraft serve'", created.group, created.member);
     print(cli, &CommandOutput::line(text, created_member_json(&created)))?;
     engine::clear_attempt(&config)
+}
+
+fn restore_backup(cli: &Cli, options: &BackupRestore) -> Result<(), CommandError> {
+    let config = load_member_config(cli)?;
+    start_quiet_log()?;
+    let so_pin = new_token_so_pin(&options.token)?;
+    let restore = command::backup::restore(&config, options, so_pin.as_ref().map(|pin| pin.as_str()));
+    print(cli, &runtime(true)?.block_on(restore)?)
 }
 
 fn check(cli: &Cli) -> Result<(), CommandError> {

@@ -115,7 +115,10 @@ mod tests {
             write(path, &damaged).expect("writes");
             let error = load(path).expect_err("damaged").to_string();
             assert!(error.contains("damaged") && error.contains("keyraft join"), "{error}");
-            assert!(error.contains("another member's data directory, or with a backup"), "{error}");
+            assert!(
+                error.contains("another member's data directory, or 'keyraft backup restore'"),
+                "{error}"
+            );
         }
         write(path, &bytes[..bytes.len() - 1]).expect("writes");
         assert!(load(path).is_err());

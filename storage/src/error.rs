@@ -67,8 +67,8 @@ pub enum StorageError {
 const REJOIN: &str = "Let this member join as a new one: run 'keyraft member remove mN' on another member, \
                       move the data directory away (keep it, but put the directory 'token' of an embedded \
                       token back), then run 'keyraft join' here. If the tokens of all members are lost, run \
-                      'keyraft recover --recovery-key' with another member's data directory, or with a \
-                      backup of one";
+                      'keyraft recover --recovery-key' with another member's data directory, or \
+                      'keyraft backup restore'";
 
 impl StorageError {
     /// True if the disk has no free space or inode, or the quota is used up. The request can succeed once

@@ -2,6 +2,8 @@
 
 #[path = "group/addresses.rs"]
 mod addresses; // virtual addresses
+#[path = "group/backup.rs"]
+mod backup; // backup files
 #[path = "group/clients.rs"]
 mod clients; // applications on other machines
 #[path = "group/crash.rs"]
@@ -16,6 +18,8 @@ mod full; // full tokens and disks
 mod invalid_input; // invalid input
 #[path = "group/isolation.rs"]
 mod isolation; // members without a quorum
+#[path = "group/key_adoption.rs"]
+mod key_adoption; // keys that a token already holds
 #[path = "group/listener.rs"]
 mod listener; // detecting two holders of an address
 #[path = "group/load_balancer.rs"]
@@ -44,6 +48,8 @@ mod service_modes; // active-passive and distributed
 mod sites; // clusters of members
 #[path = "group/standby.rs"]
 mod standby; // standby members and recovery
+#[path = "group/store_attacks.rs"]
+mod store_attacks; // altered and rolled back stores
 #[path = "group/telemetry.rs"]
 mod telemetry; // diagnostics
 #[path = "group/topology.rs"]

@@ -221,6 +221,16 @@ events! {
     RotationDelayed = "2005";
     /// A public key or a new generation in the store has a wrong MAC, and is not used.
     RotationRecordAltered = "2006";
+
+    // 23: backups, and the adoption of keys
+    /// An operator reads a backup from this member.
+    BackupBegun = "2301";
+    /// This member's store gives no complete backup.
+    BackupFailed = "2302";
+    /// `backup restore` refuses a file.
+    BackupRefused = "2303";
+    /// `key adopt` has examined an object of the token.
+    ForeignObjectExamined = "2304";
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 
 use keyraft_engine::admission::Invitation;
 use keyraft_engine::member::{
-    self, DataDirError, InitGroup, InitReport, JoinReport, MemberConfig, SetupAttempt, StartError, data_dir,
-    setup_attempt,
+    self, DataDirError, InitGroup, InitReport, JoinReport, MemberConfig, RestoreReport, SetupAttempt,
+    StartError, VerifiedBackup, data_dir, setup_attempt,
 };
 use keyraft_storage::{Storage, StorageError};
 use keyraft_token::{ModuleSource, Pin, TokenConfig, finish_initialize, refuse_existing};
@@ -52,6 +52,20 @@ pub async fn create_group(
     prepare(member, new_token, false)?;
     let storage = Storage::open(&member.dir)?;
     Ok(member::init(member, group, storage.log, storage.store).await?)
+}
+
+/// Creates a group from a backup, with this member as its only one. `new_token` creates its token first.
+///
+/// # Errors
+/// Like [`create_group`].
+pub async fn restore_group(
+    member: &MemberConfig,
+    new_token: Option<&NewToken>,
+    backup: VerifiedBackup,
+) -> Result<RestoreReport, SetupError> {
+    prepare(member, new_token, false)?;
+    let storage = Storage::open(&member.dir)?;
+    Ok(backup.restore(member, storage.log, storage.store).await?)
 }
 
 /// Joins a group with this member. `new_token` creates its token first.

@@ -1,6 +1,8 @@
 //! Requests of clients. A client may send them to any member, which forwards them to the right one.
 
+use super::backup::{BackupAnswer, BackupRequest};
 use super::failure::InDoubt;
+use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
 use super::retired::{CreateKey, Deletion, ImportKey, UseRequest};
 use super::retired_requests;
@@ -153,6 +155,10 @@ pub enum ClientRequest {
     },
     /// Like Status, but includes everything that was acknowledged before. Needs a quorum.
     StatusAtReadIndex,
+    /// Reads a backup.
+    Backup(BackupRequest),
+    /// Takes the keys that the member's token already holds into the group.
+    KeyAdoption(KeyAdoptionRequest),
 }
 
 impl ClientRequest {
@@ -190,6 +196,7 @@ impl ClientRequest {
             | Self::StatusAtReadIndex
             | Self::Topology { .. }
             | Self::Coverage { .. }
+            | Self::Backup(_)
             | Self::Synchronize
             | Self::Addresses
             | Self::Check
@@ -210,6 +217,7 @@ impl ClientRequest {
             | Self::AddClient { .. }
             | Self::RemoveClient(_)
             | Self::SetServingRole { .. }
+            | Self::KeyAdoption(_)
             | Self::SetWeight { .. }
             | Self::SetPriority { .. }
             | Self::Adopt(_) => InDoubt::Creation,
@@ -329,6 +337,10 @@ pub enum Answer {
     Callers(super::service::Callers),
     /// The answer to Addresses.
     Addresses(Vec<VirtualAddress>),
+    /// The answer to Backup.
+    Backup(BackupAnswer),
+    /// The answer to KeyAdoption.
+    KeyAdoption(KeyAdoptionAnswer),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -5,10 +5,12 @@
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod addresses; // leases for virtual addresses
+mod backup; // reading a backup
 mod client; // requests of clients
 mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
+mod key_adoption; // `key adopt`
 mod management; // host configurations and operators
 mod member; // requests between members
 mod retired; // requests that are no longer supported
@@ -20,12 +22,14 @@ mod telemetry; // diagnostics
 mod topology; // what applications fetch
 
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
+pub use backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
 pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, CoverageCell, CoverageRow, CoverageState,
     GroupStatus, MemberStatus, ObjectRow,
 };
 pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, JoinAnswer, JoinRequest, Roster, RosterRow};
+pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,

@@ -106,10 +106,10 @@ impl Core {
 
     async fn undo(&self, old: &Arc<LocalChangeList>) -> Result<Vec<String>, ApiError> {
         let mut list = LocalChangeList::clone(old);
-        old.objects().for_each(|local_object| list.discard(local_object.content.object));
+        old.created().for_each(|local_object| list.discard(local_object.content.object));
         old.deleted().for_each(|object| list.restore(object));
         self.save_local_changes(old, list).await?;
-        for local_object in old.objects() {
+        for local_object in old.created() {
             self.forget_member_object(local_object.content).await;
         }
         self.compare_soon();
@@ -138,7 +138,7 @@ impl Core {
 
     async fn adopt_all(&self, old: &LocalChangeList) -> Vec<String> {
         let mut findings = Vec::new();
-        for local_object in old.objects() {
+        for local_object in old.created() {
             if let Err(failure) = self.adopt_object(local_object).await {
                 findings.push(format!(
                     "object {} still exists on this member only: {failure}",
@@ -155,7 +155,7 @@ impl Core {
     }
 
     /// The id of a request that this member makes itself.
-    fn own_request(&self) -> Result<RequestId, ApiError> {
+    pub(super) fn own_request(&self) -> Result<RequestId, ApiError> {
         let nonce = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
         let client =
             ClientId { born: self.state.read(|state| state.applied()), nonce: u64::from_be_bytes(nonce) };

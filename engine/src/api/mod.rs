@@ -5,6 +5,7 @@ mod address_task; // requests and grants leases for virtual addresses
 mod admin; // requests of operators
 mod admission; // admits new members
 mod authorization; // what each kind of client may do
+mod backup; // sends backups
 mod callers; // counts the processes that members serve
 mod create; // creates objects
 mod delete; // deletes objects, and waits until a change is finalized
@@ -15,6 +16,7 @@ mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
 mod fallback; // the result of a request that is tried at several members (pure)
 pub mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
+mod key_adoption; // takes the keys of this member's token into the group
 mod leader_monitor; // metrics and log messages about the primary
 mod leader_transfer; // transfers the leadership to the best candidate
 pub mod lease; // the rules for leases (pure)
@@ -40,6 +42,7 @@ mod topology; // what applications fetch
 
 pub use address_task::{Addresses, hold_addresses};
 pub use admission::{Joins, authority_context};
+pub use backup::OpenBackups;
 pub use distributor::Distributor;
 pub use evict::evict_rolled_back_members;
 pub use failures::{consensus_failure, token_failure};
@@ -115,6 +118,8 @@ pub struct Core {
     pub local_changes: Arc<LocalChanges>,
     /// These changes are made one at a time.
     pub local_changes_lock: tokio::sync::Mutex<()>,
+    /// The backups that are being read.
+    pub backups: Arc<OpenBackups>,
     /// Its virtual addresses, and the leases that it has granted for them.
     pub addresses: Addresses,
     /// Logins in progress.

@@ -112,6 +112,8 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::AddClient { .. } => admin("client add"),
         ClientRequest::RemoveClient(_) => admin("client remove"),
         ClientRequest::Management(request) => admin(request.change_label()?),
+        ClientRequest::Backup(keyraft_protocol::BackupRequest::Begin) => admin("backup create"),
+        ClientRequest::KeyAdoption(_) => admin("key adopt"),
         ClientRequest::Synchronize => admin("synchronize"),
         ClientRequest::Recover => admin("recover"),
         ClientRequest::InviteStandby { .. } => admin("member add-standby"),
@@ -127,6 +129,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         | ClientRequest::StatusAtReadIndex
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
+        | ClientRequest::Backup(_)
         | ClientRequest::Check
         | ClientRequest::Addresses
         | ClientRequest::Clients

@@ -50,6 +50,8 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::StatusAtReadIndex
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
+        | ClientRequest::Backup(_)
+        | ClientRequest::KeyAdoption(_)
         | ClientRequest::Synchronize
         | ClientRequest::Addresses
         | ClientRequest::Recover
@@ -76,6 +78,7 @@ impl Core {
         let request = match request {
             ClientRequest::Slot(call) => return self.slot_anywhere(*call, by).await,
             ClientRequest::Operator(call) => return Box::pin(self.operator_call(*call, by)).await,
+            ClientRequest::KeyAdoption(request) => return Box::pin(self.execute_key_adoption(request)).await,
             ClientRequest::Recover if self.has_left_in_sync_set().await => {
                 ClientRequest::RecoverMember(self.me)
             }
@@ -133,6 +136,10 @@ impl Core {
                 Err(ApiError::new(FailureKind::BadRequest, text))
             }
             ClientRequest::Coverage { after } => self.coverage(after).await,
+            ClientRequest::Backup(request) => Box::pin(self.execute_backup(request)).await,
+            ClientRequest::KeyAdoption(_) => {
+                Err(ApiError::new(FailureKind::BadRequest, "'key adopt' is not forwarded to other members"))
+            }
             ClientRequest::Synchronize => self.synchronize().await,
             ClientRequest::Invite { life_seconds } => self.invite(life_seconds, ServingRole::Active).await,
             ClientRequest::InviteStandby { life_seconds } => {

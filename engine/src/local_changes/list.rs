@@ -1,6 +1,8 @@
 //! The list of changes to a member's own slot, and the ids of its objects. Pure.
 
-use keyraft_core::domain::{ContentKey, Envelope, GroupId, MemberId, ObjectId, RequestId, SessionObjectId};
+use keyraft_core::domain::{
+    ContentKey, Envelope, Fingerprint, GroupId, MemberId, ObjectId, RequestId, SessionObjectId,
+};
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,6 +56,9 @@ pub struct LocalChangeList {
     /// The number of the last object created.
     last: u32,
     objects: BTreeMap<ObjectId, MemberObject>,
+    /// The objects among them that refer to a key that cannot leave the token, with its name. They are not
+    /// changes, so `synchronize` keeps them.
+    references: BTreeMap<ObjectId, Fingerprint>,
     deleted: BTreeSet<ObjectId>,
     /// The most recent deletions, of both kinds.
     recent_deletions: VecDeque<RequestId>,
@@ -67,6 +72,7 @@ impl LocalChangeList {
             member,
             last: 0,
             objects: BTreeMap::new(),
+            references: BTreeMap::new(),
             deleted: BTreeSet::new(),
             recent_deletions: VecDeque::new(),
         }
@@ -89,6 +95,24 @@ impl LocalChangeList {
     /// All objects, by id.
     pub fn objects(&self) -> impl Iterator<Item = &MemberObject> {
         self.objects.values()
+    }
+
+    /// The objects that applications have created.
+    pub fn created(&self) -> impl Iterator<Item = &MemberObject> {
+        self.objects().filter(|entry| !self.references.contains_key(&entry.content.object))
+    }
+
+    /// The other objects: the name of a key in the token, and the envelope that refers to it.
+    pub fn references(&self) -> impl Iterator<Item = (Fingerprint, ContentKey)> {
+        self.references.iter().filter_map(|(object, name)| Some((*name, self.object(*object)?.content)))
+    }
+
+    /// Adds an object that refers to the key with this name in the token.
+    pub fn put_reference(&mut self, name: Fingerprint, entry: MemberObject) -> Result<(), ListFull> {
+        let object = entry.content.object;
+        self.put(vec![entry])?;
+        self.references.insert(object, name);
+        Ok(())
     }
 
     /// One object.
@@ -133,6 +157,7 @@ impl LocalChangeList {
 
     /// Removes an object that is now part of the group, or whose creation was undone.
     pub fn discard(&mut self, object: ObjectId) {
+        self.references.remove(&object);
         self.objects.remove(&object);
     }
 
@@ -168,12 +193,12 @@ impl LocalChangeList {
 
     /// True if there are no changes.
     pub fn is_empty(&self) -> bool {
-        self.objects.is_empty() && self.deleted.is_empty()
+        self.created().next().is_none() && self.deleted.is_empty()
     }
 
     /// A summary for the operator. None if there are no changes.
     pub fn summary(&self) -> Option<String> {
-        let (created, deleted) = (self.objects.len(), self.deleted.len());
+        let (created, deleted) = (self.created().count(), self.deleted.len());
         (!self.is_empty())
             .then(|| format!("{created} objects were created and {deleted} deleted on this member alone"))
     }

@@ -264,6 +264,7 @@ impl Engine {
             admission,
             local_changes: Arc::new(local_changes),
             local_changes_lock: tokio::sync::Mutex::new(()),
+            backups: Arc::default(),
             addresses: Addresses::default(),
             logins: Logins::default(),
             node_health: NodeHealth::new(dir, interfaces, clock.now()),

@@ -9,6 +9,7 @@ mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
 mod restore; // restores a group that lost all of its tokens
+mod restore_backup; // creates a group from a backup file
 pub mod setup_attempt; // remembers unfinished commands
 
 pub use check::{Findings, check, check_store};
@@ -19,6 +20,7 @@ pub use init::{InitGroup, InitReport, init};
 pub use join::{JoinReport, join, join_through, rejoin_with_new_token};
 pub use monitor::{Health, Monitor};
 pub use restore::Restore;
+pub use restore_backup::{RestoreReport, VerifiedBackup};
 pub use setup_attempt::SetupAttempt;
 
 pub use crate::api::Service;
@@ -150,6 +152,9 @@ pub enum StartError {
          changed. Use the right file"
     )]
     OtherRecoveryKey,
+    /// A backup file.
+    #[error(transparent)]
+    Backup(#[from] crate::backup::BackupError),
     /// The token cannot unwrap with the recovery key.
     #[error(
         "this token refuses to unwrap the group's storage master key (SMK) with the recovery key ({0}). \

@@ -65,28 +65,44 @@ impl<L: LogStorage> Restore<L> {
         config: &MemberConfig,
     ) -> Result<super::RecoveryCheck, StartError> {
         let token = open_token(config.token.clone()).await?;
-        let replaced = self.replace_identity(config, &token).await;
+        let restored = RestoredMember {
+            member: self.plan.identity.member,
+            group: self.group,
+            state: &self.plan.surviving_log.state,
+            recovery: self.recovery,
+        };
+        let replaced = restored.replace_identity(config, &token).await;
         token.close().await;
         let (identity, info) = replaced?;
         self.plan.identity = identity;
         self.plan.info = Some(info);
         self.plan.force_new_cluster(config).await
     }
+}
 
+/// The member that continues a group with a new token.
+pub(super) struct RestoredMember<'a> {
+    pub member: MemberId,
+    pub group: Group,
+    pub state: &'a State,
+    pub recovery: Arc<RecoveryKey>,
+}
+
+impl RestoredMember<'_> {
     /// The member's identity with this token. The TLS key is new too, because the old one may have been lost
     /// with the token.
-    async fn replace_identity(
+    pub async fn replace_identity(
         &self,
         config: &MemberConfig,
         token: &Token,
     ) -> Result<(Identity, MemberInfo), StartError> {
         let Group { id, epoch, authority, .. } = &self.group;
-        let member = self.plan.identity.member;
+        let member = self.member;
         token.set_group(*id);
         let member_keys = token.get_or_create_member_keys().await?;
         let mut generations = Vec::new();
         let envelope_keys = EnvelopeKeys::default();
-        for smk in self.plan.surviving_log.state.smks() {
+        for smk in self.state.smks() {
             let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
             let result =
                 token.restore_smk(smk.generation, &copy.smk, &smk.self_blob, self.recovery.clone()).await;
@@ -123,7 +139,7 @@ impl<L: LogStorage> Restore<L> {
 }
 
 /// Decrypts the envelope key of one generation.
-fn envelope_key(smk: &Smk, recovery: &RecoveryKey) -> Result<EnvelopeKey, StartError> {
+pub(super) fn envelope_key(smk: &Smk, recovery: &RecoveryKey) -> Result<EnvelopeKey, StartError> {
     let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
     if copy.recipient != recovery.public() {
         return Err(StartError::OtherRecoveryKey);

@@ -87,6 +87,13 @@ pub async fn read_surviving_log<L: RaftLogStorage<TypeConfig>>(
 }
 
 impl SurvivingLog {
+    /// A checkpoint without a log, as in a backup. Its envelopes must already be in the store.
+    pub fn of_checkpoint(checkpoint: Checkpoint) -> Self {
+        let Checkpoint { last, membership, state } = checkpoint;
+        let voters = membership.membership().voter_ids().map(MemberId).collect();
+        Self { state, voters, uncertain: 0, last, vote: None, contents: Vec::new() }
+    }
+
     /// Replaces the old epoch by a new one whose only member and voter is `me`, with the data in `info`. If
     /// this is interrupted at any point, the store contains the old epoch or the new one, and repeating it
     /// completes the change.

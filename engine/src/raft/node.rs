@@ -197,6 +197,11 @@ impl Consensus {
         result.map(|_| ()).map_err(|_| ConsensusError::Deadline("writing a checkpoint"))
     }
 
+    /// The applied state. The store keeps its envelopes until the last handle is dropped.
+    pub fn pin_applied(&self) -> Arc<keyraft_state::store::Checkpoint> {
+        self.inner.snapshot_store.use_live()
+    }
+
     /// Takes a snapshot of the applied state and purges the log entries before it.
     #[cfg(feature = "test-hooks")]
     pub async fn compact(&self) -> Result<(), ConsensusError> {

@@ -115,6 +115,15 @@ impl SnapshotStore {
         used.push(Arc::downgrade(checkpoint));
     }
 
+    /// The live state. It counts as in use from now on.
+    pub(super) fn use_live(&self) -> Arc<Checkpoint> {
+        // The garbage collection decides under this lock, so it sees this state either as live or as used.
+        let _gate = self.gate.lock();
+        let live = self.state.live();
+        self.use_snapshot(&live);
+        live
+    }
+
     /// Stores envelopes. They are protected as long as the returned pin exists: a reference to them must
     /// exist before it is dropped.
     pub(super) async fn put(&self, contents: Vec<(ContentKey, Envelope)>) -> io::Result<ContentPin<'_>> {

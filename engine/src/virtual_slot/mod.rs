@@ -1,5 +1,6 @@
 //! The objects of the group as applications see them, and the permissions of applications. Pure.
 
+pub mod adoption; // the attributes of adopted keys
 mod attribute_rules; // the attributes of each object class
 pub mod index; // finds objects by their attributes
 pub mod mechanisms; // the mechanisms that all members support

@@ -200,6 +200,16 @@ impl State {
         Ok(Effects { outcome: CommandResult::Request(state), ..Effects::default() })
     }
 
+    /// Replaces all exclusions by those of the only member of a restored group, whose token is a new one.
+    pub fn reset_exclusions(&mut self, member: MemberId, reasons: &BTreeMap<ObjectId, String>) {
+        let reset = self.objects().map(|(id, object)| {
+            let refusal = reasons.get(&id).map(|reason| Refusal { member, reason: reason.clone() });
+            let excluded = refusal.into_iter().map(|refusal| (member, truncate_refusal(refusal))).collect();
+            (id, Object { excluded, ..object.clone() })
+        });
+        self.objects = reset.collect();
+    }
+
     fn is_active(&self, id: ObjectId) -> bool {
         self.objects.get(&id).is_some_and(|object| object.phase == Phase::Active)
     }

@@ -152,6 +152,9 @@ pub enum TokenError {
          changed. Use an empty token"
     )]
     ForeignSmk(Generation),
+    /// An object that keyraft did not create cannot be identified.
+    #[error("{0}")]
+    Foreign(&'static str),
     /// The group is not known yet.
     #[error("the token is not bound to a group yet")]
     Unbound,
@@ -187,6 +190,7 @@ impl TokenError {
             Self::Missing(_) | Self::UnknownSession => TokenErrorCause::Missing,
             Self::Busy(_) | Self::TooLong(_) => TokenErrorCause::Limit,
             Self::BadInput(_) => TokenErrorCause::Caller(CKR_ARGUMENTS_BAD),
+            Self::Foreign(_) => TokenErrorCause::Refused,
             Self::UnknownKind(_) => TokenErrorCause::Caller(CKR_ATTRIBUTE_VALUE_INVALID),
             Self::KeyLength(_) => TokenErrorCause::Caller(CKR_KEY_SIZE_RANGE),
             Self::Mechanism(MechanismError::BadParameter(_)) => {

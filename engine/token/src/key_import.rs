@@ -66,7 +66,7 @@ impl IncomingKey {
 
     /// The template of the temporary session object. It is extractable, and permits the operations that
     /// determine its type in addition to the requested ones.
-    fn template(&self) -> Template {
+    pub fn template(&self) -> Template {
         let kind = KeyAlgorithm::of_type(self.key_type);
         let point_is_derived = matches!(kind, Some(KeyAlgorithm::Ec(_)));
         let is_needed_for_check =
@@ -214,7 +214,7 @@ impl TokenInner {
     }
 
     /// Determines the type of the key, and wraps it.
-    fn identify_and_wrap(
+    pub fn identify_and_wrap(
         &self,
         session: &Session,
         mut incoming: IncomingKey,
@@ -241,7 +241,7 @@ impl TokenInner {
         Ok((algorithm, new_key))
     }
 
-    fn algorithm_of(
+    pub fn algorithm_of(
         &self,
         session: &Session,
         incoming: &IncomingKey,

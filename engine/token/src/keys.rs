@@ -330,6 +330,9 @@ impl<'a> KeyMaterial<'a> {
                 Source::Wrapped(bytes, inner.smk(generation)?)
             }
             Some(WrappedKey { algorithm: WrapAlgorithm::InEnvelope, bytes }) => Source::Value(bytes),
+            Some(WrappedKey { algorithm: WrapAlgorithm::InToken, .. }) => {
+                return Err(TokenError::BadInput("a reference to a key that cannot leave its token"));
+            }
             None if record.bytes(A::VALUE).is_empty() => {
                 return Err(TokenError::BadInput("a record with neither a wrapped key nor a value"));
             }

@@ -7,6 +7,7 @@ use super::token_state::{Copies, TokenInner};
 use super::{TokenError, key_wrap};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, SessionObjectId,
+    WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::key_encoding::PublicKey;
 use std::sync::atomic::Ordering;
@@ -91,6 +92,11 @@ impl TokenInner {
             UsedKey::Replicated(object) => return Err(TokenError::Missing(*object)),
             UsedKey::Session { content: None, .. } => return Err(TokenError::UnknownSession),
             UsedKey::Session { name, content: Some((generation, content)) } => {
+                if let Some(WrappedKey { algorithm: WrapAlgorithm::InToken, bytes }) = &content.wrapped {
+                    let handle = self.find_foreign(&content.record, bytes)?;
+                    self.state.index.lock().cached_objects.insert_foreign(*name, handle);
+                    return Ok(handle);
+                }
                 (CachedObjectName::Session(*name), self.import_session_object(*generation, content)?)
             }
             UsedKey::Public(record) => (CachedObjectName::of_public(record), self.import_public_key(record)?),

@@ -10,6 +10,8 @@ mod crypto_ops; // operations with keys
 mod embedded; // kryoptic's slots
 mod error; // errors, and who caused them
 mod ffi; // the interface to C
+mod foreign; // objects that keyraft did not create
+mod foreign_tasks; // passes the tasks for them to the threads
 mod key_check; // verifies keys by using them
 mod key_import; // keys that applications unwrap or derive
 mod key_wrap; // creates and wraps keys
@@ -43,6 +45,7 @@ use model::backend;
 pub use model::{ModelToken, TokenFault};
 
 pub use error::{TokenError, TokenErrorCause};
+pub use foreign::ForeignRecord;
 pub use key_check::ecdsa;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use recovery_key::RecoveryKey;

@@ -58,13 +58,15 @@ struct CachedObject {
 #[derive(Default)]
 pub(super) struct SessionObjectCache {
     objects: HashMap<CachedObjectName, CachedObject>,
+    /// Keys that keyraft did not create. They are originals, so they are never handed out for destruction.
+    foreign: HashMap<CachedObjectName, Handle>,
     uses: u64,
 }
 
 impl SessionObjectCache {
     /// The handle of a cached object, for immediate use.
     pub fn get(&mut self, name: CachedObjectName) -> Option<Handle> {
-        let object = self.objects.get_mut(&name)?;
+        let Some(object) = self.objects.get_mut(&name) else { return self.foreign.get(&name).copied() };
         self.uses += 1;
         object.used = self.uses;
         Some(object.handle)
@@ -85,7 +87,13 @@ impl SessionObjectCache {
     }
 
     pub fn remove(&mut self, name: CachedObjectName) -> Option<Handle> {
+        self.foreign.remove(&name);
         self.objects.remove(&name).map(|object| object.handle)
+    }
+
+    /// Remembers the handle of the key that an object of the member's own slot refers to.
+    pub fn insert_foreign(&mut self, name: SessionObjectId, handle: Handle) {
+        self.foreign.insert(CachedObjectName::Session(name), handle);
     }
 
     pub fn contains(&self, name: SessionObjectId) -> bool {

@@ -16,6 +16,13 @@ pub enum Key {
     Create(KeyCreate),
     /// Import a key, a certificate or a data object
     Import(KeyImport),
+    /// Take the keys and certificates that this member's token already holds into the group. The originals are
+    /// not changed. Keys that cannot leave the token become usable in the member's own slot
+    Adopt {
+        /// Only objects with this label
+        #[arg(long)]
+        label: Option<String>,
+    },
     /// List keys
     List {
         /// Only keys with this label

@@ -26,6 +26,7 @@ pub(super) async fn run(
             create_object(&objects, &NewObject::Generated(create.algorithm), &create.traits).await?
         }
         Key::Import(import) => create_object(&objects, &read_import(import)?, &import.traits).await?,
+        Key::Adopt { label } => super::key_adoption::run(client, limit, label.as_deref()).await?,
         Key::List { label, limit: max } => {
             let template = label.as_deref().map(with_label).unwrap_or_default();
             let (rows, more) = objects.list(&template, *max as usize).await?;

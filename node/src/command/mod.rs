@@ -1,6 +1,7 @@
 //! Commands that send requests to a running member.
 
 mod addresses; // virtual addresses
+pub(crate) mod backup; // `backup`
 mod client; // applications with a certificate
 mod credentials; // writes the folder of an application or an operator
 mod drill; // `drill`
@@ -10,6 +11,7 @@ mod group; // the group and its members
 pub(crate) use group::coverage;
 mod host_config; // `host-config`
 mod key; // creates, imports, lists, shows and deletes keys
+mod key_adoption; // `key adopt`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod member_roles; // roles and recovery of members
@@ -21,7 +23,7 @@ mod streams; // reads and writes files
 
 pub(crate) use key_lookup::with_label;
 
-use crate::cli::{Cli, Command};
+use crate::cli::{BackupCommand, Cli, Command};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, request, unexpected_answer};
 use crate::output::CommandOutput;
@@ -43,6 +45,9 @@ pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandO
             operator::run(client, limit, command, cli.global.operator.as_deref()).await.map(Some)
         }
         Command::Settings(command) => settings::run(client, limit, command).await.map(Some),
+        Command::Backup(BackupCommand::Create { file }) => {
+            backup::create(client, limit, file).await.map(Some)
+        }
         Command::Explain(options) => explain::run(client, limit, options).await.map(Some),
         Command::Drill(options) => drill::run(client, limit, options, cli.global.json).await.map(Some),
         Command::Pin(command) => group::pin(client, limit, command).await.map(Some),

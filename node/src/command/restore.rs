@@ -18,8 +18,7 @@ pub async fn examine(
     path: &Path,
     discard_others: bool,
 ) -> Result<GroupRestore, CommandError> {
-    let pem = SecretSource::File(path.to_path_buf()).read(SecretPurpose::RecoveryKey)?;
-    let key = private_key(&pem, path)?;
+    let key = read_recovery_key(path)?;
     let storage = engine::open_member_storage(config).await?;
     engine::examine_restore(config, key, discard_others, storage).await
 }
@@ -38,6 +37,10 @@ pub async fn finish(config: &Config, restore: GroupRestore) -> Result<CommandOut
     );
     let lost: Vec<String> = result.lost.iter().map(|(id, ..)| id.to_string()).collect();
     Ok(new_epoch_output(&result, text, &json!(lost)))
+}
+
+pub(super) fn read_recovery_key(path: &Path) -> Result<RecoveryKey, CommandError> {
+    private_key(&SecretSource::File(path.to_path_buf()).read(SecretPurpose::RecoveryKey)?, path)
 }
 
 fn private_key(pem: &str, path: &Path) -> Result<RecoveryKey, CommandError> {

@@ -9,7 +9,9 @@ use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
 use keyraft::setup::{self, NewToken, SetupError};
 use keyraft_engine::admission::Invitation;
-use keyraft_engine::member::{InitGroup, MemberConfig, StartError, data_dir, setup_attempt};
+use keyraft_engine::member::{
+    InitGroup, MemberConfig, RestoreReport, StartError, VerifiedBackup, data_dir, setup_attempt,
+};
 use keyraft_token::{Pin, TokenError};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -37,6 +39,12 @@ impl NewMember {
         let created = setup::create_group(&self.member, self.new_token.as_ref(), group).await;
         let report = created.map_err(|error| self.map_error(error))?;
         Ok(CreatedMember { group: report.group, member: report.member, recoverable: report.recoverable })
+    }
+
+    /// Creates a group from a backup with this member.
+    pub async fn restore(self, backup: VerifiedBackup) -> Result<RestoreReport, CommandError> {
+        let restored = setup::restore_group(&self.member, self.new_token.as_ref(), backup).await;
+        restored.map_err(|error| self.map_error(error))
     }
 
     /// Joins a group with this member.

@@ -6,6 +6,7 @@ use crate::samples::{bytes, envelope, golden};
 use keyraft_core::domain::{
     ClientId, ContentKey, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId, Version,
 };
+use keyraft_engine::backup::Header;
 use keyraft_engine::fuzz_api as engine;
 use keyraft_engine::local_changes::{LocalChangeList, MemberObject};
 use keyraft_storage::fuzz_entry_points;
@@ -40,6 +41,14 @@ fn store_keys() {
     let log = [&[1][..], &9u64.to_be_bytes(), &[0, 0]].concat();
     let content = [&[4][..], &[0; 16], &[0, 1]].concat();
     fuzz(vec![log, content, vec![2, 0, 0]], fuzz_entry_points::key);
+}
+
+/// The records after the header contain a checkpoint and envelopes, which have their own targets.
+#[test]
+fn backup_header() {
+    let mut seed = Vec::new();
+    Header { recipient: vec![1; 40], file_key: vec![2; 40] }.write(&mut seed).expect("encodes");
+    fuzz(vec![seed], |mut bytes| Header::read(&mut bytes).is_ok());
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::samples::{
     ticket,
 };
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::ForeignObject;
 use keyraft_core::domain::{
     AddressChange, AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, ObjectClass,
     SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
@@ -24,7 +25,8 @@ use keyraft_protocol::{
     TokenHealth, UseRequest,
 };
 use keyraft_protocol::{
-    ClientRow, GroupSettings, ManagementRequest, NamedMember, RotationAnswer, RotationRequest,
+    BackupAnswer, BackupId, BackupPage, BackupRequest, ClientRow, GroupSettings, KeyAdoptionAnswer,
+    KeyAdoptionRequest, ManagementRequest, NamedMember, RotationAnswer, RotationRequest,
 };
 
 fn sealed() -> Sealed {
@@ -42,6 +44,8 @@ fn rotation_requests() -> Vec<Request> {
     let of_members = of_members.map(|request| Request::Member(MemberRequest::Rotation(Box::new(request))));
     of_members.into_iter().chain([Request::Client(ClientRequest::RotateSmk { after: GENERATION })]).collect()
 }
+
+const FOREIGN: ForeignObject = ForeignObject { handle: 12, name: Fingerprint([4; 32]) };
 
 fn session() -> KeyRef {
     KeyRef::Session { name: SessionObjectId([6; 16]), sealed: Some(Box::new(sealed())) }
@@ -173,6 +177,9 @@ pub fn client_requests() -> Vec<ClientRequest> {
             time_left_ms: 20_000,
         })),
         ClientRequest::Topology { application: "web".parse().ok(), host_config: "sites".parse().ok() },
+        ClientRequest::Backup(BackupRequest::Page { id: BackupId { member: MEMBER, nonce: 7 }, from: 300 }),
+        ClientRequest::KeyAdoption(KeyAdoptionRequest::List { label: Some("web".into()) }),
+        ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(FOREIGN)),
         ClientRequest::Coverage { after: None },
         ClientRequest::Callers,
         ClientRequest::SetWeight { member: MEMBER, weight: 40 },
@@ -334,6 +341,8 @@ fn responses() -> Vec<Response> {
         Answer::Objects { rows: vec![row; 3], more: true },
         Answer::Used { output: secret(&[1; 64]), by: MEMBER },
         Answer::Addresses(vec![address()]),
+        Answer::Backup(BackupAnswer::Page(BackupPage { bytes: vec![1; 20], next: Some(300) })),
+        Answer::KeyAdoption(KeyAdoptionAnswer::Listed(vec![FOREIGN])),
         Answer::Invitation("kr1-abc".into()),
         Answer::Findings(vec!["one".into(), "two".into()]),
         Answer::Callers(Callers {

@@ -1,6 +1,5 @@
 //! All tokens are lost. The offline recovery key and one member's data directory are sufficient to restore
-//! every key on new tokens. docs/OPERATING.md explains how to store both. The commands of its drill are
-//! executed here.
+//! every key on new tokens.
 
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
@@ -11,9 +10,9 @@ use keyraft_node::encoding;
 use keyraft_node::exit::Exit;
 use keyraft_node::mechanism;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::group::{program, write_private};
+use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{CreatedKey, DATA, check_usable, create_at, use_key, wait_replicated};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder};
+use keyraft_tests::{Group, acquire_group_permit, copy_folder};
 use std::fs;
 use std::path::Path;
 
@@ -32,38 +31,10 @@ pub(super) fn new_key(group: &Group, name: &str) -> (String, String) {
 }
 
 /// A text encrypted with a key and a constant nonce, which only the same key reproduces.
-async fn encrypted(group: &Group, key: &CreatedKey) -> Vec<u8> {
+pub(super) async fn encrypted(group: &Group, key: &CreatedKey) -> Vec<u8> {
     let named = mechanism::default_for(Some(key.algorithm), Purpose::Encrypt).expect("encrypts");
     let socket = &group.members[0].socket;
     use_key(socket, key.token_object(), UseKind::Encrypt, named, DATA, None).await.expect("encrypts").0
-}
-
-/// The shell commands in a section of docs/OPERATING.md, one text per code block.
-fn blocks(heading: &str) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/OPERATING.md");
-    let text = fs::read_to_string(path).expect("reads docs/OPERATING.md");
-    let section = text.split("\n## ").find(|part| part.starts_with(heading)).expect("has the section");
-    let blocks = section.split("```").skip(1).step_by(2);
-    blocks.filter_map(|block| block.strip_prefix("sh\n")).map(str::to_string).collect()
-}
-
-/// Runs a code block in a directory, with the tested program in the PATH, and a `systemctl` that does
-/// nothing, because the test starts and stops the members. Returns the output.
-async fn run_block(block: &str, dir: &Path, tools: &Path, data: &Path) -> String {
-    let bin = program().parent().expect("has a directory").to_path_buf();
-    let path = std::env::var("PATH").expect("is set");
-    let mut shell = tokio::process::Command::new("sh");
-    shell.args(["-e", "-c", block]).current_dir(dir).env("data", data);
-    shell.env("PATH", format!("{}:{}:{path}", tools.display(), bin.display()));
-    for name in ["KEYRAFT_CONFIG", "KEYRAFT_MEMBER_CONFIG", "KEYRAFT_SOCKET", "NOTIFY_SOCKET"] {
-        shell.env_remove(name);
-    }
-    let result = tokio::time::timeout(STEP_LIMIT * 2, shell.kill_on_drop(true).output());
-    let result = result.await.unwrap_or_else(|_| panic!("does not end: {block}")).expect("runs");
-    let output =
-        [result.stdout, result.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
-    assert!(result.status.success(), "{block}\nended with {}: {output}", result.status);
-    output
 }
 
 #[tokio::test]
@@ -78,15 +49,6 @@ async fn offline_key_restores_every_key_without_a_token() {
     let web = KeyAlgorithm::Ec(Curve::P256);
     let web = create_at(&group.members[0].socket, "web", web).await.expect("is created");
     let before = encrypted(&group, &secret).await;
-
-    // The backup, as documented.
-    let [backup, drill] = &blocks("Backup and restore")[..] else { panic!("a backup and a drill") };
-    let (tools, drill_dir) = (group.path("tools"), group.path("drill"));
-    fs::create_dir(&tools).and_then(|()| fs::create_dir(&drill_dir)).expect("creates directories");
-    fs::copy("/bin/true", tools.join("systemctl")).expect("copies");
-    group.stop(1).await;
-    run_block(backup, &drill_dir, &tools, &group.members[1].data()).await;
-    group.start(1).await;
 
     // While another member is running, its token may be intact.
     group.stop(0).await;
@@ -124,11 +86,6 @@ async fn offline_key_restores_every_key_without_a_token() {
     let second = group.status(1).await.answered_by;
     check_usable(&group.members[1].socket, &web, second, &[first, second]).await;
     assert_eq!(wait_replicated(&group.members[0].socket, 2).await, 3);
-
-    // The drill, as documented, while the group is running.
-    fs::copy(&private, drill_dir.join("recovery.key")).expect("copies");
-    let output = run_block(drill, &drill_dir, &tools, Path::new("/nonexistent")).await;
-    assert!(output.contains("secret") && output.contains("web"), "{output}");
 }
 
 /// The identity in the data directory has the new cluster epoch, and the store still the old one, when the
@@ -182,6 +139,8 @@ async fn missing_recovery_key_is_reported() {
     assert!(output.stderr.contains("no --recovery-key was specified"), "{}", output.text());
     group.start(0).await;
     assert_eq!(group.json(0, &["status"]).await["recovery"], serde_json::json!([]));
+    let refused = group.run(0, &["backup", "create", "keys.backup"]).await;
+    assert!(refused.stderr.contains("created without"), "{}", refused.text());
 
     group.stop(0).await;
     let (_, private) = new_key(&group, "recovery");

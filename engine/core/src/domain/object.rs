@@ -1,5 +1,6 @@
 //! The encrypted form in which an object is replicated.
 
+use super::Fingerprint;
 use super::attribute_record::AttributeRecord;
 use super::ids::{Generation, ObjectId, Version};
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,9 @@ pub enum WrapAlgorithm {
     /// Not wrapped: the plain value, for key types that some member's token cannot unwrap. Only the
     /// encryption of the envelope protects it.
     InEnvelope,
+    /// Not exported: the [`ForeignObject::name`] of a key that cannot leave its token. Only in that member's own
+    /// slot.
+    InToken,
 }
 
 /// A key wrapped by the SMK, or its plain value where wrapping is impossible. Wiped when dropped, never
@@ -81,4 +85,13 @@ impl fmt::Display for ContentKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.object, self.version, self.generation)
     }
+}
+
+/// A key or certificate in a member's token that keyraft did not create.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignObject {
+    /// Its handle, which is valid until the member is restarted.
+    pub handle: u64,
+    /// SHA-256 of the attributes that identify it, such as its label and id.
+    pub name: Fingerprint,
 }

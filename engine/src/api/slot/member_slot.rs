@@ -303,7 +303,7 @@ impl Core {
         Ok(SlotAnswer::Created(created.collect::<Result<_, ApiError>>()?))
     }
 
-    fn seal_direct(
+    pub(in crate::api) fn seal_direct(
         &self,
         content: ContentKey,
         body: &EnvelopeContent,

@@ -1,0 +1,135 @@
+//! `backup create`: keeps the state of one log index, and sends it in pages while the group continues.
+
+use super::{Core, token_failure};
+use crate::backup::{BackupWriter, Header};
+use crate::blocking;
+use crate::envelope::EnvelopeKey;
+use crate::transport::random_bytes;
+use keyraft_core::domain::Generation;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest, FailureKind,
+};
+use keyraft_state::{Phase, State};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+use tracing::{error, info};
+
+/// The backups that operators are reading from this member, oldest first.
+#[derive(Default)]
+pub struct OpenBackups(Mutex<VecDeque<OpenBackup>>);
+
+struct OpenBackup {
+    id: BackupId,
+    writer: Arc<BackupWriter>,
+    /// Closes the backup if its reader has disappeared. Aborted when it is dropped.
+    _expiry: JoinSet<()>,
+}
+
+impl OpenBackups {
+    fn open(self: &Arc<Self>, id: BackupId, writer: BackupWriter) {
+        let (mut expiry, backups) = (JoinSet::new(), Arc::downgrade(self));
+        expiry.spawn(async move {
+            tokio::time::sleep(limits::BACKUP_OPEN_TIME).await;
+            if let Some(backups) = backups.upgrade() {
+                backups.close(id);
+            }
+        });
+        let mut open = self.0.lock();
+        if open.len() >= limits::BACKUPS_OPEN_MAX {
+            open.pop_front();
+        }
+        open.push_back(OpenBackup { id, writer: Arc::new(writer), _expiry: expiry });
+    }
+
+    fn writer(&self, id: BackupId) -> Option<Arc<BackupWriter>> {
+        self.0.lock().iter().find(|open| open.id == id).map(|open| open.writer.clone())
+    }
+
+    fn close(&self, id: BackupId) {
+        self.0.lock().retain(|open| open.id != id);
+    }
+}
+
+impl Core {
+    pub(super) async fn execute_backup(&self, request: BackupRequest) -> Result<Answer, ApiError> {
+        match request {
+            BackupRequest::Begin => self.begin_backup().await.map(Answer::Backup),
+            BackupRequest::Page { id, .. } | BackupRequest::End(id) if id.member != self.me => {
+                self.forward_to(id.member, ClientRequest::Backup(request), limits::OVERALL).await
+            }
+            BackupRequest::Page { id, from } => self.backup_page(id, from).await.map(Answer::Backup),
+            BackupRequest::End(id) => {
+                self.backups.close(id);
+                Ok(Answer::Done)
+            }
+        }
+    }
+
+    async fn begin_backup(&self) -> Result<BackupAnswer, ApiError> {
+        self.wait_read_index_with_retry().await?;
+        let checkpoint = self.consensus.pin_applied();
+        let state = &checkpoint.state;
+        let recipient = recovery_recipient(state)?;
+        let keys = self.envelope_keys_of(state)?;
+        let summary = BackupSummary {
+            group: self.group,
+            member: self.me,
+            created: self.clock.unix(),
+            index: state.applied(),
+            objects: state.objects().filter(|(_, row)| row.phase == Phase::Active).count() as u64,
+        };
+        let file_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
+        let encrypted = self.local.token.encrypt_to(&recipient, file_key.expose()).await;
+        let header = Header { recipient, file_key: encrypted.map_err(|e| token_failure(self.me, &e))? };
+        let encode = move || BackupWriter::new(header, file_key, summary, checkpoint, keys);
+        let writer = blocking::spawn_blocking(encode).await.map_err(internal)?.map_err(internal)?;
+        let id = BackupId { member: self.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };
+        self.backups.open(id, writer);
+        info!(
+            code = Event::BackupBegun.code(), index = %summary.index, objects = summary.objects,
+            "an operator reads a backup"
+        );
+        Ok(BackupAnswer::Begun(id, summary))
+    }
+
+    fn envelope_keys_of(&self, state: &State) -> Result<BTreeMap<Generation, EnvelopeKey>, ApiError> {
+        state.smks().map(|smk| Ok((smk.generation, self.envelope_key(smk.generation)?))).collect()
+    }
+
+    async fn backup_page(&self, id: BackupId, from: u64) -> Result<BackupAnswer, ApiError> {
+        let me = self.named(self.me);
+        let writer = self.backups.writer(id).ok_or_else(|| {
+            let text = format!(
+                "{me} no longer has this backup: it was restarted, or the backup took too long. Run 'keyraft \
+                 backup create' again"
+            );
+            ApiError::new(FailureKind::Refused, text)
+        })?;
+        let state = self.state.clone();
+        let page = blocking::spawn_blocking(move || writer.page(from, |name| state.content(name))).await;
+        page.map_err(internal)?.map(BackupAnswer::Page).map_err(|error| {
+            error!(code = Event::BackupFailed.code(), %error, "this member's store gives no complete backup");
+            let text = format!("the store of {me}: {error}. Run 'keyraft backup create' at another member");
+            ApiError::new(FailureKind::Refused, text)
+        })
+    }
+}
+
+/// The public recovery key, if it can decrypt every generation.
+fn recovery_recipient(state: &State) -> Result<Vec<u8>, ApiError> {
+    let mut recipients = state.smks().map(|smk| smk.recovery.as_ref().map(|copy| &copy.recipient));
+    let first = recipients.next().flatten();
+    first.filter(|_| recipients.all(|other| other == first)).cloned().ok_or_else(|| {
+        let text = "this group was created without 'keyraft init --recovery-key', so nothing could decrypt a \
+                    backup. Only the tokens of its members have its keys";
+        ApiError::new(FailureKind::Refused, text)
+    })
+}
+
+fn internal(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(FailureKind::Internal, error)
+}

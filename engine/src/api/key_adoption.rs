@@ -1,0 +1,214 @@
+//! `key adopt`: copies the foreign objects of this member's token into the group. A key that cannot be copied
+//! gets a reference in the member's own slot.
+
+use super::slot::set_storage_attributes;
+use super::{Core, token_failure};
+use crate::local_changes::LocalChangeList;
+use crate::virtual_slot::adoption;
+use crate::virtual_slot::template::{self, Provenance};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, ContentKey, EnvelopeContent, Fingerprint, ForeignObject, Generation,
+    ObjectClass, ObjectId,
+};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Adoption, AdoptionOutcome, AdoptionRow, Answer, ApiError, ClientRequest, FailureKind, KeyAdoptionAnswer,
+    KeyAdoptionRequest,
+};
+use keyraft_state::command::FIRST_VERSION;
+use keyraft_token::ForeignRecord;
+use std::collections::BTreeSet;
+use tracing::info;
+
+impl Core {
+    pub(super) async fn execute_key_adoption(&self, request: KeyAdoptionRequest) -> Result<Answer, ApiError> {
+        // A repeated request waits for the first one, and then finds its object in the group.
+        let _turn = self.local_changes_lock.lock().await;
+        Ok(Answer::KeyAdoption(match request {
+            KeyAdoptionRequest::List { label } => KeyAdoptionAnswer::Listed(self.list_foreign(label).await?),
+            KeyAdoptionRequest::Adopt(object) => {
+                KeyAdoptionAnswer::Adopted(self.adopt_foreign(object).await?)
+            }
+        }))
+    }
+
+    /// Lists foreign objects, and removes the references to those that are gone.
+    async fn list_foreign(&self, label: Option<String>) -> Result<Vec<ForeignObject>, ApiError> {
+        let mut found = self.local.token.list_foreign().await.map_err(|e| token_failure(self.me, &e))?;
+        let names: BTreeSet<Fingerprint> = found.iter().map(|(object, _)| object.name).collect();
+        self.remove_references(|name| !names.contains(&name)).await?;
+        found.retain(|(_, other)| label.as_ref().is_none_or(|label| label.as_bytes() == other));
+        if found.len() > limits::ADOPTED_OBJECTS_MAX {
+            let max = limits::ADOPTED_OBJECTS_MAX;
+            let text = format!("the token has more than {max} objects to adopt: select some with --label");
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
+        Ok(found.into_iter().map(|(object, _)| object).collect())
+    }
+
+    async fn adopt_foreign(&self, object: ForeignObject) -> Result<AdoptionRow, ApiError> {
+        self.wait_read_index_with_retry().await?;
+        let generation = self.writable_generation().await?;
+        let foreign = self.local.token.read_foreign(object, generation).await;
+        let foreign = foreign.map_err(|e| token_failure(self.me, &e))?;
+        let record = &foreign.record;
+        let outcome = match split_refusal(self.copy_to_group(object, &foreign, generation).await)? {
+            Ok(outcome) => {
+                self.remove_references(|name| name == object.name).await?;
+                outcome
+            }
+            Err(reason) if record.algorithm.is_none() => AdoptionOutcome::Skipped(reason),
+            Err(reason) => match split_refusal(self.add_reference(object, record, generation).await)? {
+                Ok(()) => AdoptionOutcome::MemberOnly(reason),
+                Err(second) => AdoptionOutcome::Skipped(format!("{reason}; {second}")),
+            },
+        };
+        let (label, id, class) = (record.label(), record.bytes(A::ID).to_vec(), record.class);
+        info!(code = Event::ForeignObjectExamined.code(), %class, ?outcome, "'key adopt' examined an object");
+        Ok(AdoptionRow { label, id, class, algorithm: record.algorithm, outcome })
+    }
+
+    async fn copy_to_group(
+        &self,
+        object: ForeignObject,
+        foreign: &ForeignRecord,
+        generation: Generation,
+    ) -> Result<AdoptionOutcome, ApiError> {
+        let content = self.copy_foreign(object, foreign, generation).await?;
+        if let Some(present) = self.find_adopted(&content, generation).await? {
+            return Ok(AdoptionOutcome::Present(present));
+        }
+        let request = self.own_request()?;
+        // The primary assigns the id. No object has the one that is used until then.
+        let name = ContentKey { object: ObjectId(0), version: FIRST_VERSION, generation };
+        let envelope = self.seal_direct(name, &content, request)?.envelope;
+        let adoption = Box::new(Adoption { request, content: name, envelope });
+        self.at_primary(ClientRequest::Adopt(adoption)).await?;
+        Ok(AdoptionOutcome::Adopted)
+    }
+
+    async fn copy_foreign(
+        &self,
+        object: ForeignObject,
+        foreign: &ForeignRecord,
+        generation: Generation,
+    ) -> Result<EnvelopeContent, ApiError> {
+        let plan =
+            foreign.record.class.is_resident().then(|| adoption::key_plan(&foreign.record)).transpose()?;
+        adoption::check_copyable(foreign)?;
+        let Some(plan) = plan else {
+            return Ok(EnvelopeContent { record: adoption::plain_record(&foreign.record)?, wrapped: None });
+        };
+        let transfer = self.transfer_mode(generation);
+        let key =
+            self.local.token.wrap_foreign(object, transfer, plan.algorithm, plan.attributes.clone()).await;
+        let key = key.map_err(|e| token_failure(self.me, &e))?;
+        let record = template::key_record(plan, &key.public_attributes, Provenance::Imported);
+        Ok(EnvelopeContent { record, wrapped: key.wrapped })
+    }
+
+    /// The object of the group with the same label, id and value. Refuses a key whose label and id belong to
+    /// another key, because applications would then get either of them.
+    async fn find_adopted(
+        &self,
+        content: &EnvelopeContent,
+        generation: Generation,
+    ) -> Result<Option<ObjectId>, ApiError> {
+        let record = &content.record;
+        let template = adoption::search_template(record);
+        let candidates =
+            self.local.index.search(&template, true, None, limits::OBJECTS_MAX, |_| true).objects;
+        for &object in &candidates {
+            let name = self.active_content(object).ok_or_else(|| {
+                ApiError::new(FailureKind::Busy, format!("object {object} is being created or deleted"))
+            })?;
+            if self.has_value_of(name, content, generation).await? {
+                return Ok(Some(object));
+            }
+        }
+        let is_named = [A::LABEL, A::ID].iter().any(|attribute| !record.bytes(*attribute).is_empty());
+        match candidates.first() {
+            Some(other) if is_named && record.class != ObjectClass::Certificate => {
+                let text =
+                    format!("object {other} is another key with this label and id: rename one of them");
+                Err(ApiError::new(FailureKind::Refused, text))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The operator may delete the original after this was true, so a check value of three bytes does not suffice.
+    async fn has_value_of(
+        &self,
+        name: ContentKey,
+        content: &EnvelopeContent,
+        generation: Generation,
+    ) -> Result<bool, ApiError> {
+        let present = self.content(name)?;
+        let is_equal = |attribute| present.record.bytes(attribute) == content.record.bytes(attribute);
+        match content.record.class {
+            ObjectClass::Certificate | ObjectClass::Data => Ok(is_equal(A::VALUE)),
+            ObjectClass::PublicKey | ObjectClass::PrivateKey => Ok(is_equal(A::PUBLIC_KEY_INFO)),
+            ObjectClass::SecretKey if present.record.algorithm != content.record.algorithm => Ok(false),
+            ObjectClass::SecretKey if !is_equal(A::CHECK_VALUE) => Ok(false),
+            ObjectClass::SecretKey => {
+                let keys = [(name.generation, present), (generation, content.clone())];
+                self.local.token.is_same_secret(keys).await.map_err(|e| token_failure(self.me, &e))
+            }
+        }
+    }
+
+    /// Shows a key in this member's own slot, unless it is already there.
+    async fn add_reference(
+        &self,
+        key: ForeignObject,
+        record: &AttributeRecord,
+        generation: Generation,
+    ) -> Result<(), ApiError> {
+        let mut content = adoption::reference(record, key.name)?;
+        let is_unique = self.local.token.check_foreign_name(key, record.clone()).await;
+        is_unique.map_err(|e| token_failure(self.me, &e))?;
+        let before = self.local_changes.list();
+        if before.references().any(|(name, _)| name == key.name) {
+            return Ok(());
+        }
+        let mut list = LocalChangeList::clone(&before);
+        let is_full = |_| {
+            let text = format!("a member's own slot holds at most {} objects", limits::DIRECT_OBJECTS_MAX);
+            ApiError::new(FailureKind::Refused, text)
+        };
+        let object = list.next_ids(1).map_err(is_full)?[0];
+        set_storage_attributes(&mut content.record, true, format!("{:016x}", object.0));
+        let name = ContentKey { object, version: FIRST_VERSION, generation };
+        list.put_reference(key.name, self.seal_direct(name, &content, self.own_request()?)?)
+            .map_err(is_full)?;
+        self.save_local_changes(&before, list).await
+    }
+
+    async fn remove_references(&self, is_obsolete: impl Fn(Fingerprint) -> bool) -> Result<(), ApiError> {
+        let before = self.local_changes.list();
+        let obsolete: Vec<ContentKey> =
+            before.references().filter(|(name, _)| is_obsolete(*name)).map(|(_, content)| content).collect();
+        if obsolete.is_empty() {
+            return Ok(());
+        }
+        let mut list = LocalChangeList::clone(&before);
+        obsolete.iter().for_each(|content| list.discard(content.object));
+        self.save_local_changes(&before, list).await?;
+        for content in obsolete {
+            self.forget_member_object(content).await;
+        }
+        Ok(())
+    }
+}
+
+/// Separates the reason why one object is refused from the errors after which the request is repeated.
+fn split_refusal<T>(result: Result<T, ApiError>) -> Result<Result<T, String>, ApiError> {
+    match result {
+        Err(ApiError { kind: FailureKind::Refused | FailureKind::Pkcs11 { .. }, message }) => {
+            Ok(Err(message))
+        }
+        other => other.map(Ok),
+    }
+}

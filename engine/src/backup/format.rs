@@ -1,0 +1,142 @@
+//! The parts of a backup file, and their encryption.
+
+use crate::envelope::EnvelopeKey;
+use aes_gcm::aead::Aead;
+use aes_gcm::{Aes256Gcm, KeyInit};
+use aws_lc_rs::hmac;
+use keyraft_core::codec::{self, CodecError};
+use keyraft_core::domain::{Generation, ObjectId};
+use keyraft_core::limits;
+use keyraft_protocol::BackupSummary;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+const MAGIC: [u8; 8] = *b"KRBACKUP";
+/// The length of a part of the checkpoint.
+pub(super) const PART_BYTES: usize = 64 * 1024;
+
+/// Why a backup cannot be created or read.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// It is another kind of file.
+    #[error("this is not a file that 'keyraft backup create' wrote")]
+    NotABackup,
+    /// The file ends too early.
+    #[error("the backup is incomplete: its end is missing. Use another copy")]
+    Truncated,
+    /// The file differs from what was written.
+    #[error("the backup is damaged or was altered. Use another copy")]
+    Altered,
+    /// Its author had the public recovery key, but not the group's keys.
+    #[error("the backup was not created by a member of the group whose keys it contains. Do not use it")]
+    Forged,
+    /// An envelope is missing, or is not the one of its object.
+    #[error("the stored form of object {0} is missing, damaged or was altered")]
+    Object(ObjectId),
+    /// A value has another format.
+    #[error("the format of the backup: {0}")]
+    Codec(#[from] CodecError),
+    /// The file or the store cannot be read.
+    #[error("reading failed: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// The only part of the file that is not encrypted with the file key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Header {
+    /// SubjectPublicKeyInfo (DER) of the recovery key.
+    pub recipient: Vec<u8>,
+    /// The file key, encrypted to it.
+    pub file_key: Vec<u8>,
+}
+
+impl Header {
+    /// Reads the beginning of a file.
+    pub fn read(file: &mut impl Read) -> Result<Self, BackupError> {
+        let mut magic = [0; MAGIC.len()];
+        read_exact(file, &mut magic)?;
+        if magic != MAGIC {
+            return Err(BackupError::NotABackup);
+        }
+        Ok(codec::decode(&read_frame(file)?, limits::BACKUP_RECORD_MAX_BYTES)?)
+    }
+
+    /// Appends the beginning of a file.
+    pub fn write(&self, out: &mut Vec<u8>) -> Result<(), BackupError> {
+        out.extend(MAGIC);
+        write_frame(out, &codec::encode(self)?)
+    }
+}
+
+/// The first record.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub summary: BackupSummary,
+    pub checkpoint_bytes: usize,
+    /// A [`FileKey::proof`] for each generation of the state.
+    pub proofs: BTreeMap<Generation, Vec<u8>>,
+}
+
+/// The key of one file.
+pub(super) struct FileKey(pub EnvelopeKey);
+
+impl FileKey {
+    /// Shows that the author of the file had an envelope key. Anybody can encrypt to the recovery key. Without
+    /// this, a copy of a store would suffice for a backup with the group's keys and the attacker as operator.
+    pub fn proof(&self, key: &EnvelopeKey) -> Vec<u8> {
+        let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key.expose()));
+        mac.update(b"keyraft/backup/1");
+        mac.update(self.0.expose());
+        mac.sign().as_ref().to_vec()
+    }
+
+    /// Appends a record. A number must always have the same content, because it is the nonce.
+    pub fn write_record(&self, out: &mut Vec<u8>, number: usize, clear: &[u8]) -> Result<(), BackupError> {
+        let sealed = self.cipher().encrypt(&nonce(number).into(), clear);
+        write_frame(out, &sealed.expect("GCM takes 64 GiB; a record is far smaller"))
+    }
+
+    pub fn read_record(&self, file: &mut impl Read, number: usize) -> Result<Vec<u8>, BackupError> {
+        let sealed = read_frame(file)?;
+        self.cipher().decrypt(&nonce(number).into(), sealed.as_slice()).map_err(|_| BackupError::Altered)
+    }
+
+    fn cipher(&self) -> Aes256Gcm {
+        Aes256Gcm::new(self.0.expose().into())
+    }
+}
+
+fn nonce(number: usize) -> [u8; 12] {
+    let mut nonce = [0; 12];
+    nonce[4..].copy_from_slice(&(number as u64).to_be_bytes());
+    nonce
+}
+
+fn write_frame(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), BackupError> {
+    let (len, limit) = (bytes.len(), limits::BACKUP_RECORD_MAX_BYTES);
+    let length =
+        u32::try_from(len).ok().filter(|_| len <= limit).ok_or(CodecError::TooLong { len, limit })?;
+    out.extend(length.to_be_bytes());
+    out.extend(bytes);
+    Ok(())
+}
+
+fn read_frame(file: &mut impl Read) -> Result<Vec<u8>, BackupError> {
+    let mut length = [0; 4];
+    read_exact(file, &mut length)?;
+    let length = u32::from_be_bytes(length) as usize;
+    if length > limits::BACKUP_RECORD_MAX_BYTES {
+        return Err(BackupError::Altered);
+    }
+    let mut bytes = vec![0; length];
+    read_exact(file, &mut bytes)?;
+    Ok(bytes)
+}
+
+fn read_exact(file: &mut impl Read, bytes: &mut [u8]) -> Result<(), BackupError> {
+    file.read_exact(bytes).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => BackupError::Truncated,
+        _ => error.into(),
+    })
+}

@@ -1,0 +1,23 @@
+//! The backup file: the replicated state at one log index, and the envelopes of its objects.
+//!
+//! ```text
+//! "KRBACKUP"
+//! header      the public recovery key, and a random file key that is encrypted to it
+//! record 0    the manifest
+//! records     the checkpoint, in as many parts as the manifest implies
+//! records     one envelope for each object of the checkpoint, in the order of their ids
+//! ```
+//!
+//! A length precedes the header and each record. Records are encrypted with the file key (AES-256-GCM), and
+//! their number is the nonce. Earlier records determine how many follow, so a record cannot be altered, moved,
+//! added or removed unnoticed.
+
+mod format; // the parts of the file
+mod reader; // reads and verifies a file
+#[cfg(test)]
+mod tests;
+mod writer; // produces the pages of a file
+
+pub use format::{BackupError, Header};
+pub use reader::BackupReader;
+pub use writer::BackupWriter;

@@ -1,0 +1,84 @@
+//! Reads a backup file. Only its checkpoint is kept in memory.
+
+use super::format::{BackupError, FileKey, Manifest, PART_BYTES};
+use crate::envelope::{self, EnvelopeKey};
+use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, Generation};
+use keyraft_core::{codec, limits};
+use keyraft_protocol::BackupSummary;
+use keyraft_state::store::Checkpoint;
+use std::collections::BTreeMap;
+use std::io::{Read, Seek, SeekFrom};
+use subtle::ConstantTimeEq;
+
+/// A backup whose checkpoint was read.
+pub struct BackupReader<F> {
+    file: F,
+    file_key: FileKey,
+    manifest: Manifest,
+    checkpoint: Checkpoint,
+    /// The position of the first envelope in the file.
+    objects_start: u64,
+}
+
+impl<F: Read + Seek> BackupReader<F> {
+    /// Continues after the header, with the key from it. Nothing may be trusted before
+    /// [`BackupReader::read_objects`] has succeeded.
+    pub fn open(mut file: F, file_key: EnvelopeKey) -> Result<Self, BackupError> {
+        let file_key = FileKey(file_key);
+        let manifest: Manifest =
+            codec::decode(&file_key.read_record(&mut file, 0)?, limits::BACKUP_RECORD_MAX_BYTES)?;
+        let mut encoded = Vec::new();
+        for number in 1..=manifest.checkpoint_bytes.div_ceil(PART_BYTES) {
+            encoded.extend(file_key.read_record(&mut file, number)?);
+            if encoded.len() > limits::SNAPSHOT_STATE_MAX_BYTES {
+                return Err(BackupError::Altered);
+            }
+        }
+        let checkpoint = codec::decode(&encoded, limits::SNAPSHOT_STATE_MAX_BYTES)?;
+        let objects_start = file.stream_position()?;
+        Ok(Self { file, file_key, manifest, checkpoint, objects_start })
+    }
+
+    /// What it contains.
+    pub fn summary(&self) -> BackupSummary {
+        self.manifest.summary
+    }
+
+    /// The replicated state.
+    pub fn checkpoint(&self) -> &Checkpoint {
+        &self.checkpoint
+    }
+
+    /// Verifies the author and the rest of the file, and passes each object to `visit`. `keys` has every
+    /// generation of the checkpoint. May be repeated.
+    pub fn read_objects<E: From<BackupError>>(
+        &mut self,
+        keys: &BTreeMap<Generation, EnvelopeKey>,
+        mut visit: impl FnMut(ContentKey, Envelope, &EnvelopeContent) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.check_author(keys)?;
+        self.file.seek(SeekFrom::Start(self.objects_start)).map_err(BackupError::Io)?;
+        let first = 1 + self.manifest.checkpoint_bytes.div_ceil(PART_BYTES);
+        let group = self.manifest.summary.group;
+        for (number, name) in (first..).zip(self.checkpoint.state.contents()) {
+            let record = self.file_key.read_record(&mut self.file, number)?;
+            let sealed =
+                codec::decode(&record, limits::BACKUP_RECORD_MAX_BYTES).map_err(BackupError::Codec)?;
+            let key = keys.get(&name.generation);
+            let content = key.and_then(|key| envelope::open(key, group, name, &sealed).ok());
+            visit(name, sealed, &content.ok_or(BackupError::Object(name.object))?)?;
+        }
+        match self.file.read(&mut [0]).map_err(BackupError::Io)? {
+            0 => Ok(()),
+            _ => Err(BackupError::Altered.into()),
+        }
+    }
+
+    fn check_author(&self, keys: &BTreeMap<Generation, EnvelopeKey>) -> Result<(), BackupError> {
+        let is_proven = keys.iter().all(|(generation, key)| {
+            let proof = self.manifest.proofs.get(generation);
+            proof.is_some_and(|proof| proof.ct_eq(&self.file_key.proof(key)).into())
+        });
+        if is_proven && !keys.is_empty() { Ok(()) } else { Err(BackupError::Forged) }
+    }
+}

@@ -1,0 +1,119 @@
+//! `backup restore`: creates the first member of a new cluster epoch from a backup file and the offline
+//! recovery key. It differs from `recover --recovery-key` in where the state comes from.
+
+use super::restore::{RestoredMember, envelope_key};
+use super::{Identity, MemberConfig, StartError, data_dir, open_token};
+use crate::backup::{BackupError, BackupReader, Header};
+use crate::envelope::EnvelopeKey;
+use crate::raft::{ConsensusError, SurvivingLog};
+use keyraft_core::domain::{ClusterEpoch, Generation, MemberInfo, ObjectId, WrapAlgorithm};
+use keyraft_protocol::{BackupSummary, Roster, RosterRow};
+use keyraft_state::raft::LogStorage;
+use keyraft_state::store::Store;
+use keyraft_token::RecoveryKey;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::BufReader;
+use std::sync::Arc;
+
+/// A backup file that was read to its end, and in which the recovery key decrypts every object.
+pub struct VerifiedBackup {
+    reader: BackupReader<BufReader<File>>,
+    keys: BTreeMap<Generation, EnvelopeKey>,
+    recovery: Arc<RecoveryKey>,
+}
+
+/// What was restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreReport {
+    /// The backup. The new member has the id of the member that created it.
+    pub backup: BackupSummary,
+    /// The new cluster epoch.
+    pub epoch: ClusterEpoch,
+    /// The keys that the new token does not support, with the reason. The group keeps them for other members.
+    pub unsupported: BTreeMap<ObjectId, String>,
+}
+
+impl VerifiedBackup {
+    /// Verifies a file. Changes nothing and needs no token. Blocks.
+    pub fn open(file: File, recovery: RecoveryKey) -> Result<Self, StartError> {
+        let mut file = BufReader::new(file);
+        let header = Header::read(&mut file)?;
+        if header.recipient != recovery.public() {
+            return Err(StartError::OtherRecoveryKey);
+        }
+        let file_key = recovery.decrypt(&header.file_key).ok().and_then(|key| key.as_slice().try_into().ok());
+        let file_key = EnvelopeKey::from_bytes(file_key.ok_or(BackupError::Altered)?);
+        let mut reader = BackupReader::open(file, file_key)?;
+        let mut keys = BTreeMap::new();
+        for smk in reader.checkpoint().state.smks() {
+            keys.insert(smk.generation, envelope_key(smk, &recovery)?);
+        }
+        reader.read_objects::<BackupError>(&keys, |_, _, _| Ok(()))?;
+        Ok(Self { reader, keys, recovery: Arc::new(recovery) })
+    }
+
+    /// What it contains.
+    pub fn summary(&self) -> BackupSummary {
+        self.reader.summary()
+    }
+
+    /// Imports the SMKs into the configured token, and fills an empty store. The keys themselves are imported
+    /// when the member starts. The identity is written last, so an interrupted restore leaves no member.
+    pub async fn restore<L: LogStorage>(
+        mut self,
+        config: &MemberConfig,
+        mut log: L,
+        store: Arc<dyn Store>,
+    ) -> Result<RestoreReport, StartError> {
+        data_dir::check_vacant(&config.dir)?;
+        let backup = self.summary();
+        let member = backup.member;
+        let (mut identity, info) = self.new_identity(config).await?;
+        let epoch = ClusterEpoch(identity.epoch.0 + 1);
+        identity.epoch = epoch;
+        identity.roster = Roster(vec![RosterRow { member, address: info.address.clone(), tls: info.tls }]);
+        let unsupported = self.store_objects(&*store, &info)?;
+        let mut surviving_log = SurvivingLog::of_checkpoint(self.reader.checkpoint().clone());
+        surviving_log.state.reset_exclusions(member, &unsupported);
+        surviving_log.force_new_cluster(member, info, &mut log, &store).await?;
+        let notice = format!("'keyraft backup restore', with a backup of log index {}", backup.index);
+        data_dir::save_force_notice(&config.dir, &notice)?;
+        data_dir::save(&config.dir, &identity)?;
+        Ok(RestoreReport { backup, epoch, unsupported })
+    }
+
+    async fn new_identity(&self, config: &MemberConfig) -> Result<(Identity, MemberInfo), StartError> {
+        let state = &self.reader.checkpoint().state;
+        let restored = RestoredMember {
+            member: self.summary().member,
+            group: state.group().cloned().ok_or(StartError::NotInGroup)?,
+            state,
+            recovery: self.recovery.clone(),
+        };
+        let token = open_token(config.token.clone()).await?;
+        let replaced = restored.replace_identity(config, &token).await;
+        token.close().await;
+        replaced
+    }
+
+    /// Copies the envelopes to the store. Returns the keys that the member's token does not support.
+    fn store_objects(
+        &mut self,
+        store: &dyn Store,
+        info: &MemberInfo,
+    ) -> Result<BTreeMap<ObjectId, String>, StartError> {
+        let mut unsupported = BTreeMap::new();
+        self.reader.read_objects::<StartError>(&self.keys, |name, envelope, content| {
+            let by_value =
+                content.wrapped.as_ref().is_none_or(|key| key.algorithm == WrapAlgorithm::InEnvelope);
+            if let Some(algorithm) = content.record.algorithm.filter(|_| content.record.class.is_resident())
+                && let Err(reason) = info.profile.supports(algorithm, by_value)
+            {
+                unsupported.insert(name.object, reason.to_string());
+            }
+            Ok(store.put_contents(&[(name, envelope)]).map_err(ConsensusError::from)?)
+        })?;
+        Ok(unsupported)
+    }
+}

@@ -1,0 +1,264 @@
+//! Foreign objects: keys and certificates in the token that keyraft did not create. They are read, copied and
+//! used here, but never changed or destroyed.
+
+use super::backend::{Handle, Session};
+use super::error::Fault;
+use super::key_import::IncomingKey;
+use super::keys::{KeyMaterial, is_sensitive};
+use super::tag::Tag;
+use super::temp_objects::TempObjects;
+use super::template::{self, Template};
+use super::token_state::TokenInner;
+use super::{TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check, key_wrap};
+use aws_lc_rs::digest;
+use cryptoki_sys::{CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
+    ForeignObject, Generation, KeyAlgorithm, Mechanism, ObjectClass,
+};
+use keyraft_core::key_encoding::PublicKey;
+
+/// The attributes in [`ForeignObject::name`].
+const NAME: [A; 7] = [A::CLASS, A::KEY_TYPE, A::LABEL, A::ID, A::MODULUS, A::EC_PARAMS, A::CHECK_VALUE];
+/// The boolean attributes that are read in addition to the usages.
+const FLAGS: [A; 8] = [
+    A::PRIVATE,
+    A::MODIFIABLE,
+    A::COPYABLE,
+    A::DESTROYABLE,
+    A::SENSITIVE,
+    A::EXTRACTABLE,
+    A::WRAP_WITH_TRUSTED,
+    A::ALWAYS_AUTHENTICATE,
+];
+const NUMBERS: [A; 3] = [A::KEY_TYPE, A::CERTIFICATE_TYPE, A::CERTIFICATE_CATEGORY];
+const BYTES: [A; 12] = [
+    A::LABEL,
+    A::ID,
+    A::SUBJECT,
+    A::ISSUER,
+    A::SERIAL_NUMBER,
+    A::START_DATE,
+    A::END_DATE,
+    A::ALLOWED_MECHANISMS,
+    A::MODULUS,
+    A::PUBLIC_EXPONENT,
+    A::EC_PARAMS,
+    A::EC_POINT,
+];
+const TEMPLATES: [A; 3] = [A::WRAP_TEMPLATE, A::UNWRAP_TEMPLATE, A::DERIVE_TEMPLATE];
+
+/// What the token says about a foreign object.
+#[derive(Clone, Debug)]
+pub struct ForeignRecord {
+    /// Its attributes, never the value of a key. Only private and secret keys of a supported type have an
+    /// algorithm.
+    pub record: AttributeRecord,
+    /// An attribute that cannot be copied: a template, or one that the token does not return. A copy without
+    /// it might permit more than the original.
+    pub unreadable: Option<A>,
+}
+
+impl TokenInner {
+    /// All foreign keys and certificates, with their labels.
+    pub fn list_foreign(&self, session: &Session) -> Result<Vec<(ForeignObject, Vec<u8>)>, TokenError> {
+        let handles = {
+            let _exclusive = self.object_lock.write();
+            session.find(&Template::default().flag(A::TOKEN, true))?
+        };
+        let mut objects = Vec::new();
+        for handle in handles {
+            let _shared = self.object_lock.read();
+            if let Some((_, name)) = identify(session, handle)? {
+                let label = read_optional(session, handle, A::LABEL)?.unwrap_or_default();
+                objects.push((ForeignObject { handle, name }, label));
+            }
+        }
+        Ok(objects)
+    }
+
+    pub fn read_foreign(
+        &self,
+        session: &Session,
+        object: ForeignObject,
+        generation: Generation,
+    ) -> Result<ForeignRecord, TokenError> {
+        let _exclusive = self.object_lock.write();
+        let class = check_unchanged(session, object)?;
+        let mut foreign = read_record(session, object.handle, class)?;
+        if let (true, Some(V::Number(key_type))) =
+            (class.is_resident(), foreign.record.attributes.get(&A::KEY_TYPE))
+        {
+            let incoming = IncomingKey::new(generation.into(), class, *key_type, &Attributes::new());
+            foreign.record.algorithm = match self.algorithm_of(session, &incoming, object.handle) {
+                Err(error) if error.cause() == TokenErrorCause::Failed => return Err(error),
+                result => result.ok(),
+            };
+        }
+        Ok(foreign)
+    }
+
+    /// Wraps a foreign key for the group. The original may not permit the operations that verify a new key, so
+    /// a temporary copy takes its place.
+    pub fn wrap_foreign(
+        &self,
+        session: &Session,
+        object: ForeignObject,
+        transfer: TransferMode,
+        algorithm: KeyAlgorithm,
+        attributes: &Attributes,
+    ) -> Result<WrappedNewKey, TokenError> {
+        let sensitive = is_sensitive(attributes);
+        self.check_supported(algorithm, !sensitive)?;
+        let _exclusive = self.object_lock.write();
+        let class = check_unchanged(session, object)?;
+        let mut incoming = IncomingKey::new(transfer, class, algorithm.key_type(), attributes);
+        let mut temporary = TempObjects::new(session);
+        let copy = if sensitive {
+            let (mechanism, key) = (&self.abilities.rfc5649, temporary.add(generate_wrapping_key(session)?));
+            session.unwrap(
+                mechanism,
+                key,
+                &session.wrap(mechanism, key, object.handle)?,
+                &incoming.template(),
+            )?
+        } else {
+            let value = key_wrap::read_value(session, object.handle, algorithm)?;
+            session.create(&key_wrap::with_value(incoming.template(), algorithm, &value)?)?
+        };
+        temporary.add(copy);
+        if algorithm == KeyAlgorithm::Ed25519
+            && let Some(public) = find_public_key(session, copy, algorithm)?
+        {
+            incoming.requested.insert(A::PUBLIC_KEY_INFO, V::Bytes(public.spki().to_vec()));
+        }
+        match self.identify_and_wrap(session, incoming, copy)? {
+            (copied, key) if copied == algorithm => Ok(key),
+            _ => Err(TokenError::Differs("its size is different after wrapping and unwrapping")),
+        }
+    }
+
+    /// Compares two secret keys in the token. RFC 5649 is deterministic: equal keys give equal bytes.
+    pub fn is_same_secret(&self, keys: [(Generation, EnvelopeContent); 2]) -> Result<bool, TokenError> {
+        let _exclusive = self.object_lock.write();
+        let session = &self.owner_session;
+        let mut temporary = TempObjects::new(session);
+        let wrapping = temporary.add(generate_wrapping_key(session)?);
+        let [one, other] = keys.map(|(generation, mut content)| -> Result<Vec<u8>, TokenError> {
+            content.record.attributes.insert(A::EXTRACTABLE, V::Bool(true));
+            let material = KeyMaterial::new(self, generation, &content.record, content.wrapped.as_ref())?;
+            let copy = temporary.add(material.make(self, false, None)?);
+            Ok(session.wrap(&self.abilities.rfc5649, wrapping, copy)?)
+        });
+        Ok(one? == other?)
+    }
+
+    /// The handle of the only foreign key with this name. The caller holds the exclusive lock.
+    pub fn find_foreign(&self, record: &AttributeRecord, name: &[u8]) -> Result<Handle, TokenError> {
+        let mut template = Template::default().flag(A::TOKEN, true).number(A::CLASS, record.class.number());
+        for attribute in [A::LABEL, A::ID].into_iter().filter(|a| !record.bytes(*a).is_empty()) {
+            template = template.bytes(attribute, record.bytes(attribute));
+        }
+        let mut matching = Vec::new();
+        for handle in self.owner_session.find(&template)? {
+            if identify(&self.owner_session, handle)?.is_some_and(|(_, found)| found.0 == name) {
+                matching.push(handle);
+            }
+        }
+        match matching[..] {
+            [handle] => Ok(handle),
+            [] => Err(CHANGED),
+            _ => Err(TokenError::Foreign("the token has several keys with this label and id: rename them")),
+        }
+    }
+}
+
+const CHANGED: TokenError =
+    TokenError::Foreign("the object in the token was changed or removed: run 'keyraft key adopt' again");
+
+/// The class and the name of a foreign key or certificate. None for any other object, so that no request can
+/// reach the SMK or a key of a group through its handle.
+fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fingerprint)>, TokenError> {
+    let class = session.read_number(handle, A::CLASS).and_then(ObjectClass::of_number);
+    let Some(class) = class.filter(|class| *class != ObjectClass::Data) else { return Ok(None) };
+    let is_tagged = read_optional(session, handle, A::ID)?.is_some_and(|id| Tag::parse(&id).is_some());
+    if is_tagged || session.read_flag(handle, A::TOKEN) != Some(true) {
+        return Ok(None);
+    }
+    let mut hash = digest::Context::new(&digest::SHA256);
+    for attribute in NAME {
+        let value = read_optional(session, handle, attribute)?.unwrap_or_default();
+        hash.update(&(value.len() as u64).to_be_bytes());
+        hash.update(&value);
+    }
+    let mut name = [0; 32];
+    name.copy_from_slice(hash.finish().as_ref());
+    Ok(Some((class, Fingerprint(name))))
+}
+
+/// Refuses a handle that refers to another object than when it was listed.
+fn check_unchanged(session: &Session, object: ForeignObject) -> Result<ObjectClass, TokenError> {
+    let found = identify(session, object.handle)?.filter(|(_, name)| *name == object.name);
+    found.map(|(class, _)| class).ok_or(CHANGED)
+}
+
+/// Reads an attribute. None if the object does not have it, or if it is empty.
+fn read_optional(session: &Session, handle: Handle, attribute: A) -> Result<Option<Vec<u8>>, TokenError> {
+    match session.read(handle, attribute) {
+        Ok(value) => Ok((!value.is_empty()).then(|| value.to_vec())),
+        Err(Fault { code: CKR_ATTRIBUTE_TYPE_INVALID | CKR_ATTRIBUTE_SENSITIVE, .. }) => Ok(None),
+        Err(fault) => Err(fault.into()),
+    }
+}
+
+fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<ForeignRecord, TokenError> {
+    let value: &[A] = if class == ObjectClass::Certificate { &[A::VALUE] } else { &[] };
+    let (mut attributes, mut unreadable) = (Attributes::new(), None);
+    for attribute in [class.usages(), &FLAGS, &NUMBERS, &BYTES, &TEMPLATES, value].concat() {
+        let value = match read_optional(session, handle, attribute) {
+            Ok(None) => continue,
+            Ok(Some(bytes)) => typed_value(attribute, bytes),
+            Err(error) if error.cause() == TokenErrorCause::Failed => return Err(error),
+            Err(_) => None,
+        };
+        match value {
+            Some(value) => attributes.extend([(attribute, value)]),
+            None => unreadable = Some(attribute),
+        }
+    }
+    Ok(ForeignRecord { record: AttributeRecord { class, algorithm: None, attributes }, unreadable })
+}
+
+fn typed_value(attribute: A, bytes: Vec<u8>) -> Option<V> {
+    match attribute {
+        template if TEMPLATES.contains(&template) => None,
+        flag if flag.is_usage() || FLAGS.contains(&flag) => {
+            Some(V::Bool(bytes.iter().any(|byte| *byte != 0)))
+        }
+        number if NUMBERS.contains(&number) => Some(V::Number(u64::from_ne_bytes(bytes.try_into().ok()?))),
+        _ => Some(V::Bytes(bytes)),
+    }
+}
+
+/// A session key that never leaves the token.
+fn generate_wrapping_key(session: &Session) -> Result<Handle, TokenError> {
+    let algorithm = KeyAlgorithm::Aes { bits: 256 };
+    let template = template::key(algorithm, false, true, false)
+        .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP)
+        .extend(algorithm.size_attributes());
+    Ok(session.generate(&Mechanism::plain(algorithm.generator()), &template)?)
+}
+
+/// The public key in the token that verifies a signature of this private key.
+fn find_public_key(
+    session: &Session,
+    private: Handle,
+    algorithm: KeyAlgorithm,
+) -> Result<Option<PublicKey>, TokenError> {
+    let template = Template::default()
+        .number(A::CLASS, ObjectClass::PublicKey.number())
+        .number(A::KEY_TYPE, algorithm.key_type());
+    let handles = session.find(&template)?.into_iter();
+    let mut keys = handles.filter_map(|handle| key_wrap::read_public(session, handle, algorithm).ok());
+    Ok(keys.find(|public| key_check::check_private(session, private, public).is_ok()))
+}

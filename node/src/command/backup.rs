@@ -1,0 +1,125 @@
+//! `backup create` and `backup restore`.
+
+use crate::cli::BackupRestore;
+use crate::config::Config;
+use crate::engine::{self, NewMember};
+use crate::exit::{CommandError, Exit};
+use crate::inputs::Inputs;
+use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::output::CommandOutput;
+use crate::time_format::format_utc;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_engine::member::VerifiedBackup;
+use keyraft_protocol::{Answer, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest};
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+/// Writes a backup. The file gets its name when it is complete and on disk.
+pub(super) async fn create(
+    client: &dyn MemberClient,
+    limit: Duration,
+    path: &Path,
+) -> Result<CommandOutput, CommandError> {
+    if path.exists() {
+        let what = format!("{} exists, and a backup never replaces a file", path.display());
+        return Err(CommandError::usage(what, "use another name, for example with the date"));
+    }
+    let failed = |error: io::Error| CommandError::io(format!("writing {}", path.display()), &error);
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut file = tempfile::Builder::new().prefix(".keyraft-backup.").tempfile_in(dir).map_err(failed)?;
+    let (id, summary) = match request(client, limit, ClientRequest::Backup(BackupRequest::Begin)).await? {
+        Answer::Backup(BackupAnswer::Begun(id, summary)) => (id, summary),
+        other => return Err(unexpected_answer(&other)),
+    };
+    let copied = copy_pages(client, limit, id, |bytes| file.write_all(bytes).map_err(failed)).await;
+    // If this is lost, the member closes the backup by itself later.
+    let _ = client.call(ClientRequest::Backup(BackupRequest::End(id)), limits::ATTEMPT).await;
+    copied?;
+    file.as_file().sync_all().map_err(failed)?;
+    file.persist_noclobber(path).map_err(|error| failed(error.error))?;
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+    let text = format!("wrote {} to {}", describe(&summary), path.display());
+    Ok(CommandOutput::line(text, summary_json(&summary)))
+}
+
+async fn copy_pages(
+    client: &dyn MemberClient,
+    limit: Duration,
+    id: BackupId,
+    mut write: impl FnMut(&[u8]) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let mut next = Some(0);
+    while let Some(from) = next {
+        match request(client, limit, ClientRequest::Backup(BackupRequest::Page { id, from })).await? {
+            Answer::Backup(BackupAnswer::Page(page)) if page.next.is_none_or(|next| next > from) => {
+                write(&page.bytes)?;
+                next = page.next;
+            }
+            other => return Err(unexpected_answer(&other)),
+        }
+    }
+    Ok(())
+}
+
+/// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.
+pub async fn restore(
+    config: &Config,
+    options: &BackupRestore,
+    so_pin: Option<&str>,
+) -> Result<CommandOutput, CommandError> {
+    let mut inputs = Inputs::default();
+    let member = NewMember::read(config, so_pin, &mut inputs);
+    inputs.check()?;
+    let member =
+        member.ok_or_else(|| CommandError::new(Exit::Unexpected, "the configuration cannot be read", ""))?;
+    let report = member.restore(verify(options)?).await?;
+    engine::clear_attempt(config)?;
+    if let Some((object, reason)) = report.unsupported.first_key_value() {
+        eprintln!(
+            "warning: this token does not support {} of the keys (object {object}: {reason}). They can be used \
+             when a member joins whose token does. 'keyraft coverage' lists them",
+            report.unsupported.len()
+        );
+    }
+    let text = format!(
+        "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \
+         others with 'keyraft invite'",
+        describe(&report.backup),
+        report.backup.member,
+        report.epoch
+    );
+    let mut json = summary_json(&report.backup);
+    json["epoch"] = report.epoch.0.into();
+    json["unsupported"] = report.unsupported.keys().map(|object| object.0).collect();
+    Ok(CommandOutput::line(text, json))
+}
+
+fn verify(options: &BackupRestore) -> Result<VerifiedBackup, CommandError> {
+    let key = super::restore::read_recovery_key(&options.recovery_key)?;
+    let path = options.file.display();
+    let file = File::open(&options.file).map_err(|error| {
+        CommandError::usage(format!("cannot read {path}: {error}"), "use a file from 'keyraft backup create'")
+    })?;
+    VerifiedBackup::open(file, key).map_err(|error| {
+        tracing::error!(code = Event::BackupRefused.code(), file = %path, "the backup is refused");
+        CommandError::new(Exit::Refused, format!("{path}: {error}"), "")
+    })
+}
+
+fn describe(backup: &BackupSummary) -> String {
+    format!("{} objects of group {} as of {}", backup.objects, backup.group, format_utc(backup.created))
+}
+
+fn summary_json(backup: &BackupSummary) -> Value {
+    json!({
+        "group": backup.group.to_string(),
+        "member": backup.member.to_string(),
+        "created": format_utc(backup.created),
+        "index": backup.index.0,
+        "objects": backup.objects,
+    })
+}

@@ -1,0 +1,98 @@
+//! An attacker changes the store of a stopped member. The storage crate writes the changes, so their checksums
+//! are valid.
+
+use crate::recovery::new_key;
+use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::events::Event;
+use keyraft_node::exit::Exit;
+use keyraft_state::store::Store;
+use keyraft_storage::Storage;
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, list, objects, sign_once};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
+use std::fs;
+
+async fn create(group: &Group, label: &str) -> CreatedKey {
+    create_at(&group.members[0].socket, label, KeyAlgorithm::Ec(Curve::P256)).await.expect("is created")
+}
+
+/// Waits until a member has logged an event with this text.
+async fn wait_logged(group: &Group, event: Event, text: &str) {
+    eventually(async || {
+        let logs: String = group.members.iter().map(|member| member.log()).collect();
+        let is_logged = logs.lines().any(|line| line.contains(event.code()) && line.contains(text));
+        if is_logged { Ok(()) } else { Err(format!("{event:?} with '{text}' is not logged")) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn altered_and_swapped_records_are_never_used() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded; 3]);
+    let (public, _) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    let keys = [create(&group, "altered").await, create(&group, "one").await, create(&group, "other").await];
+    // Members write a checkpoint for this option. Without one, replaying the log would repair the records.
+    group.json(0, &["option", "set", "isolated_service", "fence"]).await;
+    let checkpoint = group.members[2].data().join("snapshots/checkpoint");
+    eventually(async || fs::metadata(&checkpoint).map_err(|e| e.to_string())).await;
+    group.json(0, &["option", "set", "isolated_service", "serve"]).await;
+    group.stop(2).await;
+    {
+        let Storage { store, .. } = Storage::open(&group.members[2].data()).expect("opens");
+        let state = store.load_checkpoint().expect("reads").expect("exists").state;
+        let [mut altered, mut one, mut other] = keys.each_ref().map(|key| {
+            let name = state.object(key.token_object()).expect("is in the checkpoint").content;
+            (name, store.content(name).expect("reads").expect("exists"))
+        });
+        altered.1.sealed[40] ^= 1;
+        std::mem::swap(&mut one.1, &mut other.1);
+        store.put_contents(&[altered, one, other]).and_then(|()| store.sync()).expect("writes");
+    }
+
+    group.start(2).await;
+    let (intact, attacked) = (&group.members[0], &group.members[2]);
+    for key in &keys {
+        wait_logged(&group, Event::ObjectNotReconciled, &format!("object={} ", key.token_object())).await;
+        let signed = sign_once(&attacked.socket, key, Some(attacked.id), STEP_LIMIT).await;
+        assert!(signed.is_err(), "'{}' was used", key.label);
+        check_usable(&intact.socket, key, intact.id, &[]).await;
+    }
+    let refused = group.run(2, &["backup", "create", "keys.backup"]).await;
+    assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
+    wait_logged(&group, Event::BackupFailed, "altered").await;
+    assert!(!group.path("keys.backup").exists());
+    group.json(0, &["backup", "create", "keys.backup"]).await;
+}
+
+#[tokio::test]
+async fn rolled_back_store_is_expelled_and_brings_no_key_back() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 3]).await;
+    let deleted = create(&group, "deleted").await;
+    let (data, copy, attacked) = (group.members[2].data(), group.path("copy"), group.members[2].id);
+    group.stop(2).await;
+    copy_folder(&data, &copy);
+    group.start(2).await;
+    group.wait_in_sync().await;
+    delete(&objects(&group.members[0].socket, STEP_LIMIT), &deleted).await.expect("is deleted");
+    let kept = create(&group, "kept").await;
+    let before = list(&group.members[0].socket).await;
+    group.stop(2).await;
+    fs::remove_dir_all(&data).and_then(|()| fs::rename(&copy, &data)).expect("is rolled back");
+
+    group.spawn(2);
+    wait_logged(&group, Event::DataRolledBack, &attacked.to_string()).await;
+    wait_logged(&group, Event::RolledBackMemberRemoved, &attacked.to_string()).await;
+    for (index, member) in group.members.iter().enumerate().take(2) {
+        assert_eq!(list(&member.socket).await, before);
+        assert!(group.status(index).await.members.iter().all(|row| row.member != attacked));
+        assert!(sign_once(&member.socket, &deleted, None, STEP_LIMIT).await.is_err());
+        check_usable(&member.socket, &kept, member.id, &[]).await;
+    }
+    // A member that reaches no quorum serves after this time. One that was told of its removal must not.
+    tokio::time::sleep(keyraft_core::limits::ISOLATION_GRACE).await;
+    let signed = sign_once(&group.members[2].socket, &deleted, Some(attacked), STEP_LIMIT).await;
+    assert!(signed.is_err(), "the deleted key was used");
+}
