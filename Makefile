@@ -81,6 +81,7 @@ soak: deps-test
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis rotation,kill,power,membership --time 20 --seed 1..1000 \
 		--out $(TARGET)/soak-rotation
 	KEYRAFT_ROTATION_KEYS=10000 KEYRAFT_ROTATION_PAUSE_MS=200 cargo test --release --workspace --test commands --test group -- --nocapture rotation_under_load
+	KEYRAFT_ON_DEMAND_KEYS=100000 cargo test --package keyraft-tests --test group -- on_demand:: --nocapture
 	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture
 	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
 	KEYRAFT_MEMBERS=32 cargo test --package keyraft-tests --test engine of_nine_members -- --nocapture

@@ -315,7 +315,8 @@ pub enum Options {
     /// serve|fence, allow_init_token true|false, auto_recovery ATTEMPTS or ATTEMPTS,SECONDS (0 for none, -1
     /// for no limit), primary_override true|false (compare priority before uptime when the primary is
     /// selected), uptime_margin_s 0 to 86400 (uptimes that differ by at most this much count as equal),
-    /// direct_changes undo|adopt, weak_keys refuse|allow (1,024-bit RSA keys), service_mode
+    /// direct_changes undo|adopt, weak_keys refuse|allow (1,024-bit RSA keys), fips_mixed exclude|refuse
+    /// (keys that members in FIPS mode may not hold), service_mode
     /// balanced|active-passive|distributed (applications select members, only the primary serves, or members
     /// distribute calls), distribution source|fewest-connections|round-robin, session_pickup true|false,
     /// smk_rotation off or an interval such as 90d

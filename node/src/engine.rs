@@ -132,6 +132,7 @@ pub fn replace_token(config: &Config, so_pin: &str) -> Result<(), CommandError> 
         slot: SlotChoice::Only,
         pin: Some(pin),
         residency: config.token.residency,
+        fips: config.token.fips,
     };
     let created = setup::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
     created.map_err(new_member::setup_error)
@@ -356,7 +357,13 @@ fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
         advertise: config.advertise.clone(),
         socket: config.socket.clone(),
         socket_users: config.socket_users.clone(),
-        token: TokenConfig { source: module_source(config), slot, pin, residency: config.token.residency },
+        token: TokenConfig {
+            source: module_source(config),
+            slot,
+            pin,
+            residency: config.token.residency,
+            fips: config.token.fips,
+        },
         domain,
         timings: Timings {
             heartbeat: config.timings.heartbeat,

@@ -119,7 +119,7 @@ impl From<ApiError> for CommandError {
                 "run this command as root, or as the user that runs the member, or with --operator",
             ),
             FailureKind::NotFound => (Exit::NotFound, "'keyraft key list' shows the existing keys"),
-            FailureKind::Refused => (Exit::Refused, ""),
+            FailureKind::Refused | FailureKind::Unsupported => (Exit::Refused, ""),
             FailureKind::Pkcs11 { code: CKR_SIGNATURE_INVALID | CKR_SIGNATURE_LEN_RANGE } => {
                 (Exit::BadSignature, "")
             }

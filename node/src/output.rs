@@ -371,6 +371,7 @@ mod tests {
             class: ObjectClass::SecretKey,
             algorithm: Some(KeyAlgorithm::Aes { bits: 256 }),
             attributes: attributes.into(),
+            warnings: Vec::new(),
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::attribute;
 use crate::module::{key, object};
 use crate::object::{Object, ObjectContent};
-use crate::rv::{Result, Rv};
+use crate::rv::{Result, Rv, debug_log};
 use crate::session::Session;
 use cryptoki_sys::{
     CKR_DEVICE_ERROR, CKR_SESSION_READ_ONLY, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
@@ -39,6 +39,7 @@ fn create_at_member(
 }
 
 fn store_created(session: &Session, created: CreatedObject) -> Result<u64> {
+    created.warnings.iter().for_each(|warning| debug_log(warning));
     match created.key {
         KeyRef::Object(id) => Ok(id.0),
         KeyRef::Session { name, sealed: Some(sealed) } => {

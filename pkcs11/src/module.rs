@@ -300,6 +300,7 @@ pub(crate) fn set_attributes(session: &Session, handle: u64, attributes: &Attrib
         && let Some(CreatedObject {
             key: KeyRef::Session { name, sealed: Some(sealed) },
             record: Some(record),
+            ..
         }) = created.into_iter().next()
     {
         session_object.replace(ObjectContent { record: Arc::new(record), name, sealed: *sealed });

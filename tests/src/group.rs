@@ -88,6 +88,22 @@ impl Member {
         fs::rename(&new_file, self.dir.join("rules")).expect("renames");
     }
 
+    /// Sets a key in the section `token` of its configuration to a TOML value, from its next start.
+    pub fn set_token_option(&self, key: &str, value: &str) {
+        self.edit_config(&format!("\n{key} = "), &format!("\n# {key} = "));
+        self.edit_config("[token]\n", &format!("[token]\n{key} = {value}\n"));
+    }
+
+    /// Adds an environment variable for its shim, from its next start.
+    pub fn set_shim_variable(&self, name: &str, value: &str) {
+        self.edit_config("environment = {", &format!("environment = {{ {name} = {value:?},"));
+    }
+
+    fn edit_config(&self, old: &str, new: &str) {
+        let path = self.dir.join("keyraft.toml");
+        write_private(&path, &fs::read_to_string(&path).expect("is there").replace(old, new));
+    }
+
     /// The id of the member's own process, which is a child of its supervisor. None if it is not running.
     pub fn process(&self) -> Option<u32> {
         children(self.child.as_ref()?.id()).first().copied()

@@ -12,6 +12,8 @@ mod crash; // members that are killed under load
 mod failover; // an application while members fail
 #[path = "group/faulty_token.rs"]
 mod faulty_token; // faulty tokens
+#[path = "group/fips.rs"]
+mod fips; // members in FIPS mode
 #[path = "group/full.rs"]
 mod full; // full tokens and disks
 #[path = "group/invalid_input.rs"]
@@ -36,6 +38,8 @@ mod management; // host configurations, operators and `settings push`
 mod members; // removed members
 #[path = "group/mixed.rs"]
 mod mixed; // different tokens in one group
+#[path = "group/on_demand.rs"]
+mod on_demand; // small tokens
 #[path = "group/recovery.rs"]
 mod recovery; // the offline recovery key
 #[path = "group/rotation.rs"]

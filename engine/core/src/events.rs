@@ -231,6 +231,12 @@ events! {
     BackupRefused = "2303";
     /// `key adopt` has examined an object of the token.
     ForeignObjectExamined = "2304";
+
+    // 24: members in FIPS mode, and keys on demand
+    /// A key was created that some members do not get.
+    KeyNotOnAllMembers = "2401";
+    /// A key could not be read from the store on demand.
+    KeyNotLoaded = "2402";
 }
 
 #[cfg(test)]

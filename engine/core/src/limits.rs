@@ -134,6 +134,14 @@ pub const READ_AHEAD_MAX_BYTES: usize = 256 * 1024;
 pub const READ_AHEAD_LIFE: Duration = Duration::from_secs(1);
 /// Session objects that a member keeps unwrapped in its token. The least recently used one is dropped first.
 pub const SESSION_OBJECTS_MAX: usize = 1024;
+/// Keys in a token with `residency = on-demand`, by default. With the member's own, they fit into 100 objects.
+pub const ON_DEMAND_KEYS_DEFAULT: u16 = 64;
+/// The smallest such setting: C_WrapKey needs two keys at once.
+pub const ON_DEMAND_KEYS_MIN: u16 = 2;
+/// The largest one. An eviction looks at every key in the token.
+pub const ON_DEMAND_KEYS_MAX: u16 = 10_000;
+/// Shortest time between two warnings about keys that could not be read on demand.
+pub const UNREADABLE_KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One frame on a connection including its header, bytes.
 pub const FRAME_MAX_BYTES: usize = 4 * 1024 * 1024;

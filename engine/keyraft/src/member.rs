@@ -161,7 +161,7 @@ impl MemberOptions {
             advertise: self.address.clone(),
             socket: self.dir.join("keyraft.sock"),
             socket_users: Vec::new(),
-            token: TokenConfig { source, slot, pin, residency: None },
+            token: TokenConfig { source, slot, pin, residency: None, fips: None },
             domain,
             timings: Timings::default(),
             monitored_interfaces: Vec::new(),

@@ -439,6 +439,8 @@ pub struct ObjectRow {
     pub algorithm: Option<KeyAlgorithm>,
     /// Its readable attributes.
     pub attributes: Attributes,
+    /// In the result of a creation: a message for each member that does not get it.
+    pub warnings: Vec<String>,
 }
 
 impl ObjectRow {

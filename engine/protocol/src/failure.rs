@@ -65,6 +65,9 @@ pub enum FailureKind {
     /// The maximum number of members was lost while they processed the request. It may have crashed them, so
     /// it is not sent to another one. A change may still be executed.
     Suspect,
+    /// This member's token may not or cannot do this. Members delegate the call to another one, unless the
+    /// caller has named the member.
+    Unsupported,
 }
 
 /// What is unknown if an attempt has no answer.
@@ -148,7 +151,7 @@ impl ApiError {
             FailureKind::Pkcs11 { code } => *code,
             FailureKind::NotFound => CKR_OBJECT_HANDLE_INVALID,
             FailureKind::BadRequest => CKR_ARGUMENTS_BAD,
-            FailureKind::Forbidden | FailureKind::Refused => CKR_FUNCTION_REJECTED,
+            FailureKind::Forbidden | FailureKind::Refused | FailureKind::Unsupported => CKR_FUNCTION_REJECTED,
             FailureKind::Expired => CKR_FUNCTION_FAILED,
             FailureKind::NotPrimary { .. }
             | FailureKind::NoQuorum
@@ -171,6 +174,7 @@ impl ApiError {
             | FailureKind::Forbidden
             | FailureKind::NotFound
             | FailureKind::Refused
+            | FailureKind::Unsupported
             | FailureKind::Pkcs11 { .. }
             | FailureKind::Expired
             | FailureKind::Suspect => RetryAdvice::Fail,

@@ -71,6 +71,8 @@ pub enum MemberRequest {
     AddressLeases(AddressLeaseRequest),
     /// A step of the rotation of the SMK.
     Rotation(Box<RotationRequest>),
+    /// A call that another member's token may not or cannot execute. New objects are returned as session objects.
+    Delegate(Box<SlotCall>),
 }
 
 /// The kinds of Raft requests.
@@ -164,7 +166,7 @@ pub enum MemberAnswer {
     Acknowledged,
     /// The answer to ReadIndex.
     ReadIndex(LogIndex),
-    /// The answer to Forward and Relay.
+    /// The answer to Forward, Relay and Delegate.
     Forwarded(Box<super::client::Answer>),
     /// The answer to RejoinWithNewToken.
     RejoinWithNewToken(Box<super::join::JoinAnswer>),

@@ -506,6 +506,8 @@ pub struct CreatedObject {
     pub key: KeyRef,
     /// Its readable attributes. None if it was deleted in the meantime.
     pub record: Option<AttributeRecord>,
+    /// A message for each member that does not get it.
+    pub warnings: Vec<String>,
 }
 
 /// Information about the slot and its token (CK_SLOT_INFO, CK_TOKEN_INFO).

@@ -46,7 +46,8 @@ impl Core {
                     },
                     token: {
                         let id = &row.info.profile.identity;
-                        format!("{} {} ({})", id.manufacturer, id.model, id.label)
+                        let mode = if row.info.profile.fips { ", FIPS mode" } else { "" };
+                        format!("{} {} ({}){mode}", id.manufacturer, id.model, id.label)
                     },
                     cannot: KeyAlgorithm::supported()
                         .into_iter()

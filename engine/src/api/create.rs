@@ -1,13 +1,15 @@
 //! Creates objects: the primary's token generates a key, the log replicates it, all in-sync members import
 //! it, and only then is the request acknowledged.
 
+use super::exclusions::excluded_members;
 use super::slot::{self, ObjectSource};
 use super::{Core, consensus_failure, failpoints};
 use crate::envelope;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, PartialKeys, WeakKeys,
+    ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, WeakKeys, fips,
 };
+use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{ApiError, FailureKind};
@@ -55,7 +57,11 @@ impl Core {
                 CommandResult::Request(state) => {
                     let state = self.wait_finished(context.id, state).await?;
                     failpoints::point("create.finalized").await;
-                    return self.created(state);
+                    let ids = self.created(state)?;
+                    for warning in ids.iter().flat_map(|id| self.exclusion_warnings(*id)) {
+                        tracing::warn!(code = Event::KeyNotOnAllMembers.code(), "{warning}");
+                    }
+                    return Ok(ids);
                 }
                 CommandResult::Rejected(rejection) => {
                     return Err(super::delete::rejection_failure(&rejection));
@@ -111,9 +117,7 @@ impl Core {
         }
     }
 
-    /// The members whose tokens do not support a key type. An error unless the group allows partial keys.
-    /// Unreachable members are included, because they need the key when they are back. Weak keys are refused
-    /// unless the group allows them.
+    /// See [`excluded_members`]. In addition, weak keys are refused unless the group allows them.
     pub(super) fn check_key_type(
         &self,
         algorithm: Option<KeyAlgorithm>,
@@ -126,26 +130,16 @@ impl Core {
             );
             return Err(ApiError::pkcs11(CKR_KEY_SIZE_RANGE, text));
         }
-        let (allow, cannot) = self.state.read(|state| {
-            let in_memory = state.options().allow_inmemory_import;
-            let cannot: Vec<(MemberId, String)> = state
-                .members()
-                .filter_map(|(id, row)| {
-                    Some((id, row.info.profile.supports(algorithm, in_memory).err()?.to_string()))
-                })
-                .collect();
-            (state.options().partial_keys == PartialKeys::Allow, cannot)
-        });
-        if !allow && let Some((member, reason)) = cannot.first() {
-            let member = self.named(*member);
-            let text = format!(
-                "{member} does not support keys of type {algorithm}: {reason}. Nothing was created. Choose \
-                 another type, or allow keys that some members lack with 'keyraft option set partial_keys \
-                 allow'"
-            );
-            return Err(ApiError::new(FailureKind::Refused, text));
-        }
-        Ok(cannot.into_iter().map(|(member, reason)| (member, Refusal { member, reason })).collect())
+        self.state.read(|state| excluded_members(state, algorithm))
+    }
+
+    /// A message for each member that does not get an object.
+    pub(super) fn exclusion_warnings(&self, object: ObjectId) -> Vec<String> {
+        let excluded = self.state.read(|state| state.object(object).map(|row| row.excluded.clone()));
+        let warning = |Refusal { member, reason }| {
+            format!("object {object} is not on {}: {reason}", self.named(member))
+        };
+        excluded.unwrap_or_default().into_values().map(warning).collect()
     }
 
     /// How new keys are exported from this member's token, so that every member that can import them does.
@@ -171,7 +165,9 @@ impl Core {
         let nonce = crate::transport::random_bytes().map_err(|e| internal(&e))?;
         let envelope = envelope::seal(&key, self.group, content, body, nonce).map_err(|e| internal(&e))?;
         let excluded = if class.is_resident() { excluded.clone() } else { BTreeMap::new() };
-        Ok(NewObject { content, class, envelope, excluded })
+        let not_approved =
+            body.record.algorithm.filter(|key| class.is_resident() && !fips::is_approved_key(*key));
+        Ok(NewObject { content, class, not_approved, envelope, excluded })
     }
 
     /// Returns object ids from this primary's block, and reserves a new block if necessary. Gaps are

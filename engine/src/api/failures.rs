@@ -31,6 +31,9 @@ pub fn consensus_failure(error: &ConsensusError) -> ApiError {
 /// Converts an error of a token into an error for the caller.
 pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
     let kind = match error.cause() {
+        _ if matches!(error, TokenError::UnsupportedReason { .. } | TokenError::NotApproved(_)) => {
+            FailureKind::Unsupported
+        }
         TokenErrorCause::Refused => FailureKind::Refused,
         TokenErrorCause::Failed => FailureKind::TokenFailed,
         TokenErrorCause::Caller(code) => FailureKind::Pkcs11 { code },

@@ -135,8 +135,11 @@ fn finalize(
             MemberResult::Waiting => return None,
         }
     }
-    if holders.is_empty() {
-        let refusal = excluded.into_values().next()?;
+    // Excluded members have nothing to do, but a new key needs one member that has it.
+    let is_holder = |member: &MemberId| is_deletion || rows.iter().all(|(_, row)| needs_object(row, *member));
+    if !holders.iter().any(is_holder) {
+        let known = rows.iter().flat_map(|(_, row)| row.excluded.values().cloned());
+        let refusal = excluded.into_values().chain(known).next()?;
         return Some(Finalization { request, result: FinalizationResult::Aborted(refusal) });
     }
     Some(Finalization { request, result: FinalizationResult::Done { holders, excluded } })

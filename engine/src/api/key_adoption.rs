@@ -206,9 +206,10 @@ impl Core {
 /// Separates the reason why one object is refused from the errors after which the request is repeated.
 fn split_refusal<T>(result: Result<T, ApiError>) -> Result<Result<T, String>, ApiError> {
     match result {
-        Err(ApiError { kind: FailureKind::Refused | FailureKind::Pkcs11 { .. }, message }) => {
-            Ok(Err(message))
-        }
+        Err(ApiError {
+            kind: FailureKind::Refused | FailureKind::Unsupported | FailureKind::Pkcs11 { .. },
+            message,
+        }) => Ok(Err(message)),
         other => other.map(Ok),
     }
 }

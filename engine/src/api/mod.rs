@@ -12,6 +12,7 @@ mod delete; // deletes objects, and waits until a change is finalized
 mod diagnostics; // the status of all members, and recent operations
 mod distributor; // sends uses of keys where the service mode wants them
 mod evict; // removes members whose data was rolled back
+mod exclusions; // the members that do not get a new key (pure)
 mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
 mod fallback; // the result of a request that is tried at several members (pure)
@@ -403,6 +404,9 @@ impl Core {
             MemberRequest::ServiceState => Ok(MemberAnswer::ServiceState(self.service_state())),
             MemberRequest::Relay(call) => {
                 Ok(MemberAnswer::Forwarded(Box::new(self.execute_relayed(*call).await?)))
+            }
+            MemberRequest::Delegate(call) => {
+                Ok(MemberAnswer::Forwarded(Box::new(self.execute_delegated(&call).await?)))
             }
             MemberRequest::Sources(batch) => self.store_sources(&batch),
             MemberRequest::Callers => Ok(MemberAnswer::Callers(self.own_callers())),

@@ -77,6 +77,9 @@ pub async fn check(config: &MemberConfig) -> Findings {
             Err(reason) => findings.notes.push(format!("{description} cannot be imported here: {reason}")),
         }
     }
+    if profile.fips {
+        findings.notes.push("FIPS mode: the token gets only approved keys and mechanisms".to_string());
+    }
     if !profile.unwrap_template {
         findings.notes.push(
             "the token does not enforce an unwrap template on the group's storage master key (SMK)"

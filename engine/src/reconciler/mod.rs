@@ -4,6 +4,7 @@
 mod import_progress; // the progress, for `status` and the primary
 mod object_index; // an index of all objects
 mod plan; // compares the state with the token (pure)
+mod stored_keys; // reads keys from the store
 mod sync_report; // the report of `synchronize` (pure)
 mod task; // the loop, and the only file here that awaits
 

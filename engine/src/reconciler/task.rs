@@ -4,15 +4,15 @@
 use super::import_progress::{Progress, ReconcileFailure, retry_pause};
 use super::object_index::ObjectIndex;
 use super::plan::{Step, plan};
+use super::stored_keys::{StoredKeys, open_stored};
 use super::sync_report::comparison;
-use crate::envelope;
 use crate::envelope::EnvelopeKeys;
 use crate::local_changes::LocalChanges;
 use crate::raft::AppliedState;
 use crate::telemetry::Metrics;
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{ContentKey, EnvelopeContent, GroupId, MemberId, ObjectId};
+use keyraft_core::domain::{ContentKey, EnvelopeContent, GroupId, MemberId, ObjectId, Residency};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
@@ -76,6 +76,15 @@ struct Backlog {
 impl Reconciler {
     /// Runs until `stop`.
     pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        if let Residency::OnDemand { .. } = self.token.profile().residency {
+            self.token.import_on_demand_from(Arc::new(StoredKeys {
+                group: self.group,
+                state: Arc::downgrade(&self.state),
+                keys: self.keys.clone(),
+                clock: self.clock,
+                last_warning: None.into(),
+            }));
+        }
         let mut backlog = Backlog { scope: self.all_objects(), ..Backlog::default() };
         let mut tick = tokio::time::interval(limits::MEMBER_HEARTBEAT);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -241,16 +250,7 @@ impl Reconciler {
     }
 
     fn open(&self, name: ContentKey) -> Result<EnvelopeContent, String> {
-        let envelope = match self.state.content(name) {
-            Ok(Some(envelope)) => envelope,
-            Ok(None) => return Err(format!("the store lacks the content of object {name}")),
-            Err(error) => return Err(format!("the store cannot read object {name}: {error}")),
-        };
-        let key = self
-            .keys
-            .get_even_if_retired(name.generation)
-            .ok_or_else(|| format!("this member has no envelope key of generation {}", name.generation))?;
-        envelope::open(&key, self.group, name, &envelope).map_err(|error| error.to_string())
+        open_stored(&self.state, &self.keys, self.group, name)
     }
 
     fn record_failure(&self, backlog: &mut Backlog, object: ObjectId, reason: String, refused: bool) {

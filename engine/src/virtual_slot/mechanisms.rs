@@ -1,13 +1,27 @@
 //! The mechanisms that all members' tokens have and that groups support.
 
 use cryptoki_sys::CKM_RSA_PKCS_KEY_PAIR_GEN;
-use keyraft_core::domain::{MechanismInfo, RSA_BITS, SupportedMechanism, WEAK_RSA_BITS};
+use keyraft_core::domain::{
+    MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS, fips,
+};
 
-/// The mechanisms that the tokens of all members have in common.
-pub fn shared<'a>(members: impl IntoIterator<Item = &'a [MechanismInfo]>) -> Vec<MechanismInfo> {
-    let members: Vec<_> = members.into_iter().collect();
-    let first = members.first().copied().unwrap_or_default();
-    first.iter().filter_map(|info| shared_one(members.iter().copied(), info.number)).collect()
+/// The mechanisms of a slot with these members. See [`offered_one`].
+pub fn offered<'a>(members: impl Iterator<Item = &'a TokenCapabilities>) -> Vec<MechanismInfo> {
+    let members: Vec<_> = members.collect();
+    let candidates =
+        members.iter().min_by_key(|member| member.fips).map_or(&[][..], |member| &member.mechanisms);
+    candidates.iter().filter_map(|info| offered_one(|| members.iter().copied(), info.number)).collect()
+}
+
+/// What the members have in common of one mechanism. Members in FIPS mode delegate what is not approved, so for
+/// such a mechanism only the other members count, if there are any.
+pub fn offered_one<'a, I: Iterator<Item = &'a TokenCapabilities>>(
+    members: impl Fn() -> I,
+    number: u64,
+) -> Option<MechanismInfo> {
+    let is_delegated = || !fips::is_fully_approved(number) && members().any(|member| !member.fips);
+    let executing = members().filter(|member| !(member.fips && is_delegated()));
+    shared_one(executing.map(|member| &member.mechanisms[..]), number)
 }
 
 /// The same list for a group that allows weak keys.
@@ -21,7 +35,7 @@ pub fn with_weak_keys(mut shared: Vec<MechanismInfo>) -> Vec<MechanismInfo> {
 /// The common part of one mechanism: the largest minimum key size, the smallest maximum key size, and the
 /// common flags. None if a token does not have the mechanism, or if groups do not support it. The members'
 /// lists are sorted by number.
-pub fn shared_one<'a>(
+fn shared_one<'a>(
     members: impl IntoIterator<Item = &'a [MechanismInfo]>,
     number: u64,
 ) -> Option<MechanismInfo> {
@@ -47,10 +61,34 @@ pub fn shared_one<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cryptoki_sys::CKF_SIGN;
+    use cryptoki_sys::{CKF_SIGN, CKM_ECDSA, CKM_ECDSA_SHA256, CKM_MD5_HMAC};
+    use keyraft_core::domain::{Residency, TokenIdentity};
 
     fn info(number: u64, min_key: u64, max_key: u64, flags: u64) -> MechanismInfo {
         MechanismInfo { number, min_key, max_key, flags }
+    }
+
+    fn token(mechanisms: &[MechanismInfo], fips: bool) -> TokenCapabilities {
+        TokenCapabilities {
+            identity: TokenIdentity::default(),
+            wrap_formats: [].into(),
+            supported_key_types: [].into(),
+            supported_in_memory: [].into(),
+            exact_lengths: true,
+            unwrap_template: true,
+            residency: Residency::Token,
+            fips,
+            mechanisms: mechanisms.to_vec(),
+        }
+    }
+
+    #[test]
+    fn member_in_fips_mode_limits_only_the_approved_mechanisms() {
+        let [md5, ecdsa, hashed] =
+            [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
+        let members = [token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false)];
+        assert_eq!(offered(members.iter()), [md5, ecdsa]);
+        assert_eq!(offered(members[..1].iter()), [ecdsa]);
     }
 
     #[test]
@@ -70,9 +108,9 @@ mod tests {
             info(0x291, 0, 0, CKF_SIGN),
             info(0x8000_0001, 0, 0, 0x8_0000),
         ];
-        let found = shared([&one[..], &two[..]]);
+        let found = offered([token(&one, false), token(&two, false)].iter());
         assert_eq!(found, [info(0, 2048, 4096, 0x1_0000), info(1, 1024, 4096, CKF_SIGN)]);
-        assert_eq!(shared([]), []);
+        assert_eq!(offered([].iter()), []);
         assert_eq!(with_weak_keys(found), [info(0, 1024, 4096, 0x1_0000), info(1, 1024, 4096, CKF_SIGN)]);
     }
 }

@@ -17,6 +17,8 @@ use keyraft_protocol::{ApiError, Role};
 pub struct CallerContext {
     /// Its role, if it is logged in.
     pub role: Option<Role>,
+    /// True if another member has delegated the call, because its token may not or cannot execute it.
+    pub delegated: bool,
 }
 
 /// The operation that a key is used for.

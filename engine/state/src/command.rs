@@ -8,8 +8,8 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ServingRole;
 use keyraft_core::domain::{
     AddressChange, ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
-    InviteId, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal, RequestId, Role,
-    Version,
+    InviteId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal,
+    RequestId, Role, Version,
 };
 use keyraft_core::domain::{GroupOption, ManagementChange, Name, Options};
 use serde::{Deserialize, Serialize};
@@ -340,6 +340,8 @@ pub struct NewObject {
     pub content: ContentKey,
     /// Its class, which determines whether members import it.
     pub class: ObjectClass,
+    /// The type of a secret or private key that is not approved in FIPS mode.
+    pub not_approved: Option<KeyAlgorithm>,
     /// Its encrypted content.
     pub envelope: Envelope,
     /// Members that do not support it (only with `partial_keys = allow`), with the reason.

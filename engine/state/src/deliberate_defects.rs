@@ -23,8 +23,13 @@ fn reserve(state: &mut State) -> CommandResult {
 fn create_object(state: &mut State, sequence: u64, object: u64) -> CommandResult {
     let id = RequestId { client: ClientId { born: LogIndex(0), nonce: 7 }, sequence };
     let content = ContentKey { object: ObjectId(object), version: Version(1), generation: Generation(1) };
-    let object =
-        NewObject { content, class: ObjectClass::SecretKey, envelope: envelope(), excluded: BTreeMap::new() };
+    let object = NewObject {
+        content,
+        class: ObjectClass::SecretKey,
+        not_approved: None,
+        envelope: envelope(),
+        excluded: BTreeMap::new(),
+    };
     let request = RequestContext { id, watermark: 0, parameters: [0; 16], generation: Generation(1) };
     apply(state, Command::CreateObjects { request, objects: vec![object] })
 }

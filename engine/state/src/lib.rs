@@ -14,6 +14,7 @@ pub mod command; // commands and their results
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
 mod fencing; // members without a quorum
+mod fips; // keys that members in FIPS mode may not hold
 mod management; // host configurations, bindings and operators
 mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
@@ -51,8 +52,8 @@ pub use keyraft_core::{clock, codec, domain, events, limits, mutant, simulation}
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ClusterEpoch, ContentKey, Envelope, Generation, GroupId, InviteId, LeaveReason, LogIndex, MemberId,
-    MemberInfo, ObjectClass, ObjectId, Options, RejoinAttempts, RequestId, ServingRole,
+    ClusterEpoch, ContentKey, Envelope, Generation, GroupId, InviteId, KeyAlgorithm, LeaveReason, LogIndex,
+    MemberId, MemberInfo, ObjectClass, ObjectId, Options, RejoinAttempts, RequestId, ServingRole,
 };
 use keyraft_core::limits::PRIORITY_DEFAULT;
 use serde::{Deserialize, Serialize};
@@ -127,6 +128,8 @@ pub struct Object {
     pub content: ContentKey,
     /// Its class.
     pub class: ObjectClass,
+    /// The type of a secret or private key that is not approved in FIPS mode.
+    pub not_approved: Option<KeyAlgorithm>,
     /// Its phase.
     pub phase: Phase,
     /// Members that do not support it, with the reason.

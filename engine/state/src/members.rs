@@ -82,8 +82,10 @@ impl State {
         let id = MemberId(self.next_member);
         self.next_member += 1;
         self.record_admitted_generation(id);
+        let is_fips = info.profile.fips;
         self.members.insert(id, Member::new(info, SyncState::OutOfSync(None), serving_role, index));
-        Ok(Effects { outcome: CommandResult::Admitted(id), ..members_changed() })
+        let objects = if is_fips { self.update_fips_exclusions(id) } else { Vec::new() };
+        Ok(Effects { outcome: CommandResult::Admitted(id), objects, ..members_changed() })
     }
 
     /// Removes expired invitations. The time is part of the command, so that all members remove the same
@@ -103,9 +105,11 @@ impl State {
         if member.info.transport_key != info.transport_key {
             self.rotation.forget_token_of(id);
         }
+        let has_changed_mode = member.info.profile.fips != info.profile.fips;
         member.info = info;
         member.index = index;
-        Ok(members_changed())
+        let objects = if has_changed_mode { self.update_fips_exclusions(id) } else { Vec::new() };
+        Ok(Effects { objects, ..members_changed() })
     }
 
     pub(super) fn set_priority(&mut self, index: LogIndex, id: MemberId, priority: u8) -> Applied {

@@ -58,12 +58,16 @@ impl State {
         self.check_new_objects(request, &objects)?;
         let ids: Vec<ObjectId> = objects.iter().map(|object| object.content.object).collect();
         let mut contents = Vec::with_capacity(objects.len());
-        for NewObject { content, class, envelope, excluded } in objects {
+        for NewObject { content, class, not_approved, envelope, excluded } in objects {
             self.mark_id_used(content.object);
-            let excluded =
+            let mut excluded =
                 if class.is_resident() { self.of_current_members(excluded) } else { BTreeMap::new() };
+            if not_approved.is_some() {
+                excluded.extend(self.fips_exclusions());
+            }
             let phase = Phase::Creating(request.id);
-            self.objects.insert(content.object, Object { content, class, phase, excluded, index });
+            self.objects
+                .insert(content.object, Object { content, class, not_approved, phase, excluded, index });
             contents.push((content, envelope));
         }
         self.pending.insert(request.id);

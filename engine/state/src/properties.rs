@@ -144,6 +144,7 @@ pub(super) fn info(name: &str) -> MemberInfo {
             exact_lengths: true,
             unwrap_template: true,
             residency: Residency::Session,
+            fips: false,
             mechanisms: Vec::new(),
         },
     }
@@ -233,6 +234,7 @@ fn command(state: &State, step: &Step) -> Command {
                         generation: state.generation().unwrap_or_default(),
                     },
                     class: if public { ObjectClass::PublicKey } else { ObjectClass::SecretKey },
+                    not_approved: None,
                     envelope: envelope(),
                     excluded: refusals(excluded),
                 }

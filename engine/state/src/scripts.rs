@@ -198,7 +198,7 @@ fn new_object(word: &str, words: &[&str]) -> NewObject {
     let generation = Generation(option(words, "generation").map_or(1, number) as u32);
     let version = Version(option(words, "version").map_or(1, number) as u32);
     let content = ContentKey { object: ObjectId(number(id)), version, generation };
-    NewObject { content, class, envelope: envelope(), excluded: refusals(words) }
+    NewObject { content, class, not_approved: None, envelope: envelope(), excluded: refusals(words) }
 }
 
 fn invite_id(text: &str) -> InviteId {

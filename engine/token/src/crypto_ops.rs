@@ -1,6 +1,7 @@
 //! Operations with keys.
 
 use super::backend::{Handle, Operation, Session};
+use super::fips::check_mechanism;
 use super::slot::{ObjectState, classify_object};
 use super::smk::{Purpose, oaep};
 use super::tag::Tag;
@@ -8,9 +9,7 @@ use super::template::Template;
 use super::token_state::TokenInner;
 use super::{Inventory, TokenError, UsedKey, trim};
 use cryptoki_sys::{CKF_WRAP, CKR_SIGNATURE_INVALID};
-use keyraft_core::domain::{
-    AttributeType as A, Mechanism, MechanismError, SupportedMechanism, UseKind, oaep_overhead_bytes,
-};
+use keyraft_core::domain::{AttributeType as A, Mechanism, MechanismError, UseKind, oaep_overhead_bytes};
 use keyraft_core::limits;
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
@@ -28,7 +27,7 @@ impl TokenInner {
         if data.len() > limits::OPERATION_DATA_MAX_BYTES {
             return Err(TokenError::TooLong(data.len()));
         }
-        SupportedMechanism::check(mechanism, kind.function())?;
+        check_mechanism(&self.state.profile, mechanism, kind.function(), data)?;
         self.with_keys([key], |[handle]| {
             check_modulus_length(session, mechanism, handle)?;
             operate(session, handle, kind, mechanism, data)
@@ -43,7 +42,7 @@ impl TokenInner {
         wrapping: &UsedKey,
         key: &UsedKey,
     ) -> Result<Vec<u8>, TokenError> {
-        SupportedMechanism::check(mechanism, CKF_WRAP)?;
+        check_mechanism(&self.state.profile, mechanism, CKF_WRAP, &[])?;
         self.with_keys([wrapping, key], |[wrapping, key]| {
             check_modulus_length(session, mechanism, wrapping)?;
             Ok(session.wrap(mechanism, wrapping, key)?)

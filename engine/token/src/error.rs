@@ -120,6 +120,9 @@ pub enum TokenError {
         /// The reason.
         why: UnsupportedReason,
     },
+    /// The token is in FIPS mode, and may not use the mechanism with this name in this way.
+    #[error("the token is in FIPS mode, and this use of {0} is not approved")]
+    NotApproved(&'static str),
     /// A key in the token differs from the original.
     #[error("the key in the token differs from the group's record: {0}")]
     Differs(&'static str),
@@ -134,6 +137,11 @@ pub enum TokenError {
     /// The token does not have this object. jepsen-lite recognizes this error by its text.
     #[error("the token does not have object {0}")]
     Missing(ObjectId),
+    /// A key could not be imported on demand.
+    #[error(
+        "object {0} could not be imported on demand: {1}. If the token is full, lower token.on_demand_keys"
+    )]
+    NotImported(ObjectId, Box<TokenError>),
     /// The token does not have this session object, and its content was not sent.
     #[error("the token does not have this session object: send its content with the request")]
     UnknownSession,
@@ -198,9 +206,10 @@ impl TokenError {
             }
             Self::Mechanism(MechanismError::KeyTooSmall) => TokenErrorCause::Caller(CKR_KEY_SIZE_RANGE),
             Self::Mechanism(_) => TokenErrorCause::Caller(CKR_MECHANISM_INVALID),
-            Self::UnsupportedReason { .. } | Self::Differs(_) | Self::ProtectionNotEnforced => {
-                TokenErrorCause::Refused
-            }
+            Self::UnsupportedReason { .. }
+            | Self::NotApproved(_)
+            | Self::Differs(_)
+            | Self::ProtectionNotEnforced => TokenErrorCause::Refused,
             Self::Module { .. }
             | Self::Folder { .. }
             | Self::NoSlot { .. }
@@ -210,6 +219,7 @@ impl TokenError {
             | Self::NeedsPin
             | Self::PinLocked
             | Self::NotDestroyed(_)
+            | Self::NotImported(..)
             | Self::NoSmk(_)
             | Self::SmkNotDestroyed(_)
             | Self::ForeignSmk(_)

@@ -4,6 +4,7 @@
 
 use super::backend::{Handle, Session};
 use super::crypto_ops::check_modulus_length;
+use super::fips::check_mechanism;
 use super::key_wrap::{self, GeneratedKey};
 use super::keys::is_sensitive;
 use super::temp_objects::TempObjects;
@@ -18,7 +19,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, Mechanism, ObjectClass,
-    Parameters, SupportedMechanism, UnsupportedReason,
+    Parameters, UnsupportedReason,
 };
 use keyraft_core::key_encoding::{self, PublicKey};
 use keyraft_core::limits;
@@ -97,7 +98,7 @@ impl TokenInner {
             return Err(TokenError::TooLong(wrapped.len()));
         }
         incoming.check()?;
-        SupportedMechanism::check(mechanism, CKF_UNWRAP)?;
+        check_mechanism(&self.state.profile, mechanism, CKF_UNWRAP, &[])?;
         let _exclusive = self.object_lock.write();
         self.create_and_wrap_incoming(session, incoming, |incoming| {
             self.with_keys_exclusively([unwrapping], |[unwrapping]| {
@@ -117,9 +118,11 @@ impl TokenInner {
         value_len: Option<u64>,
     ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
         incoming.check()?;
-        SupportedMechanism::check(mechanism, CKF_DERIVE)?;
+        check_mechanism(&self.state.profile, mechanism, CKF_DERIVE, &[])?;
         if let Some(length) = value_len {
-            KeyAlgorithm::of_secret(incoming.key_type, length).ok_or(TokenError::KeyLength(length))?;
+            let algorithm =
+                KeyAlgorithm::of_secret(incoming.key_type, length).ok_or(TokenError::KeyLength(length))?;
+            self.check_approved(algorithm)?;
         }
         let extractable = incoming.requested.get(&A::EXTRACTABLE) == Some(&V::Bool(true));
         let _exclusive = self.object_lock.write();
@@ -152,7 +155,7 @@ impl TokenInner {
         base: &UsedKey,
         length: Option<u64>,
     ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
-        SupportedMechanism::check(mechanism, CKF_DERIVE)?;
+        check_mechanism(&self.state.profile, mechanism, CKF_DERIVE, &[])?;
         if let Some(length) = length {
             KeyAlgorithm::of_secret(CKK_GENERIC_SECRET, length).ok_or(TokenError::KeyLength(length))?;
         }

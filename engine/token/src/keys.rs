@@ -75,6 +75,14 @@ impl TokenInner {
         supported.map_err(|why: UnsupportedReason| TokenError::UnsupportedReason { algorithm, why })
     }
 
+    /// Refuses a key type that is not approved, if this token is in FIPS mode.
+    pub fn check_approved(&self, algorithm: KeyAlgorithm) -> Result<(), TokenError> {
+        self.state
+            .profile
+            .check_approved(algorithm)
+            .map_err(|why| TokenError::UnsupportedReason { algorithm, why })
+    }
+
     /// Wraps a session key and reads its public attributes. A key that is not sensitive is returned by value.
     /// So is a sensitive key that some member's token cannot unwrap, but in another field.
     pub fn wrap_for_replication(
@@ -155,7 +163,7 @@ impl TokenInner {
             if index.keys.get(&name.object).is_some_and(|copies| copies.verified == Some(name)) {
                 return Ok(());
             }
-            index.keys.remove(&name.object).unwrap_or_default()
+            index.take_copies(name.object).unwrap_or_default()
         };
         let mut after = Copies::default();
         let import_result = self.create_copies(&key, &before, &mut after);
@@ -202,6 +210,21 @@ impl TokenInner {
         before: &Copies,
         after: &mut Copies,
     ) -> Result<(), TokenError> {
+        let source = self.state.index.lock().key_source.clone();
+        if let Some(source) = source {
+            // The token has to show that it accepts a key before a creation is acknowledged, and before it loses a stored
+            // copy. Testing every key at each start would take a small HSM too long.
+            if source.is_being_created(key.name.object) || !before.tagged.is_empty() {
+                let handle = key.make(self, false, false)?;
+                // Listed until it is gone, so that a deletion would find it.
+                after.tagged.push((key.name, handle));
+                if !self.destroy(handle)? {
+                    return Err(TokenError::NotDestroyed(key.name.object));
+                }
+                after.tagged.clear();
+            }
+            return Ok(());
+        }
         // A handle that the token does not know any more, or of a session object, cannot be used.
         let is_token_object = |handle: &Handle| self.owner_session.read_flag(*handle, A::TOKEN) == Some(true);
         let candidates: Vec<Handle> = before
@@ -211,7 +234,7 @@ impl TokenInner {
             .filter(|(name, handle)| name.version == key.name.version && is_token_object(handle))
             .map(|(_, handle)| *handle)
             .collect();
-        if self.state.profile.residency == Residency::Session && candidates.is_empty() {
+        if self.state.profile.residency != Residency::Token && candidates.is_empty() {
             let handle = key.make(self, false, true)?;
             after.tagged.push((key.name, handle));
             return Ok(());
@@ -251,7 +274,7 @@ impl TokenInner {
     /// Destroys all copies of an object, and checks that they are gone.
     pub fn drop_object(&self, object: ObjectId) -> Result<(), TokenError> {
         let _exclusive = self.object_lock.write();
-        let Some(mut copies) = self.state.index.lock().keys.remove(&object) else {
+        let Some(mut copies) = self.state.index.lock().take_copies(object) else {
             return Ok(());
         };
         copies.verified = None;

@@ -6,10 +6,12 @@ use super::session_object_cache::{CachedObjectName, PUBLIC_USAGES, UsedKey};
 use super::token_state::{Copies, TokenInner};
 use super::{TokenError, key_wrap};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, SessionObjectId,
-    WrapAlgorithm, WrappedKey,
+    AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, ObjectId, Residency,
+    SessionObjectId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::key_encoding::PublicKey;
+use keyraft_core::limits;
+use parking_lot::RwLockWriteGuard;
 use std::sync::atomic::Ordering;
 
 impl TokenInner {
@@ -21,12 +23,20 @@ impl TokenInner {
     ) -> Result<T, TokenError> {
         self.uses.fetch_add(1, Ordering::Relaxed);
         {
-            let _shared = self.object_lock.read();
-            if let Some(handles) = self.handles_in_token(keys) {
-                match work(handles) {
-                    Err(error) if error.is_invalid_handle() => {}
-                    result => return result.map_err(|error| self.diagnose(error).into_caller_error()),
+            let shared = self.object_lock.read();
+            let (_shared, handles) = match self.handles_in_token(keys) {
+                Some(handles) => (shared, handles),
+                None => {
+                    drop(shared);
+                    // Other operations wait for the import only, and nothing can evict the keys before they are used.
+                    let exclusive = self.object_lock.write();
+                    let handles = self.import_missing(keys)?;
+                    (RwLockWriteGuard::downgrade(exclusive), handles)
                 }
+            };
+            match work(handles) {
+                Err(error) if error.is_invalid_handle() => {}
+                result => return result.map_err(|error| self.diagnose(error).into_caller_error()),
             }
         }
         let _exclusive = self.object_lock.write();
@@ -67,7 +77,9 @@ impl TokenInner {
     fn handle_in_token(&self, key: &UsedKey) -> Option<Handle> {
         let name = match key {
             UsedKey::Replicated(object) => {
-                return self.state.index.lock().keys.get(object).and_then(Copies::usable);
+                let mut index = self.state.index.lock();
+                let resident = index.keys.get(object).and_then(Copies::usable);
+                return resident.or_else(|| index.cached_objects.get(CachedObjectName::Replicated(*object)));
             }
             UsedKey::Session { name, .. } => CachedObjectName::Session(*name),
             UsedKey::Public(record) => CachedObjectName::of_public(record),
@@ -89,10 +101,13 @@ impl TokenInner {
     /// Imports an object that is not in the cache.
     fn import_to_cache(&self, key: &UsedKey) -> Result<Handle, TokenError> {
         let (name, handle) = match key {
-            UsedKey::Replicated(object) => return Err(TokenError::Missing(*object)),
+            UsedKey::Replicated(object) => {
+                (CachedObjectName::Replicated(*object), self.import_on_demand(*object)?)
+            }
             UsedKey::Session { content: None, .. } => return Err(TokenError::UnknownSession),
             UsedKey::Session { name, content: Some((generation, content)) } => {
                 if let Some(WrappedKey { algorithm: WrapAlgorithm::InToken, bytes }) = &content.wrapped {
+                    content.record.algorithm.map_or(Ok(()), |algorithm| self.check_approved(algorithm))?;
                     let handle = self.find_foreign(&content.record, bytes)?;
                     self.state.index.lock().cached_objects.insert_foreign(*name, handle);
                     return Ok(handle);
@@ -101,11 +116,39 @@ impl TokenInner {
             }
             UsedKey::Public(record) => (CachedObjectName::of_public(record), self.import_public_key(record)?),
         };
-        let evicted = self.state.index.lock().cached_objects.insert(name, handle);
-        if let Some(evicted) = evicted {
-            self.destroy(evicted)?;
-        }
+        self.state.index.lock().cached_objects.insert(name, handle);
         Ok(handle)
+    }
+
+    /// Destroys the least recently used key if the cache is full. A key stays listed until the token has
+    /// destroyed it, so that its deletion still finds it.
+    fn evict_if_full(&self) -> Result<(), TokenError> {
+        let capacity = match self.state.profile.residency {
+            Residency::OnDemand { keys } => keys.max(limits::ON_DEMAND_KEYS_MIN).into(),
+            Residency::Token | Residency::Session => limits::SESSION_OBJECTS_MAX,
+        };
+        let Some((name, handle)) = self.state.index.lock().cached_objects.next_eviction(capacity) else {
+            return Ok(());
+        };
+        if let (false, CachedObjectName::Replicated(object)) = (self.destroy(handle)?, name) {
+            return Err(TokenError::NotDestroyed(object));
+        }
+        self.state.index.lock().cached_objects.remove(name);
+        Ok(())
+    }
+
+    /// Imports a key of the group from the store. Only a key that the reconciler has listed is imported. The caller
+    /// holds the exclusive lock, so a key cannot return after its deletion.
+    fn import_on_demand(&self, object: ObjectId) -> Result<Handle, TokenError> {
+        let source = {
+            let index = self.state.index.lock();
+            index.keys.get(&object).and_then(|copies| copies.verified).and(index.key_source.clone())
+        };
+        let (generation, content) =
+            source.and_then(|source| source.load(object)).ok_or(TokenError::Missing(object))?;
+        // Whatever prevents the import, the request is valid and another member can execute it.
+        self.import_session_object(generation, &content)
+            .map_err(|error| TokenError::NotImported(object, Box::new(error)))
     }
 
     fn import_session_object(
@@ -116,13 +159,19 @@ impl TokenInner {
         let EnvelopeContent { record, wrapped } = content;
         match record.class {
             ObjectClass::PublicKey => self.import_public_key(record),
-            _ => KeyMaterial::new(self, generation, record, wrapped.as_ref())?.make(self, false, None),
+            _ => {
+                let material = KeyMaterial::new(self, generation, record, wrapped.as_ref())?;
+                self.evict_if_full()?;
+                material.make(self, false, None)
+            }
         }
     }
 
     fn import_public_key(&self, record: &AttributeRecord) -> Result<Handle, TokenError> {
         let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
             .ok_or(TokenError::BadInput("the record contains no supported public key"))?;
+        self.check_approved(public.algorithm())?;
+        self.evict_if_full()?;
         let usages: Vec<A> = PUBLIC_USAGES.into_iter().filter(|usage| record.flag(*usage)).collect();
         key_wrap::create_public(&self.owner_session, &public, &usages)
     }
@@ -139,7 +188,9 @@ impl TokenInner {
             match key {
                 // The object counts as missing, so it will be imported again.
                 UsedKey::Replicated(object) => {
-                    if let Some(copies) = index.keys.get_mut(object) {
+                    if index.cached_objects.remove(CachedObjectName::Replicated(*object)).is_none()
+                        && let Some(copies) = index.keys.get_mut(object)
+                    {
                         (copies.verified, copies.session_copy) = (None, None);
                     }
                 }

@@ -10,6 +10,7 @@ mod crypto_ops; // operations with keys
 mod embedded; // kryoptic's slots
 mod error; // errors, and who caused them
 mod ffi; // the interface to C
+mod fips; // FIPS mode
 mod foreign; // objects that keyraft did not create
 mod foreign_tasks; // passes the tasks for them to the threads
 mod key_check; // verifies keys by using them
@@ -50,7 +51,7 @@ pub use key_check::ecdsa;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use recovery_key::RecoveryKey;
 pub use rotation::GeneratedSmk;
-pub use session_object_cache::UsedKey;
+pub use session_object_cache::{KeySource, UsedKey};
 pub use slot::{finish_initialize, initialize, refuse_existing};
 pub use smk::check_recovery_key;
 #[cfg(feature = "test-hooks")]
@@ -129,6 +130,8 @@ pub struct TokenConfig {
     /// How imported keys are stored. By default as token objects for a library, and as session objects for
     /// the embedded token.
     pub residency: Option<Residency>,
+    /// Whether the member is in FIPS mode. By default it is if the token shows a FIPS validation.
+    pub fips: Option<bool>,
 }
 
 /// The RSA public keys of a member, SubjectPublicKeyInfo in DER.

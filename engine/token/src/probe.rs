@@ -8,7 +8,7 @@ use super::{TokenError, key_wrap};
 use cryptoki_sys::{CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN};
 use keyraft_core::domain::{
     AttributeType as A, Attributes, KeyAlgorithm, Mechanism, ObjectClass, RSA_BITS, Residency,
-    TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm,
+    TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm, fips,
 };
 use std::collections::BTreeSet;
 
@@ -24,6 +24,7 @@ pub(super) fn probe(
     session: &Session,
     identity: TokenIdentity,
     residency: Residency,
+    is_fips: bool,
 ) -> Result<(Abilities, TokenCapabilities), TokenError> {
     let mut temporary = TempObjects::new(session);
     let smk = temporary.add(session.generate(&generator(SMK), &wrapping_key().number(A::VALUE_LEN, 32))?);
@@ -37,7 +38,10 @@ pub(super) fn probe(
             reason: "its token has no AES key wrap with padding (RFC 5649) that works".to_string(),
         });
     };
-    let is_supported = |algorithm| round_trip(session, &rfc5649, smk, algorithm).is_ok();
+    let is_supported = |algorithm| {
+        (!is_fips || fips::is_approved_key(algorithm))
+            && round_trip(session, &rfc5649, smk, algorithm).is_ok()
+    };
     let is_rsa = |algorithm: &KeyAlgorithm| matches!(algorithm, KeyAlgorithm::Rsa { .. });
     let mut key_types: BTreeSet<_> =
         KeyAlgorithm::supported().into_iter().filter(|kind| !is_rsa(kind) && is_supported(*kind)).collect();
@@ -55,6 +59,10 @@ pub(super) fn probe(
         copyable: supports_copyable(session),
         rfc5649,
     };
+    let mut mechanisms = module.mechanisms(slot)?;
+    if is_fips {
+        mechanisms = mechanisms.into_iter().filter_map(fips::approved_part).collect();
+    }
     let profile = TokenCapabilities {
         identity,
         wrap_formats: BTreeSet::from([WrapAlgorithm::Rfc5649]),
@@ -63,7 +71,8 @@ pub(super) fn probe(
         exact_lengths,
         unwrap_template: abilities.unwrap_template,
         residency,
-        mechanisms: module.mechanisms(slot)?,
+        fips: is_fips,
+        mechanisms,
     };
     Ok((abilities, profile))
 }

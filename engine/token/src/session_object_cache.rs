@@ -1,13 +1,12 @@
-//! A cache of keys that are in the token only because applications use them: session objects and public keys.
-//! They are stored as session objects. The least recently used ones are removed, and are imported again when
-//! they are needed.
+//! A cache of keys that are in the token only because applications use them: session objects, public keys, and
+//! with `residency = on-demand` the keys of the group. They are stored as session objects. The least recently
+//! used ones are removed, and are imported again when they are needed.
 
 use super::backend::Handle;
 use aws_lc_rs::digest;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, EnvelopeContent, Fingerprint, Generation, ObjectId, SessionObjectId,
 };
-use keyraft_core::limits;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -28,11 +27,21 @@ pub enum UsedKey {
     Public(Arc<AttributeRecord>),
 }
 
+/// Where a token with `residency = on-demand` finds the keys of the group.
+pub trait KeySource: Send + Sync {
+    /// True while the group can still refuse the key.
+    fn is_being_created(&self, object: ObjectId) -> bool;
+
+    /// The current content of a key, and the generation that wrapped it. None if it is deleted or unreadable.
+    fn load(&self, object: ObjectId) -> Option<(Generation, EnvelopeContent)>;
+}
+
 /// The usages of public keys, in the order of the bits in [`CachedObjectName::Public`].
 pub(super) const PUBLIC_USAGES: [A; 4] = [A::VERIFY, A::ENCRYPT, A::WRAP, A::VERIFY_RECOVER];
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum CachedObjectName {
+    Replicated(ObjectId),
     Session(SessionObjectId),
     /// SHA-256 of the SubjectPublicKeyInfo, and the permitted usages.
     Public(Fingerprint, u8),
@@ -72,18 +81,17 @@ impl SessionObjectCache {
         Some(object.handle)
     }
 
-    /// Adds an object. If the cache was full, the least recently used object is removed and returned: the caller
-    /// has to destroy it.
-    pub fn insert(&mut self, name: CachedObjectName, handle: Handle) -> Option<Handle> {
-        let oldest = if self.objects.len() < limits::SESSION_OBJECTS_MAX {
-            None
-        } else {
-            self.objects.iter().min_by_key(|(_, object)| object.used).map(|(name, _)| *name)
-        };
-        let evicted = oldest.and_then(|name| self.remove(name));
+    /// The object that has to be destroyed before another one fits: the least recently used one.
+    pub fn next_eviction(&self, capacity: usize) -> Option<(CachedObjectName, Handle)> {
+        if self.objects.len() < capacity {
+            return None;
+        }
+        self.objects.iter().min_by_key(|(_, object)| object.used).map(|(name, object)| (*name, object.handle))
+    }
+
+    pub fn insert(&mut self, name: CachedObjectName, handle: Handle) {
         self.uses += 1;
         self.objects.insert(name, CachedObject { handle, used: self.uses });
-        evicted
     }
 
     pub fn remove(&mut self, name: CachedObjectName) -> Option<Handle> {

@@ -6,7 +6,7 @@ use super::error::Fault;
 use super::tag::Tag;
 use super::template::{self, Template};
 use super::token_state::{Abilities, HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
-use super::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, key_check, key_wrap, probe};
+use super::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, fips, key_check, key_wrap, probe};
 use cryptoki_sys::{
     CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_INITIALIZED, CKR_PIN_INCORRECT,
     CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN,
@@ -56,7 +56,8 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         serial: info.serial,
         label: info.label,
     };
-    let (abilities, profile) = probe_in_own_session(module, slot, identity, residency)?;
+    let is_fips = config.fips.map_or_else(|| fips::has_fips_validation(&owner_session), Ok)?;
+    let (abilities, profile) = probe_in_own_session(module, slot, identity, residency, is_fips)?;
     let key = health_check_key(&owner_session, &found)?;
     let expected = key_check::encrypt_zeros(&owner_session, key)?;
     let health_check_key = HealthCheckKey {
@@ -86,9 +87,10 @@ fn probe_in_own_session(
     slot: u64,
     identity: TokenIdentity,
     residency: Residency,
+    is_fips: bool,
 ) -> Result<(Abilities, TokenCapabilities), TokenError> {
     let session = module.open(slot)?;
-    probe::probe((module, slot), &session, identity, residency)
+    probe::probe((module, slot), &session, identity, residency, is_fips)
 }
 
 fn database(source: &ModuleSource) -> Option<(PathBuf, u64, u64)> {

@@ -9,8 +9,8 @@ use super::token_state::{Index, TokenInner};
 use super::watchdog::Work;
 use super::worker_pool::{Task, WorkerPool};
 use super::{
-    Inventory, MemberKeys, NewSmk, RecoveryKey, SmkPresence, TokenConfig, TokenError, TokenErrorCause,
-    TransferMode, UsedKey, WrappedNewKey,
+    Inventory, KeySource, MemberKeys, NewSmk, RecoveryKey, SmkPresence, TokenConfig, TokenError,
+    TokenErrorCause, TransferMode, UsedKey, WrappedNewKey,
 };
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
@@ -109,6 +109,11 @@ impl Token {
     /// are imported again, which verifies them.
     pub fn set_group(&self, group: GroupId) {
         self.workers.state.index.lock().set_group(group);
+    }
+
+    /// From now on, keys are only listed when they are imported, and enter the token when they are used.
+    pub fn import_on_demand_from(&self, source: Arc<dyn KeySource>) {
+        self.workers.state.index.lock().key_source = Some(source);
     }
 
     /// The objects in the token, from memory. Version 0 means that a copy was found at the start and is not

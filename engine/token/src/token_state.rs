@@ -3,7 +3,7 @@
 
 use super::backend::{Handle, Module, Session};
 use super::error::Fault;
-use super::session_object_cache::SessionObjectCache;
+use super::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
 use super::tag::Tag;
 use super::template::Template;
 use super::watchdog::RunningCalls;
@@ -73,6 +73,8 @@ pub(super) struct Index {
     pub transport: Option<MemberKey>,
     pub unlock: Option<MemberKey>,
     pub cached_objects: SessionObjectCache,
+    /// Set if keys are imported on demand. A verified key then has no copy, except in `cached_objects`.
+    pub key_source: Option<Arc<dyn KeySource>>,
 }
 
 impl Index {
@@ -91,6 +93,13 @@ impl Index {
             copies.tagged.extend(handles.iter().map(|handle| (name, *handle)));
         }
         self.found.retain(|tag, _| !matches!(tag, Tag::Key(g, _) if *g == group));
+    }
+
+    /// Removes all copies of an object from the index, including one that was imported on demand.
+    pub fn take_copies(&mut self, object: ObjectId) -> Option<Copies> {
+        let copies = self.keys.remove(&object)?;
+        let cached = self.cached_objects.remove(CachedObjectName::Replicated(object));
+        Some(Copies { session_copy: copies.session_copy.or(cached), ..copies })
     }
 
     /// Version 0 means that the copies were found and are not verified yet.

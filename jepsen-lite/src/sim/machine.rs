@@ -84,6 +84,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
             slot: SlotChoice::Only,
             pin: Some(Pin::new(PIN.into())),
             residency: None,
+            fips: None,
         },
         domain: Domain::new("jepsen", SECRET.to_vec().into()).map_err(|error| error.to_string())?,
         timings: Timings {

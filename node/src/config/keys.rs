@@ -3,7 +3,7 @@
 
 use super::config_error;
 use crate::exit::CommandError;
-use keyraft_core::limits::INTERFACES_MAX;
+use keyraft_core::limits::{INTERFACES_MAX, ON_DEMAND_KEYS_MAX, ON_DEMAND_KEYS_MIN};
 use std::path::Path;
 use toml::{Table, Value};
 
@@ -18,6 +18,8 @@ pub(super) enum ValueKind {
     OneOf(&'static [&'static str]),
     /// Milliseconds between a minimum and a maximum.
     Millis(i64, i64),
+    /// A number between a minimum and a maximum.
+    Count(i64, i64),
     /// A table of texts.
     TextTable,
     /// A list of user ids.
@@ -33,6 +35,7 @@ impl ValueKind {
             Self::Path => "a path in quotes".into(),
             Self::OneOf(texts) => format!("one of \"{}\"", texts.join("\", \"")),
             Self::Millis(from, to) => format!("a number of milliseconds from {from} to {to}"),
+            Self::Count(from, to) => format!("a number from {from} to {to}"),
             Self::UserIds => "a list of user ids, like [1000, 1001]".into(),
             Self::Interfaces => {
                 format!("a list of at most {INTERFACES_MAX} network interfaces, as 'ip link' names them")
@@ -45,7 +48,9 @@ impl ValueKind {
         match (self, value) {
             (Self::Text | Self::Path, Value::String(text)) => !text.trim().is_empty(),
             (Self::OneOf(texts), Value::String(text)) => texts.contains(&text.as_str()),
-            (Self::Millis(from, to), Value::Integer(number)) => (from..=to).contains(number),
+            (Self::Millis(from, to) | Self::Count(from, to), Value::Integer(number)) => {
+                (from..=to).contains(number)
+            }
             (Self::UserIds, Value::Array(list)) => {
                 list.iter().all(|v| v.as_integer().is_some_and(|n| u32::try_from(n).is_ok()))
             }
@@ -225,10 +230,27 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key(
         "token",
         "residency",
-        ValueKind::OneOf(&["token", "session"]),
+        ValueKind::OneOf(&["token", "session", "on-demand"]),
         OPTIONAL,
         r#""session""#,
-        "Where the token keeps keys: as token objects (the default for a library) or session objects.",
+        "Where the token keeps keys: as token objects (the default for a library), as session objects, or \
+         \"on-demand\" only those that were used last.",
+    ),
+    key(
+        "token",
+        "on_demand_keys",
+        ValueKind::Count(ON_DEMAND_KEYS_MIN as i64, ON_DEMAND_KEYS_MAX as i64),
+        OPTIONAL,
+        "64",
+        "With residency \"on-demand\": the most keys in the token. Leave space for 30 more objects.",
+    ),
+    key(
+        "token",
+        "fips",
+        ValueKind::OneOf(&["auto", "on", "off"]),
+        OPTIONAL,
+        r#""auto""#,
+        "FIPS mode: the token gets only approved keys and mechanisms. \"auto\" asks the token.",
     ),
     key(
         "token",

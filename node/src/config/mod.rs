@@ -65,6 +65,8 @@ pub struct TokenSection {
     pub pin: Option<SecretSource>,
     /// How imported keys are stored. None for the default of the token.
     pub residency: Option<Residency>,
+    /// Whether the member is in FIPS mode. None to ask the token.
+    pub fips: Option<bool>,
     /// Environment variables for the library.
     pub environment: BTreeMap<String, String>,
 }
@@ -127,7 +129,9 @@ struct TokenFile {
     pin_env: Option<String>,
     pin_credential: Option<String>,
     login: Option<String>,
-    residency: Option<Residency>,
+    residency: Option<String>,
+    on_demand_keys: Option<u16>,
+    fips: Option<String>,
     #[serde(default)]
     environment: BTreeMap<String, String>,
 }
@@ -262,11 +266,12 @@ impl Config {
             socket_users: member.socket_users,
             monitored_interfaces: member.monitored_interfaces,
             token: TokenSection {
+                residency: residency(&file.token),
+                fips: file.token.fips.filter(|mode| mode != "auto").map(|mode| mode == "on"),
                 module,
                 label: file.token.label,
                 serial: file.token.serial,
                 pin,
-                residency: file.token.residency,
                 environment: file.token.environment,
             },
             domain: file.domain.name,
@@ -284,6 +289,16 @@ const SOCKET_PATH_MAX_BYTES: usize = 107;
 const DEFAULT_FILTER: &str = "info,openraft=error";
 /// CK_TOKEN_INFO.label
 const TOKEN_LABEL_MAX_BYTES: usize = 32;
+
+fn residency(token: &TokenFile) -> Option<Residency> {
+    Some(match token.residency.as_deref()? {
+        "session" => Residency::Session,
+        "on-demand" => {
+            Residency::OnDemand { keys: token.on_demand_keys.unwrap_or(limits::ON_DEMAND_KEYS_DEFAULT) }
+        }
+        _ => Residency::Token,
+    })
+}
 
 fn check_text(path: &Path, key: &str, text: &str, max: usize) -> Result<(), CommandError> {
     if text.len() > max || text.chars().any(char::is_control) {

@@ -39,6 +39,7 @@ mod tests {
             class: ObjectClass::PublicKey,
             algorithm: None,
             attributes: [(AttributeType::PUBLIC_KEY_INFO, value)].into(),
+            warnings: Vec::new(),
         }
     }
 

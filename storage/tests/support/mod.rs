@@ -33,6 +33,7 @@ pub fn entry(term: u64, index: u64, tag: u64, bytes: usize) -> Entry {
     let object = NewObject {
         content: content(tag),
         class: ObjectClass::SecretKey,
+        not_approved: None,
         envelope: envelope(tag, bytes),
         excluded: Default::default(),
     };

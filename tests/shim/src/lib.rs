@@ -9,6 +9,8 @@
 //! | `KEYRAFT_SHIM_MODULE` | the real module. By default SoftHSM in Debian |
 //! | `KEYRAFT_SHIM_RULES` | the file with the rules. Without it, or if it does not exist, there are none |
 //! | `KEYRAFT_SHIM_PIN` | simulates a token with a protected authentication path, which has this PIN |
+//! | `KEYRAFT_SHIM_FIPS` | simulates a token in FIPS mode: it has a validation object, and refuses what is not approved |
+//! | `KEYRAFT_SHIM_OBJECTS` | simulates a token with space for this number of token and session objects |
 //!
 //! The file contains one rule per line. Empty lines and lines that start with `#` are ignored:
 //!
@@ -37,4 +39,5 @@
 
 mod faults; // simulates the faults
 mod ffi; // the C interface, and the only file with `unsafe`
+mod restrictions; // FIPS mode, and a limit of objects
 pub mod rules; // the rules

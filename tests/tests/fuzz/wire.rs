@@ -111,7 +111,8 @@ fn slot_calls() -> Vec<SlotCall> {
 }
 
 fn slot_replies() -> Vec<SlotReply> {
-    let created = || CreatedObject { key: session(), record: Some(content().record) };
+    let created =
+        || CreatedObject { key: session(), record: Some(content().record), warnings: vec!["why".into()] };
     let answers = vec![
         SlotAnswer::Done,
         SlotAnswer::Ticket(ticket()),
@@ -259,6 +260,7 @@ fn requests() -> Vec<Request> {
         MemberRequest::ServiceState,
         MemberRequest::Callers,
         MemberRequest::Relay(Box::new(slot_calls().swap_remove(0))),
+        MemberRequest::Delegate(Box::new(slot_calls().swap_remove(0))),
         MemberRequest::Sources(vec![(
             [1; 4],
             vec![SourceEntry { process: [2; 4], member: MEMBER, age: 400, idle: 3 }; 2],
@@ -335,6 +337,7 @@ fn responses() -> Vec<Response> {
         class: ObjectClass::PrivateKey,
         algorithm: Some(KeyAlgorithm::Ed25519),
         attributes: template(),
+        warnings: Vec::new(),
     };
     let mut answers = vec![
         Answer::Created(vec![row.clone()]),

@@ -77,6 +77,8 @@ async fn key_type_unsupported_by_one_member_is_refused_or_partial() {
     }
 
     group.json(0, &["option", "set", "partial_keys", "allow"]).await;
+    // The primary's token cannot make the key, so another member does.
+    group.json(0, &["step-down", "--to", &softhsm.to_string()]).await;
     let key = create_at(&group.members[1].socket, "partial", KeyAlgorithm::Ed25519).await;
     let key = key.expect("is allowed now");
     for member in &group.members {

@@ -32,7 +32,7 @@ async fn new_key_at(group: &Group, at: usize, algorithm: KeyAlgorithm) -> Create
 }
 
 /// Waits until exactly these generations are live, and the last one has all objects.
-async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) -> SmkStatus {
+pub async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) -> SmkStatus {
     eventually(async || {
         let smk = group.status(at).await.smk;
         let is_rewrapped = smk.generations.iter().rev().skip(1).all(|row| row.objects == 0);

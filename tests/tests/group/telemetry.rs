@@ -112,6 +112,7 @@ fn unauthenticated_join(invite: InviteId) -> JoinRequest {
         exact_lengths: true,
         unwrap_template: true,
         residency: Residency::Session,
+        fips: false,
         mechanisms: Vec::new(),
     };
     let info = MemberInfo {

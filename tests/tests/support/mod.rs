@@ -153,6 +153,7 @@ impl Group {
                 slot: SlotChoice::Only,
                 pin: Some(Pin::new(PIN.into())),
                 residency: None,
+                fips: None,
             },
             domain: domain(SECRET),
             timings: Timings {

@@ -96,6 +96,7 @@ impl Bench {
             slot: SlotChoice::Label(label.to_string()),
             pin: Some(pin),
             residency: Some(residency),
+            fips: None,
         }
     }
 

@@ -407,11 +407,15 @@ pub fn created_rows(
     // C_GenerateKeyPair returns the public key first.
     let classes = [object.class(), ObjectClass::PublicKey];
     let created = created.into_iter().rev().zip(classes);
-    let rows = created.map(|(CreatedObject { key, record }, class)| match (key, record) {
-        (KeyRef::Object(id), Some(record)) => Ok(row(id, record)),
-        (KeyRef::Object(id), None) => {
-            Ok(ObjectRow { object: id, class, algorithm: object.algorithm(), attributes: attributes.clone() })
-        }
+    let rows = created.map(|(CreatedObject { key, record, warnings }, class)| match (key, record) {
+        (KeyRef::Object(id), Some(record)) => Ok(ObjectRow { warnings, ..row(id, record) }),
+        (KeyRef::Object(id), None) => Ok(ObjectRow {
+            object: id,
+            class,
+            algorithm: object.algorithm(),
+            attributes: attributes.clone(),
+            warnings,
+        }),
         (KeyRef::Session { .. }, _) => Err(unexpected_answer()),
     });
     rows.collect()
@@ -421,7 +425,7 @@ pub fn created_rows(
 fn row(object: ObjectId, mut record: AttributeRecord) -> ObjectRow {
     let mut attributes = std::mem::take(&mut record.attributes);
     attributes.remove(&AttributeType::CLASS);
-    ObjectRow { object, class: record.class, algorithm: record.algorithm, attributes }
+    ObjectRow { object, class: record.class, algorithm: record.algorithm, attributes, warnings: Vec::new() }
 }
 
 fn unexpected_answer() -> ApiError {

@@ -1,5 +1,6 @@
 //! Members, and the capabilities of their tokens.
 
+use super::fips;
 use super::ids::Fingerprint;
 use super::key_types::KeyAlgorithm;
 use super::mechanism::MechanismInfo;
@@ -24,12 +25,16 @@ pub struct TokenIdentity {
 /// How a member stores imported keys in its token. The order of the variants is the log format: add new ones
 /// at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
 pub enum Residency {
     /// As token objects. Default for a vendor's PKCS#11 library.
     Token,
     /// As session objects, which are imported again at each start. Default for the embedded token.
     Session,
+    /// As session objects, which are imported when they are used. The least recently used one is destroyed first.
+    OnDemand {
+        /// The most keys in the token, including applications' session keys and public keys.
+        keys: u16,
+    },
 }
 
 /// The capabilities of a token, as tested at the start of its member.
@@ -52,6 +57,8 @@ pub struct TokenCapabilities {
     pub unwrap_template: bool,
     /// How imported keys are stored.
     pub residency: Residency,
+    /// True in FIPS mode: the token gets only approved keys and mechanisms.
+    pub fips: bool,
     /// The mechanisms that it reports (C_GetMechanismList, C_GetMechanismInfo), by number. At most
     /// [`TOKEN_MECHANISMS_MAX`](crate::limits::TOKEN_MECHANISMS_MAX).
     pub mechanisms: Vec<MechanismInfo>,
@@ -68,6 +75,8 @@ pub enum UnsupportedReason {
     WrapFormat,
     /// The token can only import this type by value, and the group does not allow that.
     InMemoryOnly,
+    /// The member is in FIPS mode, and the type or size is not approved.
+    NotApproved,
 }
 
 impl fmt::Display for UnsupportedReason {
@@ -79,6 +88,7 @@ impl fmt::Display for UnsupportedReason {
                 "its token cannot unwrap this key type; 'keyraft option set allow_inmemory_import true' \
                  lets new keys of such types pass through the members' memory instead"
             }
+            Self::NotApproved => "it is in FIPS mode, and this key type is not approved",
             Self::WrapFormat => "its token has no wrap format in common with the group",
         })
     }
@@ -88,6 +98,7 @@ impl TokenCapabilities {
     /// Checks whether this token supports a key type. `in_memory` tells whether keys may be imported by
     /// value.
     pub fn supports(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<(), UnsupportedReason> {
+        self.check_approved(algorithm)?;
         let reason = match self.can_unwrap(algorithm) {
             Err(reason) if self.supported_in_memory.contains(&algorithm.representative()) => reason,
             result => return result,
@@ -96,6 +107,15 @@ impl TokenCapabilities {
             UnsupportedReason::WrapFormat => Err(reason),
             _ if in_memory => Ok(()),
             _ => Err(UnsupportedReason::InMemoryOnly),
+        }
+    }
+
+    /// Refuses a key type that is not approved, if this token is in FIPS mode.
+    pub fn check_approved(&self, algorithm: KeyAlgorithm) -> Result<(), UnsupportedReason> {
+        if self.fips && !fips::is_approved_key(algorithm) {
+            Err(UnsupportedReason::NotApproved)
+        } else {
+            Ok(())
         }
     }
 
@@ -147,6 +167,7 @@ mod tests {
             exact_lengths: false,
             unwrap_template: true,
             residency: Residency::Token,
+            fips: false,
             mechanisms: Vec::new(),
         };
         for (kind, without_memory, with_memory) in [

@@ -4,6 +4,7 @@
 pub mod attribute; // attributes
 pub mod attribute_record; // the record of an object
 pub mod digest_info; // hashes as RSA signs them
+pub mod fips; // what is approved in FIPS mode
 pub mod group; // a group and its members
 pub mod host_config; // the servers that an application uses
 pub mod host_config_check; // limits of host configurations, and warnings
@@ -50,7 +51,8 @@ pub use object::{ContentKey, Envelope, EnvelopeContent, ForeignObject, WrapAlgor
 pub use operation::{SessionObjectId, UseKind, is_indeterminate};
 pub use option_table::{OPTIONS, OptionInfo, OptionValue};
 pub use options::{
-    DirectChanges, Distribution, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode, WeakKeys,
+    DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
+    WeakKeys,
 };
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use rotation::{Recipient, RotationInterval, RotationReason};

@@ -1,7 +1,8 @@
 //! The names and values of the options, as commands read and show them.
 
 use super::options::{
-    DirectChanges, Distribution, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode, WeakKeys,
+    DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
+    WeakKeys,
 };
 use super::roles::AutoRecovery;
 use super::rotation::RotationInterval;
@@ -128,6 +129,21 @@ pub const OPTIONS: &[OptionInfo] = &[
         },
     },
     OptionInfo {
+        name: "fips_mixed",
+        values: "exclude or refuse",
+        parse: |text| match text {
+            "exclude" => Some(GroupOption::FipsMixed(FipsMixed::Exclude)),
+            "refuse" => Some(GroupOption::FipsMixed(FipsMixed::Refuse)),
+            _ => None,
+        },
+        value: |options| {
+            OptionValue::Word(match options.fips_mixed {
+                FipsMixed::Exclude => "exclude",
+                FipsMixed::Refuse => "refuse",
+            })
+        },
+    },
+    OptionInfo {
         name: "service_mode",
         values: "balanced, active-passive or distributed",
         parse: |text| {
@@ -180,6 +196,7 @@ mod tests {
             "7",
             "adopt",
             "allow",
+            "refuse",
             "active-passive",
             "round-robin",
             "true",

@@ -17,6 +17,18 @@ pub enum PartialKeys {
     Allow,
 }
 
+/// Whether a key may be created that a member in FIPS mode may not hold. The order of the variants is the log
+/// format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FipsMixed {
+    /// The key is created on the other members, with a warning.
+    #[default]
+    Exclude,
+    /// The key is refused before it is committed.
+    Refuse,
+}
+
 /// What a member without a quorum does. The order of the variants is the log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -129,6 +141,8 @@ pub struct Options {
     pub session_pickup: bool,
     /// See [`RotationInterval`].
     pub smk_rotation: RotationInterval,
+    /// See [`FipsMixed`].
+    pub fips_mixed: FipsMixed,
 }
 
 /// An option with its value. The order of the variants is the log format.
@@ -160,6 +174,8 @@ pub enum GroupOption {
     SessionPickup(bool),
     /// See [`RotationInterval`].
     SmkRotation(RotationInterval),
+    /// See [`FipsMixed`].
+    FipsMixed(FipsMixed),
 }
 
 impl GroupOption {
@@ -193,6 +209,7 @@ impl Options {
             GroupOption::UptimeMargin(seconds) => self.uptime_margin_s = seconds,
             GroupOption::DirectChanges(value) => self.direct_changes = value,
             GroupOption::WeakKeys(value) => self.weak_keys = value,
+            GroupOption::FipsMixed(value) => self.fips_mixed = value,
             GroupOption::ServiceMode(value) => self.service_mode = value,
             GroupOption::Distribution(value) => self.distribution = value,
             GroupOption::SessionPickup(value) => self.session_pickup = value,

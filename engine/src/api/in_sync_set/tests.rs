@@ -3,8 +3,8 @@ use super::*;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AutoRecovery, ClientId, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
-    GroupOption, InviteId, LogIndex, MemberInfo, Options, Residency, TokenCapabilities, TokenIdentity,
-    Version,
+    GroupOption, InviteId, KeyAlgorithm, LogIndex, MemberInfo, Options, Residency, TokenCapabilities,
+    TokenIdentity, Version,
 };
 use keyraft_protocol::{ObjectReport, Report};
 use keyraft_state::command::RequestContext;
@@ -32,6 +32,7 @@ pub(in crate::api) fn info(name: &str) -> MemberInfo {
             exact_lengths: true,
             unwrap_template: true,
             residency: Residency::Session,
+            fips: false,
             mechanisms: Vec::new(),
         },
     }
@@ -100,6 +101,9 @@ impl TestGroup {
     }
 
     fn create_object(&mut self, sequence: u64, object: u64) {
+        self.create_key(sequence, object, None);
+    }
+    fn create_key(&mut self, sequence: u64, object: u64, not_approved: Option<KeyAlgorithm>) {
         let request = RequestContext {
             id: request(sequence),
             watermark: 0,
@@ -110,6 +114,7 @@ impl TestGroup {
         let object = NewObject {
             content,
             class: keyraft_core::domain::ObjectClass::SecretKey,
+            not_approved,
             envelope: envelope(),
             excluded: BTreeMap::new(),
         };
@@ -170,6 +175,30 @@ fn create_finishes_when_all_in_sync_members_have_the_key() {
     group.report_imported(2, 1);
     let holders = [MemberId(1), MemberId(2)].into();
     assert_eq!(group.results(), [FinalizationResult::Done { holders, excluded: BTreeMap::new() }]);
+}
+
+#[test]
+fn key_that_is_not_approved_needs_a_member_outside_of_fips_mode() {
+    let in_fips_mode = |name| {
+        let mut info = Box::new(info(name));
+        info.profile.fips = true;
+        info
+    };
+    let mut group = TestGroup::new();
+    group.apply(Command::Announce { member: MemberId(1), info: in_fips_mode("a") });
+    group.create_key(1, 1, Some(KeyAlgorithm::GenericSecret { bytes: 8 }));
+    let (id, at, serving_role) = (InviteId([9; 8]), UnixMillis(1), keyraft_core::domain::ServingRole::Active);
+    group.apply(Command::Invite { serving_role, id, secret_hash: [0; 32], at, expires: UnixMillis(9) });
+    group.apply(Command::Admit { invite: id, at, info: in_fips_mode("dddd") });
+    let key = group.state.object(ObjectId(1)).expect("is pending");
+    assert_eq!([1, 2, 3, 4].map(|member| key.is_held_by(MemberId(member))), [false, true, true, false]);
+
+    group.report_imported(1, 1);
+    assert_eq!(group.results(), []);
+    group.apply(Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable });
+    assert!(
+        matches!(&group.results()[..], [FinalizationResult::Aborted(why)] if why.reason.contains("FIPS"))
+    );
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Core {
                 let content = self.rewrap_content(content, old.generation, generation).await?;
                 // A token finds a session object by its name, so a changed object needs a new name.
                 let key = self.seal_session(self.new_session_name()?, generation, content)?;
-                Ok(SlotAnswer::Created(vec![CreatedObject { key, record }]))
+                Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
             }
         }
     }
@@ -99,7 +99,7 @@ impl Core {
         let swap =
             Swap { request, object, attributes, expected: Some((attribute, expected.as_ref())), until };
         // Callers of this request have the permissions of a logged-in user.
-        let caller = CallerContext { role: Some(Role::User) };
+        let caller = CallerContext { role: Some(Role::User), delegated: false };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
                 self.wait_until_applied(object).await?;

@@ -17,6 +17,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_protocol::{
     ApiError, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role, SlotAnswer,
+    SlotCall,
 };
 use keyraft_token::{UsedKey, WrappedNewKey};
 use std::time::Instant;
@@ -38,6 +39,8 @@ pub(in crate::api) enum ObjectSource {
     Derived { plan: ImportPlan, mechanism: Mechanism, base: UsedKey, provenance: Provenance },
     /// The token derives the value of a data object from a key of the application.
     DerivedData { record: AttributeRecord, length: Option<u64>, mechanism: Mechanism, base: UsedKey },
+    /// Another member's token has created them, under this generation.
+    Delegated(Vec<(Generation, EnvelopeContent)>),
 }
 
 impl ObjectSource {
@@ -47,6 +50,7 @@ impl ObjectSource {
             Self::Key { plan, .. } | Self::Value { plan, .. } => Some(plan.algorithm),
             Self::Pair { plan, .. } => Some(plan.algorithm),
             Self::Record { .. }
+            | Self::Delegated(_)
             | Self::Unwrapped { .. }
             | Self::Derived { .. }
             | Self::DerivedData { .. } => None,
@@ -55,7 +59,11 @@ impl ObjectSource {
 
     /// The number of created objects.
     pub(in crate::api) fn count(&self) -> u64 {
-        if matches!(self, Self::Pair { .. }) { 2 } else { 1 }
+        match self {
+            Self::Pair { .. } => 2,
+            Self::Delegated(contents) => contents.len() as u64,
+            _ => 1,
+        }
     }
 
     /// True if one of them is private.
@@ -65,6 +73,9 @@ impl ObjectSource {
             Self::Key { plan, .. } | Self::Value { plan, .. } => private(&plan.attributes),
             Self::Pair { plan, .. } => private(&plan.public) || private(&plan.private),
             Self::Record { content, .. } => private(&content.record.attributes),
+            Self::Delegated(contents) => {
+                contents.iter().any(|(_, content)| private(&content.record.attributes))
+            }
             Self::DerivedData { record, .. } => private(&record.attributes),
             Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } => private(&plan.attributes),
         }
@@ -80,6 +91,7 @@ pub(in crate::api) fn set_storage_attributes(record: &mut AttributeRecord, token
 impl Core {
     pub(super) async fn slot_create(
         &self,
+        call: &SlotCall,
         change: Change,
         keep: Persistence,
         by: &CreateMethod,
@@ -87,12 +99,7 @@ impl Core {
         until: Instant,
     ) -> Result<SlotAnswer, SlotError> {
         if keep == Persistence::Session {
-            self.check_may_use_keys()?;
-            let source = self.plan_create(by, caller).await?;
-            let created = self.create_session_objects(&source).await?;
-            self.check_lease()?;
-            self.check_source_exists(by)?;
-            return Ok(SlotAnswer::Created(created));
+            return Ok(SlotAnswer::Created(self.slot_create_in_session(by, caller).await?));
         }
         // The template may contain a secret, whose MAC a former member must not be able to test.
         self.writable_generation().await?;
@@ -101,11 +108,32 @@ impl Core {
             Some(state) => self.created(self.wait_finished(change.request, state).await?)?,
             None => {
                 let source = self.run_until(until, Box::pin(self.plan_create(by, caller))).await?;
-                self.create_and_replicate(context, &source, until).await?
+                let created = self.create_and_replicate(context, &source, until).await;
+                match created.map_err(|failure| self.explain_missing_key(&call.request, failure)) {
+                    Err(refusal) if refusal.kind == FailureKind::Unsupported => {
+                        let source = Box::pin(self.delegate_creation(call, refusal, until)).await?;
+                        self.create_and_replicate(context, &source, until).await?
+                    }
+                    created => created?,
+                }
             }
         };
         let created = ids.into_iter().map(|id| self.created_object(id)).collect::<Result<_, _>>()?;
         Ok(SlotAnswer::Created(created))
+    }
+
+    /// Creates the objects of a request as session objects.
+    pub(super) async fn slot_create_in_session(
+        &self,
+        by: &CreateMethod,
+        caller: CallerContext,
+    ) -> Result<Vec<CreatedObject>, SlotError> {
+        self.check_may_serve(caller)?;
+        let source = self.plan_create(by, caller).await?;
+        let created = self.create_session_objects(&source).await?;
+        self.check_lease()?;
+        self.check_source_exists(by)?;
+        Ok(created)
     }
 
     /// Refuses an object whose source was deleted while the token was working: the answer would come after
@@ -131,7 +159,11 @@ impl Core {
     /// report the deletion.
     fn created_object(&self, object: ObjectId) -> Result<CreatedObject, ApiError> {
         let record = self.active_content(object).map(|name| self.record(name)).transpose()?;
-        Ok(CreatedObject { key: KeyRef::Object(object), record: record.as_ref().map(visible) })
+        Ok(CreatedObject {
+            key: KeyRef::Object(object),
+            record: record.as_ref().map(visible),
+            warnings: self.exclusion_warnings(object),
+        })
     }
 
     /// Creates objects that are not replicated. Returns the generation of the keys that wrapped them.
@@ -158,7 +190,11 @@ impl Core {
             let unique = self.new_session_name()?;
             set_storage_attributes(&mut content.record, false, data_encoding::HEXLOWER.encode(&unique.0));
             let record = visible(&content.record);
-            Ok(CreatedObject { key: self.seal_session(unique, generation, content)?, record: Some(record) })
+            Ok(CreatedObject {
+                key: self.seal_session(unique, generation, content)?,
+                record: Some(record),
+                warnings: Vec::new(),
+            })
         };
         contents.into_iter().map(seal).collect()
     }
@@ -305,6 +341,7 @@ impl Core {
                 let from = wrapped_under.unwrap_or(generation);
                 Ok(vec![self.rewrap_content(EnvelopeContent::clone(content), from, generation).await?])
             }
+            ObjectSource::Delegated(contents) => of_generation(contents, generation),
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {
                 let ImportPlan { class, key_type, attributes, .. } = plan;
                 let created = self.local.token.unwrap_and_rewrap(
@@ -347,6 +384,20 @@ impl Core {
             }
         }
     }
+}
+
+/// The objects that another member has created, unless the SMK was replaced in the meantime.
+fn of_generation(
+    contents: &[(Generation, EnvelopeContent)],
+    current: Generation,
+) -> Result<Vec<EnvelopeContent>, ApiError> {
+    if contents.iter().any(|(generation, _)| *generation != current) {
+        return Err(ApiError::new(
+            FailureKind::Busy,
+            "the SMK was rotated while the key was created: try again",
+        ));
+    }
+    Ok(contents.iter().map(|(_, content)| content.clone()).collect())
 }
 
 fn copy(

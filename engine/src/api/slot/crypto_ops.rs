@@ -53,6 +53,7 @@ impl Core {
             Ok(answer) => Some(Ok(Answer::Slot(Box::new(self.slot_reply(index, answer))))),
             // This may require waiting.
             Err(failure) if failure.is_not_found() && self.needs_lease() => None,
+            Err(failure) if failure.kind == FailureKind::Unsupported => None,
             Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.is_doubtful() => {
                 Some(Err(failure))
             }
@@ -98,7 +99,7 @@ impl Core {
             let text = format!("more than {} bytes in one operation", limits::OPERATION_DATA_MAX_BYTES);
             return Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text).into());
         }
-        self.check_may_use_keys()?;
+        self.check_may_serve(caller)?;
         match key {
             KeyRef::Object(object) => {
                 let name = self.active_content(*object).ok_or_else(|| usage.unknown())?;
@@ -146,7 +147,7 @@ impl Core {
         key: &KeyRef,
         caller: CallerContext,
     ) -> Result<SlotAnswer, SlotError> {
-        self.check_may_use_keys()?;
+        self.check_may_serve(caller)?;
         let before = (self.version_of(wrapping), self.version_of(key));
         let by = self.open_object(wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
         let target = self.open_object(key, CKR_KEY_HANDLE_INVALID).await?;

@@ -15,8 +15,7 @@ impl Core {
         let (user_pin, so_pin) = self.pin_states(&call.who);
         let info = self.state.read(|state| {
             let group = state.group()?;
-            let supported = state.members().map(|(_, row)| &row.info.profile.mechanisms[..]);
-            let shared = mechanisms::shared(supported);
+            let shared = mechanisms::offered(state.members().map(|(_, row)| &row.info.profile));
             let weak = state.options().weak_keys == WeakKeys::Allow;
             Some(SlotInfo {
                 group: group.id,

@@ -127,7 +127,7 @@ impl Core {
         };
         self.state.read(|state| {
             if let Some(row) = state.member(self.me) {
-                info.mechanisms = mechanisms::shared([&row.info.profile.mechanisms[..]]);
+                info.mechanisms = mechanisms::offered([&row.info.profile].into_iter());
                 info.member = Some((self.me, row.info.name.clone()));
             }
         });
@@ -298,7 +298,11 @@ impl Core {
                 ApiError::pkcs11(CKR_OBJECT_HANDLE_INVALID, format!("object {object} has been deleted again"))
             };
             let (_, opened) = self.local_changes.get(object).ok_or_else(deleted)?;
-            Ok(CreatedObject { key: KeyRef::Object(object), record: Some(visible(&opened.content.record)) })
+            Ok(CreatedObject {
+                key: KeyRef::Object(object),
+                record: Some(visible(&opened.content.record)),
+                warnings: Vec::new(),
+            })
         });
         Ok(SlotAnswer::Created(created.collect::<Result<_, ApiError>>()?))
     }

@@ -5,6 +5,7 @@
 mod attributes; // changes and deletes objects
 mod create; // creates objects
 mod crypto_ops; // operations with keys
+mod delegation; // calls that need another member's token
 mod find; // searches and reads objects
 mod login; // logins
 mod member_slot; // a member's own slot
@@ -15,7 +16,7 @@ pub use login::Logins;
 
 use super::Core;
 use super::fallback::{FallbackOutcome, count_loss};
-use crate::virtual_slot::mechanisms::shared_one;
+use crate::virtual_slot::mechanisms::offered_one;
 use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::sealed;
 use crate::virtual_slot::sealed::Opened;
@@ -30,7 +31,7 @@ use keyraft_protocol::{
     SlotReply, SlotRequest,
 };
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The object that a call refers to.
 #[derive(Clone, Copy)]
@@ -75,6 +76,11 @@ pub(super) fn is_change(request: &SlotRequest) -> bool {
     matches!(request, SlotRequest::Login { .. }) || request.in_doubt() != InDoubt::Nothing
 }
 
+/// The timeout of one attempt at another member.
+fn attempt_limit(request: &SlotRequest) -> Duration {
+    if matches!(request, SlotRequest::Create { .. }) { limits::GENERATE_ATTEMPT } else { limits::ATTEMPT }
+}
+
 impl Core {
     /// Executes a call here, or at another in-sync member if this one cannot. On the first attempt of a call
     /// that any member can execute, a member that does not serve returns an error instead. `by` is set to the
@@ -92,6 +98,10 @@ impl Core {
             // The caller may reach members that this one is cut off from.
             Err(failure) if call.ranked && failure.kind == FailureKind::NoQuorum => return Err(failure),
             Err(failure) if failure.retry_advice() != RetryAdvice::Fail => failure,
+            Err(refusal) if refusal.kind == FailureKind::Unsupported => {
+                *by = self.me;
+                return Box::pin(self.delegate(call, refusal, until, by)).await;
+            }
             Err(failure) if repeatable && failure.is_doubtful() => failure,
             final_result => return final_result,
         };
@@ -106,10 +116,6 @@ impl Core {
         if is_fenced_off && call.ranked {
             return Err(failure);
         }
-        let limit = match &call.request {
-            SlotRequest::Create { .. } => limits::GENERATE_ATTEMPT,
-            _ => limits::ATTEMPT,
-        };
         // After the timeout of the active members, this standby member may serve itself.
         let standby = failure.kind == FailureKind::Standby;
         let mut outcome = FallbackOutcome::begin(failure, not_serving);
@@ -127,7 +133,17 @@ impl Core {
             call.set_time_left(remaining);
             *by = member;
             let request = ClientRequest::Slot(Box::new(call.clone()));
-            let result = self.forward_to(member, request, limit.min(remaining)).await;
+            let result = match self
+                .forward_to(member, request, attempt_limit(&call.request).min(remaining))
+                .await
+            {
+                // After a doubtful error, this member's own answer stands unless another token can execute the call.
+                Err(refusal) if refusal.kind == FailureKind::Unsupported && outcome.is_doubtful() => continue,
+                Err(refusal) if refusal.kind == FailureKind::Unsupported => {
+                    return Box::pin(self.delegate(call, refusal, until, by)).await;
+                }
+                result => result,
+            };
             if let Err(failure) = &result
                 && failure.kind == FailureKind::MemberLost
             {
@@ -173,7 +189,8 @@ impl Core {
 
     async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> Result<Answer, ApiError> {
         self.wait_for_seen_index(call).await?;
-        let answer = self.slot_answer(call, until).await?;
+        let answer = self.slot_answer(call, until).await;
+        let answer = answer.map_err(|failure| self.explain_missing_key(&call.request, failure))?;
         self.record_caller(call);
         let index = self.state.read(|state| state.applied());
         let may_be_stale = matches!(answer, SlotAnswer::Found { .. }) && !self.has_primary_contact();
@@ -202,7 +219,7 @@ impl Core {
             SlotRequest::Read(object) => self.slot_read(*object, caller).await,
             SlotRequest::ReadAhead { object, next } => self.slot_read_ahead(*object, next, caller).await,
             SlotRequest::Create { change, keep, by } => {
-                to_slot_result(self.slot_create(*change, *keep, by, caller, until).await)
+                to_slot_result(self.slot_create(call, *change, *keep, by, caller, until).await)
             }
             SlotRequest::SetAttributes { change, key, attributes } => {
                 to_slot_result(self.slot_set_attributes(*change, key, attributes, caller, until).await)
@@ -243,15 +260,15 @@ impl Core {
         }
         if let Some((number, function)) = call.request.key_use().filter(|_| !call.who.is_operator()) {
             let mechanism_info = self.state.read(|state| {
-                let members = state.members().filter(|(id, _)| !call.to_member_slot || *id == self.me);
-                shared_one(members.map(|(_, row)| &row.info.profile.mechanisms[..]), number)
+                let members = || state.members().filter(|(id, _)| !call.to_member_slot || *id == self.me);
+                offered_one(|| members().map(|(_, row)| &row.info.profile), number)
             });
             if mechanism_info.is_none_or(|info| info.flags & function == 0) {
                 let text = format!("mechanism {number:#x} is not supported for this function");
                 return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, text));
             }
         }
-        Ok(CallerContext { role })
+        Ok(CallerContext { role, delegated: false })
     }
 
     /// Waits until this member has applied everything that the application has already seen.

@@ -43,6 +43,7 @@ fn info(number: u64) -> MemberInfo {
             exact_lengths: true,
             unwrap_template: true,
             residency: Residency::Session,
+            fips: false,
             mechanisms: Vec::new(),
         },
     }
@@ -103,6 +104,7 @@ pub(super) fn put(object: u64, bytes: usize) -> Command {
         objects: vec![NewObject {
             content: content_key(object),
             class: ObjectClass::Data,
+            not_approved: None,
             envelope: Envelope { nonce: [object as u8; 12], sealed },
             excluded: BTreeMap::new(),
         }],
@@ -114,7 +116,13 @@ fn put_wide(object: u64) -> Command {
     let member = MemberId(2);
     let excluded = BTreeMap::from([(member, Refusal { member, reason: "x".repeat(TEXT_MAX_BYTES) })]);
     let envelope = Envelope { nonce: [0; 12], sealed: vec![0] };
-    let new = NewObject { content: content_key(object), class: ObjectClass::SecretKey, envelope, excluded };
+    let new = NewObject {
+        content: content_key(object),
+        class: ObjectClass::SecretKey,
+        not_approved: None,
+        envelope,
+        excluded,
+    };
     Command::CreateObjects { request: context(1, object), objects: vec![new] }
 }
 

@@ -86,8 +86,13 @@ fn request(sequence: u32, generation: u32) -> RequestContext {
 /// Creates or changes object 1.
 fn write(state: &mut State, version: u32, generation: u32) -> CommandResult {
     let (request, content) = (request(version, generation), name(version, generation));
-    let object =
-        NewObject { content, class: ObjectClass::Data, envelope: envelope(), excluded: BTreeMap::new() };
+    let object = NewObject {
+        content,
+        class: ObjectClass::Data,
+        not_approved: None,
+        envelope: envelope(),
+        excluded: BTreeMap::new(),
+    };
     if version > 1 {
         return apply(state, Command::Replace { request, object });
     }

@@ -9,8 +9,9 @@ use super::super::{
 };
 use cryptoki_sys::{CKK_AES, CKM_AES_ECB};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, Generation, GroupId,
-    KeyAlgorithm, Mechanism, ObjectClass, ObjectId, Parameters, UseKind, Version, WrappedKey,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
+    Generation, GroupId, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, Parameters, UseKind, Version,
+    WrappedKey,
 };
 use keyraft_core::limits;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const GROUP: GroupId = GroupId([7; 8]);
 
 fn config(model: &Arc<ModelToken>) -> TokenConfig {
     let (source, pin) = (ModuleSource::Model(model.clone()), Some(Pin::new("12345678".into())));
-    TokenConfig { source, slot: SlotChoice::Label("unit".into()), pin, residency: None }
+    TokenConfig { source, slot: SlotChoice::Label("unit".into()), pin, residency: None, fips: None }
 }
 
 fn new_model(number: u8) -> Arc<ModelToken> {
@@ -43,6 +44,7 @@ fn open(model: &Arc<ModelToken>) -> Token {
     token
 }
 
+#[derive(Clone)]
 struct Key {
     name: ContentKey,
     record: AttributeRecord,
@@ -307,4 +309,33 @@ fn unknown_token_objects_are_counted() {
     session.create(&secret(true)).unwrap();
     session.create(&secret(true).bytes(A::ID, Tag::HealthCheck.text().as_bytes())).unwrap();
     assert_eq!(model.unknown_objects(), 1, "the health check key belongs to the member");
+}
+
+/// A store that has not learned of any deletion.
+struct StaleStore(Key);
+
+impl crate::KeySource for StaleStore {
+    fn is_being_created(&self, _: ObjectId) -> bool {
+        true
+    }
+
+    fn load(&self, _: ObjectId) -> Option<(Generation, EnvelopeContent)> {
+        Some((GENERATION, EnvelopeContent { record: self.0.record.clone(), wrapped: self.0.wrapped.clone() }))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_key_leaves_the_token_and_is_not_imported_on_demand() {
+    let (model, token, _) = with_key(0).await;
+    let count = || model.state.lock().objects.find(&crate::template::Template::default()).len();
+    let key = create_key(&token, 2, KeyAlgorithm::Aes { bits: 256 }).await;
+    token.import_on_demand_from(Arc::new(StaleStore(key.clone())));
+    let before = count();
+    key.import(&token).await.unwrap();
+    assert_eq!(count(), before, "the test leaves no copy");
+    encrypt(&token, &key).await.unwrap();
+    assert_eq!(count(), before + 1);
+    token.drop_object(key.name.object).await.unwrap();
+    assert!(matches!(encrypt(&token, &key).await, Err(TokenError::Missing(_))));
+    assert_eq!(count(), before);
 }

@@ -1,0 +1,74 @@
+//! Reads keys from the store, for the reconciler and for a token that imports them on demand.
+
+use crate::envelope::{self, EnvelopeKeys};
+use crate::raft::AppliedState;
+use keyraft_core::clock::MemberClock;
+use keyraft_core::domain::{ContentKey, EnvelopeContent, Generation, GroupId, ObjectId};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_state::Phase;
+use keyraft_token::KeySource;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+use tracing::warn;
+
+/// The group's keys in this member's store.
+pub(super) struct StoredKeys {
+    pub group: GroupId,
+    /// Weak, because the threads of a hung token must not keep the store open.
+    pub state: Weak<AppliedState>,
+    pub keys: Arc<EnvelopeKeys>,
+    pub clock: MemberClock,
+    pub last_warning: Mutex<Option<Instant>>,
+}
+
+impl KeySource for StoredKeys {
+    fn is_being_created(&self, object: ObjectId) -> bool {
+        self.state.upgrade().is_some_and(|state| {
+            state
+                .read(|state| state.object(object).is_some_and(|row| matches!(row.phase, Phase::Creating(_))))
+        })
+    }
+
+    fn load(&self, object: ObjectId) -> Option<(Generation, EnvelopeContent)> {
+        let state = self.state.upgrade()?;
+        let name = state.read(|state| {
+            state.object(object).filter(|row| !matches!(row.phase, Phase::Deleting(_))).map(|row| row.content)
+        })?;
+        let content = open_stored(&state, &self.keys, self.group, name);
+        Some((name.generation, content.inspect_err(|reason| self.warn_unreadable(object, reason)).ok()?))
+    }
+}
+
+impl StoredKeys {
+    fn warn_unreadable(&self, object: ObjectId, reason: &str) {
+        let (now, mut last) = (self.clock.now(), self.last_warning.lock());
+        if last.is_none_or(|at| now.saturating_duration_since(at) >= limits::UNREADABLE_KEY_WARNING_INTERVAL)
+        {
+            *last = Some(now);
+            warn!(
+                code = Event::KeyNotLoaded.code(), %object, reason,
+                "a key could not be read from the store on demand; other members use it instead"
+            );
+        }
+    }
+}
+
+/// Reads an envelope from the store, and decrypts it.
+pub(super) fn open_stored(
+    state: &AppliedState,
+    keys: &EnvelopeKeys,
+    group: GroupId,
+    name: ContentKey,
+) -> Result<EnvelopeContent, String> {
+    let envelope = match state.content(name) {
+        Ok(Some(envelope)) => envelope,
+        Ok(None) => return Err(format!("the store lacks the content of object {name}")),
+        Err(error) => return Err(format!("the store cannot read object {name}: {error}")),
+    };
+    let key = keys
+        .get_even_if_retired(name.generation)
+        .ok_or_else(|| format!("this member has no envelope key of generation {}", name.generation))?;
+    envelope::open(&key, group, name, &envelope).map_err(|error| error.to_string())
+}

@@ -1,0 +1,47 @@
+//! Recognizes a token in FIPS mode, and keeps what is not approved away from it.
+
+use super::TokenError;
+use super::backend::Session;
+use super::error::Fault;
+use super::template::Template;
+use cryptoki_sys::{
+    CKA_VALIDATION_AUTHORITY_TYPE, CKO_VALIDATION, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
+    CKR_TEMPLATE_INCONSISTENT, CKV_AUTHORITY_TYPE_NIST_CMVP,
+};
+use keyraft_core::domain::{AttributeType as A, Mechanism, SupportedMechanism, TokenCapabilities, fips};
+
+/// True if the token shows a validation by NIST's CMVP. This object of PKCS#11 v3.2 is the only sign of FIPS mode
+/// that does not depend on the vendor.
+pub(super) fn has_fips_validation(session: &Session) -> Result<bool, TokenError> {
+    match session.find(&Template::default().number(A::CLASS, CKO_VALIDATION)) {
+        Ok(found) => Ok(found.into_iter().any(|object| {
+            session.read_number(object, A(CKA_VALIDATION_AUTHORITY_TYPE))
+                == Some(CKV_AUTHORITY_TYPE_NIST_CMVP)
+        })),
+        // Older tokens may reject the class.
+        Err(Fault {
+            code: CKR_ATTRIBUTE_TYPE_INVALID | CKR_ATTRIBUTE_VALUE_INVALID | CKR_TEMPLATE_INCONSISTENT,
+            ..
+        }) => Ok(false),
+        Err(fault) => Err(fault.into()),
+    }
+}
+
+/// Checks whether an application's mechanism may be passed to this token for a function (CKF_).
+pub(super) fn check_mechanism(
+    profile: &TokenCapabilities,
+    mechanism: &Mechanism,
+    function: u64,
+    data: &[u8],
+) -> Result<(), TokenError> {
+    SupportedMechanism::check(mechanism, function)?;
+    // A token may be stricter than the table, and omit a mechanism that is approved for legacy use.
+    let is_listed = || {
+        let at = profile.mechanisms.binary_search_by_key(&mechanism.number, |info| info.number);
+        at.is_ok_and(|at| profile.mechanisms[at].flags & function != 0)
+    };
+    if !profile.fips || fips::is_approved_use(mechanism, function, data) && is_listed() {
+        return Ok(());
+    }
+    Err(TokenError::NotApproved(SupportedMechanism::find(mechanism.number).map_or("it", |row| row.name)))
+}
