@@ -3,6 +3,7 @@
 mod addresses; // `address`
 mod backup; // `backup`
 mod diagnostics; // `explain` and `drill`
+mod domains; // `domain`
 mod force_quorum; // `force-quorum`
 mod host_config; // `host-config`
 mod keys; // `key`
@@ -16,6 +17,7 @@ pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 pub use addresses::{AddressAdd, AddressCommand};
 pub use backup::{BackupCommand, BackupRestore};
 pub use diagnostics::{Drill, Explain};
+pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
 pub use keys::{
@@ -155,6 +157,9 @@ pub enum Command {
     /// Manage virtual addresses, which move to another member when their holder fails
     #[command(subcommand)]
     Address(AddressCommand),
+    /// Manage cloning domains, the secrets that a member must know to receive the keys
+    #[command(subcommand)]
+    Domain(DomainCommand),
     /// Choose whether members rejoin the in-sync set automatically or only when an operator requests it
     RecoveryMode(RecoveryMode),
     /// Show or set the options of the group

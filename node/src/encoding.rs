@@ -53,6 +53,12 @@ pub fn to_pem(label: &str, der: &[u8]) -> String {
     pem_rfc7468::encode_string(label, LineEnding::LF, der).expect("labels are constants of RFC 7468")
 }
 
+/// The content of authority.pem: the certificate of the CA, and the keys of the members.
+pub fn authority_pem(topology: &keyraft_protocol::Topology) -> String {
+    to_pem("CERTIFICATE", &topology.authority)
+        + &keyraft_client::trust::KnownMembers::from(topology).pem_lines()
+}
+
 /// The first block of a PEM file: its label and content. None if it is not PEM.
 pub fn from_pem(text: &[u8]) -> Option<(String, Vec<u8>)> {
     const END: &str = "-----END ";

@@ -460,7 +460,7 @@ fn data_dir_error(error: DataDirError) -> CommandError {
 
 fn start_error(error: StartError) -> CommandError {
     let exit = match error {
-        StartError::Direct(_) => Exit::Unexpected,
+        StartError::Direct(_) | StartError::Domains(_) => Exit::Unexpected,
         StartError::DataDir(error) => return data_dir_error(error),
         // The member was refused, not the user of the command.
         StartError::Group(failure) if failure.kind == FailureKind::Forbidden => {

@@ -1,12 +1,18 @@
 //! Sends requests to a group over the network, with an operator's certificate.
 
+use crate::encoding::{authority_pem, to_pem};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::MemberClient;
 use futures::future::BoxFuture;
 use keyraft_client::failover::{ClientOptions, GroupClient};
-use keyraft_client::operator_folder::{MEMBERS, OperatorFolder};
-use keyraft_client::{MemberAddress, Sockets, run_blocking};
+use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, MEMBERS, OperatorFolder, StoredMembers};
+use keyraft_client::trust::KnownMembers;
+use keyraft_client::{Credentials, MemberAddress, Sockets, run_blocking, topology};
+use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +24,7 @@ impl OperatorClient {
     /// Reads the folder, and waits at most `limit` until a member accepts its certificate. `via` replaces the
     /// addresses in the folder.
     pub async fn connect(folder: &Path, via: Option<&str>, limit: Duration) -> Result<Self, CommandError> {
-        let OperatorFolder { members, credentials } =
+        let OperatorFolder { members, credentials, stored } =
             OperatorFolder::read(folder).map_err(|why| CommandError::new(Exit::Config, why, ""))?;
         let members = via.map_or(members, |address| vec![address.to_string()]);
         let options = ClientOptions::new(members.len(), limit);
@@ -27,7 +33,16 @@ impl OperatorClient {
         let sockets = Sockets::new(members, |problem| tracing::debug!("{problem}"));
         let client = Self(Arc::new(GroupClient::new(sockets, options)));
         match client.call(ClientRequest::Status, limit).await {
-            Ok(_) => Ok(client),
+            Ok(_) => {
+                // The command works with the old files too.
+                if let Err(error) = client.renew(folder, &stored, &credentials).await {
+                    eprintln!(
+                        "note: the certificate and the members in {} were not updated: {error}",
+                        folder.display()
+                    );
+                }
+                Ok(client)
+            }
             Err(failure) if failure.kind == FailureKind::Forbidden => Err(failure.into()),
             Err(failure) => {
                 let remedy =
@@ -36,6 +51,41 @@ impl OperatorClient {
             }
         }
     }
+
+    /// Writes a new certificate, the current members and their CA to the folder, if that is due.
+    async fn renew(
+        &self,
+        folder: &Path,
+        stored: &StoredMembers,
+        credentials: &Credentials,
+    ) -> io::Result<()> {
+        let renew = Some(credentials.certificate().first().to_vec());
+        let fetch = ClientRequest::Topology { application: None, host_config: None, renew };
+        let Answer::Topology(signed) = self.call(fetch, limits::ATTEMPT).await.map_err(io::Error::other)?
+        else {
+            return Err(io::Error::other("the member sent an unexpected answer"));
+        };
+        let topology = topology::verify(&signed, credentials.trust()).map_err(io::Error::other)?;
+        if !stored.is_outdated_by(&topology) {
+            return Ok(());
+        }
+        credentials.trust().update(KnownMembers { authority: None, ..KnownMembers::from(&topology) });
+        replace_file(&folder.join(MEMBERS), &stored.format_updated(&topology))?;
+        let certificate =
+            topology.certificate.as_ref().ok_or(io::Error::other("the member cannot sign now"))?;
+        credentials.certificate().renew(certificate).map_err(io::Error::other)?;
+        replace_file(&folder.join(CERTIFICATE), &to_pem("CERTIFICATE", certificate))?;
+        // This file has the version, so the next command repeats an interrupted renewal.
+        replace_file(&folder.join(AUTHORITY), &authority_pem(&topology))
+    }
+}
+
+/// Replaces a file without secrets atomically. Other commands may do the same at the same time.
+pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+    let new = path.with_extension(format!("{}.new", std::process::id()));
+    let mut file = File::options().write(true).create_new(true).mode(0o644).open(&new)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written.and_then(|()| fs::rename(&new, path)).or_else(|error| fs::remove_file(&new).and(Err(error)))
 }
 
 impl MemberClient for OperatorClient {

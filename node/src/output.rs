@@ -1,6 +1,7 @@
 //! Formats results as tables, or as JSON with `--json`. Pure.
 
 mod addresses; // `address list`
+mod domains; // `domain list`
 mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
 mod member_state; // roles and recovery of members
@@ -9,6 +10,7 @@ mod smk; // `smk status`
 mod status; // `status`
 
 pub use addresses::{AddressRow, addresses};
+pub use domains::{domain_warnings, domains};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;
 pub use member_state::{recovery_json, recovery_text, synchronized};
@@ -38,6 +40,15 @@ impl CommandOutput {
     /// A result with a single line.
     pub fn line(text: impl Into<String>, json: Value) -> Self {
         Self { text: text.into(), json }
+    }
+
+    /// Adds a line for each warning.
+    pub fn with_warnings(mut self, warnings: &[String]) -> Self {
+        if !warnings.is_empty() {
+            self.text.extend(warnings.iter().map(|warning| format!("\nwarning: {}", printable(warning))));
+            self.json["warnings"] = json!(warnings);
+        }
+        self
     }
 
     /// A result without data.
@@ -317,6 +328,7 @@ mod tests {
 
     pub(super) fn group() -> GroupStatus {
         let member = |id, name: &str, in_sync, reason, cannot| MemberStatus {
+            domains: Vec::new(),
             member: MemberId(id),
             name: name.into(),
             address: format!("{name}:1"),

@@ -19,6 +19,8 @@ pub enum SecretPurpose {
     TokenPin,
     /// The secret of the cloning domain.
     DomainSecret,
+    /// The secret for `domain add`.
+    AddedDomainSecret,
     /// The security officer's PIN for a new token.
     NewTokenSoPin,
     /// The user's PIN of the group, for `init`.
@@ -42,6 +44,7 @@ impl SecretPurpose {
         match self {
             Self::TokenPin => format!("token.pin_{kind}"),
             Self::DomainSecret => format!("domain.secret_{kind}"),
+            Self::AddedDomainSecret => format!("--secret-{kind}"),
             Self::NewTokenSoPin => format!("--so-pin-{kind}"),
             Self::GroupPin => format!("--group-pin-{kind}"),
             Self::GroupSoPin => format!("--group-so-pin-{kind}"),
@@ -54,7 +57,7 @@ impl SecretPurpose {
     fn creation_advice(self, path: &Path) -> String {
         let path = shell_quote(path);
         match self {
-            Self::DomainSecret => format!(
+            Self::DomainSecret | Self::AddedDomainSecret => format!(
                 "for the first member: (umask 077; openssl rand -hex 32 > {path}); for all others, copy the \
                  first member's file"
             ),

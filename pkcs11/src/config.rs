@@ -98,7 +98,8 @@ pub(crate) struct Remote {
     pub members: Vec<String>,
     /// The certificate and key of the application.
     pub credentials: Credentials,
-    /// Follows the host configuration of the application. None if the group also has sockets.
+    /// Follows the group's members, and the host configuration unless the group also has sockets. None for a
+    /// member's own slot.
     pub subscription: Option<Subscription>,
 }
 
@@ -443,7 +444,7 @@ fn remote(table: &GroupTable, clusters: &Clusters, dir: &Path) -> Result<Option<
         clusters: (!table.cluster.is_empty()).then(|| clusters.of_members().to_vec()),
     };
     let subscription = credentials.subscription(table.members.clone(), table.host_config.clone());
-    let subscription = table.sockets.is_empty().then_some(Subscription { overrides, ..subscription });
+    let subscription = Some(Subscription { overrides, ..subscription });
     Ok(Some(Remote { members: table.members.clone(), credentials, subscription }))
 }
 

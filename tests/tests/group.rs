@@ -4,10 +4,14 @@
 mod addresses; // virtual addresses
 #[path = "group/backup.rs"]
 mod backup; // backup files
+#[path = "group/certificates.rs"]
+mod certificates; // rotation of the CA, and renewal
 #[path = "group/clients.rs"]
 mod clients; // applications on other machines
 #[path = "group/crash.rs"]
 mod crash; // members that are killed under load
+#[path = "group/domains.rs"]
+mod domains; // cloning domains
 #[path = "group/failover.rs"]
 mod failover; // an application while members fail
 #[path = "group/faulty_token.rs"]

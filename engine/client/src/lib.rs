@@ -15,8 +15,9 @@ pub mod health; // health of each member, as a client sees it
 pub mod objects; // token objects, for programs without the PKCS#11 module
 pub mod operator_folder; // the files of `keyraft operator add`
 pub mod tcp; // socket options
-pub mod tls; // the client side of TLS
+pub mod tls; // TLS configurations
 pub mod topology; // host configurations that the group publishes
+pub mod trust; // which servers a client accepts as members
 
 pub use call_error::CallError;
 pub use connection::{

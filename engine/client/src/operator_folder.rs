@@ -1,12 +1,13 @@
 //! The folder that `keyraft operator add` writes: an operator's credentials, and the members that it trusts.
 
 use crate::Credentials;
-use data_encoding::HEXLOWER;
+use crate::trust::{KnownMembers, parse_fingerprint};
 use keyraft_core::domain::Fingerprint;
 use keyraft_core::limits::MEMBERS_MAX;
-use keyraft_protocol::GroupSettings;
+use keyraft_protocol::{GroupSettings, Topology};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 use zeroize::Zeroizing;
 
@@ -14,7 +15,7 @@ use zeroize::Zeroizing;
 pub const KEY: &str = "key.pem";
 /// The file with the certificate.
 pub const CERTIFICATE: &str = "certificate.pem";
-/// The file with the certificate of the group's CA.
+/// The file with the certificate of the group's CA and the keys of its members.
 pub const AUTHORITY: &str = "authority.pem";
 /// The file with one line for each member: its `host:port` and the fingerprint of its key. Only these keys are
 /// trusted, because former members have had access to the CA's key.
@@ -27,6 +28,33 @@ pub struct OperatorFolder {
     pub members: Vec<String>,
     /// The operator's certificate and key.
     pub credentials: Credentials,
+    /// What a renewal compares.
+    pub stored: StoredMembers,
+}
+
+/// What the folder says about the group.
+#[derive(Clone, Debug)]
+pub struct StoredMembers {
+    lines: Vec<(String, Fingerprint)>,
+    authority: Arc<KnownMembers>,
+}
+
+impl StoredMembers {
+    /// True if a topology is newer, and has other members, another CA or another renewal period.
+    pub fn is_outdated_by(&self, topology: &Topology) -> bool {
+        let (old, new) = (&*self.authority, KnownMembers::from(topology));
+        let is_due = old.version.is_none_or(|version| version.period != topology.version.period);
+        old.version < new.version && (is_due || old.keys != new.keys || old.authority != new.authority)
+    }
+
+    /// The new content of [`MEMBERS`]. Known members keep their addresses, which the operator may have edited.
+    pub fn format_updated(&self, topology: &Topology) -> String {
+        let lines = topology.members.iter().map(|member| {
+            let known = self.lines.iter().find(|(_, key)| *key == member.tls);
+            format!("{} {}\n", known.map_or(&member.address, |(address, _)| address), member.tls)
+        });
+        lines.collect()
+    }
 }
 
 impl OperatorFolder {
@@ -40,19 +68,20 @@ impl OperatorFolder {
             format!("{shown}/{name} cannot be read ({error}): use a folder that 'keyraft operator add' wrote")
         };
         let read = |name: &str| fs::read(folder.join(name)).map_err(|e| unreadable(name, e));
-        let members = parse_members(&String::from_utf8_lossy(&read(MEMBERS)?)).ok_or_else(|| {
+        let lines = parse_members(&String::from_utf8_lossy(&read(MEMBERS)?)).ok_or_else(|| {
             format!(
                 "{shown}/{MEMBERS} must contain 1 to {MEMBERS_MAX} lines of the form HOST:PORT FINGERPRINT"
             )
         })?;
-        let (members, keys) = members.into_iter().unzip();
+        let (members, keys) = lines.iter().cloned().unzip();
         if fs::metadata(folder.join(KEY)).map_err(|e| unreadable(KEY, e))?.permissions().mode() & 0o077 != 0 {
             return Err(format!("{shown}/{KEY} can be read by others: run chmod 600 on it"));
         }
         let key = Zeroizing::new(read(KEY)?);
         let credentials = Credentials::from_pem(&read(CERTIFICATE)?, &key, &read(AUTHORITY)?)
             .map_err(|why| format!("{shown}: {why}"))?;
-        Ok(Self { members, credentials: credentials.trusting(&keys) })
+        let stored = StoredMembers { lines, authority: credentials.trust().known() };
+        Ok(Self { members, credentials: credentials.trusting(keys), stored })
     }
 }
 
@@ -64,8 +93,7 @@ pub fn format_members(group: &GroupSettings) -> String {
 fn parse_members(text: &str) -> Option<Vec<(String, Fingerprint)>> {
     let parse_line = |line: &str| {
         let (address, key) = line.split_once(' ')?;
-        let key = HEXLOWER.decode(key.trim().as_bytes()).ok()?.try_into().ok()?;
-        Some((address.to_string(), Fingerprint(key)))
+        Some((address.to_string(), parse_fingerprint(key)?))
     };
     let members: Vec<_> =
         text.lines().map(str::trim).filter(|line| !line.is_empty()).map(parse_line).collect::<Option<_>>()?;

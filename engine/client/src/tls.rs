@@ -1,12 +1,20 @@
-//! The client side of TLS, for members and applications: TLS 1.3 only, aws-lc-rs, no session resumption
-//! (every connection authenticates again), and trust only in the group's CA.
+//! What members and applications share of TLS: version 1.3 only, aws-lc-rs, and no session resumption (every
+//! connection authenticates again). The handshake proves only that the peer has the key in its certificate. Before
+//! anything is sent or accepted, that key must be checked against a list: see docs/CERTIFICATES.md.
 
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer,
+use arc_swap::ArcSwapOption;
+use keyraft_core::domain::Fingerprint;
+use rustls::client::ResolvesClientCert;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
-use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, Error, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
+use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
 /// The DNS name in every member's certificate, which clients use as server name. No other certificate has it.
@@ -23,34 +31,178 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
-/// Trust in a single CA certificate (DER).
-pub fn roots(authority: &[u8]) -> Result<Arc<RootCertStore>, Error> {
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from(authority))?;
-    Ok(Arc::new(roots))
-}
-
-/// Certificate and CA certificate (DER), as sent to the peer.
-pub fn chain(certificate: &[u8], authority: &[u8]) -> Vec<CertificateDer<'static>> {
-    [certificate, authority].map(|der| CertificateDer::from(der.to_vec())).to_vec()
-}
-
 /// The public key of a certificate (DER).
 pub fn public_key(certificate: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
     Ok(ParsedCertificate::try_from(&CertificateDer::from(certificate))?.subject_public_key_info())
 }
 
-/// A private key (PKCS#8, DER) for rustls.
-pub fn key(key: &[u8]) -> PrivateKeyDer<'static> {
-    PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.to_vec()))
+/// The fingerprint of the key in a certificate (DER), read by the parser that verifies the handshake.
+pub fn fingerprint(certificate: &[u8]) -> Result<Fingerprint, Error> {
+    Ok(Fingerprint(Sha256::digest(public_key(certificate)?).into()))
 }
 
-/// The configuration of a client with a certificate of the group's CA.
-pub fn mutual(certificate: &[u8], authority: &[u8], private: &[u8]) -> Result<Arc<ClientConfig>, Error> {
-    let mut config = ClientConfig::builder_with_provider(provider())
+/// The configuration of a client. It does not check whose key the server has.
+pub fn client(own: Option<Arc<OwnCertificate>>) -> Result<Arc<ClientConfig>, Error> {
+    let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(roots(authority)?)
-        .with_client_auth_cert(chain(certificate, authority), key(private))?;
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(KeyPossession::default()));
+    let mut config = match own {
+        Some(own) => builder.with_client_cert_resolver(own),
+        None => builder.with_no_client_auth(),
+    };
     config.resumption = rustls::client::Resumption::disabled();
     Ok(Arc::new(config))
+}
+
+/// The configuration of a server. It does not check whose key the client has, or that it has one.
+pub fn server(own: Arc<OwnCertificate>) -> Result<Arc<ServerConfig>, Error> {
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_client_cert_verifier(Arc::new(KeyPossession::default()))
+        .with_cert_resolver(own);
+    config.send_tls13_tickets = 0;
+    config.max_early_data_size = 0;
+    Ok(Arc::new(config))
+}
+
+/// The latest renewal of a certificate, if there was one. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Renewed(Arc<ArcSwapOption<Vec<u8>>>);
+
+/// A TLS key with its certificates. A renewal applies to new connections, and leaves open ones alone.
+#[derive(Debug)]
+pub struct OwnCertificate {
+    first: CertifiedKey,
+    renewed: Renewed,
+}
+
+impl OwnCertificate {
+    /// Combines a certificate (DER) with its key (PKCS#8 DER), and checks that they belong together.
+    pub fn new(certificate: &[u8], key: &[u8], renewed: Renewed) -> Result<Arc<Self>, Error> {
+        let key = PrivatePkcs8KeyDer::from(key.to_vec()).into();
+        let first = CertifiedKey::from_der(vec![certificate.to_vec().into()], key, &provider())?;
+        Ok(Arc::new(Self { first, renewed }))
+    }
+
+    /// The certificate that it was created with.
+    pub fn first(&self) -> &[u8] {
+        &self.first.cert[0]
+    }
+
+    /// Uses another certificate from now on. Refuses one for another key.
+    pub fn renew(&self, certificate: &[u8]) -> Result<(), Error> {
+        CertifiedKey::new(vec![certificate.to_vec().into()], self.first.key.clone()).keys_match()?;
+        self.renewed.0.store(Some(Arc::new(certificate.to_vec())));
+        Ok(())
+    }
+
+    /// The key with its newest certificate, followed by the first one for peers that know only that one's CA.
+    pub fn presented(&self) -> Arc<CertifiedKey> {
+        let renewed = self.renewed.0.load_full().map(|der| CertificateDer::from(der.to_vec()));
+        let certificates = renewed.into_iter().chain(self.first.cert.iter().cloned()).collect();
+        Arc::new(CertifiedKey::new(certificates, self.first.key.clone()))
+    }
+}
+
+impl ResolvesClientCert for OwnCertificate {
+    fn resolve(&self, _issuers: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.presented())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+impl ResolvesServerCert for OwnCertificate {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.presented())
+    }
+}
+
+/// Verifies the peer's signature of the handshake, and nothing else.
+#[derive(Debug)]
+struct KeyPossession(WebPkiSupportedAlgorithms);
+
+impl Default for KeyPossession {
+    fn default() -> Self {
+        Self(provider().signature_verification_algorithms)
+    }
+}
+
+impl ServerCertVerifier for KeyPossession {
+    fn verify_server_cert(
+        &self,
+        _certificate: &CertificateDer<'_>,
+        _others: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for KeyPossession {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _certificate: &CertificateDer<'_>,
+        _others: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
 }

@@ -237,6 +237,20 @@ events! {
     KeyNotOnAllMembers = "2401";
     /// A key could not be read from the store on demand.
     KeyNotLoaded = "2402";
+
+    // 21: certificates and cloning domains
+    /// The group has a new CA.
+    AuthorityRotated = "2101";
+    /// This member has a new certificate.
+    CertificateRenewed = "2102";
+    /// A certificate or the CA could not be replaced.
+    RenewalFailed = "2103";
+    /// The loss of a member would leave members without a common cloning domain.
+    DomainsDoNotOverlap = "2110";
+    /// A cloning domain was added to this member, or removed from it.
+    DomainsChanged = "2111";
+    /// The added cloning domains were lost with the member's previous token.
+    DomainsLost = "2112";
 }
 
 #[cfg(test)]

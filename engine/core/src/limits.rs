@@ -55,6 +55,16 @@ pub const DELIVERY_MAX_BYTES: usize = 32 * 1024;
 pub const INVITATION_ADDRESSES_MAX: usize = 8;
 /// Length of an invitation as text, bytes.
 pub const INVITATION_MAX_BYTES: usize = 4096;
+/// A certificate or an encrypted key of the group's CA, bytes.
+pub const CERTIFICATE_MAX_BYTES: usize = 2048;
+/// The validity of the certificates of members, applications and operators.
+pub const CERTIFICATE_LIFE: Duration = Duration::from_secs(180 * 24 * 60 * 60);
+/// They are renewed once in each period of this length.
+pub const CERTIFICATE_RENEWAL_PERIOD: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// Cloning domains of a member.
+pub const DOMAINS_MAX: usize = 3;
+/// The file with a member's added cloning domains, bytes.
+pub const DOMAINS_FILE_MAX_BYTES: usize = 64 * 1024;
 
 /// Length of a label, name or reason, bytes.
 pub const TEXT_MAX_BYTES: usize = 256;

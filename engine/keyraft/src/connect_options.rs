@@ -77,7 +77,7 @@ impl ConnectOptions {
     /// # Errors
     /// A file in the folder is missing or invalid, or other users may read the key.
     pub fn operator(self, folder: impl AsRef<Path>) -> Result<Self, Error> {
-        let OperatorFolder { members, credentials } =
+        let OperatorFolder { members, credentials, .. } =
             OperatorFolder::read(folder.as_ref()).map_err(Error::Refused)?;
         Ok(members.into_iter().fold(self, |options, address| options.remote_member(address, &credentials)))
     }
@@ -133,14 +133,13 @@ impl ConnectOptions {
         ClientOptions { clusters, subscription: self.subscription(), ..defaults }
     }
 
-    /// None if a member is reached by its socket.
+    /// None if all members are reached by their sockets.
     fn subscription(&self) -> Option<Subscription> {
-        let MemberAddress::HostPort(_, credentials) = self.members.first()? else { return None };
-        let address = |member: &MemberAddress| match member {
-            MemberAddress::HostPort(address, _) => Some(address.clone()),
+        let credentials = self.members.iter().find_map(|member| match member {
+            MemberAddress::HostPort(_, credentials) => Some(credentials),
             MemberAddress::Socket(_) => None,
-        };
-        let seeds = self.members.iter().map(address).collect::<Option<_>>()?;
+        })?;
+        let seeds = self.members.iter().map(MemberAddress::to_string).collect();
         let overrides = Overrides {
             timeout: self.timeout,
             failover_threshold: self.failover_threshold,

@@ -10,7 +10,7 @@ use super::rotation::SmkStatus;
 use super::secret_bytes::SecretBytes;
 use super::slot::{OperatorCall, SlotCall, SlotReply, time_left, time_left_ms};
 use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation, RemovedMember};
-use super::topology::SignedTopology;
+use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
     AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ClusterEpoch, ContentKey,
     Envelope, Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason, LogIndex, MemberId,
@@ -126,12 +126,14 @@ pub enum ClientRequest {
     CompareAndSet(Box<CompareAndSet>),
     /// A call to the virtual slot by an operator.
     Operator(Box<OperatorCall>),
-    /// The members and a host configuration, signed by the group. Any member answers immediately.
+    /// The members and a host configuration, signed by the member. Any member answers immediately.
     Topology {
         /// The application that asks. Set by the member that accepted the connection.
         application: Option<ApplicationName>,
         /// The host configuration. None for the one that the application is bound to.
         host_config: Option<Name>,
+        /// A certificate to renew, DER. It may have expired, or come from an earlier CA.
+        renew: Option<Vec<u8>>,
     },
     /// Reads or changes host configurations and operators.
     Management(Box<ManagementRequest>),
@@ -159,6 +161,8 @@ pub enum ClientRequest {
     Backup(BackupRequest),
     /// Takes the keys that the member's token already holds into the group.
     KeyAdoption(KeyAdoptionRequest),
+    /// Changes the cloning domains of the member at this socket. The answer is Findings, with warnings.
+    ChangeDomain(super::join::DomainChange),
 }
 
 impl ClientRequest {
@@ -211,6 +215,7 @@ impl ClientRequest {
             | Self::RotateSmk { .. }
             | Self::Recover
             | Self::ChangeAddress(_)
+            | Self::ChangeDomain(_)
             | Self::RecoverMember(_)
             | Self::SetOption(_)
             | Self::SetPin { .. }
@@ -295,8 +300,8 @@ pub enum Answer {
     Certified {
         /// The new certificate, DER.
         certificate: Vec<u8>,
-        /// The certificate of the group's CA, DER.
-        authority: Vec<u8>,
+        /// The members and the CA that its holder trusts at first.
+        topology: Box<Topology>,
     },
     /// The answer to Clients.
     Clients(Vec<ClientRow>),
@@ -406,6 +411,8 @@ pub struct MemberStatus {
     pub name: String,
     /// Its address.
     pub address: String,
+    /// Its cloning domains. Empty for callers that are not operators.
+    pub domains: Vec<keyraft_core::domain::DomainId>,
     /// True if it votes.
     pub voter: bool,
     /// True if it is in sync.

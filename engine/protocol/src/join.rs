@@ -2,6 +2,7 @@
 //! are admitted, and receive the keys. The messages of the handshake are defined in `engine/src/admission`
 //! and are opaque here.
 
+use super::secret_bytes::SecretBytes;
 use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, InviteId, MemberId, MemberInfo};
 use serde::{Deserialize, Serialize};
 
@@ -54,13 +55,45 @@ pub struct Delivery {
     pub member: MemberId,
     /// Its certificate, DER.
     pub certificate: Vec<u8>,
-    /// The group's CA certificate, DER.
-    pub authority: Vec<u8>,
     /// The members, so that it can connect to them before it has the replicated state.
     pub roster: Roster,
+    /// Warnings about the cloning domains of the group with the new member.
+    pub warnings: Vec<String>,
     /// The SMK (wrapped for the joining member's transport key) and the envelope key of every live
     /// generation, encrypted with the key of the handshake.
     pub sealed: Vec<u8>,
+}
+
+/// A join whose cloning domain a member has verified, and which the primary commits.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ProvenJoin {
+    /// Who joins.
+    pub kind: JoinKind,
+    /// The data of the joining member.
+    pub info: Box<MemberInfo>,
+}
+
+/// The kind of a join. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum JoinKind {
+    /// A new member with an invitation, or one that was already admitted without having received the answer.
+    NewMember(InviteId),
+    /// An existing member with a new token.
+    NewToken(MemberId),
+}
+
+/// A change to the cloning domains of one member. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum DomainChange {
+    /// Adds a domain. Repeating it changes nothing.
+    Add {
+        /// Its name.
+        name: String,
+        /// Its secret.
+        secret: SecretBytes,
+    },
+    /// Removes the domain with this name.
+    Remove(String),
 }
 
 /// The members with their addresses.

@@ -28,7 +28,7 @@ pub use client::{
     GroupStatus, MemberStatus, ObjectRow,
 };
 pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
-pub use join::{Delivery, JoinAnswer, JoinRequest, Roster, RosterRow};
+pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
 pub use member::{

@@ -73,6 +73,8 @@ pub enum MemberRequest {
     Rotation(Box<RotationRequest>),
     /// A call that another member's token may not or cannot execute. New objects are returned as session objects.
     Delegate(Box<SlotCall>),
+    /// Asks the primary to commit a join for which the sender delivers the keys.
+    CommitJoin(super::join::ProvenJoin),
 }
 
 /// The kinds of Raft requests.
@@ -197,4 +199,6 @@ pub enum MemberAnswer {
     AddressLeases(AddressLeases),
     /// The answer to Rotation.
     Rotation(RotationAnswer),
+    /// The answer to CommitJoin: the id of the member.
+    JoinCommitted(MemberId),
 }

@@ -12,15 +12,23 @@ pub struct Topology {
     pub members: Vec<TopologyMember>,
     /// None if the application has no host configuration.
     pub host_config: Option<HostConfig>,
+    /// The certificate of the group's CA, DER.
+    pub authority: Vec<u8>,
+    /// True from the removal of a member that knows the CA's key until the CA is rotated.
+    pub is_authority_exposed: bool,
+    /// A new certificate for the caller, DER, if it has sent its own.
+    pub certificate: Option<Vec<u8>>,
 }
 
-/// Increases with every change of the members or of a host configuration.
+/// Increases with every change of the members, the CA or a host configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TopologyVersion {
     /// The cluster epoch, which is compared first.
     pub epoch: ClusterEpoch,
     /// The log entry of the change.
     pub index: LogIndex,
+    /// The renewal period on the member's clock. A new one makes applications fetch a new certificate.
+    pub period: u32,
 }
 
 /// A member, as applications know it.
@@ -49,7 +57,7 @@ pub enum ListedState {
     Standby,
 }
 
-/// An encoded [`Topology`] with a signature of the group's CA.
+/// An encoded [`Topology`] with a signature of a member's TLS key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedTopology {
     /// The encoded topology.
@@ -57,6 +65,8 @@ pub struct SignedTopology {
     pub body: Vec<u8>,
     /// ECDSA P-256 with SHA-256, DER.
     pub signature: Vec<u8>,
+    /// The certificates of that key, DER, as the member presents them in TLS.
+    pub signer: Vec<Vec<u8>>,
 }
 
 /// Part of each answer to an application with a certificate, so that it need not poll for changes.
@@ -64,6 +74,4 @@ pub struct SignedTopology {
 pub struct TopologyHint {
     /// The newest version that the answering member has.
     pub version: TopologyVersion,
-    /// True if the application is bound to a host configuration.
-    pub is_bound: bool,
 }

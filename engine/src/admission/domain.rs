@@ -2,10 +2,12 @@
 
 use super::HandshakeError;
 use argon2::{Algorithm, Argon2, Params, Version};
-use keyraft_core::domain::GroupId;
+use keyraft_core::domain::{DomainId, GroupId};
 use keyraft_core::limits::{DOMAIN_SECRET_MAX_BYTES, DOMAIN_SECRET_MIN_BYTES, TEXT_MAX_BYTES};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::fmt;
+use std::sync::{Arc, OnceLock};
 use zeroize::Zeroizing;
 
 /// Memory of the key derivation, KiB. Together with [`STRETCH_PASSES`] the minimum that OWASP recommends for
@@ -18,7 +20,15 @@ const STRETCH_PASSES: u32 = 2;
 #[derive(Clone)]
 pub struct Domain {
     name: String,
-    secret: Zeroizing<Vec<u8>>,
+    pub(super) secret: Zeroizing<Vec<u8>>,
+    derived: Arc<Derived>,
+}
+
+/// The results of the slow derivations, which the clones of a domain share.
+#[derive(Default)]
+struct Derived {
+    check: OnceLock<[u8; 2]>,
+    last_key: Mutex<Option<DomainKey>>,
 }
 
 impl Domain {
@@ -32,7 +42,7 @@ impl Domain {
         if !(DOMAIN_SECRET_MIN_BYTES..=DOMAIN_SECRET_MAX_BYTES).contains(&secret.len()) {
             return Err(HandshakeError::SecretLength { len: secret.len() });
         }
-        Ok(Self { name, secret })
+        Ok(Self { name, secret, derived: Arc::default() })
     }
 
     /// Its name, which is not secret.
@@ -40,22 +50,36 @@ impl Domain {
         &self.name
     }
 
+    /// Its public description. The first call is as slow as [`Domain::key`].
+    pub fn id(&self) -> DomainId {
+        let check = self.derived.check.get_or_init(|| {
+            let stretched = self.stretch(b"keyraft/domain check/1");
+            [stretched[0], stretched[1]]
+        });
+        DomainId { name: self.name.clone(), check: *check }
+    }
+
     /// Derives a key from the secret for one group. The derivation is slow, so that guessing a weak secret is
-    /// expensive, and a table for one group is useless for another. It takes tens of milliseconds: call it
-    /// once and keep the result.
+    /// expensive, and a table for one group is useless for another. It takes tens of milliseconds, unless
+    /// the previous call was for the same group.
     pub fn key(&self, group: GroupId) -> DomainKey {
+        let mut last = self.derived.last_key.lock();
+        let key = last.take().filter(|key| key.group == group).unwrap_or_else(|| {
+            let key = self.stretch(&[b"keyraft/domain/1".as_slice(), &group.0].concat());
+            DomainKey { name: self.name.clone(), group, key }
+        });
+        last.insert(key).clone()
+    }
+
+    fn stretch(&self, context: &[u8]) -> Zeroizing<[u8; 32]> {
         let params = Params::new(STRETCH_MEMORY_KIB, STRETCH_PASSES, 1, Some(32))
             .expect("the stretching parameters are constants within argon2's bounds");
-        let salt = Sha256::new()
-            .chain_update(b"keyraft/domain/1")
-            .chain_update(group.0)
-            .chain_update(self.name.as_bytes())
-            .finalize();
+        let salt = Sha256::new().chain_update(context).chain_update(self.name.as_bytes()).finalize();
         let mut key = Zeroizing::new([0; 32]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
             .hash_password_into(&self.secret, &salt, key.as_mut_slice())
             .expect("secret, salt and output lengths are within argon2's bounds");
-        DomainKey { name: self.name.clone(), group, key }
+        key
     }
 }
 

@@ -37,11 +37,9 @@ pub enum InvitationError {
 pub struct Invitation {
     /// The group.
     pub group: GroupId,
-    /// Addresses of members, `host:port`.
-    pub addresses: Vec<String>,
-    /// SHA-256 of the SubjectPublicKeyInfo in the group's CA certificate, by which the joining member
-    /// recognizes members.
-    pub authority: Fingerprint,
+    /// The `host:port` and the TLS key of some members. Unlike the CA, their keys survive a rotation, and no removed
+    /// member knows them.
+    pub members: Vec<(String, Fingerprint)>,
     /// Its id, which is not secret.
     pub id: InviteId,
     /// 32 random bytes.
@@ -91,8 +89,8 @@ impl Invitation {
     }
 
     fn check(&self) -> Result<(), InvitationError> {
-        let count = (1..=INVITATION_ADDRESSES_MAX).contains(&self.addresses.len());
-        if count && self.addresses.iter().all(|a| !a.is_empty() && a.len() <= TEXT_MAX_BYTES) {
+        let count = (1..=INVITATION_ADDRESSES_MAX).contains(&self.members.len());
+        if count && self.members.iter().all(|(a, _)| !a.is_empty() && a.len() <= TEXT_MAX_BYTES) {
             Ok(())
         } else {
             Err(InvitationError::Addresses)
@@ -108,7 +106,7 @@ impl fmt::Debug for Invitation {
 
 /// The joining member's proof that it has the invitation: the secret itself, then an HMAC-SHA256 with it over
 /// the hello (64 bytes in total). The group stores only the secret's hash, so nobody who reads the replicated
-/// state can create a proof. Send it only over a connection that is pinned to the invitation's CA.
+/// state can create a proof. Send it only over a connection that is pinned to a key in the invitation.
 pub fn invite_proof(secret: &[u8; 32], hello: &[u8]) -> Zeroizing<Vec<u8>> {
     let tag = tag(secret, hello).finalize().into_bytes();
     let mut proof = Zeroizing::new(Vec::with_capacity(secret.len() + tag.len()));

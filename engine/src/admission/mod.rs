@@ -22,17 +22,21 @@
 
 mod delivery; // the secrets that an admitted member receives
 mod domain; // cloning domains
+mod domain_list; // the cloning domains of one member
 mod invitation; // the text that an operator copies to the new member
 mod joiner; // the joining member's side
 mod member; // the admitting member's side
 mod message; // the unencrypted messages
+mod overlap; // which members have cloning domains in common
 
 pub use delivery::{GenerationSecrets, Secrets};
 pub use domain::{Domain, DomainKey};
+pub use domain_list::{DomainList, DomainListError};
 pub use invitation::{Invitation, InvitationError, invite_proof, verify_invite_proof};
 pub use joiner::{ExpectChallenge, ExpectDelivery, JoinerHello};
 pub use member::{ExpectHello, ExpectProof, Proven};
 pub use message::{JoinerIdentity, MemberIdentity, Nonce};
+pub use overlap::DomainTable;
 
 use keyraft_core::codec::CodecError;
 
@@ -63,8 +67,8 @@ pub enum HandshakeError {
     OtherGroup,
     /// The domains of the two sides have different names.
     #[error(
-        "the joining member has the cloning domain '{theirs}', but this member has '{ours}': configure the \
-         same domain for both"
+        "no member in sync has the cloning domain '{theirs}': configure one from 'keyraft domain list', such as \
+         '{ours}', or give it to a member with 'keyraft domain add'"
     )]
     OtherDomain {
         /// The joining member's.

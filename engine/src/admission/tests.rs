@@ -252,8 +252,7 @@ fn invalid_key_generations_are_not_delivered() {
 fn invitation() -> Invitation {
     Invitation {
         group: GROUP,
-        addresses: vec!["127.0.0.1:7100".into()],
-        authority: Fingerprint([9; 32]),
+        members: vec![("127.0.0.1:7100".into(), Fingerprint([9; 32]))],
         id: InviteId([3; 8]),
         secret: Zeroizing::new([5; 32]),
     }
@@ -266,11 +265,11 @@ fn typed_invitation_is_parsed_and_typos_are_detected() {
     for typed in [text.to_string(), text.to_uppercase(), format!("  {}\n", *text)] {
         let parsed = Invitation::parse(&typed).expect("parses");
         assert_eq!(
-            (parsed.group, parsed.id, parsed.authority),
+            (parsed.group, parsed.id, parsed.members[0].1),
             (GROUP, InviteId([3; 8]), Fingerprint([9; 32]))
         );
         assert_eq!(parsed.secret_hash(), invitation().secret_hash());
-        assert_eq!(parsed.addresses, invitation().addresses);
+        assert_eq!(parsed.members, invitation().members);
     }
     for at in 4..text.len() {
         let mut typed = text.to_string().into_bytes();
@@ -283,7 +282,7 @@ fn typed_invitation_is_parsed_and_typos_are_detected() {
         assert_eq!(Invitation::parse(text).err(), Some(InvitationError::NotOne));
     }
     assert_eq!(
-        Invitation { addresses: vec![], ..invitation() }.to_text().err(),
+        Invitation { members: vec![], ..invitation() }.to_text().err(),
         Some(InvitationError::Addresses)
     );
     assert_eq!(format!("{:?}", invitation()), "Invitation(67726f7570203031, 0303030303030303, ..)");

@@ -2,7 +2,7 @@
 
 use super::{Core, consensus_failure};
 use crate::admission::Invitation;
-use crate::transport::{find_inaccessible_directory, pki, random_bytes};
+use crate::transport::{find_inaccessible_directory, random_bytes};
 use keyraft_core::domain::{GroupOption, InviteId, KeyAlgorithm, MemberId, ObjectId, Role, ServingRole};
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -10,7 +10,7 @@ use keyraft_protocol::{
     MemberRequest, MemberStatus, TokenHealth,
 };
 use keyraft_state::{Command, Phase, SyncState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use zeroize::Zeroizing;
 
 /// The objects that a member could not import or delete. None if it did not answer.
@@ -33,6 +33,7 @@ impl Core {
                     member,
                     name: row.info.name.clone(),
                     address: row.info.address.clone(),
+                    domains: row.info.domains.clone(),
                     voter: voters.contains(&member),
                     in_sync: row.sync_state == SyncState::InSync,
                     reason: match &row.sync_state {
@@ -172,20 +173,20 @@ impl Core {
         let id = InviteId(random_bytes().map_err(|e| internal(&e))?);
         let at = self.clock.unix();
         let expires = keyraft_core::clock::UnixMillis(at.0.saturating_add(life_seconds.saturating_mul(1000)));
-        let (authority, mut addresses) = self.state.read(|state| {
-            let addresses: Vec<String> = state
-                .members()
-                .filter(|(id, _)| *id != self.me)
-                .map(|(_, row)| row.info.address.clone())
-                .collect();
-            let own = state.member(self.me).map(|row| row.info.address.clone());
-            let all: Vec<String> = own.into_iter().chain(addresses).collect();
-            (state.group().map(|g| g.authority.certificate.clone()), all)
+        let members = self.state.read(|state| {
+            let mut rows: Vec<_> = state.members().collect();
+            rows.sort_by_key(|(id, row)| (*id != self.me, row.sync_state != SyncState::InSync));
+            // Not all members of a large group fit, so those with a further cloning domain come first.
+            let mut domains = BTreeSet::new();
+            let (first, rest): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(_, row)| {
+                let before = domains.len();
+                domains.extend(row.info.domains.iter().cloned());
+                domains.len() > before
+            });
+            let rows = first.into_iter().chain(rest).take(limits::INVITATION_ADDRESSES_MAX);
+            rows.map(|(_, row)| (row.info.address.clone(), row.info.tls)).collect()
         });
-        addresses.truncate(limits::INVITATION_ADDRESSES_MAX);
-        let authority = authority.ok_or_else(|| internal(&"the group does not exist yet"))?;
-        let authority = pki::fingerprint(&authority).map_err(|e| internal(&e))?;
-        let invitation = Invitation { group: self.group, addresses, authority, id, secret };
+        let invitation = Invitation { group: self.group, members, id, secret };
         let command =
             Command::Invite { id, secret_hash: invitation.secret_hash(), at, expires, serving_role };
         self.propose_simple(command).await?;
@@ -217,7 +218,7 @@ impl Core {
         if voters.len() == 2 {
             self.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
         }
-        self.propose_simple(Command::RemoveMember { member }).await
+        self.propose_simple(Command::RemoveMember { member }).await.inspect(|_| self.log_domain_warnings())
     }
 
     /// Sets an option.
@@ -298,6 +299,7 @@ impl Core {
         }
         findings.extend(self.node_health.disk_finding());
         findings.extend(self.addresses.findings.lock().clone());
+        findings.extend(self.domain_warnings());
         findings.extend(self.wrong_clocks().await);
         findings.extend(self.shared_socket.as_deref().and_then(find_inaccessible_directory));
         let unconfirmed = self.state.read(|s| s.fence().map(|f| f.unconfirmed.clone()).unwrap_or_default());

@@ -1,44 +1,39 @@
-//! Admits new members: the primary checks the invitation and the cloning domain, commits the new member, and
-//! sends it the SMK. [`crate::admission`] implements the handshake. Here its steps are combined with the log,
-//! the token and the CA.
+//! Admits new members. A member with the joining member's cloning domain checks the invitation and the domain,
+//! lets the primary commit the new member, and sends it the SMK. That member is the primary itself if possible.
+//! [`crate::admission`] implements the handshake. Here its steps are combined with the log, the token and the CA.
 
+use super::domains::{derive, in_sync_domains};
 use super::{Core, consensus_failure, token_failure};
 use crate::admission::{
     DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, JoinerIdentity, MemberIdentity,
     Nonce, Proven, Secrets, verify_invite_proof,
 };
-use crate::blocking;
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
-use keyraft_core::domain::{Generation, InviteId, LeaveReason, MemberId, MemberInfo};
+use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, Delivery, FailureKind, JoinAnswer, JoinRequest};
+use keyraft_protocol::{
+    ApiError, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, MemberAnswer, MemberRequest,
+    ProvenJoin,
+};
 use keyraft_state::{Authority, Command, CommandResult, Rejection, SyncState};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use tracing::{info, warn};
-use zeroize::Zeroizing;
 
 /// A join between its two steps.
 struct Pending {
     expect: ExpectProof,
-    kind: JoinKind,
-}
-
-/// The kind of a join.
-enum JoinKind {
-    /// A new member with an invitation, or one that was already admitted without having received the answer.
-    NewMember { invite: InviteId, info: Box<MemberInfo>, signing_request: Vec<u8> },
-    /// An existing member with a new token.
-    NewToken { member: MemberId, info: Box<MemberInfo> },
+    join: ProvenJoin,
+    /// Empty for a member that keeps its certificate.
+    signing_request: Vec<u8>,
 }
 
 /// Joins in progress, one per connection, at most `limits::JOINS_MAX`.
 #[derive(Default)]
 pub struct Joins {
     pending: Mutex<HashMap<ConnectionId, Pending>>,
-    domain: Mutex<Option<DomainKey>>,
     refused: LogThrottle<Refused>,
 }
 
@@ -76,7 +71,6 @@ impl Core {
         connection: ConnectionId,
         request: JoinRequest,
     ) -> Result<JoinAnswer, ApiError> {
-        self.check_is_primary()?;
         match request {
             JoinRequest::Open { invite: Some(invite), proof, info, signing_request, hello } => {
                 if self.admitted_before(&info).is_none() {
@@ -86,8 +80,8 @@ impl Core {
                     let text = "the signing request is not for the TLS key in the member's record";
                     return Err(ApiError::new(FailureKind::Forbidden, text));
                 }
-                let kind = JoinKind::NewMember { invite, info: info.clone(), signing_request };
-                self.challenge(connection, &info, &hello, kind).await
+                let join = ProvenJoin { kind: JoinKind::NewMember(invite), info };
+                self.challenge(connection, join, &hello, signing_request).await
             }
             JoinRequest::Open { invite: None, .. } => Err(ApiError::new(
                 FailureKind::Forbidden,
@@ -104,7 +98,6 @@ impl Core {
         from: MemberId,
         request: JoinRequest,
     ) -> Result<JoinAnswer, ApiError> {
-        self.check_is_primary()?;
         match request {
             JoinRequest::Open { info, hello, .. } => {
                 let known = self.state.read(|state| state.member(from).map(|row| row.info.tls));
@@ -114,9 +107,8 @@ impl Core {
                         "the member's record names another TLS key than the group knows",
                     ));
                 }
-                self.check_silent(from).await?;
-                let kind = JoinKind::NewToken { member: from, info: info.clone() };
-                self.challenge(connection, &info, &hello, kind).await
+                let join = ProvenJoin { kind: JoinKind::NewToken(from), info };
+                self.challenge(connection, join, &hello, Vec::new()).await
             }
             JoinRequest::Prove { proof } => self.prove(connection, &proof).await,
         }
@@ -141,6 +133,26 @@ impl Core {
         }
         let text = format!("{named} is still running with its token: stop it before you replace the token");
         Err(ApiError::new(FailureKind::Forbidden, text))
+    }
+
+    /// Refers the joining member to those that have its domain, unless this member delivers the keys. If none has
+    /// it, the handshake fails at the primary.
+    fn check_delivers(&self, join: &ProvenJoin) -> Result<(), ApiError> {
+        let mut in_sync = self.state.read(in_sync_domains);
+        if let JoinKind::NewToken(member) = join.kind {
+            in_sync.0.remove(&member);
+        }
+        let sharing: Vec<MemberId> = in_sync.sharing(&join.info.domains).collect();
+        let primary = self.consensus.current_leadership().leader;
+        if sharing.is_empty() || primary.is_none_or(|primary| sharing.contains(&primary)) {
+            return self.check_is_primary();
+        }
+        if sharing.contains(&self.me) {
+            return Ok(());
+        }
+        let others: Vec<String> = sharing.into_iter().map(|member| self.named(member)).collect();
+        let text = format!("only {} can deliver the keys in this cloning domain", others.join(" or "));
+        Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
     }
 
     fn check_is_primary(&self) -> Result<(), ApiError> {
@@ -177,6 +189,8 @@ impl Core {
         if open.is_some_and(|(_, hash)| verify_invite_proof(&hash, hello, proof)) {
             return Ok(());
         }
+        // Another member may not have applied the invitation yet.
+        self.check_is_primary()?;
         if self.admission.joins.refused.should_log(Refused::Invite(known.map(|_| invite)), self.clock.now()) {
             warn!(code = Event::InvitationRefused.code(), %invite, "a join was refused: its invitation is unknown, used, expired, older than the removal of a member, or not proved");
         }
@@ -186,10 +200,12 @@ impl Core {
     async fn challenge(
         &self,
         connection: ConnectionId,
-        info: &MemberInfo,
+        join: ProvenJoin,
         hello: &[u8],
-        kind: JoinKind,
+        signing_request: Vec<u8>,
     ) -> Result<JoinAnswer, ApiError> {
+        self.check_delivers(&join)?;
+        let info = &join.info;
         let joiner =
             JoinerIdentity { group: self.group, transport_key: info.transport_key.clone(), tls: info.tls };
         let own_key = self.state.read(|s| s.member(self.me).map(|row| row.info.transport_key.clone()));
@@ -197,10 +213,10 @@ impl Core {
             .ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member is not in the group"))?;
         let member = MemberIdentity { group: self.group, member: self.me, transport_key };
         let nonce = Nonce(random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?);
-        let domain = self.domain_key().await;
+        let domain = self.domain_key(info).await?;
         let step = ExpectHello::new(domain, member).and_then(|expect| expect.receive(hello, &joiner, nonce));
         let (expect, challenge) = step.map_err(|error| self.handshake_failure(&info.name, &error))?;
-        self.admission.joins.keep(connection, Pending { expect, kind })?;
+        self.admission.joins.keep(connection, Pending { expect, join, signing_request })?;
         Ok(JoinAnswer::Challenge { challenge })
     }
 
@@ -214,38 +230,55 @@ impl Core {
         ApiError::new(FailureKind::Forbidden, error)
     }
 
-    /// The key derived from the domain's secret, computed once.
-    async fn domain_key(&self) -> DomainKey {
-        if let Some(key) = self.admission.joins.domain.lock().clone() {
-            return key;
-        }
-        let (domain, group) = (self.admission.domain.clone(), self.group);
-        let key =
-            blocking::spawn_blocking(move || domain.key(group)).await.expect("key derivation does not panic");
-        self.admission.joins.domain.lock().insert(key).clone()
+    /// The key of the domain that the joining member names. Without such a domain, any other lets the handshake fail.
+    async fn domain_key(&self, joiner: &MemberInfo) -> Result<DomainKey, ApiError> {
+        let (own, group) = (self.admission.domains.list(), self.group);
+        let domain =
+            joiner.domains.first().and_then(|id| own.get(&id.name)).unwrap_or(own.configured()).clone();
+        derive(move || domain.key(group)).await
     }
 
     async fn prove(&self, connection: ConnectionId, proof: &[u8]) -> Result<JoinAnswer, ApiError> {
         let pending = self.admission.joins.pending.lock().remove(&connection);
-        let Some(Pending { expect, kind }) = pending else {
+        let Some(Pending { expect, join, signing_request }) = pending else {
             return Err(ApiError::new(
                 FailureKind::BadRequest,
                 "the join was not started on this connection",
             ));
         };
-        let name = match &kind {
-            JoinKind::NewMember { info, .. } | JoinKind::NewToken { info, .. } => info.name.clone(),
+        let proven =
+            expect.receive(proof).map_err(|error| self.handshake_failure(&join.info.name, &error))?;
+        let member = match self.consensus.current_leadership().leader {
+            Some(primary) if primary != self.me => self.commit_join_at(primary, join).await?,
+            _ => self.commit_join(join).await?,
         };
-        let proven = expect.receive(proof).map_err(|error| self.handshake_failure(&name, &error))?;
+        self.deliver(proven, member, &signing_request).await
+    }
+
+    /// Lets the primary commit a join, and waits until this member has applied it.
+    async fn commit_join_at(&self, primary: MemberId, join: ProvenJoin) -> Result<MemberId, ApiError> {
+        let answer = self.call_primary(primary, MemberRequest::CommitJoin(join), limits::OVERALL).await?;
+        let MemberAnswer::JoinCommitted(member) = answer else {
+            return Err(ApiError::new(FailureKind::Internal, format!("{primary} sent an unexpected answer")));
+        };
+        self.wait_read_index_with_retry().await?;
+        Ok(member)
+    }
+
+    /// Commits a join, at the primary. Repeating it returns the same member.
+    pub(super) async fn commit_join(
+        &self,
+        ProvenJoin { kind, info }: ProvenJoin,
+    ) -> Result<MemberId, ApiError> {
+        self.check_is_primary()?;
         match kind {
-            JoinKind::NewMember { invite, info, signing_request } => {
-                let member = match self.admitted_before(&info) {
-                    Some(member) => member,
-                    None => self.admit(invite, info).await?,
-                };
-                self.deliver(proven, member, &signing_request).await
-            }
-            JoinKind::NewToken { member, info } => {
+            JoinKind::NewMember(invite) => match self.admitted_before(&info) {
+                Some(member) => Ok(member),
+                None => self.admit(invite, info).await,
+            },
+            JoinKind::NewToken(member) => {
+                self.check_silent(member).await?;
+                let name = info.name.clone();
                 // The content of its old token is lost, so it has to be readmitted to the in-sync set.
                 let reason = LeaveReason::TokenFailed("its token was replaced".into());
                 let leave = Command::LeaveInSync { member, reason };
@@ -257,7 +290,7 @@ impl Core {
                     code = Event::TokenReplaced.code(), %member, name,
                     "a member has a new token: sending it the SMK"
                 );
-                self.deliver(proven, member, &[]).await
+                Ok(member)
             }
         }
     }
@@ -268,6 +301,7 @@ impl Core {
         match self.consensus.propose(admit).await.map_err(|e| consensus_failure(&e))?.1 {
             CommandResult::Admitted(member) => {
                 info!(code = Event::MemberAdmitted.code(), %member, name, "admitted a member");
+                self.log_domain_warnings();
                 Ok(member)
             }
             CommandResult::Rejected(rejection) => Err(super::delete::rejection_failure(&rejection)),
@@ -304,8 +338,8 @@ impl Core {
             label: group.label,
             member,
             certificate,
-            authority: group.authority.certificate,
             roster: self.roster(),
+            warnings: self.domain_warnings(),
             sealed,
         })))
     }
@@ -315,13 +349,6 @@ impl Core {
         let authority_key = self.authority_key(authority)?;
         pki::sign(&authority.certificate, &authority_key, request, member, self.group)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))
-    }
-
-    pub(super) fn authority_key(&self, authority: &Authority) -> Result<Zeroizing<Vec<u8>>, ApiError> {
-        let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
-        let key = self.local.keys.get(Generation(1)).ok_or_else(|| internal(&"no envelope key of g1"))?;
-        let context = authority_context(self.group);
-        crate::envelope::open_bytes(&key, &context, &authority.sealed_key).map_err(|e| internal(&e))
     }
 
     /// Updates this member's data in the member list. Returns true if they are up to date.
@@ -336,7 +363,7 @@ impl Core {
         let result = match leader {
             Some(leader) if leader == self.me => self.announce(self.me, info.clone()).await,
             Some(leader) => {
-                let request = keyraft_protocol::MemberRequest::Announce(Box::new(info.clone()));
+                let request = MemberRequest::Announce(Box::new(info.clone()));
                 self.call_member(leader, request, limits::ATTEMPT).await.map(|_| ())
             }
             None => return false,
@@ -359,13 +386,8 @@ impl Core {
             Some(known) if known == info => Ok(()),
             Some(_) => {
                 let command = Command::Announce { member, info: Box::new(info) };
-                self.propose_simple(command).await.map(|_| ())
+                self.propose_simple(command).await.map(|_| self.log_domain_warnings())
             }
         }
     }
-}
-
-/// The context in which the CA's private key is encrypted.
-pub fn authority_context(group: keyraft_core::domain::GroupId) -> Vec<u8> {
-    [b"keyraft authority key ".as_slice(), &group.0].concat()
 }

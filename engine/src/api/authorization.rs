@@ -10,11 +10,12 @@ pub(super) fn local_user(uid: u32) -> Principal {
 }
 
 /// An answer without the information that only operators may see: which keys the offline recovery key can
-/// decrypt.
+/// decrypt, and the cloning domains.
 pub(super) fn without_operator_data(answer: Answer) -> Answer {
     match answer {
         Answer::Status(mut status) => {
             status.recovery.clear();
+            status.members.iter_mut().for_each(|member| member.domains.clear());
             Answer::Status(status)
         }
         other => other,
@@ -52,8 +53,8 @@ pub(super) fn authorize_application(
             Ok(ClientRequest::Slot(call))
         }
         ClientRequest::Status => Ok(ClientRequest::Status),
-        ClientRequest::Topology { host_config, .. } => {
-            Ok(ClientRequest::Topology { application: Some(name.clone()), host_config })
+        ClientRequest::Topology { host_config, renew, .. } => {
+            Ok(ClientRequest::Topology { application: Some(name.clone()), host_config, renew })
         }
         _ => {
             let text = format!("the client '{name}' may only use the virtual slot and read the status");

@@ -35,11 +35,13 @@ impl Core {
                 || self.consensus.replication_lag(m).is_some_and(|n| n <= limits::PROMOTE_LAG_MAX_ENTRIES)
         };
         let (candidates, rule) = self.state.read(|state| {
+            let domains = super::domains::in_sync_domains(state);
             let fit = |member: MemberId| {
                 let row = state.member(member).filter(|row| row.sync_state == SyncState::InSync)?;
                 let serial = row.info.profile.identity.serial.clone();
                 let active = row.serving_role == ServingRole::Active;
-                let context = CandidateContext { active, priority: row.priority, serial };
+                let shares_domains = domains.all_share(&row.info.domains);
+                let context = CandidateContext { active, shares_domains, priority: row.priority, serial };
                 (voters_with_healthy_token.contains(&member) && is_up_to_date(member)).then_some(context)
             };
             let options = state.options();

@@ -23,13 +23,13 @@ impl Core {
         operator: &OperatorSubject,
         mut request: ClientRequest,
     ) -> Result<Answer, ApiError> {
-        use ClientRequest::{Check, Explain, HealthReports, Status};
+        use ClientRequest::{Check, Explain, HealthReports, Status, Topology};
         // The operator's folder may still list this member, whose diagnostics would say that all others are down.
         if self.removed(self.me).is_some() {
             let text = format!("{} was removed from the group: run 'keyraft operator refresh'", self.me);
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
-        if !matches!(request, Status | HealthReports | Check | Explain { .. }) {
+        if !matches!(request, Status | HealthReports | Check | Explain { .. } | Topology { .. }) {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
             // executed, also after a timeout.
             self.wait_read_index().await.map_err(|failure| {
@@ -39,6 +39,13 @@ impl Core {
         }
         if !self.is_listed_operator(operator) {
             let text = format!("the operator '{}' was removed with 'keyraft operator remove'", operator.name);
+            return Err(ApiError::new(FailureKind::Forbidden, text));
+        }
+        // An operator can invite a member, so a domain of its own choice would give it the SMK.
+        if matches!(request, ClientRequest::ChangeDomain(_)) {
+            let text =
+                "cloning domains are changed on the member's machine: run this there, without --operator";
+            info!(code = Event::ConnectionRefused.code(), operator = %operator.name, "{text}");
             return Err(ApiError::new(FailureKind::Forbidden, text));
         }
         let who = Principal(format!("operator:{}", operator.name));
@@ -128,13 +135,11 @@ impl Core {
     ) -> Result<(Fingerprint, Answer), ApiError> {
         let bad_request = |error: PkiError| ApiError::new(FailureKind::BadRequest, error);
         let tls = pki::request_fingerprint(request).map_err(bad_request)?;
-        let authority = self.state.read(|state| state.group().map(|group| group.authority.clone()));
-        let authority = authority
-            .ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member knows no group yet"))?;
+        let authority = self.authority()?;
         let key = self.authority_key(&authority)?;
         let certificate =
             sign(&authority.certificate, &key, request, name, self.group).map_err(bad_request)?;
-        Ok((tls, Answer::Certified { certificate, authority: authority.certificate }))
+        Ok((tls, Answer::Certified { certificate, topology: Box::new(self.current_topology(None, None)?) }))
     }
 }
 

@@ -7,10 +7,13 @@ mod admission; // admits new members
 mod authorization; // what each kind of client may do
 mod backup; // sends backups
 mod callers; // counts the processes that members serve
+mod certificates; // rotates the CA, and renews certificates
 mod create; // creates objects
 mod delete; // deletes objects, and waits until a change is finalized
 mod diagnostics; // the status of all members, and recent operations
 mod distributor; // sends uses of keys where the service mode wants them
+mod domain_store; // stores this member's cloning domains
+mod domains; // changes cloning domains, and warns about them
 mod evict; // removes members whose data was rolled back
 mod exclusions; // the members that do not get a new key (pure)
 mod failpoints; // stops this process between two steps, for tests
@@ -42,9 +45,11 @@ mod synchronize; // compares the replicated state with all tokens
 mod topology; // what applications fetch
 
 pub use address_task::{Addresses, hold_addresses};
-pub use admission::{Joins, authority_context};
+pub use admission::Joins;
 pub use backup::OpenBackups;
+pub use certificates::authority_context;
 pub use distributor::Distributor;
+pub use domain_store::{DomainStore, DomainStoreError};
 pub use evict::evict_rolled_back_members;
 pub use failures::{consensus_failure, token_failure};
 pub use leader_monitor::monitor_leader;
@@ -59,7 +64,6 @@ pub use session_pickup::maintain_process_tables;
 pub use slot::Logins;
 pub use standby::run_standby;
 
-use crate::admission::Domain;
 use crate::envelope::EnvelopeKeys;
 use crate::leadership::{CandidateTable, LeaderHistory};
 use crate::local_changes::LocalChanges;
@@ -103,6 +107,8 @@ pub struct Core {
     pub state: Arc<AppliedState>,
     /// Connections to other members.
     pub links: Arc<dyn Peers>,
+    /// Its TLS key and certificate.
+    pub certificate: Arc<keyraft_client::tls::OwnCertificate>,
     /// The clock.
     pub clock: MemberClock,
     /// This member's copies of the keys.
@@ -207,8 +213,8 @@ pub struct PrimaryState {
 
 /// What a member needs to admit others.
 pub struct Admission {
-    /// The cloning domain.
-    pub domain: Domain,
+    /// Its cloning domains.
+    pub domains: DomainStore,
     /// Joins in progress.
     pub joins: Joins,
     /// The members when this one was admitted.
@@ -239,7 +245,7 @@ impl Service {
                     Ok(request) => {
                         let client = Principal(format!("client:{name}"));
                         let response = self.0.execute_and_record(client, request).await;
-                        let response = response.map(|answer| self.0.with_topology_hint(&name, answer));
+                        let response = response.map(|answer| self.0.with_topology_hint(answer));
                         response.map(|answer| Response::Client(without_operator_data(answer)))
                     }
                     Err(failure) => Err(failure),
@@ -305,13 +311,7 @@ impl Handler for Service {
     }
 
     fn admits(&self, bearer: &CertSubject) -> bool {
-        match bearer {
-            CertSubject::Member(named) => self.0.is_member(named),
-            CertSubject::Operator(named) => self.0.is_listed_operator(named),
-            CertSubject::Application(named) => {
-                self.0.state.read(|state| state.applications().has(&named.name, named.tls))
-            }
-        }
+        self.0.is_listed(bearer)
     }
 
     fn expects_joiners(&self) -> bool {
@@ -385,6 +385,7 @@ impl Core {
                 let answer = self.rejoin_with_new_token(connection, from, *request).await?;
                 Ok(MemberAnswer::RejoinWithNewToken(Box::new(answer)))
             }
+            MemberRequest::CommitJoin(join) => self.commit_join(join).await.map(MemberAnswer::JoinCommitted),
             MemberRequest::Lease { applied, fenced_since } => {
                 self.grant(from, applied, fenced_since).await?;
                 Ok(MemberAnswer::Acknowledged)

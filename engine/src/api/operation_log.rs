@@ -120,6 +120,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::SetServingRole { .. } => admin("member duty"),
         ClientRequest::RecoverMember(_) => admin("member recover"),
         ClientRequest::SetWeight { .. } => admin("member weight"),
+        ClientRequest::ChangeDomain(_) => admin("domain"),
         ClientRequest::ChangeAddress(_) => admin("address"),
         ClientRequest::SetPriority { .. } => admin("member priority"),
         ClientRequest::Adopt(_) => admin("adopt"),

@@ -32,6 +32,7 @@ pub async fn run_primary(core: Arc<Core>, stop: watch::Receiver<bool>) {
     loops.spawn(leader_transfer_loop(core.clone(), stop.clone()));
     loops.spawn(fast_election_loop(core.clone(), stop.clone()));
     loops.spawn(confirm_loop(core.clone(), stop.clone()));
+    loops.spawn(super::certificates::certificate_loop(core.clone(), stop.clone()));
     loops.spawn(lease_loop(core.clone(), stop.clone()));
     loops.spawn(persist_fence_loop(core.clone(), stop.clone()));
     loops.spawn(report_loop(core, stop));

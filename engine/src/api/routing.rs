@@ -55,6 +55,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::Synchronize
         | ClientRequest::Addresses
         | ClientRequest::Recover
+        | ClientRequest::ChangeDomain(_)
         | ClientRequest::Clients
         | ClientRequest::Callers
         | ClientRequest::HealthReports
@@ -127,8 +128,8 @@ impl Core {
             ClientRequest::StatusAtReadIndex => {
                 self.wait_read_index_with_retry().await.map(|_| self.status())
             }
-            ClientRequest::Topology { application, host_config } => {
-                self.topology(application.as_ref(), host_config.as_ref())
+            ClientRequest::Topology { application, host_config, renew } => {
+                self.topology(application.as_ref(), host_config.as_ref(), renew.as_deref())
             }
             retired_requests!() => {
                 let text =
@@ -155,6 +156,7 @@ impl Core {
             ClientRequest::RotateSmk { after } => Box::pin(self.rotate_smk(after)).await,
             ClientRequest::StepDown { to } => self.step_down(to).await,
             ClientRequest::Recover => self.recover(),
+            ClientRequest::ChangeDomain(change) => Box::pin(self.change_domain(change)).await,
             ClientRequest::SetOption(option) => self.set_option(option).await,
             ClientRequest::ChangeAddress(change) => self.propose_simple(Command::ChangeAddress(change)).await,
             ClientRequest::Addresses => {

@@ -16,36 +16,48 @@ impl Core {
         &self,
         application: Option<&ApplicationName>,
         requested: Option<&Name>,
+        renew: Option<&[u8]>,
     ) -> Result<Answer, ApiError> {
-        let read = self.state.read(|state| {
-            let access = state.access();
-            let name = requested.or_else(|| access.binding(application?));
-            let topology = Topology {
-                version: self.topology_version(state),
-                members: state.members().map(listed_member).collect(),
-                host_config: name.and_then(|name| access.host_config(name)).cloned(),
-            };
-            Some((topology, state.group()?.authority.clone()))
-        });
-        let (topology, authority) =
-            read.ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member knows no group yet"))?;
-        let signed = topology::sign(&topology, &self.authority_key(&authority)?);
+        let mut topology = self.current_topology(application, requested)?;
+        if let Some(old) = renew {
+            topology.certificate = self.renew_caller_certificate(old)?;
+        }
+        let signed = topology::sign(&topology, &self.certificate);
         signed.map(Answer::Topology).map_err(|error| ApiError::new(FailureKind::Internal, error))
     }
 
-    /// Adds the newest version of the topology to an answer of the virtual slot.
-    pub(super) fn with_topology_hint(&self, application: &ApplicationName, mut answer: Answer) -> Answer {
-        if let Answer::Slot(reply) = &mut answer {
-            reply.topology = Some(self.state.read(|state| TopologyHint {
+    /// The same without a certificate and a signature.
+    pub(super) fn current_topology(
+        &self,
+        application: Option<&ApplicationName>,
+        requested: Option<&Name>,
+    ) -> Result<Topology, ApiError> {
+        let topology = self.state.read(|state| {
+            let access = state.access();
+            let name = requested.or_else(|| access.binding(application?));
+            Some(Topology {
                 version: self.topology_version(state),
-                is_bound: state.access().binding(application).is_some(),
-            }));
+                members: state.members().map(listed_member).collect(),
+                host_config: name.and_then(|name| access.host_config(name)).cloned(),
+                authority: state.authority()?.certificate.clone(),
+                is_authority_exposed: state.is_authority_exposed(),
+                certificate: None,
+            })
+        });
+        topology.ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member knows no group yet"))
+    }
+
+    /// Adds the newest version of the topology to an answer of the virtual slot.
+    pub(super) fn with_topology_hint(&self, mut answer: Answer) -> Answer {
+        if let Answer::Slot(reply) = &mut answer {
+            reply.topology =
+                Some(TopologyHint { version: self.state.read(|state| self.topology_version(state)) });
         }
         answer
     }
 
     fn topology_version(&self, state: &State) -> TopologyVersion {
-        TopologyVersion { epoch: self.epoch, index: state.access().changed() }
+        TopologyVersion { epoch: self.epoch, index: state.access().changed(), period: self.renewal_period() }
     }
 }
 

@@ -26,6 +26,8 @@ struct Entry {
 pub struct CandidateContext {
     /// True for an active member, false for a standby member.
     pub active: bool,
+    /// True if it has a cloning domain in common with every member that is in sync.
+    pub shares_domains: bool,
     /// Its priority.
     pub priority: u8,
     /// The serial number of its token.
@@ -74,6 +76,7 @@ impl CandidateTable {
                     active: context.active,
                     failed_over: preference.is_against(*member),
                     disk_healthy: entry.fitness.disk_healthy,
+                    shares_domains: context.shares_domains,
                     ports: entry.fitness.ports,
                     uptime: now.saturating_duration_since(entry.up_since),
                     priority: context.priority,
@@ -130,7 +133,7 @@ mod tests {
     }
 
     fn everyone(_: MemberId) -> Option<CandidateContext> {
-        Some(CandidateContext { active: true, priority: 1, serial: "s".into() })
+        Some(CandidateContext { active: true, shares_domains: true, priority: 1, serial: "s".into() })
     }
 
     fn failed_over(table: &CandidateTable, now: Instant) -> Vec<u64> {

@@ -18,6 +18,8 @@ pub struct Candidate {
     pub failed_over: bool,
     /// True if its data directory is writable.
     pub disk_healthy: bool,
+    /// True if it has a cloning domain in common with every member that is in sync.
+    pub shares_domains: bool,
     /// Monitored interfaces that are up.
     pub ports: u32,
     /// Time since it started, its token failed, or a monitored interface changed.
@@ -52,6 +54,7 @@ fn best(mut remaining: Vec<&Candidate>, rule: Rule) -> Option<MemberId> {
     keep_greatest(&mut remaining, |c| c.active);
     keep_greatest(&mut remaining, |c| !c.failed_over);
     keep_greatest(&mut remaining, |c| c.disk_healthy);
+    keep_greatest(&mut remaining, |c| c.shares_domains);
     keep_greatest(&mut remaining, |c| c.ports);
     if rule.priority_first {
         keep_greatest(&mut remaining, |c| Reverse(c.priority));
@@ -114,6 +117,7 @@ mod tests {
             active: true,
             failed_over: false,
             disk_healthy: true,
+            shares_domains: true,
             ports: 1,
             uptime: Duration::from_secs(100),
             priority: 5,
@@ -172,6 +176,12 @@ mod tests {
         );
         assert_eq!(winner_of(&[standby]), 1);
         assert_eq!(winner(&[], Rule::default()), None);
+    }
+
+    #[test]
+    fn common_domains_come_before_ports_uptime_and_priority() {
+        let better = Candidate { ports: 9, uptime: Duration::from_secs(999), priority: 0, ..candidate(1) };
+        assert_eq!(winner_of(&[Candidate { shares_domains: false, ..better }, candidate(2)]), 2);
     }
 
     #[test]

@@ -37,10 +37,8 @@ pub struct Identity {
     pub epoch: ClusterEpoch,
     /// Its id.
     pub member: MemberId,
-    /// Its certificate, DER.
+    /// The certificate from its admission, DER. Renewed ones are kept in memory.
     pub certificate: Vec<u8>,
-    /// The certificate of the group's CA, DER.
-    pub authority: Vec<u8>,
     /// Its TLS key, PKCS#8.
     pub tls_key: Zeroizing<Vec<u8>>,
     /// The addresses of the members when it joined, used until it has the replicated member list.
@@ -174,7 +172,6 @@ mod tests {
             epoch: ClusterEpoch(1),
             member: MemberId(3),
             certificate: vec![1],
-            authority: vec![2],
             tls_key: Zeroizing::new(vec![3]),
             roster: Roster::default(),
             generations: vec![],

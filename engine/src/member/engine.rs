@@ -7,8 +7,8 @@ use super::{
 };
 use crate::addresses::NoAddressHost;
 use crate::api::{
-    Addresses, Admission, Core, Distributor, Joins, LocalObjects, Logins, NodeHealth, OperationLog,
-    PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members, hold_addresses,
+    Addresses, Admission, Core, Distributor, DomainStore, Joins, LocalObjects, Logins, NodeHealth,
+    OperationLog, PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members, hold_addresses,
     maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby, update_peer_rosters,
 };
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
@@ -203,15 +203,14 @@ impl Engine {
         token.set_group(identity.group);
         let keys = Arc::new(unlock(&token, &identity).await?);
         let local_changes = LocalChanges::open(&config.dir, identity.group, identity.member, keys.clone())?;
+        let domains = DomainStore::open(&config.dir, config.domain.clone(), &token).await?;
         let listeners = if environment.is_some() { None } else { Some(Listeners::open(&config).await?) };
+        let tls = transport_identity(&identity, Some(keys.clone()));
+        let certificate = transport::own_certificate(&tls)?;
         let seeds = SeedAddresses(identity.roster.clone());
         let directory = Arc::new(RosterDirectory { seeds, state: OnceLock::new() });
         let Environment { clock, peers: links } = environment.unwrap_or_else(|| {
-            let links = Links::new(
-                transport_identity(&identity, Some(keys.clone())),
-                transport_hello(&identity),
-                directory.clone(),
-            );
+            let links = Links::new(tls.clone(), transport_hello(&identity), directory.clone());
             Environment { clock: MemberClock::default(), peers: Arc::new(links) }
         });
         let raft_links = Arc::new(PeerRaftTransport(links.clone()));
@@ -243,7 +242,7 @@ impl Engine {
             altered_records: Default::default(),
         };
         let admission = Admission {
-            domain: config.domain.clone(),
+            domains,
             joins: Joins::default(),
             admitted_with: identity.roster.clone(),
             peer_rosters: PeerRosters::default(),
@@ -256,6 +255,7 @@ impl Engine {
             consensus,
             state,
             links,
+            certificate,
             clock,
             local,
             readiness: Readiness::new(clock.now()),
@@ -275,7 +275,6 @@ impl Engine {
         let own_info = own_member_info(&config, &identity, &core.local.token).await?;
         let mut tasks = JoinSet::new();
         let virtual_listeners = listeners.map(|listeners| {
-            let tls = transport_identity(&identity, Some(core.local.keys.clone()));
             listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone()), &stopped)
         });
         let address_host = config.address_host.unwrap_or_else(|| Arc::new(NoAddressHost));
@@ -449,7 +448,7 @@ pub(super) fn transport_identity(
     transport::Identity {
         certificate: identity.certificate.clone(),
         key: identity.tls_key.clone(),
-        authority: identity.authority.clone(),
+        renewed: transport::Renewed::default(),
         envelope_keys,
     }
 }
@@ -463,15 +462,22 @@ async fn own_member_info(
     Ok(member_info(config, pki::fingerprint(&identity.certificate)?, &keys, token))
 }
 
-/// Reports this member's current data to the primary: its address or its token's capabilities may have
-/// changed.
-async fn announce(core: Arc<Core>, info: keyraft_core::domain::MemberInfo, mut stop: watch::Receiver<bool>) {
+/// Reports this member's current data to the primary: its address or its token's capabilities may have changed
+/// since its last start, and its cloning domains can change at any time.
+async fn announce(
+    core: Arc<Core>,
+    mut info: keyraft_core::domain::MemberInfo,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut domains = core.admission.domains.subscribe();
     while !*stop.borrow() {
-        if core.announce_self(&info).await {
-            return;
-        }
+        info.domains = domains.borrow_and_update().ids();
+        // A state that no quorum has confirmed may lack the entry of a `recover`, which has replaced the data.
+        let is_confirmed = *core.readiness.confirmed.borrow();
+        let is_announced = core.announce_self(&info).await && is_confirmed;
         tokio::select! {
-            () = tokio::time::sleep(limits::MEMBER_HEARTBEAT) => {}
+            () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if !is_announced => {}
+            Ok(()) = domains.changed() => {}
             _ = stop.changed() => {}
         }
     }

@@ -128,7 +128,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
         label: group.label,
         info: member_info(config, tls, &keys, &token),
         smk: Smk { generation: FIRST_GENERATION, self_blob: smk.self_blob.clone(), recovery },
-        authority: Authority { certificate: authority.clone(), sealed_key },
+        authority: Authority { certificate: authority, generation: FIRST_GENERATION, sealed_key },
         options: group.options,
     };
     token.close().await;
@@ -142,7 +142,6 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
         epoch: ClusterEpoch(1),
         member: FIRST_MEMBER,
         certificate,
-        authority,
         tls_key,
         roster: Roster(vec![RosterRow { member: FIRST_MEMBER, address, tls }]),
         generations: vec![LockedGeneration {

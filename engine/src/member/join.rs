@@ -11,6 +11,7 @@ use crate::api::roster_of;
 use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, MemberId};
+use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Channel, Delivery, FailureKind, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, Request, Response,
@@ -83,8 +84,8 @@ async fn join_with(
     let keys = token.get_or_create_member_keys().await?;
     let signing_request = pki::signing_request(&tls_key)?;
     let tls = pki::key_fingerprint(&tls_key)?;
-    let mut attempts = JoinAttempts::new(invitation.addresses.len());
-    for address in invitation.addresses.iter().cycle() {
+    let mut attempts = JoinAttempts::new(invitation.members.len());
+    for (address, key) in invitation.members.iter().cycle() {
         let joiner =
             JoinerIdentity { group: invitation.group, transport_key: keys.transport_key.clone(), tls };
         let (handshake, hello) = begin_handshake(config, joiner).await?;
@@ -96,7 +97,7 @@ async fn join_with(
             hello,
         };
         let admitted = async {
-            let client = connector.connect(address, invitation.authority).await?;
+            let client = connector.connect(address, *key).await?;
             let challenge = into_challenge(client.call(open_request, limits::OVERALL).await?)?;
             let (handshake, proof) = handshake.receive(&challenge)?;
             let delivery = into_delivery(client.call(JoinRequest::Prove { proof }, limits::OVERALL).await?)?;
@@ -253,6 +254,9 @@ async fn install_secrets(
             locked_envelope_key: token.encrypt_to_self(secrets.envelope_key.expose()).await?,
         });
     }
+    for warning in &delivery.warnings {
+        tracing::warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}");
+    }
     let epoch: ClusterEpoch = delivery.epoch;
     let (certificate, tls_key) = match (old, tls_key) {
         (Some(old), _) => (old.certificate.clone(), old.tls_key.clone()),
@@ -264,7 +268,6 @@ async fn install_secrets(
         epoch,
         member: delivery.member,
         certificate,
-        authority: delivery.authority,
         tls_key,
         roster: delivery.roster,
         generations: locked_generations,

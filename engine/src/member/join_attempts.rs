@@ -44,9 +44,9 @@ impl JoinAttempts {
 
 /// True if a member answered, but the group could not execute the request at that moment.
 pub(super) fn is_temporary(error: &StartError) -> bool {
-    use FailureKind::{Busy, Deadline, NoQuorum, NotPrimary, Stopping};
+    use FailureKind::{Busy, Deadline, MemberLost, NoQuorum, NotInSync, NotPrimary, Stopping};
     let StartError::Group(failure) = error else { return false };
-    matches!(failure.kind, NotPrimary { .. } | NoQuorum | Deadline | Busy | Stopping)
+    matches!(failure.kind, NotPrimary { .. } | NoQuorum | NotInSync | MemberLost | Deadline | Busy | Stopping)
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub struct MemberConfig {
     pub socket_users: Vec<u32>,
     /// Its token.
     pub token: TokenConfig,
-    /// Its cloning domain.
+    /// The cloning domain with which it joins, and recovers from the loss of its token.
     pub domain: Domain,
     /// Raft's timing.
     pub timings: Timings,
@@ -76,6 +76,12 @@ pub enum StartError {
          data directory, or move it away to continue without these changes"
     )]
     Direct(#[from] crate::local_changes::LocalChangesError),
+    /// The added cloning domains.
+    #[error(
+        "the added cloning domains cannot be read: {0}. Restore the file 'domains' in the data directory, or move \
+         it away and repeat 'keyraft domain add'"
+    )]
+    Domains(#[from] crate::api::DomainStoreError),
     /// The token.
     #[error("the token: {0}")]
     Token(#[from] TokenError),
@@ -267,6 +273,7 @@ fn member_info(
     MemberInfo {
         name: config.name.clone(),
         address: config.advertise.clone(),
+        domains: vec![config.domain.id()],
         tls,
         transport_key: keys.transport_key.clone(),
         profile: token.profile().clone(),

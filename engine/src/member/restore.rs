@@ -10,7 +10,7 @@ use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
 use crate::raft;
 use crate::transport::{JoinConnector, Pinned, pki};
 use futures::future::join_all;
-use keyraft_core::domain::{Generation, MemberId, MemberInfo};
+use keyraft_core::domain::{MemberId, MemberInfo};
 use keyraft_core::limits;
 use keyraft_protocol::Roster;
 use keyraft_state::raft::LogStorage;
@@ -46,7 +46,7 @@ impl<L: LogStorage> Restore<L> {
         for smk in surviving_log.state.smks() {
             envelope_key(smk, &recovery)?;
         }
-        let running = running_members(&surviving_log.state, identity.member, &group).await?;
+        let running = running_members(&surviving_log.state, identity.member).await;
         if !running.is_empty() && !discard_others {
             return Err(StartError::OtherMembersRunning(running));
         }
@@ -118,8 +118,8 @@ impl RestoredMember<'_> {
             });
             envelope_keys.insert(smk.generation, key);
         }
-        let first_key = envelope_keys.get(Generation(1)).ok_or(StartError::NotInGroup)?;
-        let authority_key = open_bytes(&first_key, &authority_context(*id), &authority.sealed_key)?;
+        let key = envelope_keys.get(authority.generation).ok_or(StartError::NotInGroup)?;
+        let authority_key = open_bytes(&key, &authority_context(*id), &authority.sealed_key)?;
         let tls_key = pki::new_tls_key()?;
         let request = pki::signing_request(&tls_key)?;
         let certificate = pki::sign(&authority.certificate, &authority_key, &request, member, *id)?;
@@ -129,7 +129,6 @@ impl RestoredMember<'_> {
             epoch: *epoch,
             member,
             certificate,
-            authority: authority.certificate.clone(),
             tls_key,
             roster: Roster::default(),
             generations,
@@ -149,18 +148,13 @@ pub(super) fn envelope_key(smk: &Smk, recovery: &RecoveryKey) -> Result<Envelope
     Ok(EnvelopeKey::from_bytes(key))
 }
 
-/// The other members that answer with a certificate of the group's CA.
-async fn running_members(
-    state: &State,
-    me: MemberId,
-    group: &Group,
-) -> Result<Vec<(MemberId, String)>, StartError> {
-    let authority = pki::fingerprint(&group.authority.certificate)?;
+/// The other members that answer with their TLS keys.
+async fn running_members(state: &State, me: MemberId) -> Vec<(MemberId, String)> {
     let others = state.members().filter(|(id, _)| *id != me);
     let attempts = others.map(|(id, row)| async move {
         let address = &row.info.address;
-        let connected = tokio::time::timeout(limits::ATTEMPT, Pinned.connect(address, authority)).await;
+        let connected = tokio::time::timeout(limits::ATTEMPT, Pinned.connect(address, row.info.tls)).await;
         matches!(connected, Ok(Ok(_))).then(|| (id, address.clone()))
     });
-    Ok(join_all(attempts).await.into_iter().flatten().collect())
+    join_all(attempts).await.into_iter().flatten().collect()
 }

@@ -262,7 +262,7 @@ pub(super) fn handshake_error(error: &FrameError) -> LinkError {
     let tls = io.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match tls {
         Some(rustls::Error::InvalidCertificate(why)) => LinkError::Refused(format!(
-            "its certificate is not one of this group's authority ({why:?}): check the address and the invitation"
+            "its certificate is invalid ({why:?}): check the address and the invitation"
         )),
         Some(rustls::Error::AlertReceived(alert)) => LinkError::Refused(format!(
             "it does not accept this member's certificate ({alert:?}): another group answers at this address"

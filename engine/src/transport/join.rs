@@ -1,4 +1,4 @@
-//! The connection of a joining member, which has no certificate yet and trusts only the CA in its invitation.
+//! The connection of a joining member, which has no certificate yet and trusts only the keys in its invitation.
 
 use super::connection::{self, Connection, PeerMonitor};
 use super::pki::MemberSubject;
@@ -14,17 +14,17 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-/// Connects to members over TLS, with the CA in the invitation pinned.
+/// Connects to members over TLS, with the key in the invitation pinned.
 pub struct Pinned;
 
 impl JoinConnector for Pinned {
     fn connect<'a>(
         &'a self,
         address: &'a str,
-        authority: Fingerprint,
+        key: Fingerprint,
     ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>> {
         async move {
-            let client = JoinClient::connect(address, authority).await?;
+            let client = JoinClient::connect(address, key).await?;
             Ok(Box::new(client) as Box<dyn JoinTarget>)
         }
         .boxed()
@@ -53,12 +53,12 @@ pub struct JoinClient {
 }
 
 impl JoinClient {
-    /// Connects to `host:port` within [`limits::CONNECT`]. Trusts any member with a certificate of the CA
-    /// with this fingerprint. If the error suggests another member, nothing was sent.
-    pub async fn connect(address: &str, authority: Fingerprint) -> Result<Self, ApiError> {
+    /// Connects to `host:port` within [`limits::CONNECT`]. Trusts only the member with this TLS key.
+    /// If the error suggests another member, nothing was sent.
+    pub async fn connect(address: &str, key: Fingerprint) -> Result<Self, ApiError> {
         let timed_out =
             || LinkError::Unreachable(format!("no connection within {} ms", limits::CONNECT.as_millis()));
-        let connected = timeout(limits::CONNECT, Self::open(address, authority)).await;
+        let connected = timeout(limits::CONNECT, Self::open(address, key)).await;
         connected.unwrap_or_else(|_| Err(timed_out())).map_err(|error| {
             let failure = ApiError::from(error);
             ApiError::new(failure.kind, format!("{address}: {}", failure.message))
@@ -70,8 +70,8 @@ impl JoinClient {
         self.member
     }
 
-    async fn open(address: &str, authority: Fingerprint) -> Result<Self, LinkError> {
-        let config = tls::pinned(authority).map_err(|e| LinkError::Refused(e.to_string()))?;
+    async fn open(address: &str, key: Fingerprint) -> Result<Self, LinkError> {
+        let config = tls::anonymous().map_err(|e| LinkError::Refused(e.to_string()))?;
         let stream = TcpStream::connect(address).await.map_err(|e| LinkError::Unreachable(e.to_string()))?;
         tcp::prepare(&stream).map_err(|e| LinkError::Unreachable(e.to_string()))?;
         let stream = TlsConnector::from(config)
@@ -81,7 +81,10 @@ impl JoinClient {
         let peer = tls::peer(stream.get_ref().1.peer_certificates());
         let member = peer
             .map_err(|e| LinkError::Refused(e.to_string()))?
-            .ok_or_else(|| LinkError::Refused("it shows no certificate".into()))?;
+            .filter(|member| member.tls == key)
+            .ok_or_else(|| {
+                LinkError::Refused("its key is not the one in the invitation: check the address".into())
+            })?;
         let (connection, theirs) =
             Connection::open(stream, &Hello::anonymous(), PeerMonitor::Pings, None).await?;
         handshake::check_anonymous(&theirs).map_err(LinkError::Refused)?;

@@ -1,8 +1,8 @@
-//! Communication between processes: mutual TLS 1.3 between members, TLS with a pinned CA for joining members,
+//! Communication between processes: mutual TLS 1.3 between members, TLS with a pinned key for joining members,
 //! and a Unix socket with peer credentials for local clients. Many requests can be in progress on a
 //! connection, and are answered in any order.
 //!
-//! Invariants: only a member in the member list, with a certificate of the group's CA and a token that has
+//! Invariants: only a member in the member list, with the TLS key listed there and a token that has
 //! decrypted the envelope key, may send requests of members. A caller without a certificate may only join.
 //! The length of a frame is checked before memory is allocated. Invalid data closes the connection of its
 //! sender and affects nobody else. A dropped call leaves nothing behind.
@@ -33,11 +33,13 @@ mod unix; // creates the Unix socket
 
 pub use client::Client;
 pub use join::{JoinClient, Pinned};
+pub use keyraft_client::tls::Renewed;
 pub use peer_links::Links;
 pub use permissions::is_operator;
 pub use random::random_bytes;
 pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners};
+pub use tls::own_certificate;
 pub use unix::{bind_unix, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
@@ -55,11 +57,10 @@ use zeroize::Zeroizing;
 /// A member's TLS identity. The key is wiped on drop and never printed.
 #[derive(Clone)]
 pub struct Identity {
-    /// The member's certificate, DER.
+    /// The certificate from the member's admission, DER.
     pub certificate: Vec<u8>,
-    /// The certificate of the group's CA that signed it, DER. It is sent along, so that joining members can
-    /// pin it.
-    pub authority: Vec<u8>,
+    /// Its latest certificate.
+    pub renewed: Renewed,
     /// The member's TLS key, PKCS#8 DER.
     pub key: Zeroizing<Vec<u8>>,
     /// The envelope keys that the member's token has decrypted. None while its token is new: then other
@@ -68,7 +69,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Checks whether certificate, CA and key belong together. Called before they are used.
+    /// Checks whether certificate and key belong together. Called before they are used.
     pub fn check(&self) -> Result<pki::MemberSubject, pki::PkiError> {
         tls::server(self)?;
         tls::mutual(self)?;
@@ -187,12 +188,12 @@ pub trait Peers: Send + Sync + 'static {
 
 /// Connections of a joining member: [`Pinned`], or the network of a simulation.
 pub trait JoinConnector: Send + Sync {
-    /// Connects to `host:port`. Trusts any member with a certificate of the CA with this fingerprint. If the
+    /// Connects to `host:port`. Trusts only the member with this TLS key. If the
     /// error suggests another member, nothing was sent.
     fn connect<'a>(
         &'a self,
         address: &'a str,
-        authority: Fingerprint,
+        key: Fingerprint,
     ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>>;
 }
 

@@ -5,13 +5,14 @@
 //! (`keyraft:GROUP/operator/NAME`). The signer writes the URI, and a name cannot contain a slash.
 
 use super::random::random_bytes;
-use keyraft_client::tls::SERVER_NAME;
+use keyraft_client::tls::{self, SERVER_NAME};
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, MemberId, Name};
+use keyraft_core::limits::CERTIFICATE_LIFE;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
-    SanType, SerialNumber,
+    SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer, PrivatePkcs8KeyDer};
 use sha2::{Digest, Sha256};
@@ -23,8 +24,6 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Certificates are valid from one year before they are created, so that a machine whose clock is behind that
 /// of the signing member accepts them.
 const CLOCK_SKEW: Duration = DAY.saturating_mul(365);
-/// Certificates of members and applications. Access is revoked by removing them from the group.
-const MEMBER_LIFE: Duration = DAY.saturating_mul(3653);
 const AUTHORITY_LIFE: Duration = DAY.saturating_mul(3 * 3653);
 
 /// Why a certificate or key could not be created, read or used.
@@ -126,7 +125,7 @@ pub fn signing_request(key: &[u8]) -> Result<Vec<u8>, PkiError> {
     Ok(request.der().to_vec())
 }
 
-/// Signs a member's certificate (DER, valid for 10 years). Only the verified public key is taken from the
+/// Signs a member's certificate (DER). Only the verified public key is taken from the
 /// request.
 pub fn sign(
     authority: &[u8],
@@ -135,15 +134,32 @@ pub fn sign(
     member: MemberId,
     group: GroupId,
 ) -> Result<Vec<u8>, PkiError> {
-    let mut params = parameters(&format!("keyraft member {member}"), Clock.unix(), MEMBER_LIFE)?;
+    sign_as(authority, authority_key, &read_request(request)?.public_key, member_parameters(group, member)?)
+}
+
+/// Signs a new certificate with the subject and the key of an old one. The caller has found both in the group's
+/// lists, so the issuer and the validity of the old one do not matter.
+pub fn renew(authority: &[u8], authority_key: &[u8], certificate: &[u8]) -> Result<Vec<u8>, PkiError> {
+    let params = match cert_subject(certificate)? {
+        CertSubject::Member(subject) => member_parameters(subject.group, subject.member),
+        CertSubject::Application(subject) => caller_parameters(subject.group, "client", &subject.name),
+        CertSubject::Operator(subject) => caller_parameters(subject.group, "operator", &subject.name),
+    };
+    let key = tls::public_key(certificate).map_err(|e| PkiError::Certificate(e.to_string()))?;
+    let key = SubjectPublicKeyInfo::from_der(&key).map_err(|e| PkiError::Key(e.to_string()))?;
+    sign_as(authority, authority_key, &key, params?)
+}
+
+fn member_parameters(group: GroupId, member: MemberId) -> Result<CertificateParams, PkiError> {
+    let mut params = parameters(&format!("keyraft member {member}"), Clock.unix(), CERTIFICATE_LIFE)?;
     params.subject_alt_names =
         vec![SanType::URI(name(&uri(group, member))?), SanType::DnsName(name(SERVER_NAME)?)];
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    sign_as(authority, authority_key, request, params)
+    Ok(params)
 }
 
-/// Signs an application's certificate (DER, valid for 10 years), which can be used as a client but not as a
+/// Signs an application's certificate (DER), which can be used as a client but not as a
 /// server. Only the verified public key is taken from the request.
 pub fn sign_application(
     authority: &[u8],
@@ -152,7 +168,8 @@ pub fn sign_application(
     application: &ApplicationName,
     group: GroupId,
 ) -> Result<Vec<u8>, PkiError> {
-    sign_as(authority, authority_key, request, caller_parameters(group, "client", application)?)
+    let key = read_request(request)?.public_key;
+    sign_as(authority, authority_key, &key, caller_parameters(group, "client", application)?)
 }
 
 /// Like [`sign_application`], for an operator.
@@ -163,11 +180,12 @@ pub fn sign_operator(
     operator: &Name,
     group: GroupId,
 ) -> Result<Vec<u8>, PkiError> {
-    sign_as(authority, authority_key, request, caller_parameters(group, "operator", operator)?)
+    let key = read_request(request)?.public_key;
+    sign_as(authority, authority_key, &key, caller_parameters(group, "operator", operator)?)
 }
 
 fn caller_parameters(group: GroupId, kind: &str, caller: &Name) -> Result<CertificateParams, PkiError> {
-    let mut params = parameters(&format!("keyraft {kind} {caller}"), Clock.unix(), MEMBER_LIFE)?;
+    let mut params = parameters(&format!("keyraft {kind} {caller}"), Clock.unix(), CERTIFICATE_LIFE)?;
     params.subject_alt_names = vec![SanType::URI(name(&format!("keyraft:{group}/{kind}/{caller}"))?)];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     Ok(params)
@@ -176,10 +194,9 @@ fn caller_parameters(group: GroupId, kind: &str, caller: &Name) -> Result<Certif
 fn sign_as(
     authority: &[u8],
     authority_key: &[u8],
-    request: &[u8],
+    public_key: &impl PublicKeyData,
     mut params: CertificateParams,
 ) -> Result<Vec<u8>, PkiError> {
-    let request = read_request(request)?;
     let key = read_key(authority_key)?;
     if fingerprint(authority)? != fingerprint_of(&key.subject_public_key_info()) {
         return Err(PkiError::Identity("the authority's key is not the key of its certificate".into()));
@@ -189,13 +206,13 @@ fn sign_as(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let certificate =
-        params.signed_by(&request.public_key, &issuer).map_err(|e| PkiError::Certificate(e.to_string()))?;
+        params.signed_by(public_key, &issuer).map_err(|e| PkiError::Certificate(e.to_string()))?;
     Ok(certificate.der().to_vec())
 }
 
 /// The fingerprint of a certificate's public key (SHA-256 of its SubjectPublicKeyInfo).
 pub fn fingerprint(certificate: &[u8]) -> Result<Fingerprint, PkiError> {
-    Ok(fingerprint_of(read_certificate(certificate)?.public_key().raw))
+    tls::fingerprint(certificate).map_err(|e| PkiError::Certificate(e.to_string()))
 }
 
 /// The fingerprint of a TLS key (PKCS#8 DER), which is equal to that of its certificates.
@@ -209,7 +226,7 @@ pub fn request_fingerprint(request: &[u8]) -> Result<Fingerprint, PkiError> {
     Ok(fingerprint_of(&read_request(request)?.public_key.subject_public_key_info()))
 }
 
-/// The member named in a certificate. The signature is verified by TLS, not here.
+/// The member named in a certificate. It is only a claim until its key is found in the list.
 pub fn member_subject(certificate: &[u8]) -> Result<MemberSubject, PkiError> {
     match cert_subject(certificate)? {
         CertSubject::Member(identity) => Ok(identity),
@@ -222,14 +239,14 @@ pub fn member_subject(certificate: &[u8]) -> Result<MemberSubject, PkiError> {
     }
 }
 
-/// The subject of a certificate. The signature is verified by TLS, not here.
+/// The subject of a certificate. It is only a claim until its key is found in the list.
 pub fn cert_subject(certificate: &[u8]) -> Result<CertSubject, PkiError> {
     let parsed = read_certificate(certificate)?;
     let names = parsed
         .subject_alternative_name()
         .map_err(|e| PkiError::Certificate(e.to_string()))?
         .map(|extension| &extension.value.general_names);
-    let tls = fingerprint_of(parsed.public_key().raw);
+    let tls = fingerprint(certificate)?;
     let mut identities = names.into_iter().flatten().filter_map(|name| match name {
         GeneralName::URI(text) => parse_uri(text, tls),
         _ => None,

@@ -23,12 +23,12 @@ enum LogSubject {
 }
 
 /// The event for a refusal.
-pub(super) fn event(ours: &Hello, theirs: &Hello, failure: &ApiError) -> Event {
+pub(super) fn event(ours: &Hello, theirs: &Hello, has_certificate: bool, failure: &ApiError) -> Event {
     match failure.kind {
         FailureKind::Forbidden if theirs.group == ours.group && theirs.epoch != ours.epoch => {
             Event::OldEpochRefused
         }
-        FailureKind::Forbidden if theirs.group.is_some() => Event::CertificateRefused,
+        FailureKind::Forbidden if theirs.group.is_some() || has_certificate => Event::CertificateRefused,
         _ => Event::ConnectionRefused,
     }
 }
@@ -61,7 +61,10 @@ impl Refusals {
         };
         let removed = member.and_then(|member| Some((member, handler.removed(member)?)));
         let event = if removed.is_some() { Event::RemovedMemberRuns } else { event };
-        if !self.0.should_log(LogSubject::Refusal(event, member), Clock.now()) {
+        // Anybody can invent ids, which must not displace the refusals of real members from the log.
+        let known =
+            member.filter(|_| removed.is_some() || subject.is_some_and(|subject| handler.admits(subject)));
+        if !self.0.should_log(LogSubject::Refusal(event, known), Clock.now()) {
             return debug!(?member, why = %failure, "a connection was refused again");
         }
         let code = event.code();

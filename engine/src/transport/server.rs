@@ -226,7 +226,8 @@ impl Server {
         }
         let admitted = checked.and_then(|caller| self.admit(caller, origin, theirs.channel));
         if let Err(failure) = &admitted {
-            let event = event.unwrap_or_else(|| refusals::event(&self.hello, &theirs, failure));
+            let event =
+                event.unwrap_or_else(|| refusals::event(&self.hello, &theirs, subject.is_some(), failure));
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), failure, origin);
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;

@@ -244,6 +244,8 @@ pub enum Command {
     ChangeAddress(AddressChange),
     /// A step of the rotation of the SMK.
     Rotation(RotationChange),
+    /// Replaces the CA by one of the current SMK generation.
+    ReplaceAuthority(Authority),
 }
 
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
@@ -291,6 +293,7 @@ impl fmt::Display for Command {
             Self::Rotation(change) => write!(f, "Rotation {change}"),
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
+            Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
             Self::SetPriority { member, priority } => write!(f, "SetPriority {member} {priority}"),
             Self::ConfirmFence { member, since } => write!(f, "ConfirmFence {member} since {since}"),
@@ -323,7 +326,9 @@ pub struct Bootstrap {
 pub struct Authority {
     /// Its certificate, DER.
     pub certificate: Vec<u8>,
-    /// Its private key (PKCS#8), encrypted with the envelope key of generation 1.
+    /// The SMK generation that it belongs to.
+    pub generation: Generation,
+    /// Its private key (PKCS#8), encrypted with the envelope key of that generation.
     pub sealed_key: Envelope,
 }
 

@@ -10,6 +10,7 @@ mod access; // how the group is reached
 mod addresses; // virtual addresses
 mod applications; // applications with a certificate
 mod apply; // applies a command
+mod authority; // rotation of the CA
 pub mod command; // commands and their results
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected

@@ -9,7 +9,7 @@ use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{InviteId, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::{
-    INVITES_MAX, MEMBER_KEY_TYPES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES,
+    DOMAINS_MAX, INVITES_MAX, MEMBER_KEY_TYPES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES,
     TOKEN_MECHANISMS_MAX,
 };
 
@@ -250,6 +250,11 @@ fn check_member_info(info: &MemberInfo) -> Result<(), Rejection> {
     let texts = [&token.manufacturer, &token.model, &token.serial, &token.label];
     if info.name.is_empty() || info.address.is_empty() || info.transport_key.is_empty() {
         return Err(malformed("a member needs a name, an address and a transport key"));
+    }
+    if !(1..=DOMAINS_MAX).contains(&info.domains.len())
+        || info.domains.iter().any(|domain| !(1..=TEXT_MAX_BYTES).contains(&domain.name.len()))
+    {
+        return Err(malformed("a member needs one to three cloning domains with valid names"));
     }
     if texts.into_iter().chain([&info.name, &info.address]).any(|text| text.len() > TEXT_MAX_BYTES) {
         return Err(malformed("a text in the member's record is too long"));

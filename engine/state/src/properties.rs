@@ -133,6 +133,7 @@ fn initial_state() -> State {
 pub(super) fn info(name: &str) -> MemberInfo {
     MemberInfo {
         name: name.into(),
+        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: format!("{name}:7100"),
         tls: Fingerprint([1; 32]),
         transport_key: vec![2; 4],
@@ -157,7 +158,7 @@ pub(super) fn bootstrap() -> Command {
         label: "keys".into(),
         info: info("one"),
         smk: Smk { generation: Generation(1), self_blob: vec![3; 40], recovery: None },
-        authority: Authority { certificate: vec![4], sealed_key: envelope() },
+        authority: Authority { generation: Generation(1), certificate: vec![4], sealed_key: envelope() },
         options: Options::default(),
     }))
 }

@@ -83,8 +83,8 @@ impl State {
 
     /// True if anything in the state is encrypted under a generation. Reads all objects.
     pub fn uses_generation(&self, generation: Generation) -> bool {
-        // The key of the CA is encrypted under the first generation.
-        generation == Generation(1) || self.contents().any(|content| content.generation == generation)
+        self.authority().is_some_and(|authority| authority.generation == generation)
+            || self.contents().any(|content| content.generation == generation)
     }
 
     /// True for an old, live generation that neither a member nor the state needs.

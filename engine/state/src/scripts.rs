@@ -401,6 +401,7 @@ fn every_command() -> Vec<Command> {
     commands
         .extend([AddressChange::Remove(address.ip), AddressChange::Add(address)].map(Command::ChangeAddress));
     commands.extend(crate::rotation::tests::samples().map(Command::Rotation));
+    commands.push(crate::authority::tests::replace(2, 1));
     commands
 }
 

@@ -268,6 +268,7 @@ mod tests {
     /// Member 1's status of a group of two.
     fn status(in_sync: u64, pending: u64, primary: Option<u64>, applied: u64) -> GroupStatus {
         let row = |id: u64| MemberStatus {
+            domains: Vec::new(),
             member: MemberId(id),
             name: String::new(),
             address: String::new(),

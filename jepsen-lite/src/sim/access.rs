@@ -8,10 +8,12 @@ use crate::limits;
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::objects::ObjectClient;
 use keyraft_client::topology::Subscription;
+use keyraft_client::trust::Trust;
 use keyraft_core::domain::{AddressChange, Name, VirtualAddress, WithoutQuorum};
 use keyraft_engine::transport::pki;
 use keyraft_protocol::{Answer, ClientRequest};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The virtual addresses of [`Access::Addresses`].
@@ -61,8 +63,9 @@ pub struct ClientConfig {
     network: ClientNetwork,
     access: Access,
     servers: Vec<String>,
-    /// The name in the application's certificate, and the certificate of the CA. None for a local user.
-    certificate: Option<(Name, Vec<u8>)>,
+    /// The name in the application's certificate, and the members that it knows. Its processes share them, as
+    /// real ones do through their cache. None for a local user.
+    certificate: Option<(Name, Arc<Trust>)>,
 }
 
 impl ClientConfig {
@@ -105,8 +108,8 @@ impl ClientConfig {
         let signing_request = signing_request.map_err(|error| error.to_string())?;
         let request = ClientRequest::AddClient { name: name.clone(), signing_request, host_config };
         match simulation.command("adding a client", request)? {
-            Answer::Certified { authority, .. } => {
-                Ok(Self { access, certificate: Some((name, authority)), ..config })
+            Answer::Certified { topology, .. } => {
+                Ok(Self { access, certificate: Some((name, Trust::new((&*topology).into()))), ..config })
             }
             _ => Err("adding a client: the member sent an unexpected answer".into()),
         }
@@ -130,9 +133,9 @@ impl ClientConfig {
     /// The client of a new process.
     pub fn client(&self, timeout: Duration) -> GroupClient<NetworkIo> {
         let mut options = ClientOptions::new(self.servers.len(), timeout);
-        let (name, authority) = self.certificate.clone().unzip();
-        options.subscription = authority.map(|authority| {
-            let mut subscription = Subscription::new(authority, self.servers.clone());
+        let (name, trust) = self.certificate.clone().unzip();
+        options.subscription = trust.map(|trust| {
+            let mut subscription = Subscription::new(trust, self.servers.clone());
             subscription.overrides.timeout = Some(timeout);
             subscription
         });

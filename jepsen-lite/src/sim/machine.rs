@@ -71,6 +71,11 @@ pub struct Machine {
     search: Arc<PlaintextSearch>,
 }
 
+/// All members share it, so that its slow key derivations are not repeated at each start.
+static DOMAIN: std::sync::LazyLock<Result<Domain, String>> = std::sync::LazyLock::new(|| {
+    Domain::new("jepsen", SECRET.to_vec().into()).map_err(|error| error.to_string())
+});
+
 fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<MemberConfig, String> {
     Ok(MemberConfig {
         name: format!("m{index}"),
@@ -86,7 +91,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
             residency: None,
             fips: None,
         },
-        domain: Domain::new("jepsen", SECRET.to_vec().into()).map_err(|error| error.to_string())?,
+        domain: DOMAIN.clone()?,
         timings: Timings {
             heartbeat: RAFT_HEARTBEAT,
             election_min: ELECTION_MIN,

@@ -129,7 +129,7 @@ impl JoinConnector for SimJoinConnector {
     fn connect<'a>(
         &'a self,
         address: &'a str,
-        _authority: Fingerprint,
+        _key: Fingerprint,
     ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>> {
         let to = machine_at(address);
         async move {

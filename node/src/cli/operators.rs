@@ -15,7 +15,7 @@ pub enum OperatorCommand {
         #[arg(long, value_name = "FOLDER")]
         out: PathBuf,
     },
-    /// Update the members in the folder of --operator. Run it after members were added or removed
+    /// Update the members in the folder of --operator. Run it after the address of a member has changed
     Refresh,
     /// List operators with a certificate
     List,

@@ -93,6 +93,8 @@ pub enum ClientCommand {
         #[arg(long, group = "binding")]
         no_host_config: bool,
     },
+    /// Print the current authority.pem, for applications that cannot store what they learn from the members
+    Authority,
     /// List applications with a certificate
     List,
     /// Revoke the access of an application, and close its connections

@@ -3,11 +3,13 @@
 use super::credentials::NewCredentials;
 use super::run_change;
 use crate::cli::ClientCommand;
-use crate::exit::CommandError;
+use crate::encoding::authority_pem;
+use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, objects, request, unexpected_answer};
 use crate::output::{self, CommandOutput};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{ApplicationName, ManagementChange, Name};
+use keyraft_core::{codec, limits};
 use keyraft_protocol::{Answer, ClientRequest};
 use serde_json::json;
 use std::path::Path;
@@ -33,6 +35,7 @@ pub(super) async fn run(
                 None => format!("the client {name} uses no host configuration"),
             }))
         }
+        ClientCommand::Authority => authority(client, limit).await,
         ClientCommand::List => match request(client, limit, ClientRequest::Clients).await? {
             Answer::Clients(clients) => Ok(output::clients(&clients)),
             other => Err(unexpected_answer(&other)),
@@ -44,6 +47,20 @@ pub(super) async fn run(
         // `run` in the crate root handles this command.
         ClientCommand::Config { .. } => Err(CommandError::usage("this command needs no running member", "")),
     }
+}
+
+async fn authority(client: &dyn MemberClient, limit: Duration) -> Result<CommandOutput, CommandError> {
+    // This waits for the read index, so that the member has applied every removal.
+    objects(client, limit)?.settings().await?;
+    let fetch = ClientRequest::Topology { application: None, host_config: None, renew: None };
+    let answer = request(client, limit, fetch).await?;
+    let Answer::Topology(signed) = &answer else { return Err(unexpected_answer(&answer)) };
+    // The connection has authenticated the signer.
+    let topology = codec::decode(&signed.body, limits::TOPOLOGY_MAX_BYTES).map_err(|error| {
+        CommandError::new(Exit::Unexpected, error, "use the keyraft version of the member")
+    })?;
+    let pem = authority_pem(&topology);
+    Ok(CommandOutput::line(pem.trim_end(), json!({"authority": pem})))
 }
 
 async fn add(

@@ -3,7 +3,7 @@
 //! The key is stored before the group is asked, and gets its final name last. So a command that timed out or was
 //! interrupted can be repeated: it finds the pending key, and the group accepts the same name with the same key.
 
-use crate::encoding::{from_pem, to_pem};
+use crate::encoding::{authority_pem, from_pem, to_pem};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::unexpected_answer;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
@@ -53,8 +53,8 @@ impl NewCredentials {
     /// Completes the folder with the group's answer.
     pub fn finish(self, answer: Result<Answer, ApiError>, config: &str) -> Result<(), CommandError> {
         let [certificate, authority] = match answer {
-            Ok(Answer::Certified { certificate, authority }) => {
-                [certificate, authority].map(|der| to_pem("CERTIFICATE", &der))
+            Ok(Answer::Certified { certificate, topology }) => {
+                [to_pem("CERTIFICATE", &certificate), authority_pem(&topology)]
             }
             Ok(other) => return Err(unexpected_answer(&other)),
             Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.may_have_happened() => {
@@ -124,7 +124,8 @@ fn pki_error(error: PkiError) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_protocol::FailureKind;
+    use keyraft_core::domain::{ClusterEpoch, LogIndex};
+    use keyraft_protocol::{FailureKind, Topology, TopologyVersion};
     use std::os::unix::fs::PermissionsExt;
 
     fn begin(folder: &Path) -> Result<NewCredentials, CommandError> {
@@ -145,7 +146,15 @@ mod tests {
         let key = fail(folder, FailureKind::Deadline);
         assert_eq!(fail(folder, FailureKind::Refused), key);
         fs::write(folder.join(CERTIFICATE), "half written").expect("writes");
-        let answer = Answer::Certified { certificate: vec![1], authority: vec![2] };
+        let topology = Box::new(Topology {
+            version: TopologyVersion { epoch: ClusterEpoch(1), index: LogIndex(1), period: 1 },
+            members: Vec::new(),
+            host_config: None,
+            authority: vec![2],
+            is_authority_exposed: false,
+            certificate: None,
+        });
+        let answer = Answer::Certified { certificate: vec![1], topology };
         begin(folder).expect("resumes").finish(Ok(answer), "").expect("completes");
         assert_eq!(read_key(&folder.join(KEY)), Ok(key));
         assert_eq!(fs::read_dir(folder).expect("lists").count(), 4);

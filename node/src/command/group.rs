@@ -139,10 +139,13 @@ pub(super) async fn member(
     match command {
         Member::List => Ok(output::members(&status(client, limit).await?)),
         Member::Remove { member } => {
+            let mut rest = status(client, limit).await?;
+            rest.members.retain(|row| row.member != *member);
             run_change(client, limit, ClientRequest::RemoveMember(*member)).await?;
             Ok(CommandOutput::done(format!(
                 "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
-            )))
+            ))
+            .with_warnings(&output::domain_warnings(&rest)))
         }
         Member::Priority { member, priority } => {
             let change = ClientRequest::SetPriority { member: *member, priority: *priority };

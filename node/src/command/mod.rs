@@ -4,6 +4,7 @@ mod addresses; // virtual addresses
 pub(crate) mod backup; // `backup`
 mod client; // applications with a certificate
 mod credentials; // writes the folder of an application or an operator
+mod domain; // cloning domains
 mod drill; // `drill`
 mod explain; // `explain`
 pub(crate) mod force_quorum; // `force-quorum`
@@ -36,6 +37,7 @@ pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandO
     let limit = cli.global.deadline();
     match &cli.command {
         Command::Address(command) => addresses::run(client, limit, command).await.map(Some),
+        Command::Domain(command) => domain::run(client, limit, command).await.map(Some),
         Command::Key(command) => key::run(client, limit, command).await,
         Command::Smk(command) => smk::run(client, limit, command).await.map(Some),
         Command::Member(command) => group::member(client, limit, command).await.map(Some),

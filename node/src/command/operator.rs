@@ -4,12 +4,12 @@ use super::credentials::NewCredentials;
 use crate::cli::OperatorCommand;
 use crate::exit::CommandError;
 use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use crate::operator_client::replace_file;
 use crate::output::{self, CommandOutput};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
 use keyraft_core::domain::ManagementChange;
 use keyraft_protocol::{Answer, ClientRequest, ManagementRequest};
 use serde_json::json;
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -41,8 +41,7 @@ pub(super) async fn run(
                 .ok_or_else(|| CommandError::usage("no folder was specified", "add --operator FOLDER"))?;
             let members = format_members(&objects(client, limit)?.settings().await?);
             let path = folder.join(MEMBERS);
-            let new = path.with_extension("new");
-            let written = fs::write(&new, members).and_then(|()| fs::rename(&new, &path));
+            let written = replace_file(&path, &members);
             written.map_err(|e| CommandError::io(format_args!("writing {}", path.display()), &e))?;
             Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
         }

@@ -108,7 +108,7 @@ pub(super) const SECTIONS: &[(&str, &str)] = &[
     ),
     (
         "domain",
-        "The cloning domain: a secret shared by every member of the group. Use exactly one of the secret_ \
+        "The cloning domain: a secret shared with other members of the group. Use exactly one of the secret_ \
          keys.",
     ),
     ("log", "Logging, on standard error."),

@@ -266,7 +266,7 @@ fn notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
             format_utc(member.at)
         )
     });
-    leader_changes.into_iter().chain(removed).collect()
+    leader_changes.into_iter().chain(removed).chain(super::domain_warnings(status)).collect()
 }
 
 fn findings(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {

@@ -91,8 +91,7 @@ fn checksum(content: &[u8]) -> Vec<u8> {
 fn invitations() {
     let invitation = Invitation {
         group: GROUP,
-        addresses: vec!["one:7400".into(), "[::1]:7400".into()],
-        authority: Fingerprint([1; 32]),
+        members: ["one:7400", "[::1]:7400"].map(|address| (address.into(), Fingerprint([1; 32]))).into(),
         id: InviteId([2; 8]),
         secret: Zeroizing::new([3; 32]),
     };
@@ -150,7 +149,6 @@ fn member_identity_file() {
         epoch: ClusterEpoch(1),
         member: JOINER,
         certificate: vec![1; 300],
-        authority: vec![2; 300],
         tls_key: Zeroizing::new(vec![3; 100]),
         roster: Roster(vec![row; 3]),
         generations: vec![locked],

@@ -68,6 +68,7 @@ pub fn envelope() -> Envelope {
 pub fn info() -> MemberInfo {
     MemberInfo {
         name: "one".into(),
+        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: "one:7400".into(),
         tls: Fingerprint([1; 32]),
         transport_key: vec![2; 422],

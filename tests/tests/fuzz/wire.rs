@@ -177,12 +177,20 @@ pub fn client_requests() -> Vec<ClientRequest> {
             request: SlotRequest::Read(OBJECT),
             time_left_ms: 20_000,
         })),
-        ClientRequest::Topology { application: "web".parse().ok(), host_config: "sites".parse().ok() },
+        ClientRequest::Topology {
+            application: "web".parse().ok(),
+            host_config: "sites".parse().ok(),
+            renew: Some(vec![1; 400]),
+        },
         ClientRequest::Backup(BackupRequest::Page { id: BackupId { member: MEMBER, nonce: 7 }, from: 300 }),
         ClientRequest::KeyAdoption(KeyAdoptionRequest::List { label: Some("web".into()) }),
         ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(FOREIGN)),
         ClientRequest::Coverage { after: None },
         ClientRequest::Callers,
+        ClientRequest::ChangeDomain(keyraft_protocol::DomainChange::Add {
+            name: "east".into(),
+            secret: keyraft_protocol::SecretBytes(vec![7; 16].into()),
+        }),
         ClientRequest::SetWeight { member: MEMBER, weight: 40 },
         ClientRequest::HealthReports,
         ClientRequest::Explain { client: Some("web".into()), last: 20 },
@@ -259,6 +267,10 @@ fn requests() -> Vec<Request> {
         MemberRequest::SelectedAsPrimary(4),
         MemberRequest::ServiceState,
         MemberRequest::Callers,
+        MemberRequest::CommitJoin(keyraft_protocol::ProvenJoin {
+            kind: keyraft_protocol::JoinKind::NewToken(MEMBER),
+            info: Box::new(info()),
+        }),
         MemberRequest::Relay(Box::new(slot_calls().swap_remove(0))),
         MemberRequest::Delegate(Box::new(slot_calls().swap_remove(0))),
         MemberRequest::Sources(vec![(

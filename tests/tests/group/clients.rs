@@ -86,6 +86,8 @@ async fn removed_application_is_refused_at_once_and_permanently() {
         if !new.status.success() && stderr.to_lowercase().contains("reject") { Ok(()) } else { Err(stderr) }
     })
     .await;
+    let logs: String = group.members.iter().map(|member| member.log()).collect();
+    assert!(logs.lines().any(|line| line.contains("KR1306") && line.contains("the client 'web'")), "{logs}");
     let missing = group.run(0, &["client", "remove", "web"]).await;
     assert_eq!(missing.code, i32::from(Exit::NotFound.code()), "{}", missing.text());
 

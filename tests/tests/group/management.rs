@@ -174,7 +174,7 @@ async fn other_certificates_do_not_make_an_operator() {
     for (folder, exit, why) in [
         (former, Exit::Refused, "is not one that this member knows"),
         (application, Exit::Refused, "may not send this request"),
-        (foreign, Exit::Unreachable, "no member was reached"),
+        (foreign, Exit::Refused, "another group"),
     ] {
         for file in ["members.txt", "authority.pem"] {
             fs::copy(format!("{current}/{file}"), format!("{folder}/{file}")).expect("copies");

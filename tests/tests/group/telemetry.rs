@@ -103,7 +103,7 @@ async fn sign(group: &Group, at: usize, key: &str) {
 }
 
 /// A caller that wants to join with an invitation of this id, but does not know its secret.
-fn unauthenticated_join(invite: InviteId) -> JoinRequest {
+pub(super) fn unauthenticated_join(invite: InviteId) -> JoinRequest {
     let profile = TokenCapabilities {
         identity: TokenIdentity::default(),
         wrap_formats: [].into(),
@@ -117,6 +117,7 @@ fn unauthenticated_join(invite: InviteId) -> JoinRequest {
     };
     let info = MemberInfo {
         name: "unauthenticated".into(),
+        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: "127.0.0.1:1".into(),
         tls: Fingerprint([1; 32]),
         transport_key: vec![2; 422],
@@ -140,7 +141,7 @@ async fn repeated_caller_errors_do_not_fill_the_log() {
     assert_eq!(count_in_log("KR1608"), 1);
     let invitation = group.json(0, &["invite"]).await;
     let invitation = Invitation::parse(invitation["invitation"].as_str().expect("is text")).expect("is read");
-    let sponsor = Pinned.connect(&invitation.addresses[0], invitation.authority).await.expect("connects");
+    let sponsor = Pinned.connect(&invitation.members[0].0, invitation.members[0].1).await.expect("connects");
     for number in 0..TIMES {
         let refused = sponsor.call(unauthenticated_join(InviteId([number; 8])), limits::ATTEMPT).await;
         refused.expect_err("the invitation does not exist");

@@ -92,10 +92,10 @@ impl JoinConnector for LosesLastAnswer {
     fn connect<'a>(
         &'a self,
         address: &'a str,
-        authority: Fingerprint,
+        key: Fingerprint,
     ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>> {
         Box::pin(async move {
-            let sponsor = Pinned.connect(address, authority).await?;
+            let sponsor = Pinned.connect(address, key).await?;
             Ok(Box::new(LosingTarget(sponsor)) as Box<dyn JoinTarget>)
         })
     }

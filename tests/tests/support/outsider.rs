@@ -41,7 +41,7 @@ impl Outsider {
         let tls = transport::Identity {
             certificate: identity.certificate.clone(),
             key: identity.tls_key.clone(),
-            authority: identity.authority.clone(),
+            renewed: transport::Renewed::default(),
             envelope_keys: envelope_keys.map(Arc::new),
         };
         Self(Links::new(tls, hello, Arc::new(CopiedDirectory(identity.roster.clone()))))
@@ -77,6 +77,7 @@ pub async fn recover_elsewhere(group: &mut Group, id: u64) -> String {
 pub struct StoredData {
     pub identity: Identity,
     pub envelope_key: [u8; 32],
+    authority: Vec<u8>,
     authority_key: Zeroizing<Vec<u8>>,
 }
 
@@ -97,7 +98,7 @@ impl StoredData {
         let context = authority_context(identity.group);
         let key = EnvelopeKey::from_bytes(envelope_key);
         let authority_key = open_bytes(&key, &context, &authority.sealed_key).expect("opens");
-        Self { identity, envelope_key, authority_key }
+        Self { identity, envelope_key, authority: authority.certificate.clone(), authority_key }
     }
 
     pub fn envelope_keys(&self) -> EnvelopeKeys {
@@ -110,7 +111,7 @@ impl StoredData {
     pub fn forge(&self, member: u64) -> Identity {
         let tls_key = pki::new_tls_key().expect("a key");
         let request = pki::signing_request(&tls_key).expect("a request");
-        let (authority, group) = (&self.identity.authority, self.identity.group);
+        let (authority, group) = (&self.authority, self.identity.group);
         let signed = pki::sign(authority, &self.authority_key, &request, MemberId(member), group);
         let certificate = signed.expect("the authority's key signs");
         Identity { member: MemberId(member), certificate, tls_key, ..self.identity.clone() }

@@ -4,15 +4,17 @@
 
 use super::time_left;
 use super::wait::{DeadlineStream, Deadlines};
+use crate::tcp;
+use crate::tls::{self, OwnCertificate, Renewed};
 use crate::topology::{Subscription, TopologyCache};
-use crate::{tcp, tls};
+use crate::trust::{KnownMembers, Trust};
 use keyraft_core::domain::{Fingerprint, Name};
+use keyraft_protocol::TopologyVersion;
 use keyraft_protocol::frames::blocking::Pipe;
 use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -24,61 +26,70 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Credentials {
     config: Arc<ClientConfig>,
-    certificate: Arc<[u8]>,
-    authority: Arc<[u8]>,
-    /// The keys of the members. Until the group has listed them, every member certificate of the CA is trusted.
-    trusted_keys: Option<Arc<BTreeSet<Fingerprint>>>,
+    certificate: Arc<OwnCertificate>,
+    trust: Arc<Trust>,
 }
 
 impl Credentials {
-    /// Reads the application's certificate, its key (PKCS#8) and the certificate of the group's CA, each in
-    /// PEM.
+    /// Reads the application's certificate, its key (PKCS#8) and the complete file authority.pem, which
+    /// also lists the keys of the members.
     ///
     /// # Errors
     /// One of them cannot be read, or they do not belong together.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, String> {
-        let read = |what: &str, pem: &[u8]| {
-            CertificateDer::from_pem_slice(pem).map_err(|e| format!("the {what} cannot be read: {e}"))
-        };
-        let (certificate, authority) = (read("certificate", certificate)?, read("authority", authority)?);
+        let certificate = CertificateDer::from_pem_slice(certificate)
+            .map_err(|e| format!("the certificate cannot be read: {e}"))?;
+        let known =
+            KnownMembers::from_pem(authority).map_err(|e| format!("the authority cannot be read: {e}"))?;
         let key =
             PrivatePkcs8KeyDer::from_pem_slice(key).map_err(|e| format!("the key cannot be read: {e}"))?;
-        let config = tls::mutual(&certificate, &authority, key.secret_pkcs8_der())
-            .map_err(|e| format!("certificate, key and authority cannot be used together: {e}"))?;
-        let (certificate, authority) = (certificate[..].into(), authority[..].into());
-        Ok(Self { config, certificate, authority, trusted_keys: None })
+        let mismatch = |e| format!("certificate and key cannot be used together: {e}");
+        let certificate = OwnCertificate::new(&certificate, key.secret_pkcs8_der(), Renewed::default())
+            .map_err(mismatch)?;
+        let config = tls::client(Some(certificate.clone())).map_err(mismatch)?;
+        Ok(Self { config, certificate, trust: Trust::new(known) })
     }
 
-    /// A subscription of this application, with a cache in the user's directory.
+    /// A subscription that keeps these credentials up to date, with a cache in the user's directory.
     pub fn subscription(&self, seeds: Vec<String>, host_config: Option<Name>) -> Subscription {
-        let cache = TopologyCache::new(TopologyCache::user_dir(), &self.certificate, host_config.as_ref());
-        Subscription { host_config, cache: Some(cache), ..Subscription::new(self.authority.to_vec(), seeds) }
+        let cache =
+            TopologyCache::new(TopologyCache::user_dir(), self.certificate.first(), host_config.as_ref());
+        let certificate = Some(self.certificate.clone());
+        Subscription {
+            host_config,
+            certificate,
+            cache: Some(cache),
+            ..Subscription::new(self.trust.clone(), seeds)
+        }
+    }
+
+    /// The key and its certificates.
+    pub fn certificate(&self) -> &OwnCertificate {
+        &self.certificate
+    }
+
+    /// The servers that are accepted as members.
+    pub fn trust(&self) -> &Trust {
+        &self.trust
     }
 
     /// The same credentials for members with these keys only.
-    pub(crate) fn trusting(&self, keys: &BTreeSet<Fingerprint>) -> Self {
-        Self { trusted_keys: Some(Arc::new(keys.clone())), ..self.clone() }
+    pub(crate) fn trusting(self, keys: BTreeSet<Fingerprint>) -> Self {
+        let known = KnownMembers { version: self.trust.known().version, keys, authority: None };
+        Self { trust: Trust::new(known), ..self }
     }
+}
 
-    /// True if exactly these keys are trusted.
-    pub(super) fn trusts_only(&self, keys: &BTreeSet<Fingerprint>) -> bool {
-        self.trusted_keys.as_deref() == Some(keys)
+/// Refuses a server that is not a member, or not any more.
+fn check_member(trust: &Trust, session: &ClientConnection) -> io::Result<()> {
+    if trust.accepts(session.peer_certificates().unwrap_or_default()) {
+        return Ok(());
     }
-
-    /// Refuses a removed member, whose certificate is still valid.
-    fn check_member(&self, session: &ClientConnection) -> io::Result<()> {
-        let Some(trusted_keys) = &self.trusted_keys else { return Ok(()) };
-        let certificate = session.peer_certificates().and_then(<[_]>::first);
-        let key = certificate.map(|der| tls::public_key(der)).transpose().map_err(io::Error::other)?;
-        if key.is_some_and(|key| trusted_keys.contains(&Fingerprint(Sha256::digest(key).into()))) {
-            return Ok(());
-        }
-        Err(io::Error::other(
-            "its key is not in the list of members that this application has. If all members were replaced \
-             since its last call, delete ~/.cache/keyraft and restart the application. Operators run \
-             'keyraft operator refresh'",
-        ))
-    }
+    Err(io::Error::other(
+        "its key is not in the list of members that this application has. If all members were replaced since its \
+         last call, replace authority.pem with the output of 'keyraft client authority', and restart the \
+         application. Operators run 'keyraft operator refresh'",
+    ))
 }
 
 impl fmt::Debug for Credentials {
@@ -88,7 +99,12 @@ impl fmt::Debug for Credentials {
 }
 
 /// A TLS connection to a member.
-pub(super) struct TlsStream(StreamOwned<ClientConnection, DeadlineStream<TcpStream>>);
+pub(super) struct TlsStream {
+    tls: StreamOwned<ClientConnection, DeadlineStream<TcpStream>>,
+    trust: Arc<Trust>,
+    /// The version of the member list with which the server was checked.
+    checked: Option<TopologyVersion>,
+}
 
 impl fmt::Debug for TlsStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -129,19 +145,25 @@ impl TlsStream {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        credentials.check_member(&session)?;
-        Ok(Self(StreamOwned::new(session, stream)))
+        let (trust, checked) = (credentials.trust.clone(), credentials.trust.known().version);
+        check_member(&trust, &session)?;
+        Ok(Self { tls: StreamOwned::new(session, stream), trust, checked })
     }
 
     /// Sets the timeouts.
     pub fn set_deadlines(&mut self, deadlines: Deadlines) {
-        self.0.sock.deadlines = deadlines;
+        self.tls.sock.deadlines = deadlines;
     }
 
-    /// False if the member has closed the connection and this side has already received that. Any received
-    /// data is kept for the next read.
+    /// False if the member was removed, or has closed the connection and this side has already received that.
+    /// Any received data is kept for the next read.
     pub fn is_open(&mut self) -> bool {
-        let StreamOwned { conn, sock } = &mut self.0;
+        let StreamOwned { conn, sock } = &mut self.tls;
+        let version = self.trust.known().version;
+        if version != self.checked && check_member(&self.trust, conn).is_err() {
+            return false;
+        }
+        self.checked = version;
         loop {
             match conn.read_tls(&mut NonBlockingReader(&sock.stream)) {
                 Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
@@ -157,18 +179,18 @@ impl TlsStream {
 
 impl AsFd for TlsStream {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.sock.stream.as_fd()
+        self.tls.sock.stream.as_fd()
     }
 }
 
 impl Pipe for TlsStream {
     fn send_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all(bytes)?;
-        self.0.flush()
+        self.tls.write_all(bytes)?;
+        self.tls.flush()
     }
 
     fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.0.read(bytes)
+        self.tls.read(bytes)
     }
 }
 

@@ -104,12 +104,13 @@ impl Io for Sockets {
         let MemberAddress::HostPort(_, credentials) = &self.members.first()?.pools[0].address else {
             return None;
         };
-        // If the trusted keys have changed, an open connection may lead to a removed member.
-        let may_reuse = credentials.trusts_only(&servers.trusted_keys);
-        let credentials = credentials.trusting(&servers.trusted_keys);
+        // A host configuration must not replace the members on this machine.
+        if self.members.iter().any(|member| matches!(member.pools[0].address, MemberAddress::Socket(_))) {
+            return None;
+        }
         let pool = |address: &String| {
             let old = self.members.iter().find_map(|member| member.pool_at(address));
-            old.filter(|old| may_reuse && old.size == servers.connections).cloned().unwrap_or_else(|| {
+            old.filter(|old| old.size == servers.connections).cloned().unwrap_or_else(|| {
                 let address = MemberAddress::HostPort(address.clone(), credentials.clone());
                 Arc::new(ConnectionPool::new(address, servers.connections))
             })

@@ -1,12 +1,12 @@
-//! Keeps a client's servers equal to its host configuration. The caller that first sees a newer version fetches
-//! it, while the others continue with the servers that they know.
+//! Keeps a client's servers, trusted members and certificate up to date. The caller that first sees a newer topology
+//! fetches it, while the others continue with the servers that they know.
 
 use super::io::Io;
 use super::options::ClientOptions;
 use super::pending_call::PendingCall;
 use super::servers::Servers;
 use crate::health::CallClass;
-use crate::topology::{Routes, Subscription, verify};
+use crate::topology::{Endpoint, Routes, Subscription, verify};
 use arc_swap::ArcSwap;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
@@ -29,7 +29,7 @@ pub(super) struct CurrentServers<I> {
 struct Installed<I> {
     version: Option<TopologyVersion>,
     servers: Arc<Servers<I>>,
-    /// The other known addresses of the group. None without a host configuration.
+    /// The other known addresses of the group.
     others: Option<Servers<I>>,
 }
 
@@ -42,8 +42,7 @@ impl<I: Io> CurrentServers<I> {
             ArcSwap::from_pointee(Installed { version: None, servers: seeds.clone(), others: None });
         let servers = Self { seeds, current, subscription, last_fetch: Mutex::default() };
         if let Some(subscription) = &servers.subscription
-            && let Some(cached) =
-                subscription.cache.as_ref().and_then(|cache| cache.load(&subscription.authority))
+            && let Some(cached) = subscription.cache.as_ref().and_then(|cache| cache.load())
         {
             servers.install(&cached, subscription);
         }
@@ -58,10 +57,8 @@ impl<I: Io> CurrentServers<I> {
     /// Fetches the topology from a server whose answer shows that it has a newer one, within `limit`.
     pub async fn refresh(&self, hint: TopologyHint, servers: &Servers<I>, server: usize, limit: Duration) {
         let Some(subscription) = &self.subscription else { return };
-        let current = self.current.load_full();
-        let is_needed = hint.is_bound || subscription.host_config.is_some() || current.others.is_some();
-        if is_needed
-            && Some(hint.version) > current.version
+        let version = self.current.load().version;
+        if Some(hint.version) > version
             && let Some(mut fetch) = self.begin_fetch(subscription, limit)
             && let Some(answer) = servers.try_member(server, &mut fetch).await
         {
@@ -75,6 +72,8 @@ impl<I: Io> CurrentServers<I> {
         let current = self.current.load_full();
         if let (Some(subscription), Some(others)) = (&self.subscription, &current.others)
             && others.count() > 0
+            // Without a host configuration, a newer topology helps only if it lists a server that was refused.
+            && (!Arc::ptr_eq(&current.servers, &self.seeds) || subscription.trust.has_refused())
             && let Some(mut fetch) = self.begin_fetch(subscription, limit)
             && let Ok((server, answer)) = others.try_members(&mut fetch).await
         {
@@ -90,8 +89,12 @@ impl<I: Io> CurrentServers<I> {
             return None;
         }
         *last_fetch = Some(now);
-        let request =
-            ClientRequest::Topology { application: None, host_config: subscription.host_config.clone() };
+        let renew = subscription.certificate.as_ref().map(|own| own.first().to_vec());
+        let request = ClientRequest::Topology {
+            application: None,
+            host_config: subscription.host_config.clone(),
+            renew,
+        };
         Some(PendingCall::new(request, CallClass::Search, limit.min(limits::TOPOLOGY_FETCH), usize::MAX))
     }
 
@@ -105,7 +108,7 @@ impl<I: Io> CurrentServers<I> {
     ) -> bool {
         let Answer::Topology(signed) = answer else { return false };
         let report = |problem: &dyn std::fmt::Display| servers.io.report_problem(server, problem);
-        let verified = verify(&signed, &subscription.authority).inspect_err(|error| report(error));
+        let verified = verify(&signed, &subscription.trust).inspect_err(|error| report(error));
         let Some(topology) = verified.ok().filter(|topology| self.install(topology, subscription)) else {
             return false;
         };
@@ -113,9 +116,9 @@ impl<I: Io> CurrentServers<I> {
             report(&format_args!("there is no host configuration '{name}': see 'keyraft host-config list'"));
         }
         if let Some(cache) = &subscription.cache
-            && let Err(error) = cache.store(&topology, &signed, &subscription.authority)
+            && let Err(error) = cache.store(&topology)
         {
-            report(&format_args!("its host configuration is kept in memory only: {error}"));
+            report(&format_args!("its list of members is kept in memory only: {error}"));
         }
         true
     }
@@ -128,16 +131,28 @@ impl<I: Io> CurrentServers<I> {
         if version <= current.version {
             return false;
         }
-        let configured = topology.host_config.as_ref().and_then(|config| {
-            let (members, seeds) = (&topology.members, &subscription.seeds);
-            let routes = Routes::new(config, members, seeds, &subscription.overrides);
-            let others = current.servers.with_routes(routes.to_others(members, seeds))?;
-            Some((Arc::new(current.servers.with_routes(routes)?), Some(others)))
-        });
-        let (servers, others) = configured.unwrap_or_else(|| (self.seeds.clone(), None));
+        subscription.trust.update(topology.into());
+        if let Some((own, renewed)) = subscription.certificate.as_ref().zip(topology.certificate.as_ref())
+            && let Err(error) = own.renew(renewed)
+        {
+            self.seeds.io.report_problem(0, &format_args!("the renewed certificate cannot be used: {error}"));
+        }
+        let (members, seeds) = (&topology.members, &subscription.seeds);
+        let config = topology.host_config.as_ref();
+        let routes = config.map(|config| Routes::new(config, members, seeds, &subscription.overrides));
+        let used = match &routes {
+            Some(routes) => routes.servers.endpoints.clone(),
+            None => seeds.iter().map(|seed| Endpoint::single(seed)).collect(),
+        };
+        let others = current.servers.with_routes(Routes::to_others(&used, members, seeds));
+        let configured = routes.and_then(|routes| current.servers.with_routes(routes));
+        let replaces_seeds = configured.is_some();
+        let servers = configured.map_or_else(|| self.seeds.clone(), Arc::new);
         self.current.store(Arc::new(Installed { version, servers, others }));
-        // Connections to the seeds were opened without the list of trusted keys, and would stay open unused.
-        (0..self.seeds.count()).for_each(|seed| self.seeds.io.close(seed));
+        if replaces_seeds {
+            // Their connections would stay open unused.
+            (0..self.seeds.count()).for_each(|seed| self.seeds.io.close(seed));
+        }
         *last_fetch = None;
         true
     }

@@ -1,11 +1,11 @@
 //! Keeps the newest topology of an application: in the user's cache directory for later processes, and in
 //! memory for forked children and for a module that is initialized again.
 
-use super::signature::verify;
+use super::signature::check_limits;
 use arc_swap::ArcSwapOption;
 use keyraft_core::domain::Name;
 use keyraft_core::{atomic_file, limits};
-use keyraft_protocol::{SignedTopology, Topology};
+use keyraft_protocol::Topology;
 use rustix::process::{getegid, geteuid, getgid, getuid};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -44,20 +44,15 @@ impl TopologyCache {
     }
 
     /// The newest topology that is kept.
-    pub(crate) fn load(&self, authority: &[u8]) -> Option<Topology> {
+    pub(crate) fn load(&self) -> Option<Topology> {
         let in_memory = IN_MEMORY.load().as_ref().and_then(|all| all.get(&self.key).cloned());
-        let candidates = in_memory.into_iter().chain(self.read_file(authority));
+        let candidates = in_memory.into_iter().chain(self.read_file());
         // A child that runs as another user cannot read the file.
         candidates.max_by_key(|topology| topology.version).inspect(|newest| self.keep_in_memory(newest))
     }
 
     /// Keeps a verified topology, unless a newer one is kept. After an error it is in memory only.
-    pub(crate) fn store(
-        &self,
-        topology: &Topology,
-        signed: &SignedTopology,
-        authority: &[u8],
-    ) -> io::Result<()> {
+    pub(crate) fn store(&self, topology: &Topology) -> io::Result<()> {
         self.keep_in_memory(topology);
         let Some(dir) = &self.dir else { return Ok(()) };
         if !is_owned(dir) {
@@ -72,9 +67,9 @@ impl TopologyCache {
             Err(TryLockError::WouldBlock) => return Ok(()),
             Err(TryLockError::Error(error)) => return Err(error),
         }
-        let written = match self.read_file(authority) {
+        let written = match self.read_file() {
             Some(stored) if stored.version >= topology.version => Ok(()),
-            _ => atomic_file::write(&path, signed, limits::TOPOLOGY_MAX_BYTES).map_err(io::Error::other),
+            _ => atomic_file::write(&path, topology, limits::TOPOLOGY_MAX_BYTES).map_err(io::Error::other),
         };
         // Closing the file would not release the lock if the process has forked meanwhile.
         written.and(lock.unlock())
@@ -90,15 +85,19 @@ impl TopologyCache {
         });
     }
 
-    /// A file that is damaged or forged counts as missing, so the next fetch replaces it.
-    fn read_file(&self, authority: &[u8]) -> Option<Topology> {
+    /// A damaged file counts as missing, so the next fetch replaces it. The file is trusted because only this user
+    /// can write it: the member that signed its content may be unknown to the application's own files.
+    fn read_file(&self) -> Option<Topology> {
         let path = self.dir.as_ref().filter(|dir| is_owned(dir))?.join(&self.key);
-        verify(&atomic_file::read(&path, limits::TOPOLOGY_MAX_BYTES).ok()??, authority).ok()
+        if !is_owned(&path) {
+            return None;
+        }
+        check_limits(atomic_file::read(&path, limits::TOPOLOGY_MAX_BYTES).ok()??).ok()
     }
 }
 
-/// True if this user owns the directory, or the one in which it would be created. Another owner could put an
-/// old topology there, or a link to a file that would then be overwritten.
+/// True if this user owns the path, or the directory in which it would be created. Another owner could put its
+/// own topology there, or a link to a file that would then be overwritten.
 fn is_owned(dir: &Path) -> bool {
     let existing = dir.ancestors().find_map(|path| fs::symlink_metadata(path).ok());
     existing.is_some_and(|metadata| metadata.uid() == geteuid().as_raw())

@@ -1,6 +1,7 @@
 //! Host configurations, as an application follows them. Each answer of a member carries the version of the
 //! group's topology. If it is newer, the client fetches the topology, verifies its signature, stores it, and
-//! uses the servers that it names.
+//! uses the servers that it names. The topology also brings the keys of the members, the current CA, and a
+//! renewed certificate, so applications without a host configuration fetch it too.
 
 mod cache; // keeps the newest topology for later processes
 mod routes; // the servers and timeouts that follow from a topology (pure)

@@ -2,7 +2,8 @@
 
 use crate::balance::{Clusters, Ranking};
 use crate::health::DEAD_AFTER;
-use keyraft_core::domain::{Fingerprint, HostConfig, PoolSize, Server};
+use keyraft_core::domain::{HostConfig, PoolSize, Server};
+use keyraft_core::limits;
 use keyraft_protocol::{ClientRequest, ListedState, SlotRequest, TopologyMember};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,8 +60,6 @@ impl Endpoint {
 pub struct ServerList {
     /// The servers, by the index that the failover uses.
     pub endpoints: Vec<Endpoint>,
-    /// The TLS keys of the members. No other key may be trusted.
-    pub trusted_keys: BTreeSet<Fingerprint>,
     /// The connections to each address.
     pub connections: PoolSize,
 }
@@ -108,11 +107,7 @@ impl Routes {
         Self {
             states: endpoints.iter().map(state).collect(),
             weights: endpoints.iter().map(weight).collect(),
-            servers: ServerList {
-                endpoints,
-                trusted_keys: members.iter().map(|member| member.tls).collect(),
-                connections: settings.connections,
-            },
+            servers: ServerList { endpoints, connections: settings.connections },
             clusters: clusters.with_failback_delay(settings.failback_delay),
             ranking: overrides.ranking.unwrap_or(ranking),
             // The client's own timeout may leave no time for a second server otherwise.
@@ -126,24 +121,20 @@ impl Routes {
     }
 
     /// The routes to all other known addresses. They are asked for a newer topology while no server answers.
-    pub fn to_others(&self, members: &[TopologyMember], seeds: &[String]) -> Self {
+    pub fn to_others(used: &[Endpoint], members: &[TopologyMember], seeds: &[String]) -> Self {
         let known: BTreeSet<&String> = members.iter().map(|member| &member.address).chain(seeds).collect();
         let mut endpoints: Vec<Endpoint> =
             known.into_iter().map(|address| Endpoint::single(address)).collect();
-        endpoints.retain(|endpoint| !self.servers.endpoints.contains(endpoint));
+        endpoints.retain(|endpoint| !used.contains(endpoint));
         let count = endpoints.len();
         Self {
-            servers: ServerList {
-                endpoints,
-                trusted_keys: self.servers.trusted_keys.clone(),
-                connections: PoolSize { max: 1, min: 0, step: 1 },
-            },
+            servers: ServerList { endpoints, connections: PoolSize { max: 1, min: 0, step: 1 } },
             states: vec![ListedState::InSync; count],
             weights: vec![1; count],
             clusters: Clusters::single(count),
             ranking: Ranking::RoundRobin,
             request_timeout: DEAD_AFTER,
-            timeout: self.timeout,
+            timeout: limits::TOPOLOGY_FETCH,
         }
     }
 }

@@ -2,13 +2,18 @@
 
 use super::cache::TopologyCache;
 use super::routes::Overrides;
+use crate::tls::OwnCertificate;
+use crate::trust::Trust;
 use keyraft_core::domain::Name;
+use std::sync::Arc;
 
-/// Makes a client follow the host configuration that the group has for it, if there is one.
+/// Makes a client follow the group's members and CA, and its host configuration if there is one.
 #[derive(Clone, Debug)]
 pub struct Subscription {
-    /// The certificate of the group's CA (DER), which verifies topologies.
-    pub authority: Vec<u8>,
+    /// The members that may sign a topology. Each topology updates them.
+    pub trust: Arc<Trust>,
+    /// The certificate that is renewed with each topology.
+    pub certificate: Option<Arc<OwnCertificate>>,
     /// The `host:port` of each member in the client's own configuration, in its order.
     pub seeds: Vec<String>,
     /// The host configuration to use instead of the one that the application is bound to.
@@ -21,7 +26,14 @@ pub struct Subscription {
 
 impl Subscription {
     /// A subscription without overrides and without a cache.
-    pub fn new(authority: Vec<u8>, seeds: Vec<String>) -> Self {
-        Self { authority, seeds, host_config: None, overrides: Overrides::default(), cache: None }
+    pub fn new(trust: Arc<Trust>, seeds: Vec<String>) -> Self {
+        Self {
+            trust,
+            certificate: None,
+            seeds,
+            host_config: None,
+            overrides: Overrides::default(),
+            cache: None,
+        }
     }
 }

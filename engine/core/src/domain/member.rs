@@ -1,5 +1,6 @@
 //! Members, and the capabilities of their tokens.
 
+use super::cloning_domain::DomainId;
 use super::fips;
 use super::ids::Fingerprint;
 use super::key_types::KeyAlgorithm;
@@ -143,6 +144,8 @@ pub struct MemberInfo {
     pub name: String,
     /// The `host:port` under which other members reach it.
     pub address: String,
+    /// Its cloning domains. The first is the one in its configuration.
+    pub domains: Vec<DomainId>,
     /// SHA-256 of its TLS key's SubjectPublicKeyInfo.
     pub tls: Fingerprint,
     /// SubjectPublicKeyInfo (DER) of its token's transport key (RSA-3072, UNWRAP only).

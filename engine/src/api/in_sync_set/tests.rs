@@ -21,6 +21,7 @@ struct TestGroup {
 pub(in crate::api) fn info(name: &str) -> MemberInfo {
     MemberInfo {
         name: name.into(),
+        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: format!("{name}:1"),
         tls: Fingerprint([name.len() as u8; 32]),
         transport_key: vec![1],
@@ -62,7 +63,7 @@ impl TestGroup {
             label: "g".into(),
             info: info("a"),
             smk: Smk { generation: Generation(1), self_blob: vec![0; 40], recovery: None },
-            authority: Authority { certificate: vec![1], sealed_key: envelope() },
+            authority: Authority { generation: Generation(1), certificate: vec![1], sealed_key: envelope() },
             options: Options::default(),
         })));
         for (id, name) in [(1, "bb"), (2, "ccc")] {

@@ -32,6 +32,7 @@ pub(super) fn membership(
 fn info(number: u64) -> MemberInfo {
     MemberInfo {
         name: format!("member {number}"),
+        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: format!("host{number}:7000"),
         tls: Fingerprint([number as u8; 32]),
         transport_key: vec![1; 422],
@@ -57,7 +58,7 @@ pub(super) fn bootstrap() -> Bootstrap {
         label: "test".into(),
         info: info(1),
         smk: Smk { generation: Generation(1), self_blob: vec![9; 40], recovery: None },
-        authority: Authority { certificate: vec![5; 300], sealed_key },
+        authority: Authority { generation: Generation(1), certificate: vec![5; 300], sealed_key },
         options: Options::default(),
     }
 }

@@ -20,12 +20,12 @@ fn application(group: &Group, text: &str) -> Identity {
     let request = pki::signing_request(&key).expect("request");
     let certificate =
         pki::sign_application(&group.authority, &group.key, &request, &name(text), group.id).expect("signed");
-    Identity { certificate, authority: group.authority.clone(), key, envelope_keys: None }
+    Identity { certificate, renewed: Renewed::default(), key, envelope_keys: None }
 }
 
-fn credentials(identity: &Identity) -> client::Credentials {
+fn credentials(group: &Group, identity: &Identity) -> client::Credentials {
     let certificate = pem("CERTIFICATE", &identity.certificate);
-    let authority = pem("CERTIFICATE", &identity.authority);
+    let authority = pem("CERTIFICATE", &group.authority);
     client::Credentials::from_pem(&certificate, &pem("PRIVATE KEY", &identity.key), &authority)
         .expect("belong together")
 }
@@ -41,8 +41,12 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(work).await.expect("no panic")
 }
 
-async fn open(member: &Member, identity: &Identity) -> Result<client::Connection, client::CallError> {
-    let (address, credentials) = (member.address.clone(), credentials(identity));
+async fn open(
+    group: &Group,
+    member: &Member,
+    identity: &Identity,
+) -> Result<client::Connection, client::CallError> {
+    let (address, credentials) = (member.address.clone(), credentials(group, identity));
     run_blocking(move || client::Connection::open_remote(&address, &credentials, TIMEOUT)).await
 }
 
@@ -58,7 +62,7 @@ async fn application_may_request_only_slot_and_status() {
     let group = Group::new(GROUP);
     let member = serve(&group).await;
     member.echo.listed.lock().insert(name("web"));
-    let mut connection = open(&member, &application(&group, "web")).await.expect("is accepted");
+    let mut connection = open(&group, &member, &application(&group, "web")).await.expect("is accepted");
     run_blocking(move || {
         for request in [slot(), ClientRequest::Status] {
             assert!(matches!(connection.call(&request, TIMEOUT), Ok(Answer::Done)));
@@ -142,7 +146,7 @@ async fn long_call_is_distinguished_from_a_dead_member_over_tcp() {
     let group = Group::new(GROUP);
     let member = serve(&group).await;
     member.echo.listed.lock().insert(name("web"));
-    let connection = open(&member, &application(&group, "web")).await.expect("is accepted");
+    let connection = open(&group, &member, &application(&group, "web")).await.expect("is accepted");
     let echo = member.echo.clone();
     run_blocking(move || check_keepalives(connection, &echo.gate)).await;
     member.stop().await;
@@ -170,22 +174,18 @@ async fn unlisted_and_foreign_applications_are_refused() {
     let group = Group::new(GROUP);
     let member = serve(&group).await;
     member.echo.listed.lock().insert(name("web"));
-    let why = forbidden(open(&member, &application(&group, "db")).await.expect_err("is not listed"));
+    let why = forbidden(open(&group, &member, &application(&group, "db")).await.expect_err("is not listed"));
     assert!(why.contains("'db'") && why.contains("is not one that this member knows"), "{why}");
-    // A certificate of another CA, which nobody here trusts, and a member that this application does not
-    // trust.
-    let mut foreign = application(&Group::new(GroupId([9; 8])), "web");
-    assert!(open(&member, &foreign).await.is_err(), "it trusts another authority");
-    foreign.authority = group.authority.clone();
-    assert!(open(&member, &foreign).await.is_err(), "the member trusts another authority");
+    let foreign = Group::new(GROUP);
+    assert!(open(&foreign, &member, &application(&group, "web")).await.is_err(), "it trusts another CA");
     // A certificate of this CA for another group.
     let other = Group { id: GroupId([9; 8]), authority: group.authority.clone(), key: group.key.clone() };
-    let why = forbidden(open(&member, &application(&other, "web")).await.expect_err("is another's"));
+    let why = forbidden(open(&group, &member, &application(&other, "web")).await.expect_err("is another's"));
     assert!(why.contains("another group"), "{why}");
     // An application that answers instead of a member is refused.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let impostor = serve_at(listener, application(&group, "web"));
-    let error = open(&impostor, &application(&group, "web")).await.expect_err("is no member");
+    let error = open(&group, &impostor, &application(&group, "web")).await.expect_err("is no member");
     assert!(matches!(error, client::CallError::Unreachable(_)), "{error}");
     impostor.stop().await;
     assert!(member.echo.callers.lock().is_empty());
@@ -198,7 +198,7 @@ async fn removed_application_is_disconnected() {
     let member = serve(&group).await;
     member.echo.listed.lock().insert(name("web"));
     let identity = application(&group, "web");
-    let mut connection = open(&member, &identity).await.expect("is accepted");
+    let mut connection = open(&group, &member, &identity).await.expect("is accepted");
     // The connection stays open while it is idle.
     sleep(limits::SILENCE_MAX + Duration::from_secs(1)).await;
     let mut connection = run_blocking(move || {
@@ -210,7 +210,7 @@ async fn removed_application_is_disconnected() {
     wait_until(|| member.echo.ended.lock().len() == 1).await;
     let error = run_blocking(move || connection.call(&slot(), TIMEOUT).expect_err("is closed")).await;
     assert!(matches!(error, client::CallError::Failed(_) | client::CallError::Lost(_)), "{error}");
-    forbidden(open(&member, &identity).await.expect_err("is removed"));
+    forbidden(open(&group, &member, &identity).await.expect_err("is removed"));
     member.stop().await;
 }
 
@@ -220,7 +220,7 @@ async fn call_to_a_silent_member_ends_at_the_deadline() {
     // A server that accepts connections and sends nothing.
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let address = silent.local_addr().expect("address").to_string();
-    let credentials = credentials(&application(&group, "web"));
+    let credentials = credentials(&group, &application(&group, "web"));
     let begun = Instant::now();
     let opened = run_blocking(move || client::Connection::open_remote(&address, &credentials, TIMEOUT)).await;
     let error = opened.expect_err("no answer");

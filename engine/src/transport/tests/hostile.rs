@@ -39,18 +39,24 @@ async fn wrong_hellos_are_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn certificates_of_another_ca_are_refused_by_both_sides() {
+async fn both_sides_need_the_listed_key() {
     let group = Group::new(GROUP);
-    let foreign = Group::new(GROUP);
     let member = serve(&group).await;
-    let why = refused(call_raft(&member.links(&foreign), b"").await.expect_err("foreign"));
-    assert!(why.contains("not one of this group's authority"), "{why}");
-    // A caller that trusts the group's CA but has a certificate of another one.
-    let mut impostor = foreign.member(CALLER);
-    impostor.authority = group.authority.clone();
-    let links = Links::new(impostor, hello(CALLER), member.directory());
-    let why = refused(call_raft(&links, b"").await.expect_err("impostor"));
-    assert!(why.contains("does not accept this member's certificate"), "{why}");
+    // A caller that has only a member's certificate, which is public, and signs the handshake with another key.
+    let mut copied = (*own_certificate(&group.member(CALLER)).expect("is valid").presented()).clone();
+    copied.cert = vec![group.member(CALLER).certificate.into()];
+    let copied = Arc::new(rustls::sign::SingleCertAndKey::from(copied));
+    let mut config = (*tls::anonymous().expect("config")).clone();
+    config.client_auth_cert_resolver = copied.clone();
+    let alert = member.connect_tls(Arc::new(config)).await.read_u8().await.expect_err("is refused");
+    assert!(alert.to_string().contains("DecryptError"), "{alert}");
+    // The same as a server.
+    let mut config = (*tls::server(&member.identity).expect("config")).clone();
+    config.cert_resolver = copied;
+    let (near, far) = tokio::io::duplex(limits::FRAME_UNPROVEN_MAX_BYTES);
+    let connect = TlsConnector::from(tls::anonymous().expect("config")).connect(tls::server_name(), near);
+    let (connected, _) = tokio::join!(connect, tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(far));
+    assert!(connected.is_err_and(|error| error.to_string().contains("BadSignature")));
     // Another member of the group at the address that the member list has for this one.
     let other = pki::fingerprint(&group.member(SERVER).certificate).expect("fingerprint");
     let directory = Arc::new(FixedDirectory(member.address.clone(), other));
@@ -64,18 +70,18 @@ async fn certificates_of_another_ca_are_refused_by_both_sides() {
 }
 
 #[tokio::test]
-async fn joining_member_checks_the_pinned_ca_and_may_only_join() {
+async fn joining_member_checks_the_pinned_key_and_may_only_join() {
     let group = Group::new(GROUP);
     let member = serve(&group).await;
-    let joiner = JoinClient::connect(&member.address, group.pin()).await.expect("connects");
+    let joiner = JoinClient::connect(&member.address, member.key()).await.expect("connects");
     assert_eq!((joiner.member().group, joiner.member().member), (GROUP, SERVER));
     let answer = joiner.call(JoinRequest::Prove { proof: vec![1] }, TIMEOUT).await.expect("answered");
     assert!(matches!(answer, JoinAnswer::Challenge { challenge } if challenge == [1, 2, 3]));
     assert_eq!(member.echo.callers.lock().as_slice(), [Caller::Unproven]);
-    let pin = Group::new(GROUP).pin();
-    let failure = JoinClient::connect(&member.address, pin).await.err().expect("another authority");
+    let pin = pki::fingerprint(&group.member(SERVER).certificate).expect("fingerprint");
+    let failure = JoinClient::connect(&member.address, pin).await.err().expect("another key");
     assert_eq!(failure.kind, FailureKind::Forbidden);
-    let stream = member.connect_tls(tls::pinned(group.pin()).expect("config")).await;
+    let stream = member.connect_tls(tls::anonymous().expect("config")).await;
     let (connection, _) =
         Connection::open(stream, &super::Hello::anonymous(), PeerMonitor::Pings, None).await.expect("opens");
     for request in [raft(b"x"), Request::Client(ClientRequest::Show(ObjectId(1)))] {
@@ -83,7 +89,7 @@ async fn joining_member_checks_the_pinned_ca_and_may_only_join() {
         let Ok(Response::Failed(failure)) = answer else { panic!("not refused") };
         assert_eq!(failure.kind, FailureKind::Forbidden);
     }
-    let mut stream = member.connect_tls(tls::pinned(group.pin()).expect("config")).await;
+    let mut stream = member.connect_tls(tls::anonymous().expect("config")).await;
     send(&mut stream, NO_REQUEST, &RequestFrame::Hello(hello(CALLER))).await;
     let Some((_, ResponseFrame::Refused(failure))) = receive(&mut stream).await else {
         panic!("not refused")
@@ -92,7 +98,7 @@ async fn joining_member_checks_the_pinned_ca_and_may_only_join() {
     let long = JoinRequest::Prove { proof: vec![0; limits::FRAME_UNPROVEN_MAX_BYTES] };
     let failure = joiner.call(long, TIMEOUT).await.expect_err("too long for an unauthenticated caller");
     assert_eq!(failure.kind, FailureKind::Deadline, "the connection is lost");
-    let failure = JoinClient::connect("127.0.0.1:1", group.pin()).await.err().expect("nobody there");
+    let failure = JoinClient::connect("127.0.0.1:1", member.key()).await.err().expect("nobody there");
     assert_eq!(failure.retry_advice(), RetryAdvice::RetryElsewhere);
     member.stop().await;
 }

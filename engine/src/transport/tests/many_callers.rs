@@ -22,7 +22,7 @@ async fn unauthenticated_callers_do_not_block_members() {
 
     let mut joiners = Vec::new();
     for _ in 0..limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX + 1 {
-        joiners.push(JoinClient::connect(&member.address, group.pin()).await.expect("connects"));
+        joiners.push(JoinClient::connect(&member.address, member.key()).await.expect("connects"));
     }
     let prove = || JoinRequest::Prove { proof: vec![1] };
     joiners[0]
@@ -39,9 +39,9 @@ async fn unauthenticated_caller_needs_an_open_invitation() {
     let group = Group::new(GROUP);
     let member = serve(&group).await;
     let prove = || JoinRequest::Prove { proof: vec![1] };
-    let invited = JoinClient::connect(&member.address, group.pin()).await.expect("connects");
+    let invited = JoinClient::connect(&member.address, member.key()).await.expect("connects");
     member.echo.no_invitation.store(true, Ordering::Relaxed);
-    let no_invitation = JoinClient::connect(&member.address, group.pin()).await.expect("connects");
+    let no_invitation = JoinClient::connect(&member.address, member.key()).await.expect("connects");
     no_invitation.call(prove(), TIMEOUT).await.expect("receives the reason why it may not join");
     sleep(limits::UNAUTHENTICATED_LIFE_UNINVITED + Duration::from_millis(500)).await;
     no_invitation.call(prove(), TIMEOUT).await.expect_err("its connection has expired");

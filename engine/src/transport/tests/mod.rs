@@ -58,13 +58,9 @@ impl Group {
         let request = pki::signing_request(&key).expect("request");
         let certificate = pki::sign(&self.authority, &self.key, &request, member, self.id).expect("signed");
         let envelope_keys = Some(envelope_keys(7));
-        let identity = Identity { certificate, authority: self.authority.clone(), key, envelope_keys };
+        let identity = Identity { certificate, renewed: Renewed::default(), key, envelope_keys };
         identity.check().expect("belongs together");
         identity
-    }
-
-    fn pin(&self) -> Fingerprint {
-        pki::fingerprint(&self.authority).expect("fingerprint")
     }
 }
 
@@ -171,9 +167,12 @@ impl Member {
         timeout(TIMEOUT, self.task).await.expect("stops in time").expect("no panic");
     }
 
+    fn key(&self) -> Fingerprint {
+        pki::fingerprint(&self.identity.certificate).expect("fingerprint")
+    }
+
     fn directory(&self) -> Arc<dyn Directory> {
-        let tls = pki::fingerprint(&self.identity.certificate).expect("fingerprint");
-        Arc::new(FixedDirectory(self.address.clone(), tls))
+        Arc::new(FixedDirectory(self.address.clone(), self.key()))
     }
 
     fn links(&self, group: &Group) -> Links {

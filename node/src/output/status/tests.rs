@@ -95,6 +95,7 @@ fn status_of_a_healthy_group_and_a_failed_token() {
 pub(super) fn group_of(count: u64) -> GroupStatus {
     let mut group = sample();
     let row = |id| MemberStatus {
+        domains: Vec::new(),
         member: MemberId(id),
         name: format!("n{id}"),
         in_sync: true,

@@ -2,8 +2,10 @@
 //! "m6".
 
 use super::*;
+use crate::tls::{self, OwnCertificate, Renewed};
 use crate::topology::{self, Overrides, ServerList, Subscription, TopologyCache};
-use keyraft_core::domain::{Cluster, ClusterEpoch, Fingerprint, HostConfig, LogIndex, MemberId, Server};
+use crate::trust::Trust;
+use keyraft_core::domain::{Cluster, ClusterEpoch, HostConfig, LogIndex, MemberId, Server};
 use keyraft_protocol::{
     ApiError, ListedState, SlotAnswer, SlotReply, Topology, TopologyHint, TopologyMember, TopologyVersion,
 };
@@ -18,8 +20,8 @@ enum Fault {
 }
 
 struct FakeGroup {
-    authority: Vec<u8>,
-    authority_key: Vec<u8>,
+    /// All members have this key.
+    signer: Arc<OwnCertificate>,
     topology: Topology,
     /// The version in answers, which a hostile member can choose.
     announced: TopologyVersion,
@@ -32,22 +34,33 @@ struct FakeGroup {
 
 type Shared = Arc<Mutex<FakeGroup>>;
 
+fn new_signer() -> Arc<OwnCertificate> {
+    let key = rcgen::KeyPair::generate().expect("generates");
+    let certificate = rcgen::CertificateParams::default().self_signed(&key).expect("signs");
+    OwnCertificate::new(certificate.der(), &key.serialize_der(), Renewed::default()).expect("belong together")
+}
+
 impl FakeGroup {
     fn start(host_config: Option<HostConfig>) -> Shared {
-        let key = rcgen::KeyPair::generate().expect("generates");
-        let certificate = rcgen::CertificateParams::default().self_signed(&key).expect("signs");
+        let signer = new_signer();
         let member = |id| TopologyMember {
             member: MemberId(id),
             name: String::new(),
             address: format!("m{id}"),
-            tls: Fingerprint([0; 32]),
+            tls: tls::fingerprint(signer.first()).expect("is a certificate"),
             state: ListedState::InSync,
         };
-        let version = TopologyVersion { epoch: ClusterEpoch(1), index: LogIndex(10) };
+        let version = TopologyVersion { epoch: ClusterEpoch(1), index: LogIndex(10), period: 0 };
         Arc::new(Mutex::new(Self {
-            authority: certificate.der().to_vec(),
-            authority_key: key.serialize_der(),
-            topology: Topology { version, members: (1..=6).map(member).collect(), host_config },
+            topology: Topology {
+                version,
+                members: (1..=6).map(member).collect(),
+                host_config,
+                authority: Vec::new(),
+                is_authority_exposed: true,
+                certificate: None,
+            },
+            signer,
             announced: version,
             faults: BTreeMap::new(),
             attempts: Vec::new(),
@@ -75,7 +88,7 @@ impl FakeGroup {
         if let ClientRequest::Topology { .. } = attempt.request {
             self.connect(member)?;
             self.fetches += 1;
-            return Ok(Answer::Topology(topology::sign(&self.topology, &self.authority_key).expect("signs")));
+            return Ok(Answer::Topology(topology::sign(&self.topology, &self.signer).expect("signs")));
         }
         self.silence_max = attempt.silence_max;
         self.attempts.push((member, !self.faults.contains_key(&member)));
@@ -83,7 +96,7 @@ impl FakeGroup {
         if self.faults.contains_key(&member) {
             return Err(ApiError::new(FailureKind::NotInSync, "refused").into());
         }
-        let hint = TopologyHint { version: self.announced, is_bound: self.topology.host_config.is_some() };
+        let hint = TopologyHint { version: self.announced };
         Ok(Answer::Slot(Box::new(SlotReply {
             topology: Some(hint),
             ..SlotReply::new(LogIndex(1), SlotAnswer::Done)
@@ -117,7 +130,7 @@ impl Io for FakeIo {
 
 /// A client that knows only m6. Members take turns, so that the tests do not depend on response times.
 fn client_with(group: &Shared, adjust: impl FnOnce(&mut Subscription)) -> GroupClient<FakeIo> {
-    let mut subscription = Subscription::new(group.lock().authority.clone(), vec!["m6".into()]);
+    let mut subscription = Subscription::new(Trust::new((&group.lock().topology).into()), vec!["m6".into()]);
     subscription.overrides.ranking = Some(Ranking::RoundRobin);
     adjust(&mut subscription);
     let options =
@@ -163,15 +176,15 @@ fn serving(client: &GroupClient<FakeIo>) -> Vec<u64> {
 }
 
 #[test]
-fn topology_is_fetched_once_for_each_change_and_only_if_it_is_used() {
+fn topology_is_fetched_once_for_each_change() {
     let group = FakeGroup::start(None);
     let client = client_with(&group, |_| {});
     for (config, expected, fetches) in [
-        (None, vec![6], 0),
-        (Some(clusters(&[&[1, 2], &[3]])), vec![1, 2], 1),
-        (Some(clusters(&[&[3], &[1, 2]])), vec![3], 2),
-        (None, vec![6], 3),
-        (None, vec![6], 3),
+        (None, vec![6], 1),
+        (Some(clusters(&[&[1, 2], &[3]])), vec![1, 2], 2),
+        (Some(clusters(&[&[3], &[1, 2]])), vec![3], 3),
+        (None, vec![6], 4),
+        (None, vec![6], 5),
     ] {
         group.lock().change().host_config = config;
         assert_eq!(serving(&client), expected);
@@ -252,9 +265,23 @@ fn other_members_are_asked_for_the_topology_if_no_server_answers() {
 }
 
 #[test]
+fn client_without_a_host_configuration_asks_other_members_only_about_an_unknown_server() {
+    let (group, mut trust) = (FakeGroup::start(None), None);
+    let client = client_with(&group, |subscription| trust = Some(subscription.trust.clone()));
+    let (trust, new) = (trust.expect("was set"), new_signer());
+    assert_eq!(serving(&client), [6]);
+    group.lock().faults.insert(6, Fault::Down);
+    group.lock().change().members[5].tls = tls::fingerprint(new.first()).expect("is a certificate");
+    for is_known in [false, true] {
+        run_blocking(client.call_once(signature_request(1), CallClass::Heavy)).expect_err("is down");
+        assert_eq!(trust.accepts(&[new.first()]), is_known);
+    }
+}
+
+#[test]
 fn forged_older_and_invalid_topologies_are_ignored() {
     let attacks: [fn(&mut FakeGroup); 4] = [
-        |group| group.authority_key = rcgen::KeyPair::generate().expect("generates").serialize_der(),
+        |group| group.signer = new_signer(),
         |group| group.topology.version.index = LogIndex(9),
         |group| group.topology.version.epoch = ClusterEpoch(0),
         |group| group.topology.members.clear(),

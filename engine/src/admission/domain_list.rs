@@ -1,0 +1,116 @@
+//! The cloning domains of one member: the one in its configuration, and those of `keyraft domain add`.
+
+use super::domain::Domain;
+use keyraft_core::domain::DomainId;
+use keyraft_core::limits::DOMAINS_MAX;
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+/// Why a member's domains cannot be changed.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+pub enum DomainListError {
+    /// There are [`DOMAINS_MAX`] already.
+    #[error("this member has {DOMAINS_MAX} cloning domains already: remove one with 'keyraft domain remove'")]
+    Full,
+    /// The name is used.
+    #[error("this member has the cloning domain '{0}' with another secret: remove it, or use another name")]
+    OtherSecret(String),
+    /// The domain is the configured one.
+    #[error(
+        "the cloning domain '{0}' is the one in this member's configuration, which 'keyraft recover' needs: put \
+         another of its domains into the section [domain], and restart the member"
+    )]
+    Configured(String),
+    /// There is no domain with this name.
+    #[error("this member has no cloning domain '{0}': see 'keyraft domain list'")]
+    NotFound(String),
+}
+
+/// One to [`DOMAINS_MAX`] domains with different names.
+#[derive(Clone, Debug)]
+pub struct DomainList {
+    configured: Domain,
+    added: Vec<Domain>,
+}
+
+impl DomainList {
+    /// A list with only the configured domain.
+    pub fn new(configured: Domain) -> Self {
+        Self { configured, added: Vec::new() }
+    }
+
+    /// The domain in the member's configuration.
+    pub fn configured(&self) -> &Domain {
+        &self.configured
+    }
+
+    /// All domains, the configured one first.
+    pub fn iter(&self) -> impl Iterator<Item = &Domain> {
+        std::iter::once(&self.configured).chain(&self.added)
+    }
+
+    /// The domain with this name.
+    pub fn get(&self, name: &str) -> Option<&Domain> {
+        self.iter().find(|domain| domain.name() == name)
+    }
+
+    /// Their public descriptions.
+    pub fn ids(&self) -> Vec<DomainId> {
+        self.iter().map(Domain::id).collect()
+    }
+
+    /// The names and secrets of the added domains, to store them encrypted.
+    pub fn expose_added(&self) -> Vec<(String, Zeroizing<Vec<u8>>)> {
+        self.added.iter().map(|domain| (domain.name().into(), domain.secret.clone())).collect()
+    }
+
+    /// Adds a domain, unless the list has it.
+    pub fn add(&mut self, domain: Domain) -> Result<(), DomainListError> {
+        match self.get(domain.name()) {
+            Some(known) if bool::from(known.secret.as_slice().ct_eq(&domain.secret)) => {}
+            Some(_) => return Err(DomainListError::OtherSecret(domain.name().into())),
+            None if self.iter().count() >= DOMAINS_MAX => return Err(DomainListError::Full),
+            None => self.added.push(domain),
+        }
+        Ok(())
+    }
+
+    /// Removes an added domain.
+    pub fn remove(&mut self, name: &str) -> Result<(), DomainListError> {
+        if name == self.configured.name() {
+            return Err(DomainListError::Configured(name.into()));
+        }
+        let position = self.added.iter().position(|domain| domain.name() == name);
+        self.added.remove(position.ok_or_else(|| DomainListError::NotFound(name.into()))?);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn domain(name: &str, secret: u8) -> Domain {
+        Domain::new(name, vec![secret; 16].into()).expect("is valid")
+    }
+
+    #[test]
+    fn member_has_one_to_three_domains() {
+        let mut list = DomainList::new(domain("a", 1));
+        for name in ["b", "c", "c", "a"] {
+            assert_eq!(list.add(domain(name, 1)), Ok(()));
+        }
+        assert_eq!(list.add(domain("d", 1)), Err(DomainListError::Full));
+        assert_eq!(list.add(domain("b", 2)), Err(DomainListError::OtherSecret("b".into())));
+        assert_eq!(list.remove("a"), Err(DomainListError::Configured("a".into())));
+        assert_eq!(list.remove("b"), Ok(()));
+        assert_eq!(list.remove("b"), Err(DomainListError::NotFound("b".into())));
+        assert_eq!(list.iter().map(Domain::name).collect::<Vec<_>>(), ["a", "c"]);
+    }
+
+    #[test]
+    fn same_name_with_another_secret_is_another_domain() {
+        assert_eq!(domain("a", 1).id(), domain("a", 1).id());
+        assert_ne!(domain("a", 1).id(), domain("a", 2).id());
+    }
+}

@@ -1,0 +1,35 @@
+//! Commands for cloning domains.
+
+use crate::cli::DomainCommand;
+use crate::exit::CommandError;
+use crate::member_client::{MemberClient, request, status, unexpected_answer};
+use crate::output::{self, CommandOutput};
+use crate::secret::{SecretPurpose, SecretSource};
+use keyraft_protocol::{Answer, ClientRequest, DomainChange, SecretBytes};
+use std::time::Duration;
+
+pub(super) async fn run(
+    client: &dyn MemberClient,
+    limit: Duration,
+    command: &DomainCommand,
+) -> Result<CommandOutput, CommandError> {
+    let (change, text) = match command {
+        DomainCommand::List => return Ok(output::domains(&status(client, limit).await?)),
+        DomainCommand::Add { name, secret_file } => {
+            let secret = SecretSource::File(secret_file.clone()).read(SecretPurpose::AddedDomainSecret)?;
+            let secret = SecretBytes(secret.as_bytes().to_vec().into());
+            (
+                DomainChange::Add { name: name.clone(), secret },
+                format!("this member has the cloning domain {name}"),
+            )
+        }
+        DomainCommand::Remove { name } => (
+            DomainChange::Remove(name.clone()),
+            format!("the cloning domain {name} was removed from this member"),
+        ),
+    };
+    match request(client, limit, ClientRequest::ChangeDomain(change)).await? {
+        Answer::Findings(warnings) => Ok(CommandOutput::done(text).with_warnings(&warnings)),
+        other => Err(unexpected_answer(&other)),
+    }
+}
