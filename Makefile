@@ -84,6 +84,7 @@ soak: deps-test
 	KEYRAFT_ON_DEMAND_KEYS=100000 cargo test --package keyraft-tests --test group -- on_demand:: --nocapture
 	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture
 	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
+	KEYRAFT_PIN_STORM_GUESSES=30 cargo test --package keyraft-tests --test group pin_storm -- --nocapture
 	KEYRAFT_MEMBERS=32 cargo test --package keyraft-tests --test engine of_nine_members -- --nocapture
 
 bench: deps-bench bench-addresses

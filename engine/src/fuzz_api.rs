@@ -43,8 +43,8 @@ pub fn tag(id: &[u8]) -> bool {
 }
 
 /// The hash of a PIN as stored in the group's state: whether it would be computed at all.
-pub fn pin_hash(text: &str) -> bool {
-    pin::parse(text).is_some()
+pub fn pin_hash(bytes: &[u8]) -> bool {
+    pin::PinVerifier::decode(bytes).is_some()
 }
 
 /// The list of changes to a member's own slot.

@@ -10,7 +10,8 @@ mod keys; // `key`
 mod member_roles; // roles and recovery of members
 mod operators; // `operator` and `settings`
 mod pins; // applications and their PINs
-mod smk; // `smk`
+mod quotas;
+mod smk; // `smk` // quotas of clients
 
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
@@ -26,6 +27,7 @@ pub use keys::{
 };
 pub use operators::{OperatorCommand, SettingsCommand};
 pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
+pub use quotas::{QuotaCommand, QuotaTarget};
 pub use smk::SmkCommand;
 
 use crate::exit::Exit;
@@ -324,7 +326,7 @@ pub enum Options {
     /// (keys that members in FIPS mode may not hold), service_mode
     /// balanced|active-passive|distributed (applications select members, only the primary serves, or members
     /// distribute calls), distribution source|fewest-connections|round-robin, session_pickup true|false,
-    /// smk_rotation off or an interval such as 90d
+    /// login_for_changes required|optional, smk_rotation off or an interval such as 90d
     Set {
         /// Name of the option
         name: String,

@@ -95,6 +95,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Certified { .. } => "a certificate",
         Answer::Clients(_) => "clients",
         Answer::Settings(_) => "settings",
+        Answer::Quotas(_) => "quotas",
         Answer::Operators(_) => "operators",
         Answer::Synchronized { .. } => "a comparison",
         Answer::Callers(_) => "callers",

@@ -6,6 +6,7 @@ mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
+mod quotas; // quotas of clients
 mod smk; // `smk status`
 mod status; // `status`
 
@@ -15,6 +16,7 @@ pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;
 pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
+pub use quotas::quotas;
 pub use smk::smk;
 pub use status::status;
 
@@ -98,16 +100,24 @@ pub fn client_config(sockets: &[PathBuf]) -> CommandOutput {
 /// `client list`.
 pub fn clients(clients: &[ClientRow]) -> CommandOutput {
     let rows = clients.iter().map(|row| {
-        vec![row.name.to_string(), row.host_config.clone().map_or("-".into(), String::from), hex(&row.tls.0)]
+        vec![
+            row.name.to_string(),
+            row.host_config.clone().map_or("-".into(), String::from),
+            row.login.to_string(),
+            hex(&row.tls.0),
+        ]
     });
     let json: Vec<Value> = clients
         .iter()
-        .map(|row| json!({"client": row.name, "host_config": row.host_config, "key": hex(&row.tls.0)}))
+        .map(|row| {
+            let (login, key) = (row.login.to_string(), hex(&row.tls.0));
+            json!({"client": row.name, "host_config": row.host_config, "login": login, "key": key})
+        })
         .collect();
     let text = if clients.is_empty() {
         "no client has a certificate: 'keyraft client add' creates one".into()
     } else {
-        table(&["CLIENT", "HOST CONFIG", "KEY (SHA-256)"], rows)
+        table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY (SHA-256)"], rows)
     };
     CommandOutput { text, json: json!({"clients": json}) }
 }

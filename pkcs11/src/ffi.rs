@@ -113,8 +113,8 @@ unsafe fn optional_bytes<'a>(pointer: *const CK_BYTE, length: CK_ULONG) -> Resul
 }
 
 /// A caller's PIN. NULL means that the PIN is entered at the token, which requires
-/// CKF_PROTECTED_AUTHENTICATION_PATH (PKCS#11 v3.1 section 5.6.8). The tokens of this module do not support
-/// that.
+/// CKF_PROTECTED_AUTHENTICATION_PATH (PKCS#11 v3.1 section 5.6.8). The tokens of this module support that
+/// only for logins.
 ///
 /// # Safety
 /// Like [`bytes`].
@@ -797,7 +797,7 @@ functions! {
         C_SetOperationState(session: Session, state: Bytes, encryption: ObjectHandle,
             authentication: ObjectHandle) =>
             digest::restore_state(session, state, [encryption, authentication]);
-        C_Login(module: Module, session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: Pin) =>
+        C_Login(module: Module, session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: Option<Bytes>) =>
             module.login(session, user, pin);
         C_Logout(session: Session) => session.slot.logout();
 
@@ -902,8 +902,8 @@ functions! {
             flags: CK_FLAGS) =>
             find_interface(name, version, flags);
         // A group has one user and one security officer, without names.
-        C_LoginUser(module: Module, session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: Pin, _name: BytePtr,
-            name_length: CK_ULONG) =>
+        C_LoginUser(module: Module, session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: Option<Bytes>,
+            _name: BytePtr, name_length: CK_ULONG) =>
             if name_length == 0 { module.login(session, user, pin) } else { Err(Rv(CKR_USER_TYPE_INVALID)) };
         C_SessionCancel(session: Session, flags: CK_FLAGS) => module::cancel_all(session, flags);
 

@@ -7,12 +7,14 @@ use crate::slot::Slot;
 use cryptoki_sys::{
     CK_EFFECTIVELY_INFINITE, CK_INFO, CK_MECHANISM_INFO, CK_MECHANISM_TYPE, CK_SESSION_INFO, CK_SLOT_ID,
     CK_SLOT_INFO, CK_TOKEN_INFO, CK_ULONG, CK_UNAVAILABLE_INFORMATION, CK_UTF8CHAR, CK_VERSION,
-    CKF_DUAL_CRYPTO_OPERATIONS, CKF_LOGIN_REQUIRED, CKF_REMOVABLE_DEVICE, CKF_RNG, CKF_RW_SESSION,
-    CKF_SERIAL_SESSION, CKF_SO_PIN_COUNT_LOW, CKF_SO_PIN_FINAL_TRY, CKF_SO_PIN_LOCKED, CKF_TOKEN_INITIALIZED,
-    CKF_TOKEN_PRESENT, CKF_USER_PIN_COUNT_LOW, CKF_USER_PIN_FINAL_TRY, CKF_USER_PIN_INITIALIZED,
-    CKF_USER_PIN_LOCKED, CKR_MECHANISM_INVALID,
+    CKF_DUAL_CRYPTO_OPERATIONS, CKF_LOGIN_REQUIRED, CKF_PROTECTED_AUTHENTICATION_PATH, CKF_REMOVABLE_DEVICE,
+    CKF_RNG, CKF_RW_SESSION, CKF_SERIAL_SESSION, CKF_SO_PIN_COUNT_LOW, CKF_SO_PIN_FINAL_TRY,
+    CKF_SO_PIN_LOCKED, CKF_TOKEN_INITIALIZED, CKF_TOKEN_PRESENT, CKF_USER_PIN_COUNT_LOW,
+    CKF_USER_PIN_FINAL_TRY, CKF_USER_PIN_INITIALIZED, CKF_USER_PIN_LOCKED, CKR_MECHANISM_INVALID,
 };
+use keyraft_client::domain::LoginMethod;
 use keyraft_client::limits;
+use keyraft_client::protocol::PinState;
 
 /// Text padded with spaces, truncated between two characters if necessary.
 fn padded<const N: usize>(text: &str) -> [CK_UTF8CHAR; N] {
@@ -58,7 +60,11 @@ pub(crate) fn token(module: &Module, id: CK_SLOT_ID) -> Result<CK_TOKEN_INFO> {
     slot.check_present()?;
     let group_info = slot.refresh_group_info()?;
     let (user, so) = (group_info.info.user_pin, group_info.info.so_pin);
+    let by_certificate = group_info.info.login == LoginMethod::Certificate;
+    // Programs do not try to log in while the PIN is missing or locked.
+    let user = if by_certificate { PinState { set: true, tries: 0, ..user } } else { user };
     let flags = [
+        (by_certificate, CKF_PROTECTED_AUTHENTICATION_PATH),
         (user.set, CKF_USER_PIN_INITIALIZED),
         (user.tries > 0, CKF_USER_PIN_COUNT_LOW),
         (user.tries + 1 == user.tries_max, CKF_USER_PIN_FINAL_TRY),

@@ -110,6 +110,7 @@ mod tests {
             applied: LogIndex(1),
             mechanisms: Vec::new(),
             fences: false,
+            login: keyraft_client::domain::LoginMethod::Pin,
             user_pin: pin,
             so_pin: pin,
             member: member.map(|(id, name)| (MemberId(id), name.into())),

@@ -146,8 +146,13 @@ impl Module {
     }
 
     /// C_Login.
-    pub fn login(&self, session: u64, user: u64, pin: &[u8]) -> Result<()> {
+    pub fn login(&self, session: u64, user: u64, pin: Option<&[u8]>) -> Result<()> {
         let session = self.session(session)?;
+        let pin: &[u8] = match pin {
+            Some(pin) => pin,
+            None if user != CKU_SO && session.slot.may_log_in_without_pin() => &[],
+            None => return Err(Rv(cryptoki_sys::CKR_ARGUMENTS_BAD)),
+        };
         let role = match user {
             CKU_USER => Role::User,
             CKU_SO => Role::SecurityOfficer,

@@ -26,6 +26,8 @@ mod invalid_input; // invalid input
 mod isolation; // members without a quorum
 #[path = "group/key_adoption.rs"]
 mod key_adoption; // keys that a token already holds
+#[path = "group/limits.rs"]
+mod limits; // quotas, and attacks on logins
 #[path = "group/listener.rs"]
 mod listener; // detecting two holders of an address
 #[path = "group/load_balancer.rs"]

@@ -251,6 +251,16 @@ events! {
     DomainsChanged = "2111";
     /// The added cloning domains were lost with the member's previous token.
     DomainsLost = "2112";
+
+    // 25: logins and quotas
+    /// A client that is not logged in tried to change token objects.
+    ChangeWithoutLogin = "2501";
+    /// A client has reached one of its quotas.
+    QuotaReached = "2502";
+    /// A client sent a login ticket that does not prove the PIN.
+    TicketNotVerified = "2503";
+    /// The hash of a PIN is still encrypted with an older envelope key.
+    PinNotReencrypted = "2504";
 }
 
 #[cfg(test)]

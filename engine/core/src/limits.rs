@@ -76,6 +76,16 @@ pub const ATTRIBUTES_MAX: usize = 128;
 pub const OBJECTS_MAX: usize = 250_000;
 /// Total length of all attribute values of all objects in a group, bytes.
 pub const OBJECTS_MAX_BYTES: usize = 1024 * 1024 * 1024;
+/// The initial quota of objects. One client cannot fill the group.
+pub const QUOTA_OBJECTS_DEFAULT: u64 = 200_000;
+/// The initial quota of bytes.
+pub const QUOTA_DEFAULT_BYTES: u64 = 800 * 1024 * 1024;
+/// Clients that have quotas of their own.
+pub const QUOTA_CLIENTS_MAX: usize = 4096;
+/// A client that was idle may make the calls of this time at once.
+pub const QUOTA_BURST: Duration = Duration::from_secs(1);
+/// How long a call over its client's quota is delayed at most: half of an attempt.
+pub const QUOTA_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Length of a wrapped key, bytes (an RSA-4096 private key takes 2,384).
 pub const WRAPPED_KEY_MAX_BYTES: usize = 16 * 1024;
 /// Length of an envelope, bytes.

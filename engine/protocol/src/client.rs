@@ -346,6 +346,8 @@ pub enum Answer {
     Backup(BackupAnswer),
     /// The answer to KeyAdoption.
     KeyAdoption(KeyAdoptionAnswer),
+    /// The answer to [`ManagementRequest::Quotas`].
+    Quotas(Vec<super::management::QuotaRow>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -30,7 +30,7 @@ pub use client::{
 pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
-pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember};
+pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, QuotaRow};
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
@@ -41,8 +41,8 @@ pub use service::{
     Callers, ClientProcesses, ElectionRank, SeenProcesses, ServiceState, SourceBatch, SourceEntry,
 };
 pub use slot::{
-    Change, CreateMethod, CreatedObject, KeyRef, OperatorCall, Persistence, PinMark, PinState, Principal,
-    Role, Sealed, SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
+    Change, CreateMethod, CreatedObject, KeyRef, OperatorCall, Persistence, PinMark, PinProof, PinState,
+    Principal, Role, Sealed, SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,

@@ -3,7 +3,8 @@
 use super::failure::{ApiError, FailureKind, InDoubt};
 use super::slot::Change;
 use keyraft_core::domain::{
-    ApplicationName, Fingerprint, GroupId, HostConfig, ManagementChange, MemberId, Name, Options, Server,
+    ApplicationName, Fingerprint, GroupId, HostConfig, LoginMethod, ManagementChange, MemberId, Name,
+    Options, Principal, QuotaUsage, Resource, Server,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,6 +30,8 @@ pub enum ManagementRequest {
     },
     /// The operators that have a certificate, at the read index.
     Operators,
+    /// The quotas and the usage of clients, at the read index.
+    Quotas,
 }
 
 impl ManagementRequest {
@@ -37,7 +40,7 @@ impl ManagementRequest {
         match self {
             Self::Change { .. } => InDoubt::Modification,
             Self::AddOperator { .. } => InDoubt::Creation,
-            Self::Settings | Self::Operators => InDoubt::Nothing,
+            Self::Settings | Self::Operators | Self::Quotas => InDoubt::Nothing,
         }
     }
 
@@ -46,7 +49,7 @@ impl ManagementRequest {
         match self {
             Self::Change { change, .. } => Some(change.label()),
             Self::AddOperator { .. } => Some("operator add"),
-            Self::Settings | Self::Operators => None,
+            Self::Settings | Self::Operators | Self::Quotas => None,
         }
     }
 }
@@ -60,6 +63,17 @@ pub struct ClientRow {
     pub tls: Fingerprint,
     /// The host configuration that it is bound to.
     pub host_config: Option<Name>,
+    /// How it logs in.
+    pub login: LoginMethod,
+}
+
+/// A row of `client quota list`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaRow {
+    /// The client with what it owns, or None for the defaults.
+    pub client: Option<(Principal, QuotaUsage)>,
+    /// The quotas that apply.
+    pub quotas: BTreeMap<Resource, u64>,
 }
 
 /// The options and host configurations of a group at one log index.

@@ -7,8 +7,9 @@ use super::secret_bytes::SecretBytes;
 use super::topology::TopologyHint;
 use cryptoki_sys::{CKF_DERIVE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
-    AttributeRecord, Attributes, ClientId, ClusterEpoch, Envelope, Generation, GroupId, LogIndex, Mechanism,
-    MechanismInfo, MemberId, ObjectId, RequestId, ServiceMode, SessionObjectId, UseKind,
+    AttributeRecord, Attributes, ClientId, ClusterEpoch, Envelope, Generation, GroupId, LogIndex,
+    LoginMethod, Mechanism, MechanismInfo, MemberId, ObjectId, RequestId, ServiceMode, SessionObjectId,
+    UseKind,
 };
 pub use keyraft_core::domain::{Principal, Role};
 use keyraft_core::limits;
@@ -76,6 +77,11 @@ impl SlotCall {
         self.time_left_ms = time_left_ms(left);
     }
 
+    /// The client whose quotas the objects of this call count against. Operators have no quotas.
+    pub fn owner(&self) -> Option<&Principal> {
+        (!self.who.is_operator()).then_some(&self.who)
+    }
+
     /// True if an application uses a key of the group or of its session, or creates a session object: the work
     /// that the service mode assigns to members.
     pub fn is_use_by_application(&self) -> bool {
@@ -127,16 +133,24 @@ pub(super) fn time_left_ms(left: Duration) -> u32 {
 /// Identifies the PIN of a login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinMark {
-    /// The cluster epoch of the version.
+    /// The cluster epoch of the version. In another one, the same version may be a different PIN.
     pub epoch: ClusterEpoch,
     /// Increases whenever the PIN is changed.
     pub version: u32,
-    /// Half of the SHA-256 of the PIN's salted hash. In another cluster epoch, the same version may be a
-    /// different PIN.
-    pub digest: [u8; 16],
 }
 
-/// Proof of a login, which all members accept until the PIN is changed. Only members can create it.
+/// Shows that the holder of a ticket has presented the PIN.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinProof {
+    /// The PIN.
+    pub mark: PinMark,
+    /// The key that is derived from the PIN, masked for this ticket only.
+    pub masked_key: [u8; 32],
+    /// HMAC-SHA256 over the ticket with the ticket key, for members that do not know this PIN yet.
+    pub mac: [u8; 32],
+}
+
+/// Proof of a login, which all members accept until the PIN or the client's login method is changed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     /// The application.
@@ -145,10 +159,8 @@ pub struct Ticket {
     pub who: Principal,
     /// The role.
     pub role: Role,
-    /// The PIN of the role. Changing the PIN invalidates the ticket.
-    pub pin: PinMark,
-    /// HMAC-SHA256 over the fields above, with a key that members derive from the envelope key.
-    pub mac: [u8; 32],
+    /// None for a login by certificate, which the connection proves.
+    pub pin: Option<PinProof>,
 }
 
 /// Without the fields that would allow somebody to use the ticket.
@@ -523,6 +535,8 @@ pub struct SlotInfo {
     pub mechanisms: Vec<MechanismInfo>,
     /// True if members without a quorum do not answer (`isolated_service = fence`).
     pub fences: bool,
+    /// How the calling client logs in as the user.
+    pub login: LoginMethod,
     /// The state of the user's PIN.
     pub user_pin: PinState,
     /// The state of the security officer's PIN.

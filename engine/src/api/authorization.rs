@@ -49,7 +49,7 @@ pub(super) fn authorize_application(
 ) -> Result<ClientRequest, ApiError> {
     match request {
         ClientRequest::Slot(mut call) => {
-            call.who = Principal(format!("client:{name}"));
+            call.who = Principal::of_application(name);
             Ok(ClientRequest::Slot(call))
         }
         ClientRequest::Status => Ok(ClientRequest::Status),

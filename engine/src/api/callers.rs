@@ -31,7 +31,7 @@ impl Core {
         let access = self.state.read(|state| state.access().clone());
         let (mut clients, mut host_configs) = (Vec::new(), BTreeMap::new());
         for (client, processes) in counts {
-            let application = client.0.strip_prefix("client:").and_then(|name| name.parse().ok());
+            let application = client.application();
             let host_config = application.and_then(|name| access.binding(&name).cloned());
             if let Some(name) = &host_config
                 && let Some(config) = access.host_config(name)

@@ -7,7 +7,7 @@ use super::{Core, consensus_failure, failpoints};
 use crate::envelope;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, WeakKeys, fips,
+    ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, Principal, WeakKeys, fips,
 };
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
@@ -36,18 +36,21 @@ impl Core {
     }
 
     /// Creates and replicates objects. If the SMK generation changes in the meantime, the objects are
-    /// generated and wrapped again. Nothing is proposed after `until`.
+    /// generated and wrapped again. Nothing is proposed after `until`. They count against the quotas of `owner`.
     pub(super) async fn create_and_replicate(
         &self,
         context: RequestContext,
         source: &ObjectSource,
+        owner: Option<&Principal>,
         until: Instant,
     ) -> Result<Vec<ObjectId>, ApiError> {
         for _ in 0..limits::STALE_GENERATION_TRIES {
             if let Some(state) = self.repeated(&context)? {
                 return self.created(self.wait_finished(context.id, state).await?);
             }
-            let objects = self.run_until(until, Box::pin(self.new_objects(source))).await?;
+            self.check_object_quota(owner, source.count())?;
+            let mut objects = self.run_until(until, Box::pin(self.new_objects(source))).await?;
+            self.assign_owner(&mut objects, owner)?;
             let put = Command::CreateObjects { request: context, objects };
             let (_, outcome) = self.consensus.propose(put).await.map_err(|e| consensus_failure(&e))?;
             failpoints::point("create.committed").await;
@@ -167,7 +170,7 @@ impl Core {
         let excluded = if class.is_resident() { excluded.clone() } else { BTreeMap::new() };
         let not_approved =
             body.record.algorithm.filter(|key| class.is_resident() && !fips::is_approved_key(*key));
-        Ok(NewObject { content, class, not_approved, envelope, excluded })
+        Ok(NewObject { content, class, not_approved, envelope, excluded, owner: None })
     }
 
     /// Returns object ids from this primary's block, and reserves a new block if necessary. Gaps are

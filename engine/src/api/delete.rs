@@ -1,7 +1,7 @@
 //! Common code of all changes: waiting until a request is finalized, and deletion.
 
 use super::{Core, consensus_failure, failpoints};
-use cryptoki_sys::{CKR_PIN_LOCKED, CKR_USER_PIN_NOT_INITIALIZED};
+use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_PIN_LOCKED, CKR_USER_PIN_NOT_INITIALIZED};
 use keyraft_core::domain::{ObjectId, RequestId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
@@ -118,6 +118,7 @@ pub(super) fn rejection_failure(rejection: &Rejection) -> ApiError {
         Rejection::Expired | Rejection::ParametersDiffer => FailureKind::Expired,
         Rejection::TooManyRequests | Rejection::PinChanged(_) => FailureKind::Busy,
         Rejection::StaleGeneration(_) | Rejection::RecipientChanged(_) => FailureKind::Busy,
+        Rejection::Quota(_) => FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY },
         Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },
         Rejection::PinNotSet(_) => FailureKind::Pkcs11 { code: CKR_USER_PIN_NOT_INITIALIZED },
         _ => FailureKind::Refused,

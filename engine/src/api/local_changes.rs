@@ -221,7 +221,7 @@ impl Core {
             .map_err(|error| bad_request(format!("the object is not one of this group's: {error}")))?;
         let generation = content.wrapped.is_some().then_some(name.generation);
         let source = ObjectSource::Record { generation, content: Box::new(content) };
-        self.create_and_replicate(context, &source, until).await?;
+        self.create_and_replicate(context, &source, None, until).await?;
         Ok(Answer::Done)
     }
 

@@ -72,6 +72,7 @@ impl Core {
                 info!(code = Event::ClientCertified.code(), %name, "an operator has a certificate");
                 Ok(certified)
             }
+            ManagementRequest::Quotas => self.list_quotas().await,
             ManagementRequest::Operators => {
                 self.wait_read_index_with_retry().await?;
                 Ok(Answer::Operators(self.state.read(|state| {
@@ -106,6 +107,7 @@ impl Core {
                 name: name.clone(),
                 tls,
                 host_config: state.access().binding(name).cloned(),
+                login: state.access().login_method(&Principal::of_application(name)),
             });
             rows.collect()
         })))

@@ -6,6 +6,7 @@ mod admin; // requests of operators
 mod admission; // admits new members
 mod authorization; // what each kind of client may do
 mod backup; // sends backups
+mod call_rates; // the calls per second of each client (pure)
 mod callers; // counts the processes that members serve
 mod certificates; // rotates the CA, and renews certificates
 mod create; // creates objects
@@ -33,6 +34,7 @@ mod operation_log; // records the requests of clients
 mod operator_calls; // calls of operators to the virtual slot
 mod peer_rosters; // recognizes members that joined while this one was away
 mod primary; // the tasks of the primary
+mod quotas; // enforces the quotas of clients
 mod read; // lists and reads objects
 mod rejoin; // decides when members are readmitted to the in-sync set (pure)
 mod relay; // one attempt of a relayed call
@@ -59,6 +61,7 @@ pub use operation_log::OperationLog;
 pub(crate) use peer_rosters::roster_of;
 pub use peer_rosters::{PeerRosters, update_peer_rosters};
 pub use primary::run_primary;
+pub use quotas::ClientLimiter;
 pub use rotation::run_rotation;
 pub use session_pickup::maintain_process_tables;
 pub use slot::Logins;
@@ -131,6 +134,8 @@ pub struct Core {
     pub addresses: Addresses,
     /// Logins in progress.
     pub logins: Logins,
+    /// The call rates of clients.
+    pub client_limiter: ClientLimiter,
     /// This member's fitness to lead.
     pub node_health: NodeHealth,
     /// Metrics and the history of operations.
@@ -234,7 +239,10 @@ impl Service {
         self.0.execute_and_record(client, request).await
     }
 
-    async fn respond(self, connection: ConnectionId, caller: Caller, request: Request) -> Response {
+    async fn respond(self, connection: ConnectionId, caller: Caller, mut request: Request) -> Response {
+        if let Err(failure) = self.0.limit_call_rate(&caller, &mut request).await {
+            return Response::Failed(failure);
+        }
         let response = match (caller, request) {
             // A recovering member may only ask for its readmission. The transport enforces this.
             (Caller::Member(from) | Caller::Recovering(from), Request::Member(request)) => {
@@ -243,7 +251,7 @@ impl Service {
             (Caller::Application(name), Request::Client(request)) => {
                 match authorize_application(&name, request) {
                     Ok(request) => {
-                        let client = Principal(format!("client:{name}"));
+                        let client = Principal::of_application(&name);
                         let response = self.0.execute_and_record(client, request).await;
                         let response = response.map(|answer| self.0.with_topology_hint(answer));
                         response.map(|answer| Response::Client(without_operator_data(answer)))
@@ -292,6 +300,10 @@ impl Handler for Service {
             (_, request) => return Err(Box::new(request)),
         };
         call.who = local_user(uid);
+        // A call with a quota may have to wait.
+        if self.0.call_quota(&call.who).is_some() {
+            return Err(Box::new(Request::Client(ClientRequest::Slot(call))));
+        }
         let running = self.0.start_operation(operation_log::slot_call_info(&call));
         match self.0.try_slot_call_inline(&call) {
             Some(answer) => {
@@ -312,6 +324,10 @@ impl Handler for Service {
 
     fn admits(&self, bearer: &CertSubject) -> bool {
         self.0.is_listed(bearer)
+    }
+
+    fn connection_quota(&self, caller: &Caller) -> Option<usize> {
+        self.0.connection_quota(caller)
     }
 
     fn expects_joiners(&self) -> bool {

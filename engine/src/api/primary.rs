@@ -6,6 +6,7 @@ use super::leader_transfer::{fast_election_loop, leader_transfer_loop};
 use super::lease_task::{lease_loop, persist_fence_loop};
 use super::member_reports::MemberReports;
 use super::node_health::node_health_loop;
+use super::slot::reencrypt_pins_loop;
 use super::{Core, failpoints};
 use crate::leadership::{ClusterView, Step, next_step};
 use crate::raft::ConsensusError;
@@ -31,6 +32,7 @@ pub async fn run_primary(core: Arc<Core>, stop: watch::Receiver<bool>) {
     loops.spawn(node_health_loop(core.clone(), stop.clone()));
     loops.spawn(leader_transfer_loop(core.clone(), stop.clone()));
     loops.spawn(fast_election_loop(core.clone(), stop.clone()));
+    loops.spawn(reencrypt_pins_loop(core.clone(), stop.clone()));
     loops.spawn(confirm_loop(core.clone(), stop.clone()));
     loops.spawn(super::certificates::certificate_loop(core.clone(), stop.clone()));
     loops.spawn(lease_loop(core.clone(), stop.clone()));

@@ -7,9 +7,10 @@ use super::{
 };
 use crate::addresses::NoAddressHost;
 use crate::api::{
-    Addresses, Admission, Core, Distributor, DomainStore, Joins, LocalObjects, Logins, NodeHealth,
-    OperationLog, PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members, hold_addresses,
-    maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby, update_peer_rosters,
+    Addresses, Admission, ClientLimiter, Core, Distributor, DomainStore, Joins, LocalObjects, Logins,
+    NodeHealth, OperationLog, PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members,
+    hold_addresses, maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby,
+    update_peer_rosters,
 };
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
@@ -267,6 +268,7 @@ impl Engine {
             backups: Arc::default(),
             addresses: Addresses::default(),
             logins: Logins::default(),
+            client_limiter: ClientLimiter::default(),
             node_health: NodeHealth::new(dir, interfaces, clock.now()),
             telemetry: OperationLog::new(clock.unix()),
             shared_socket: (!config.socket_users.is_empty()).then(|| config.socket.clone()),

@@ -6,7 +6,7 @@ use crate::api::authority_context;
 use crate::envelope::{EnvelopeKey, seal_bytes, tags};
 use crate::raft::{Consensus, ConsensusError, LinkFailure, RaftTransport};
 use crate::transport::pki;
-use crate::virtual_slot::pin;
+use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, MemberId, Options, RecoveryCopy, Role};
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
@@ -64,12 +64,13 @@ impl RaftTransport for NoPeers {
 const FIRST_GENERATION: Generation = Generation(1);
 
 /// The commands that set the given PINs.
-fn pin_commands(group: &InitGroup) -> Result<Vec<Command>, StartError> {
+fn pin_commands(group: &InitGroup, key: &EnvelopeKey) -> Result<Vec<Command>, StartError> {
     let pins = [(Role::User, &group.user_pin), (Role::SecurityOfficer, &group.so_pin)];
     let configured = pins.into_iter().filter_map(|(role, pin)| Some((role, pin.as_ref()?)));
     configured
         .map(|(role, pin)| {
-            let hash = Some(pin::hash(pin, random()?)?);
+            let hash =
+                Some(PinVerifier::new(pin, random()?)?.seal((FIRST_GENERATION, key), role, random()?)?);
             Ok(Command::SetPin { role, hash, follows: 0, by: None })
         })
         .collect()
@@ -97,14 +98,14 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     store: Arc<dyn Store>,
 ) -> Result<InitReport, StartError> {
     data_dir::check_vacant(&config.dir)?;
-    let pins = pin_commands(&group)?;
+    let envelope_key = EnvelopeKey::from_bytes(random()?);
+    let pins = pin_commands(&group, &envelope_key)?;
     data_dir::prepare(&config.dir)?;
     let id = GroupId(random()?);
     let token = open_token(config.token.clone()).await?;
     token.set_group(id);
     let keys = token.get_or_create_member_keys().await?;
     let smk = token.create_smk(FIRST_GENERATION, group.recovery_key.as_deref()).await?;
-    let envelope_key = EnvelopeKey::from_bytes(random()?);
     let locked_envelope_key = token.encrypt_to_self(envelope_key.expose()).await?;
     let recovery = match (group.recovery_key, smk.recovery) {
         (Some(recipient), Some(smk)) => {

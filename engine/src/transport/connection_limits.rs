@@ -88,8 +88,14 @@ impl ConnectionLimits {
     /// Counts a new connection, if the limits allow it. The error is a message with the limit that was
     /// reached.
     pub(super) fn take(&self, origin: Origin) -> Result<ConnectionSlot, String> {
+        self.take_within(origin, None)
+    }
+
+    /// The same for an origin whose quota may be lower than its share.
+    pub(super) fn take_within(&self, origin: Origin, quota: Option<usize>) -> Result<ConnectionSlot, String> {
         let mut open = self.open.lock();
         let Shares { total, each } = self.shares;
+        let each = quota.map_or(each, |quota| quota.min(each));
         if open.connections.len() >= total {
             return Err(format!("{total} connections are open already: try again later"));
         }

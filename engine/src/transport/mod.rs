@@ -142,6 +142,11 @@ pub trait Handler: Send + Sync + 'static {
     /// loses its connections.
     fn admits(&self, subject: &pki::CertSubject) -> bool;
 
+    /// The number of connections that this caller may have as an application, if it has a quota.
+    fn connection_quota(&self, _caller: &Caller) -> Option<usize> {
+        None
+    }
+
     /// True while an invitation is open, so that callers without a certificate are expected.
     fn expects_joiners(&self) -> bool {
         true

@@ -293,13 +293,14 @@ impl Server {
         origin: &Origin,
         channel: Channel,
     ) -> Result<(Caller, ConnectionSlot), ApiError> {
+        let quota = self.handler.connection_quota(&caller);
         let slot = match &caller {
             Caller::Unproven | Caller::Recovering(_) => {
                 Ok(self.count_unauthenticated(&self.caller_limits.unauthenticated, origin))
             }
             Caller::Member(member) => self.caller_limits.members.take(Origin::Member(*member)),
             Caller::Application(name) => {
-                self.caller_limits.applications.take(Origin::Application(name.clone()))
+                self.caller_limits.applications.take_within(Origin::Application(name.clone()), quota)
             }
             Caller::Operator(operator) => {
                 Ok(self.caller_limits.operators.take_from_oldest(Origin::Operator(operator.name.clone())).0)
@@ -308,7 +309,9 @@ impl Server {
             Caller::Local { uid, .. } if channel != Channel::Slot && is_operator(*uid) => {
                 Ok(self.caller_limits.operators.take_from_oldest(Origin::User(*uid)).0)
             }
-            Caller::Local { uid, .. } => self.caller_limits.applications.take(Origin::User(*uid)),
+            Caller::Local { uid, .. } => {
+                self.caller_limits.applications.take_within(Origin::User(*uid), quota)
+            }
         };
         slot.map(|slot| (caller, slot)).map_err(|why| ApiError::new(FailureKind::Busy, why))
     }

@@ -1,10 +1,17 @@
-//! Hashes and checks PINs with argon2id. A hash is a PHC string, which includes its parameters.
+//! Hashes and checks PINs. argon2id derives a [`PinKey`] from the PIN. Members store only a hash of this key, like
+//! the servers of SCRAM (RFC 5802): they recognize the key, but cannot produce it. The hash and its salt are
+//! encrypted with the envelope key, and encrypted again after a rotation, which does not need the PIN.
 
+use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes, seal_bytes};
 use argon2::{Algorithm, Argon2, Params, Version};
-use data_encoding::BASE64_NOPAD;
-use keyraft_core::limits::{PIN_MAX_BYTES, PIN_MIN_BYTES};
+use hmac::{Hmac, KeyInit, Mac};
+use keyraft_core::codec;
+use keyraft_core::domain::{Generation, RequestId, Role};
+use keyraft_core::limits::{PIN_MAX_BYTES, PIN_MIN_BYTES, TEXT_MAX_BYTES};
 use keyraft_protocol::SecretBytes;
-use keyraft_state::PinHash;
+use keyraft_state::{AttemptTag, PinHash};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
@@ -31,6 +38,9 @@ pub enum PinError {
         "the PIN cannot be hashed on this member: free memory, or set the PIN again with 'keyraft pin set'"
     )]
     Hash,
+    /// This member has not received the envelope key of the hash.
+    #[error("this member cannot check PINs and logins until it has the envelope key of {0}")]
+    NoKey(Generation),
 }
 
 /// Checks whether a text is allowed as a new PIN.
@@ -44,86 +54,173 @@ pub fn check_new(pin: &SecretBytes) -> Result<(), PinError> {
     }
 }
 
-/// Hashes a new PIN. `salt` must be fresh and random. Takes tens of milliseconds and 19 MiB of memory.
-pub fn hash(pin: &SecretBytes, salt: [u8; SALT_BYTES]) -> Result<PinHash, PinError> {
-    check_new(pin)?;
-    let out = stretch(pin, &salt, MEMORY_KIB, PASSES)?;
-    let (salt, out) = (BASE64_NOPAD.encode(&salt), BASE64_NOPAD.encode(out.as_slice()));
-    Ok(PinHash(format!("$argon2id$v=19$m={MEMORY_KIB},t={PASSES},p=1${salt}${out}")))
-}
+/// The key that argon2id derives from a PIN. It is never stored.
+pub struct PinKey(Zeroizing<[u8; HASH_BYTES]>);
 
-/// True if the PIN is correct. Takes as long as [`hash`] for every PIN. Only a length that is never allowed
-/// is refused immediately.
-pub fn verify(pin: &SecretBytes, hash: &PinHash) -> Result<bool, PinError> {
-    if !(PIN_MIN_BYTES..=PIN_MAX_BYTES).contains(&pin.0.len()) {
-        return Ok(false);
+impl PinKey {
+    /// Distinguishes the PIN of an attempt from others with the same attempt id. The tag is in the log, so
+    /// guessing the PIN from it must be as hard as guessing it from its hash.
+    pub fn attempt_tag(&self, attempt: RequestId) -> AttemptTag {
+        let id = [attempt.client.born.0, attempt.client.nonce, attempt.sequence].map(u64::to_be_bytes);
+        let mac = hmac(&self.0, &[id.as_flattened()]);
+        std::array::from_fn(|at| mac[at])
     }
-    let (memory, passes, salt, expected) = parse(&hash.0).ok_or(PinError::Hash)?;
-    let out = stretch(pin, &salt, memory, passes)?;
-    Ok(out.as_slice().ct_eq(&expected).into())
 }
 
-fn stretch(
-    pin: &SecretBytes,
-    salt: &[u8],
-    memory: u32,
+/// The decrypted content of a [`PinHash`].
+#[derive(Clone, Serialize, Deserialize)]
+pub struct PinVerifier {
+    memory_kib: u32,
     passes: u32,
-) -> Result<Zeroizing<[u8; HASH_BYTES]>, PinError> {
-    let params = Params::new(memory, passes, 1, Some(HASH_BYTES)).map_err(|_| PinError::Hash)?;
-    let mut out = Zeroizing::new([0; HASH_BYTES]);
-    Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
-        .hash_password_into(&pin.0, salt, out.as_mut_slice())
-        .map_err(|_| PinError::Hash)?;
-    Ok(out)
+    salt: [u8; SALT_BYTES],
+    /// SHA-256 of the [`PinKey`].
+    key_hash: Zeroizing<[u8; HASH_BYTES]>,
 }
 
-/// Memory, passes, salt and hash of a PHC string that [`hash`] created.
-pub(crate) fn parse(text: &str) -> Option<(u32, u32, Vec<u8>, Vec<u8>)> {
-    let mut parts = text.strip_prefix("$argon2id$v=19$m=")?.split('$');
-    let (memory, rest) = parts.next()?.split_once(",t=")?;
-    let passes = rest.strip_suffix(",p=1")?;
-    let salt = BASE64_NOPAD.decode(parts.next()?.as_bytes()).ok()?;
-    let out = BASE64_NOPAD.decode(parts.next()?.as_bytes()).ok()?;
-    let (memory, passes): (u32, u32) = (memory.parse().ok()?, passes.parse().ok()?);
-    let bounded = memory <= MEMORY_KIB * FACTOR_MAX && passes <= PASSES * FACTOR_MAX;
-    (bounded && out.len() == HASH_BYTES && parts.next().is_none()).then_some((memory, passes, salt, out))
+impl PinVerifier {
+    /// Hashes a new PIN. `salt` must be fresh and random.
+    pub fn new(pin: &SecretBytes, salt: [u8; SALT_BYTES]) -> Result<Self, PinError> {
+        check_new(pin)?;
+        let mut new = Self { memory_kib: MEMORY_KIB, passes: PASSES, salt, key_hash: Zeroizing::default() };
+        let key = new.derive_key(pin)?;
+        new.key_hash = Zeroizing::new(Sha256::digest(key.0.as_slice()).into());
+        Ok(new)
+    }
+
+    /// Encrypts it for the replicated state. `nonce` must be fresh and random.
+    pub fn seal(
+        &self,
+        (generation, key): (Generation, &EnvelopeKey),
+        role: Role,
+        nonce: [u8; 12],
+    ) -> Result<PinHash, PinError> {
+        let clear = codec::encode_secret(self).map_err(|_| PinError::Hash)?;
+        let envelope = seal_bytes(key, envelope_context(role), &clear, nonce).map_err(|_| PinError::Hash)?;
+        Ok(PinHash { generation, envelope })
+    }
+
+    /// Decrypts the hash of a role's PIN.
+    pub fn open(keys: &EnvelopeKeys, role: Role, hash: &PinHash) -> Result<Self, PinError> {
+        let key = keys.get(hash.generation).ok_or(PinError::NoKey(hash.generation))?;
+        let clear = open_bytes(&key, envelope_context(role), &hash.envelope).map_err(|_| PinError::Hash)?;
+        Self::decode(&clear).ok_or(PinError::Hash)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let read: Self = codec::decode(bytes, TEXT_MAX_BYTES).ok()?;
+        (read.memory_kib <= MEMORY_KIB * FACTOR_MAX && read.passes <= PASSES * FACTOR_MAX).then_some(read)
+    }
+
+    /// The key of a PIN, which may be wrong. Takes tens of milliseconds and 19 MiB of memory.
+    pub fn derive_key(&self, pin: &SecretBytes) -> Result<PinKey, PinError> {
+        let params =
+            Params::new(self.memory_kib, self.passes, 1, Some(HASH_BYTES)).map_err(|_| PinError::Hash)?;
+        let mut key = Zeroizing::new([0; HASH_BYTES]);
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
+            .hash_password_into(&pin.0, &self.salt, key.as_mut_slice())
+            .map_err(|_| PinError::Hash)?;
+        Ok(PinKey(key))
+    }
+
+    /// True for the key of the correct PIN.
+    pub fn accepts(&self, key: &PinKey) -> bool {
+        Sha256::digest(key.0.as_slice()).as_slice().ct_eq(self.key_hash.as_slice()).into()
+    }
+
+    /// Hides the key, so that only [`Self::unmask`] with the same context recovers it: SCRAM's ClientProof.
+    pub(super) fn mask(&self, key: &PinKey, context: &[&[u8]]) -> [u8; HASH_BYTES] {
+        self.xor_with_mac(&key.0, context)
+    }
+
+    /// The key, if `masked` hides the correct one for this context.
+    pub(super) fn unmask(&self, masked: &[u8; HASH_BYTES], context: &[&[u8]]) -> Option<PinKey> {
+        let key = PinKey(Zeroizing::new(self.xor_with_mac(masked, context)));
+        self.accepts(&key).then_some(key)
+    }
+
+    fn xor_with_mac(&self, bytes: &[u8; HASH_BYTES], context: &[&[u8]]) -> [u8; HASH_BYTES] {
+        let mac = hmac(&self.key_hash, context);
+        std::array::from_fn(|at| bytes[at] ^ mac[at])
+    }
+}
+
+/// The key of a correct PIN, as remembered by the member that checked it. It is masked with the PIN.
+pub struct CachedPin([u8; HASH_BYTES]);
+
+impl CachedPin {
+    const LABEL: &[u8] = b"keyraft cached pin";
+
+    /// Remembers the key of this PIN.
+    pub fn new(verifier: &PinVerifier, key: &PinKey, pin: &SecretBytes) -> Self {
+        Self(verifier.mask(key, &[Self::LABEL, &pin.0]))
+    }
+
+    /// The key, if this is the remembered PIN and it is still correct.
+    pub fn key(&self, verifier: &PinVerifier, pin: &SecretBytes) -> Option<PinKey> {
+        verifier.unmask(&self.0, &[Self::LABEL, &pin.0])
+    }
+}
+
+/// Binds a hash to its role, so that the user's hash cannot replace the security officer's.
+fn envelope_context(role: Role) -> &'static [u8] {
+    match role {
+        Role::User => b"keyraft user pin",
+        Role::SecurityOfficer => b"keyraft so pin",
+    }
+}
+
+fn hmac(key: &[u8; HASH_BYTES], parts: &[&[u8]]) -> Zeroizing<[u8; HASH_BYTES]> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of every length");
+    parts.iter().for_each(|part| mac.update(part));
+    Zeroizing::new(mac.finalize().into_bytes().into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::{ClientId, LogIndex};
 
     fn pin(text: &[u8]) -> SecretBytes {
         SecretBytes(Zeroizing::new(text.to_vec()))
     }
 
+    fn verifier(salt: u8) -> PinVerifier {
+        PinVerifier::new(&pin(b"1234"), [salt; 16]).expect("hashes")
+    }
+
     #[test]
-    fn only_the_correct_pin_matches_its_hash() {
-        let hashed = hash(&pin(b"1234"), [7; 16]).expect("hashes");
-        assert!(
-            hashed.0.starts_with("$argon2id$v=19$m=19456,t=2,p=1$BwcHBwcHBwcHBwcHBwcHBw$"),
-            "{}",
-            hashed.0
-        );
-        assert_eq!(verify(&pin(b"1234"), &hashed), Ok(true));
-        for wrong in [&b"1235"[..], b"", b"12345", &[b'1'; 4000]] {
-            assert_eq!(verify(&pin(wrong), &hashed), Ok(false));
+    fn only_the_correct_pin_matches_its_hash_its_tag_and_the_cache() {
+        let (stored, right) = (verifier(7), pin(b"1234"));
+        let attempt = |sequence| RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence };
+        let key = stored.derive_key(&right).expect("hashes");
+        let cached = CachedPin::new(&stored, &key, &right);
+        assert!(stored.accepts(&key) && cached.key(&stored, &right).is_some());
+        assert!(cached.key(&verifier(8), &right).is_none(), "the PIN was set again");
+        assert!(!stored.accepts(&PinKey(stored.key_hash.clone())), "the stored hash is not the key");
+        assert_ne!(key.attempt_tag(attempt(1)), key.attempt_tag(attempt(2)));
+        for wrong in [&b"1235"[..], b"", b"12345", &[b'1'; 4000]].map(pin) {
+            let other = stored.derive_key(&wrong).expect("hashes");
+            assert!(!stored.accepts(&other) && cached.key(&stored, &wrong).is_none());
+            assert_ne!(other.attempt_tag(attempt(1)), key.attempt_tag(attempt(1)));
         }
     }
 
     #[test]
-    fn pin_hash_with_other_parameters_is_refused() {
-        let salt = BASE64_NOPAD.encode(&[7; 16]);
-        let out = BASE64_NOPAD.encode(&[7; 32]);
-        for bad in [
-            String::new(),
-            format!("$argon2id$v=19$m=99999999,t=2,p=1${salt}${out}"),
-            format!("$argon2id$v=19$m=19456,t=2000,p=1${salt}${out}"),
-            format!("$argon2i$v=19$m=19456,t=2,p=1${salt}${out}"),
-            format!("$argon2id$v=19$m=19456,t=2,p=1${salt}$AAAA"),
-            format!("$argon2id$v=19$m=19456,t=2,p=1${salt}${out}$x"),
-        ] {
-            assert_eq!(verify(&pin(b"1234"), &PinHash(bad)), Err(PinError::Hash));
+    fn pin_hash_needs_its_envelope_key_its_role_and_bounded_parameters() {
+        let good = verifier(7);
+        let open = |verifier: &PinVerifier, key: u8, role| {
+            let hash = verifier.seal((Generation(1), &EnvelopeKey::from_bytes([1; 32])), Role::User, [0; 12]);
+            let keys = EnvelopeKeys::default();
+            keys.insert(Generation(1), EnvelopeKey::from_bytes([key; 32]));
+            PinVerifier::open(&keys, role, &hash.expect("encrypts")).map(|opened| opened.salt)
+        };
+        assert_eq!(open(&good, 1, Role::User), Ok(good.salt));
+        assert_eq!(open(&good, 2, Role::User), Err(PinError::Hash));
+        assert_eq!(open(&good, 1, Role::SecurityOfficer), Err(PinError::Hash));
+        for costly in
+            [PinVerifier { passes: 2000, ..good.clone() }, PinVerifier { memory_kib: u32::MAX, ..good }]
+        {
+            assert_eq!(open(&costly, 1, Role::User), Err(PinError::Hash));
         }
     }
 

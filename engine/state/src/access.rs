@@ -1,9 +1,10 @@
 //! How applications and operators reach the group.
 
 use super::shared;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{
-    ApplicationName, Fingerprint, HostConfig, LogIndex, MemberId, Name, VirtualAddress,
+    ApplicationName, Fingerprint, HostConfig, LogIndex, LoginMethod, MemberId, Name, Principal,
+    VirtualAddress,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,9 @@ pub struct Access {
     /// The host configuration of each application that has one.
     #[serde(deserialize_with = "shared::map")]
     pub(super) bindings: OrdMap<ApplicationName, Name>,
+    /// The applications that log in without a PIN.
+    #[serde(deserialize_with = "shared::set")]
+    pub(super) certificate_logins: OrdSet<Principal>,
     /// The operators on other machines, each with the key of its certificate.
     #[serde(deserialize_with = "shared::map")]
     pub(super) operators: OrdMap<Name, Fingerprint>,
@@ -40,6 +44,11 @@ impl Access {
     /// The applications that are bound, each with its host configuration.
     pub fn bindings(&self) -> impl Iterator<Item = (&ApplicationName, &Name)> {
         self.bindings.iter()
+    }
+
+    /// How a client logs in as the user.
+    pub fn login_method(&self, client: &Principal) -> LoginMethod {
+        if self.certificate_logins.contains(client) { LoginMethod::Certificate } else { LoginMethod::Pin }
     }
 
     /// All operators with their TLS keys, by name.

@@ -47,7 +47,14 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
         Command::Remove { request, objects } => state.delete_objects(index, &request, objects),
         Command::SetOption(option) => state.set_option(index, option),
-        Command::SetPin { role, hash, follows, by } => state.pins.set(role, hash, follows, by),
+        Command::SetPin { role, hash, follows, by } => {
+            hash.iter().try_for_each(|hash| state.check_writable(hash.generation))?;
+            state.pins.set(role, hash, follows, by)
+        }
+        Command::ReencryptPin { role, version, hash } => {
+            state.check_writable(hash.generation)?;
+            state.pins.reencrypt(role, version, hash)
+        }
         Command::CountPinAttempt { who, role, attempt, tag } => {
             state.pins.count_attempt(index, who, role, attempt, tag)
         }

@@ -246,6 +246,15 @@ pub enum Command {
     Rotation(RotationChange),
     /// Replaces the CA by one of the current SMK generation.
     ReplaceAuthority(Authority),
+    /// Stores the hash of a PIN under a newer envelope key. Logins and counters do not change.
+    ReencryptPin {
+        /// The role.
+        role: Role,
+        /// The version of the PIN. Refused if the PIN was changed in the meantime.
+        version: u32,
+        /// The same hash, encrypted again.
+        hash: PinHash,
+    },
 }
 
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
@@ -275,6 +284,7 @@ impl fmt::Display for Command {
             Self::CountPinAttempt { who, role, attempt, .. } => {
                 write!(f, "CountPinAttempt {who} {role} {attempt}")
             }
+            Self::ReencryptPin { role, hash, .. } => write!(f, "ReencryptPin {role} {}", hash.generation),
             Self::ClearPin { who, role } => write!(f, "ClearPin {who} {role}"),
             Self::Replace { request, object } => {
                 write!(f, "Replace {} {}", request.id, object.content)
@@ -351,6 +361,9 @@ pub struct NewObject {
     pub envelope: Envelope,
     /// Members that do not support it (only with `partial_keys = allow`), with the reason.
     pub excluded: BTreeMap<MemberId, Refusal>,
+    /// The client whose quotas it counts against. With None, a new object has no owner, and a new version keeps
+    /// the previous one.
+    pub owner: Option<Principal>,
 }
 
 /// The end of a pending creation or deletion.

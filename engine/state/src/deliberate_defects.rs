@@ -29,6 +29,7 @@ fn create_object(state: &mut State, sequence: u64, object: u64) -> CommandResult
         not_approved: None,
         envelope: envelope(),
         excluded: BTreeMap::new(),
+        owner: None,
     };
     let request = RequestContext { id, watermark: 0, parameters: [0; 16], generation: Generation(1) };
     apply(state, Command::CreateObjects { request, objects: vec![object] })

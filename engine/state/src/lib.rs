@@ -23,6 +23,7 @@ mod objects; // objects
 pub mod pins; // PINs, and counters of wrong ones
 #[cfg(test)]
 mod properties; // properties of all sequences of commands
+mod quotas; // the quotas of clients
 pub mod raft; // openraft's types
 mod rejection; // why a command is rejected
 mod requests; // the results of earlier requests
@@ -43,6 +44,7 @@ pub use command::{
 pub use fencing::Fence;
 pub use management_rejection::ManagementRejection;
 pub use pins::{AttemptTag, Pin, PinHash, Pins};
+pub use quotas::{QuotaExceeded, Quotas};
 pub use rejection::Rejection;
 pub use requests::RequestTable;
 pub use rotation::Rotation;
@@ -198,6 +200,7 @@ pub struct State {
     reserved: OrdMap<MemberId, OrdSet<ObjectId>>,
     requests: RequestTable,
     pins: Pins,
+    quotas: Quotas,
     applications: Applications,
     fence: Option<Fence>,
     access: Access,
@@ -251,6 +254,11 @@ impl State {
     /// The PINs of the virtual token, and the counters of wrong PINs.
     pub fn pins(&self) -> &Pins {
         &self.pins
+    }
+
+    /// The quotas of clients.
+    pub fn quotas(&self) -> &Quotas {
+        &self.quotas
     }
 
     /// The applications that have a certificate.

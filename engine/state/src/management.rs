@@ -7,7 +7,8 @@ use super::apply::Applied;
 use super::{CommandResult, Effects, ManagementRejection, Rejection, RequestContext, RequestState, State};
 use imbl::OrdMap;
 use keyraft_core::domain::{
-    ApplicationName, Fingerprint, HostConfig, HostConfigError, LogIndex, ManagementChange, Name, Server,
+    ApplicationName, Fingerprint, HostConfig, HostConfigError, LogIndex, LoginMethod, ManagementChange, Name,
+    Principal, Server,
 };
 use keyraft_core::limits::{HOST_CONFIGS_MAX, REMOTE_OPERATORS_MAX};
 
@@ -48,6 +49,10 @@ impl State {
 
     pub(super) fn remove_client(&mut self, name: ApplicationName) -> Applied {
         self.applications.remove(name.clone())?;
+        // A later client with this name must not inherit its permissions.
+        let client = Principal::of_application(&name);
+        self.access.certificate_logins.remove(&client);
+        self.quotas.reset(Some(&client));
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
@@ -88,6 +93,16 @@ impl State {
             }
             ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
             ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
+            ManagementChange::SetLogin { client, method } => self.set_login_method(client, method),
+            ManagementChange::SetQuotas { client, quotas } => {
+                self.check_quota_client(client.as_ref())?;
+                self.quotas.set(client, quotas)
+            }
+            ManagementChange::ResetQuotas(client) => {
+                self.check_quota_client(client.as_ref())?;
+                self.quotas.reset(client.as_ref());
+                Ok(())
+            }
             ManagementChange::RemoveOperator(name) => {
                 self.access.operators.remove(&name).ok_or(ManagementRejection::NoSuchOperator(name))?;
                 // The operator may have created an invitation, and could use it to return as a member.
@@ -133,6 +148,26 @@ impl State {
             self.access.bindings.remove(&client);
         }
         Ok(())
+    }
+
+    fn set_login_method(&mut self, name: ApplicationName, method: LoginMethod) -> Result<(), Rejection> {
+        if !self.applications.contains(&name) {
+            return Err(Rejection::NoSuchClient(name));
+        }
+        let client = Principal::of_application(&name);
+        match method {
+            LoginMethod::Certificate => self.access.certificate_logins.insert(client),
+            LoginMethod::Pin => self.access.certificate_logins.remove(&client),
+        };
+        Ok(())
+    }
+
+    /// Refuses an application that does not exist. The group has no list of the users of sockets.
+    fn check_quota_client(&self, client: Option<&Principal>) -> Result<(), Rejection> {
+        match client.and_then(Principal::application) {
+            Some(name) if !self.applications.contains(&name) => Err(Rejection::NoSuchClient(name)),
+            _ => Ok(()),
+        }
     }
 
     fn existing_host_config(&self, name: &Name) -> Result<&HostConfig, ManagementRejection> {

@@ -56,9 +56,11 @@ impl State {
         // A rejected creation is not recorded: the primary corrects it and repeats it with the same request
         // id.
         self.check_new_objects(request, &objects)?;
+        self.quotas.check_objects(&objects)?;
         let ids: Vec<ObjectId> = objects.iter().map(|object| object.content.object).collect();
         let mut contents = Vec::with_capacity(objects.len());
-        for NewObject { content, class, not_approved, envelope, excluded } in objects {
+        for NewObject { content, class, not_approved, envelope, excluded, owner } in objects {
+            self.quotas.count_object(content.object, owner, envelope.sealed.len());
             self.mark_id_used(content.object);
             let mut excluded =
                 if class.is_resident() { self.of_current_members(excluded) } else { BTreeMap::new() };
@@ -155,7 +157,8 @@ impl State {
         if let Some(known) = self.requests.check(request, index)? {
             return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
         }
-        let NewObject { content, class, envelope, .. } = new;
+        self.quotas.check_objects(std::slice::from_ref(&new))?;
+        let NewObject { content, class, envelope, owner, .. } = new;
         let id = content.object;
         check_ids(request, std::iter::once(id))?;
         check_envelope(&envelope)?;
@@ -172,6 +175,7 @@ impl State {
         }
         object.content = content;
         object.index = index;
+        self.quotas.count_object(id, owner, envelope.sealed.len());
         let state = RequestState::Replaced(id);
         self.requests.record(request, index, state.clone());
         let outcome = CommandResult::Request(state);
@@ -314,6 +318,7 @@ impl State {
     fn remove_objects(&mut self, ids: &[ObjectId]) {
         for id in ids {
             self.objects.remove(id);
+            self.quotas.release_object(*id);
         }
     }
 }

@@ -5,15 +5,29 @@
 use super::apply::{Applied, malformed};
 use super::{CommandResult, Effects, Rejection};
 use imbl::OrdMap;
-use keyraft_core::domain::{LogIndex, Principal, RequestId, Role};
+use keyraft_core::domain::{Envelope, Generation, LogIndex, Principal, RequestId, Role};
 use keyraft_core::limits::{PIN_CLIENTS_MAX, PIN_TRIES_MAX, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An argon2id hash of a PIN (PHC string). Never printed, because it can be used to guess the PIN without
-/// being counted.
+/// The salted hash of a PIN, encrypted with an envelope key, so that a copy of a store does not help to guess
+/// the PIN.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PinHash(pub String);
+pub struct PinHash {
+    /// The generation of the envelope key.
+    pub generation: Generation,
+    /// The encrypted salt and hash.
+    pub envelope: Envelope,
+}
+
+impl PinHash {
+    fn check(&self) -> Result<(), Rejection> {
+        if self.envelope.sealed.is_empty() || self.envelope.sealed.len() > TEXT_MAX_BYTES {
+            return Err(malformed("the PIN's hash is empty or too long"));
+        }
+        Ok(())
+    }
+}
 
 impl fmt::Debug for PinHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -21,8 +35,8 @@ impl fmt::Debug for PinHash {
     }
 }
 
-/// Distinguishes the PINs of two requests with the same attempt id. It is a MAC with a key that only members
-/// have, so the log does not help to guess the PIN.
+/// Distinguishes the PINs of two requests with the same attempt id. It depends on the encrypted salt,
+/// so the log does not help to guess the PIN.
 pub type AttemptTag = [u8; 16];
 
 /// A role's PIN.
@@ -77,6 +91,27 @@ impl Pins {
         self.tries.get(&(who.clone(), role)).map_or(0, Tries::count)
     }
 
+    /// True if the client has used up its attempts, and this is not a repetition of one of them.
+    pub fn is_locked(&self, who: &Principal, role: Role, attempt: RequestId) -> bool {
+        let row = self.tries.get(&(who.clone(), role));
+        row.is_some_and(|row| row.is_locked() && row.attempts.iter().all(|(counted, _)| *counted != attempt))
+    }
+
+    /// True if a hash is encrypted with the envelope key of this generation.
+    pub fn uses_generation(&self, generation: Generation) -> bool {
+        self.user.hash.iter().chain(&self.security_officer.hash).any(|hash| hash.generation == generation)
+    }
+
+    pub(super) fn reencrypt(&mut self, role: Role, version: u32, hash: PinHash) -> Applied {
+        hash.check()?;
+        let pin = self.pin_mut(role);
+        if pin.version != version || pin.hash.is_none() {
+            return Err(Rejection::PinChanged(role));
+        }
+        pin.hash = Some(hash);
+        Ok(Effects::default())
+    }
+
     pub(super) fn set(
         &mut self,
         role: Role,
@@ -84,13 +119,8 @@ impl Pins {
         follows: u32,
         by: Option<RequestId>,
     ) -> Applied {
-        if hash.as_ref().is_some_and(|hash| hash.0.is_empty() || hash.0.len() > TEXT_MAX_BYTES) {
-            return Err(malformed("the PIN's hash is empty or too long"));
-        }
-        let pin = match role {
-            Role::User => &mut self.user,
-            Role::SecurityOfficer => &mut self.security_officer,
-        };
+        hash.iter().try_for_each(PinHash::check)?;
+        let pin = self.pin_mut(role);
         let next = pin.version.checked_add(1).filter(|_| pin.version == follows);
         let version = next.ok_or(Rejection::PinChanged(role))?;
         *pin = Pin { hash, version, by };
@@ -133,6 +163,13 @@ impl Pins {
         Effects::default()
     }
 
+    fn pin_mut(&mut self, role: Role) -> &mut Pin {
+        match role {
+            Role::User => &mut self.user,
+            Role::SecurityOfficer => &mut self.security_officer,
+        }
+    }
+
     /// Locked clients are kept: many new names must not unlock one.
     fn drop_idle_client(&mut self) -> Result<(), Rejection> {
         if self.tries.len() < PIN_CLIENTS_MAX {
@@ -148,6 +185,7 @@ impl Pins {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::properties::pin_hash;
     use keyraft_core::domain::ClientId;
 
     fn attempt(n: u64) -> RequestId {
@@ -161,7 +199,7 @@ mod tests {
     fn with_pins() -> Pins {
         let mut pins = Pins::default();
         for role in [Role::User, Role::SecurityOfficer] {
-            pins.set(role, Some(PinHash("h".into())), 0, None).expect("is set");
+            pins.set(role, Some(pin_hash("h")), 0, None).expect("is set");
         }
         pins
     }
@@ -182,7 +220,7 @@ mod tests {
         assert_eq!(count_attempt(&mut pins, "uid:1", 10), Ok(CommandResult::PinAttempts(10)));
         assert_eq!(count_attempt(&mut pins, "uid:2", 1), Ok(CommandResult::PinAttempts(1)));
         assert_eq!(pins.tries(&who("uid:1"), Role::SecurityOfficer), 0);
-        pins.set(Role::User, Some(PinHash("new".into())), 1, None).expect("is set");
+        pins.set(Role::User, Some(pin_hash("new")), 1, None).expect("is set");
         assert_eq!(count_attempt(&mut pins, "uid:1", 100), Ok(CommandResult::PinAttempts(1)));
     }
 
@@ -198,12 +236,27 @@ mod tests {
     #[test]
     fn pin_change_must_match_the_current_version() {
         let mut pins = with_pins();
-        let outdated = pins.set(Role::User, Some(PinHash("late".into())), 0, None);
+        let outdated = pins.set(Role::User, Some(pin_hash("late")), 0, None);
         assert_eq!(outdated, Err(Rejection::PinChanged(Role::User)));
         assert_eq!(pins.pin(Role::User).version, 1);
         pins.set(Role::User, None, 1, None).expect("is removed");
         assert_eq!(count_attempt(&mut pins, "uid:1", 1), Err(Rejection::PinNotSet(Role::User)));
         assert_eq!(pins.pin(Role::User).version, 2, "tickets of the old PIN remain invalid");
+    }
+
+    #[test]
+    fn reencryption_keeps_version_and_counters_and_cannot_restore_an_old_pin() {
+        let mut pins = with_pins();
+        count_attempt(&mut pins, "uid:1", 1).expect("is counted");
+        let newer = PinHash { generation: Generation(2), ..pin_hash("h") };
+        for role in [Role::User, Role::SecurityOfficer] {
+            assert!(pins.uses_generation(Generation(1)));
+            pins.reencrypt(role, 1, newer.clone()).expect("is stored");
+        }
+        assert!(!pins.uses_generation(Generation(1)));
+        assert_eq!((pins.pin(Role::User).version, pins.tries(&who("uid:1"), Role::User)), (1, 1));
+        pins.set(Role::User, Some(pin_hash("new")), 1, None).expect("is set");
+        assert_eq!(pins.reencrypt(Role::User, 1, newer), Err(Rejection::PinChanged(Role::User)));
     }
 
     #[test]

@@ -179,6 +179,10 @@ fn client_name(who: u8) -> Principal {
     Principal(format!("uid:{who}"))
 }
 
+pub(super) fn pin_hash(text: &str) -> PinHash {
+    PinHash { generation: Generation(1), envelope: Envelope { nonce: [0; 12], sealed: text.into() } }
+}
+
 fn context(client: u8, sequence: u64, watermark: u64, parameters: u8) -> RequestContext {
     let client = ClientId { born: LogIndex(0), nonce: client.into() };
     RequestContext {
@@ -238,6 +242,7 @@ fn command(state: &State, step: &Step) -> Command {
                     not_approved: None,
                     envelope: envelope(),
                     excluded: refusals(excluded),
+                    owner: Some(client_name(1)),
                 }
             };
             Command::CreateObjects {
@@ -265,7 +270,7 @@ fn command(state: &State, step: &Step) -> Command {
         }
         Step::SetPin(so, set, follows) => Command::SetPin {
             role: role(so),
-            hash: set.then(|| PinHash("hash".into())),
+            hash: set.then(|| pin_hash("hash")),
             follows: follows.max(state.pins.pin(role(so)).version.saturating_sub(1)),
             by: None,
         },

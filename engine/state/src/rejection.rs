@@ -1,6 +1,7 @@
 //! Why the state machine rejects a command.
 
 use super::management_rejection::ManagementRejection;
+use super::quotas::QuotaExceeded;
 use keyraft_core::domain::{ApplicationName, Generation, MemberId, ObjectId, Role, Version};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -115,4 +116,7 @@ pub enum Rejection {
     /// A generation is not encrypted to the keys that a member has now.
     #[error("the token keys of {0} are not registered yet, or have just changed: try again")]
     RecipientChanged(MemberId),
+    /// A client would own too much.
+    #[error(transparent)]
+    Quota(QuotaExceeded),
 }

@@ -84,6 +84,7 @@ impl State {
     /// True if anything in the state is encrypted under a generation. Reads all objects.
     pub fn uses_generation(&self, generation: Generation) -> bool {
         self.authority().is_some_and(|authority| authority.generation == generation)
+            || self.pins.uses_generation(generation)
             || self.contents().any(|content| content.generation == generation)
     }
 
@@ -242,6 +243,7 @@ impl State {
                 && object.content.generation < name.generation
             {
                 object.content = name;
+                self.quotas.count_object(name.object, None, envelope.sealed.len());
                 effects.objects.push(name.object);
                 effects.contents.push((name, envelope));
             }

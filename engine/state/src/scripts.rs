@@ -3,7 +3,7 @@
 //! them. Check the difference before you commit it. Once a version is released, the files in `format` must
 //! not change.
 
-use super::properties::{bootstrap, envelope, info};
+use super::properties::{bootstrap, envelope, info, pin_hash};
 use super::*;
 use data_encoding::HEXLOWER;
 use keyraft_core::codec;
@@ -198,7 +198,14 @@ fn new_object(word: &str, words: &[&str]) -> NewObject {
     let generation = Generation(option(words, "generation").map_or(1, number) as u32);
     let version = Version(option(words, "version").map_or(1, number) as u32);
     let content = ContentKey { object: ObjectId(number(id)), version, generation };
-    NewObject { content, class, not_approved: None, envelope: envelope(), excluded: refusals(words) }
+    NewObject {
+        content,
+        class,
+        not_approved: None,
+        envelope: envelope(),
+        excluded: refusals(words),
+        owner: None,
+    }
 }
 
 fn invite_id(text: &str) -> InviteId {
@@ -265,7 +272,7 @@ fn command(words: &[&str]) -> Command {
         })),
         "set-pin" => Command::SetPin {
             role: role(words[1]),
-            hash: positional.first().map(|hash| PinHash((*hash).into())),
+            hash: positional.first().map(|hash| pin_hash(hash)),
             follows: option(words, "follows").map_or(0, number) as u32,
             by: option(words, "by").map(request),
         },
@@ -275,6 +282,7 @@ fn command(words: &[&str]) -> Command {
             attempt: request(positional[1]),
             tag: [option(words, "tag").map_or(0, number) as u8; 16],
         },
+        "reencrypt-pin" => Command::ReencryptPin { role: role(words[1]), version: 1, hash: pin_hash("hash") },
         "clear-pin" => Command::ClearPin { who: Principal(words[1].into()), role: role(positional[0]) },
         "add-client" => Command::AddClient {
             name: words[1].parse().expect("a name"),
@@ -368,6 +376,7 @@ fn every_command() -> Vec<Command> {
     let more_lines = [
         "set-pin user hash follows=1",
         "set-pin so follows=2 by=a.1",
+        "reencrypt-pin user",
         "count-pin-attempt uid:5 user a.1 tag=9",
         "clear-pin uid:5 so",
         "add-client web 5",

@@ -1,7 +1,8 @@
 //! Command line for applications and their PINs.
 
+use super::quotas::QuotaCommand;
 use clap::{Args, Subcommand, ValueEnum};
-use keyraft_core::domain::{ApplicationName, Name};
+use keyraft_core::domain::{ApplicationName, LoginMethod, Name};
 use std::path::PathBuf;
 
 /// The PINs that applications use to log in to the group. Members store only hashes of them.
@@ -81,7 +82,7 @@ pub enum ClientCommand {
         #[arg(long, value_name = "NAME")]
         host_config: Option<Name>,
     },
-    /// Bind an application to another host configuration, or to none. Its processes need no restart
+    /// Change an application's host configuration, or how it logs in. Its processes need no restart
     #[command(group = clap::ArgGroup::new("binding").required(true))]
     Set {
         /// Name of the application
@@ -92,9 +93,15 @@ pub enum ClientCommand {
         /// Bind it to no host configuration
         #[arg(long, group = "binding")]
         no_host_config: bool,
+        /// With 'certificate' it logs in as the user without a PIN. 'pin' ends these logins
+        #[arg(long, value_name = "METHOD", group = "binding", value_parser = parse_login)]
+        login: Option<LoginMethod>,
     },
     /// Print the current authority.pem, for applications that cannot store what they learn from the members
     Authority,
+    /// Limit the objects, bytes, connections and calls of clients
+    #[command(subcommand)]
+    Quota(QuotaCommand),
     /// List applications with a certificate
     List,
     /// Revoke the access of an application, and close its connections
@@ -102,4 +109,9 @@ pub enum ClientCommand {
         /// Name of the application
         name: ApplicationName,
     },
+}
+
+fn parse_login(text: &str) -> Result<LoginMethod, &'static str> {
+    let all = [LoginMethod::Pin, LoginMethod::Certificate];
+    all.into_iter().find(|method| method.to_string() == text).ok_or("expected pin or certificate")
 }

@@ -26,6 +26,12 @@ pub(super) async fn run(
         ClientCommand::Add { name, out, host_config } => {
             add(client, limit, name, out, host_config.clone()).await
         }
+        ClientCommand::Quota(command) => super::quotas::run(client, limit, command).await,
+        ClientCommand::Set { name, login: Some(method), .. } => {
+            let change = ManagementChange::SetLogin { client: name.clone(), method: *method };
+            objects(client, limit)?.manage(change).await?;
+            Ok(CommandOutput::done(format!("the client {name} has login = {method}")))
+        }
         ClientCommand::Set { name, host_config, .. } => {
             let change =
                 ManagementChange::BindClient { client: name.clone(), host_config: host_config.clone() };

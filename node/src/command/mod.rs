@@ -17,6 +17,7 @@ mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod member_roles; // roles and recovery of members
 mod operator; // operators with a certificate
+mod quotas; // quotas of clients
 pub(crate) mod restore; // `recover --recovery-key`
 mod settings; // `settings push`
 mod smk; // `smk`

@@ -6,7 +6,7 @@ use crate::group_client::{GroupCallError, is_not_logged_in};
 use crate::rv::{Result, Rv, debug_log};
 use cryptoki_sys::{CKR_USER_ALREADY_LOGGED_IN, CKR_USER_ANOTHER_ALREADY_LOGGED_IN, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::RequestId;
+use keyraft_client::domain::{LoginMethod, RequestId};
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{ApiError, Role, SecretBytes, SlotAnswer, SlotCall, SlotRequest, Ticket};
@@ -115,6 +115,11 @@ impl Slot {
         Ok(())
     }
 
+    /// False if the group is known to require a PIN from this client. A missing PIN must not count as a wrong one.
+    pub fn may_log_in_without_pin(&self) -> bool {
+        !self.refresh_group_info().is_ok_and(|group| group.info.login == LoginMethod::Pin)
+    }
+
     /// Checks a PIN without changing the login.
     pub fn verify_pin(&self, role: Role, pin: &[u8]) -> Result<Ticket> {
         Ok(self.request_ticket(&PinLogin::new(role, pin))?)
@@ -220,7 +225,7 @@ impl Slot {
         }
     }
 
-    /// Renews an old ticket, so that it is created with an envelope key that the group still has. If that
+    /// Renews an old ticket, so that it carries the MAC of the group's current ticket key. If that
     /// fails, the old ticket is still valid, because tickets do not expire.
     fn renew_old_login(&self) {
         let now = Clock.now();

@@ -36,6 +36,7 @@ pub fn entry(term: u64, index: u64, tag: u64, bytes: usize) -> Entry {
         not_approved: None,
         envelope: envelope(tag, bytes),
         excluded: Default::default(),
+        owner: None,
     };
     Entry {
         log_id: id(term, index),

@@ -16,7 +16,8 @@ use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys, seal_bytes};
 use keyraft_engine::fuzz_api;
 use keyraft_engine::virtual_slot::template::{ImportedObject, Provenance};
 use keyraft_engine::virtual_slot::{ObjectFlags, pin, sealed, template as plans, ticket as tickets, visible};
-use keyraft_protocol::{Principal, Role, Sealed, Ticket};
+use keyraft_protocol::{Role, Sealed, Ticket};
+use keyraft_state::Pin;
 use zeroize::Zeroizing;
 
 /// The SubjectPublicKeyInfo and PKCS#8 of one key of each type.
@@ -134,20 +135,27 @@ fn keys() -> EnvelopeKeys {
 #[test]
 fn login_tickets() {
     let keys = keys();
-    let who = Principal("uid:5".into());
-    let valid = tickets::make(&keys, ticket().client, &who, Role::User, ticket().pin).expect("creates");
+    let verifier = pin::PinVerifier::new(&secret(b"1234"), [7; 16]).expect("hashes");
+    let key = verifier.derive_key(&secret(b"1234")).expect("hashes");
+    let mark = ticket().pin.expect("has a proof").mark;
+    let valid = tickets::with_proof(&keys, ticket(), mark, &verifier, &key).expect("creates");
+    let hash = verifier.seal((GENERATION, &keys.get(GENERATION).expect("a key")), Role::User, [1; 12]);
+    let current = Pin { hash: Some(hash.expect("encrypts")), version: mark.version, by: None };
+    let without_mac =
+        |t: &Ticket| (t.client, t.who.clone(), t.role, t.pin.map(|pin| (pin.mark, pin.masked_key)));
     fuzz(vec![bytes(&valid)], |bytes| {
         let Ok(ticket) = codec::decode::<Ticket>(bytes, FRAME_MAX_BYTES) else { return false };
-        let accepted = tickets::check_issued(&keys, &ticket, &who).is_ok();
-        assert_eq!(accepted, ticket == valid, "a different ticket is accepted");
+        let accepts = |pin: &Pin| tickets::check(&keys, None, mark.epoch, pin, &ticket, &ticket.who).is_ok();
+        assert_eq!(accepts(&current), without_mac(&ticket) == without_mac(&valid), "by its proof");
+        assert_eq!(accepts(&Pin::default()), ticket == valid, "by its MAC");
         reads::<Ticket>(bytes)
     });
 }
 
 #[test]
 fn pin_hashes() {
-    let hash = pin::hash(&secret(b"1234"), [7; 16]).expect("hashes");
-    fuzz(vec![hash.0.into_bytes()], |bytes| fuzz_api::pin_hash(&String::from_utf8_lossy(bytes)));
+    let verifier = pin::PinVerifier::new(&secret(b"1234"), [7; 16]).expect("hashes");
+    fuzz(vec![bytes(&verifier)], fuzz_api::pin_hash);
 }
 
 #[test]

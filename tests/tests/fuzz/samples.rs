@@ -8,7 +8,7 @@ use keyraft_core::domain::{
     TokenIdentity, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::limits::FRAME_MAX_BYTES;
-use keyraft_protocol::{PinMark, Principal, Role, SecretBytes, Ticket};
+use keyraft_protocol::{PinMark, PinProof, Principal, Role, SecretBytes, Ticket};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::Path;
@@ -91,8 +91,11 @@ pub fn ticket() -> Ticket {
         client: request().client,
         who: Principal("uid:1000".into()),
         role: Role::User,
-        pin: PinMark { epoch: ClusterEpoch(1), version: 1, digest: [2; 16] },
-        mac: [5; 32],
+        pin: Some(PinProof {
+            mark: PinMark { epoch: ClusterEpoch(1), version: 1 },
+            masked_key: [2; 32],
+            mac: [5; 32],
+        }),
     }
 }
 

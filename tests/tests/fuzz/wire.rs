@@ -8,8 +8,8 @@ use crate::samples::{
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ForeignObject;
 use keyraft_core::domain::{
-    AddressChange, AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, ObjectClass,
-    SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
+    AddressChange, AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, LoginMethod,
+    ObjectClass, Resource, SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
 };
 use keyraft_core::domain::{
     Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Recipient, Server,
@@ -20,9 +20,9 @@ use keyraft_protocol::{
     Channel, ClientProcesses, ClientRequest, CompareAndSet, CreateKey, CreateMethod, CreatedObject, Deletion,
     ElectionRank, FailureKind, Fitness, Hello, ImportKey, JoinAnswer, JoinRequest, KeyRef, KeyTemplate,
     LastLease, LeaseId, MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest, ObjectReport,
-    ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal, RaftCall, Report, Request,
-    Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest, SourceEntry,
-    TokenHealth, UseRequest,
+    ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal, QuotaRow, RaftCall, Report,
+    Request, Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest,
+    SourceEntry, TokenHealth, UseRequest,
 };
 use keyraft_protocol::{
     BackupAnswer, BackupId, BackupPage, BackupRequest, ClientRow, GroupSettings, KeyAdoptionAnswer,
@@ -204,7 +204,7 @@ fn host_config() -> (Name, HostConfig) {
     ("web".parse().expect("a name"), HostConfig { servers, ..HostConfig::default() })
 }
 
-fn management_requests() -> [ClientRequest; 4] {
+fn management_requests() -> [ClientRequest; 6] {
     let (name, config) = host_config();
     let change = ManagementChange::PutHostConfig { name: name.clone(), config };
     let requests = [
@@ -212,11 +212,16 @@ fn management_requests() -> [ClientRequest; 4] {
         ManagementRequest::Settings,
         ManagementRequest::AddOperator { name, signing_request: vec![0x30; 300] },
         ManagementRequest::Operators,
+        ManagementRequest::Quotas,
+        ManagementRequest::Change {
+            id: Change { request: request(), watermark: 1 },
+            change: ManagementChange::SetQuotas { client: None, quotas: [(Resource::Calls, 5)].into() },
+        },
     ];
     requests.map(|request| ClientRequest::Management(Box::new(request)))
 }
 
-fn management_answers() -> [Answer; 3] {
+fn management_answers() -> [Answer; 4] {
     let (name, tls) = (|| host_config().0, Fingerprint([1; 32]));
     let settings = GroupSettings {
         group: GroupId([1; 8]),
@@ -232,7 +237,16 @@ fn management_answers() -> [Answer; 3] {
     [
         Answer::Settings(Box::new(settings)),
         Answer::Operators(vec![(name(), tls)]),
-        Answer::Clients(vec![ClientRow { name: name(), tls, host_config: Some(name()) }]),
+        Answer::Clients(vec![ClientRow {
+            name: name(),
+            tls,
+            host_config: Some(name()),
+            login: LoginMethod::Pin,
+        }]),
+        Answer::Quotas(vec![QuotaRow {
+            client: Some(Default::default()),
+            quotas: [(Resource::Bytes, 5)].into(),
+        }]),
     ]
 }
 

@@ -1,10 +1,12 @@
 //! Roles and users of a login.
 
+use super::name::ApplicationName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The name under which a client's wrong PINs are counted: `uid:N` for the Unix socket, `client:NAME` for a
-/// certificate. An operator's calls have a name that only members set ([`Principal::operator`]).
+/// The name under which a client's wrong PINs and quotas are counted: `uid:N` for the Unix socket,
+/// `client:NAME` for a certificate. An operator's calls have a name that only members set
+/// ([`Principal::operator`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Principal(pub String);
 
@@ -14,6 +16,24 @@ impl Principal {
     /// The name of all operators. They may do what the user of the virtual token may, without its PIN.
     pub fn operator() -> Self {
         Self(Self::OPERATOR.into())
+    }
+
+    /// The name of an application with a certificate.
+    pub fn of_application(name: &ApplicationName) -> Self {
+        Self(format!("client:{name}"))
+    }
+
+    /// The application, if this is the name of one with a certificate.
+    pub fn application(&self) -> Option<ApplicationName> {
+        self.0.strip_prefix("client:")?.parse().ok()
+    }
+
+    /// Reads a client's name as an operator writes it: `uid:N`, `client:NAME` or `NAME`.
+    pub fn parse_client(text: &str) -> Option<Self> {
+        match text.strip_prefix("uid:") {
+            Some(uid) => Some(Self(format!("uid:{}", uid.parse::<u32>().ok()?))),
+            None => Some(Self::of_application(&text.strip_prefix("client:").unwrap_or(text).parse().ok()?)),
+        }
     }
 
     /// True for an operator.
@@ -44,4 +64,33 @@ impl fmt::Display for Role {
             Self::SecurityOfficer => "so",
         })
     }
+}
+
+/// How an application with a certificate logs in as the user. The order of the variants is the log format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoginMethod {
+    /// With the user's PIN.
+    Pin,
+    /// Its certificate is sufficient.
+    Certificate,
+}
+
+impl fmt::Display for LoginMethod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Pin => "pin",
+            Self::Certificate => "certificate",
+        })
+    }
+}
+
+/// Whether public token objects need a login to be created, changed or destroyed. Private ones always do. The
+/// order of the variants is the log format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoginForChanges {
+    /// They do.
+    #[default]
+    Required,
+    /// A read/write session is sufficient, as in PKCS#11.
+    Optional,
 }

@@ -2,8 +2,11 @@
 
 use super::host_config::HostConfig;
 use super::host_config_edit::HostConfigEdit;
+use super::login::{LoginMethod, Principal};
 use super::name::{ApplicationName, Name};
+use super::quota::Resource;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A change, which is one log entry. The order of the variants is the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +43,22 @@ pub enum ManagementChange {
     },
     /// Revokes an operator's access.
     RemoveOperator(Name),
+    /// Sets how an application logs in.
+    SetLogin {
+        /// The application.
+        client: ApplicationName,
+        /// Its method from now on.
+        method: LoginMethod,
+    },
+    /// Sets quotas. The others do not change.
+    SetQuotas {
+        /// The client, or None for the defaults.
+        client: Option<Principal>,
+        /// The new values.
+        quotas: BTreeMap<Resource, u64>,
+    },
+    /// Removes the quotas that were set for a client, or with None the defaults that were set.
+    ResetQuotas(Option<Principal>),
 }
 
 impl ManagementChange {
@@ -52,6 +71,9 @@ impl ManagementChange {
             Self::DeleteHostConfig(_) => "host-config delete",
             Self::BindClient { .. } => "client set",
             Self::RemoveOperator(_) => "operator remove",
+            Self::SetLogin { .. } => "client set --login",
+            Self::SetQuotas { .. } => "client quota set",
+            Self::ResetQuotas(_) => "client quota reset",
         }
     }
 }

@@ -23,6 +23,7 @@ pub mod operation; // operations with keys
 pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
 pub mod pkcs11_names; // names of PKCS#11 constants
+pub mod quota; // how much one client may use
 pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
 pub mod virtual_address; // IP addresses that move between members
@@ -40,7 +41,7 @@ pub use ids::{
     Version,
 };
 pub use key_types::{Curve, KeyAlgorithm, RSA_BITS, RSA_EXPONENT, RSA_NUMBERS, WEAK_RSA_BITS};
-pub use login::{Principal, Role};
+pub use login::{LoginForChanges, LoginMethod, Principal, Role};
 pub use management::ManagementChange;
 pub use mechanism::{Mechanism, MechanismInfo, Parameters};
 pub use mechanism_table::{
@@ -56,6 +57,7 @@ pub use options::{
     DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
     WeakKeys,
 };
+pub use quota::{QuotaUsage, Resource, UNLIMITED};
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use rotation::{Recipient, RotationInterval, RotationReason};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

@@ -1,5 +1,6 @@
 //! The names and values of the options, as commands read and show them.
 
+use super::login::LoginForChanges;
 use super::options::{
     DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
     WeakKeys,
@@ -144,6 +145,21 @@ pub const OPTIONS: &[OptionInfo] = &[
         },
     },
     OptionInfo {
+        name: "login_for_changes",
+        values: "required or optional",
+        parse: |text| match text {
+            "required" => Some(GroupOption::LoginForChanges(LoginForChanges::Required)),
+            "optional" => Some(GroupOption::LoginForChanges(LoginForChanges::Optional)),
+            _ => None,
+        },
+        value: |options| {
+            OptionValue::Word(match options.login_for_changes {
+                LoginForChanges::Required => "required",
+                LoginForChanges::Optional => "optional",
+            })
+        },
+    },
+    OptionInfo {
         name: "service_mode",
         values: "balanced, active-passive or distributed",
         parse: |text| {
@@ -197,6 +213,7 @@ mod tests {
             "adopt",
             "allow",
             "refuse",
+            "optional",
             "active-passive",
             "round-robin",
             "true",

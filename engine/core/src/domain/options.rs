@@ -1,5 +1,6 @@
 //! The options of a group. The order of the variants is the log format.
 
+use super::login::LoginForChanges;
 use super::roles::AutoRecovery;
 use super::rotation::RotationInterval;
 use crate::limits::UPTIME_MARGIN_MAX_SECONDS;
@@ -143,6 +144,8 @@ pub struct Options {
     pub smk_rotation: RotationInterval,
     /// See [`FipsMixed`].
     pub fips_mixed: FipsMixed,
+    /// See [`LoginForChanges`].
+    pub login_for_changes: LoginForChanges,
 }
 
 /// An option with its value. The order of the variants is the log format.
@@ -176,6 +179,8 @@ pub enum GroupOption {
     SmkRotation(RotationInterval),
     /// See [`FipsMixed`].
     FipsMixed(FipsMixed),
+    /// See [`LoginForChanges`].
+    LoginForChanges(LoginForChanges),
 }
 
 impl GroupOption {
@@ -214,6 +219,7 @@ impl Options {
             GroupOption::Distribution(value) => self.distribution = value,
             GroupOption::SessionPickup(value) => self.session_pickup = value,
             GroupOption::SmkRotation(value) => self.smk_rotation = value,
+            GroupOption::LoginForChanges(value) => self.login_for_changes = value,
         }
     }
 }

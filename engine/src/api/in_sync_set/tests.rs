@@ -118,6 +118,7 @@ impl TestGroup {
             not_approved,
             envelope: envelope(),
             excluded: BTreeMap::new(),
+            owner: None,
         };
         let outcome = self.apply(Command::CreateObjects { request, objects: vec![object] });
         assert!(matches!(outcome, CommandResult::Request(RequestState::Creating(_))), "{outcome:?}");

@@ -7,7 +7,8 @@ use crate::virtual_slot::policy::{CallerContext, may_touch};
 use crate::virtual_slot::{ObjectFlags, template, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, LogIndex, ObjectId, Version,
+    AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, LogIndex, ObjectId,
+    Principal, Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -24,6 +25,8 @@ struct Swap<'a> {
     attributes: &'a Attributes,
     /// The expected current value of an attribute.
     expected: Option<(A, Option<&'a AttributeValue>)>,
+    /// The client that owns the object if this change enlarges it.
+    owner: Option<&'a Principal>,
     /// When the caller stops waiting.
     until: Instant,
 }
@@ -43,11 +46,12 @@ impl Core {
         key: &KeyRef,
         attributes: &Attributes,
         caller: CallerContext,
+        owner: Option<&Principal>,
         until: Instant,
     ) -> Result<SlotAnswer, SlotError> {
         match key {
             KeyRef::Object(object) => {
-                Ok(self.set_object_attributes(change, *object, attributes, caller, until).await?)
+                Ok(self.set_object_attributes(change, *object, attributes, caller, owner, until).await?)
             }
             KeyRef::Session { .. } => {
                 let old = self.open_object(key, CKR_OBJECT_HANDLE_INVALID).await?;
@@ -72,10 +76,11 @@ impl Core {
         object: ObjectId,
         attributes: &Attributes,
         caller: CallerContext,
+        owner: Option<&Principal>,
         until: Instant,
     ) -> SlotResult {
         let request = self.context(change.request, change.watermark, &(object, attributes))?;
-        let swap = Swap { request, object, attributes, expected: None, until };
+        let swap = Swap { request, object, attributes, expected: None, owner, until };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
                 self.wait_until_applied(object).await?;
@@ -96,8 +101,14 @@ impl Core {
         let CompareAndSet { request, watermark, object, attribute, expected, value, .. } = compare;
         let request = self.context(request, watermark, &(object, attribute, &expected, &value))?;
         let attributes = &Attributes::from([(attribute, value)]);
-        let swap =
-            Swap { request, object, attributes, expected: Some((attribute, expected.as_ref())), until };
+        let swap = Swap {
+            request,
+            object,
+            attributes,
+            expected: Some((attribute, expected.as_ref())),
+            owner: None,
+            until,
+        };
         // Callers of this request have the permissions of a logged-in user.
         let caller = CallerContext { role: Some(Role::User), delegated: false };
         match self.swap(&swap, caller).await? {
@@ -137,7 +148,8 @@ impl Core {
         let old = self.content(name)?;
         may_touch(&ObjectFlags::of(&old.record), A::MODIFIABLE, caller.role)?;
         let record = template::change(&old.record, swap.attributes, caller.role)?;
-        if record.value_bytes() > old.record.value_bytes() {
+        let grows = record.value_bytes() > old.record.value_bytes();
+        if grows {
             self.check_limits()?;
         }
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
@@ -149,7 +161,10 @@ impl Core {
             let content = EnvelopeContent { record, wrapped: old.wrapped };
             let rewrapped = Box::pin(self.rewrap_content(content, name.generation, generation));
             let content = self.run_until(swap.until, rewrapped).await?;
-            Command::Replace { request, object: self.seal(next, &content, &BTreeMap::new())? }
+            let mut object = self.seal(next, &content, &BTreeMap::new())?;
+            // Otherwise a client could store its data in the objects of others.
+            self.assign_owner(std::slice::from_mut(&mut object), swap.owner.filter(|_| grows))?;
+            Command::Replace { request, object }
         };
         match self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1 {
             CommandResult::Request(state) => Ok(Some(state)),

@@ -108,11 +108,11 @@ impl Core {
             Some(state) => self.created(self.wait_finished(change.request, state).await?)?,
             None => {
                 let source = self.run_until(until, Box::pin(self.plan_create(by, caller))).await?;
-                let created = self.create_and_replicate(context, &source, until).await;
+                let created = self.create_and_replicate(context, &source, call.owner(), until).await;
                 match created.map_err(|failure| self.explain_missing_key(&call.request, failure)) {
                     Err(refusal) if refusal.kind == FailureKind::Unsupported => {
                         let source = Box::pin(self.delegate_creation(call, refusal, until)).await?;
-                        self.create_and_replicate(context, &source, until).await?
+                        self.create_and_replicate(context, &source, call.owner(), until).await?
                     }
                     created => created?,
                 }

@@ -23,6 +23,7 @@ impl Core {
                 applied: state.applied(),
                 mechanisms: if weak { mechanisms::with_weak_keys(shared) } else { shared },
                 fences: state.options().isolated_service == IsolatedService::Fence,
+                login: state.access().login_method(&call.who),
                 user_pin,
                 so_pin,
                 member: None,

@@ -4,18 +4,19 @@
 
 use super::super::delete::{rejection_failure, unexpected};
 use super::super::{Core, consensus_failure};
+use super::pins::refused;
 use crate::blocking;
-use crate::virtual_slot::ticket::{CachedPin, TicketError};
-use crate::virtual_slot::{pin, ticket};
+use crate::virtual_slot::pin::{self, CachedPin, PinKey, PinVerifier};
+use crate::virtual_slot::ticket::{self, TicketError};
 use cryptoki_sys::{CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN};
-use keyraft_core::domain::{ClientId, IsolatedService, Principal, RequestId, Role};
+use keyraft_core::domain::{IsolatedService, LoginMethod, Principal, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ClientRequest, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer,
     SlotCall, SlotReply, SlotRequest, Ticket,
 };
-use keyraft_state::{AttemptTag, Command, CommandResult, Pin, PinHash, Rejection};
+use keyraft_state::{Command, CommandResult, Rejection};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +31,18 @@ type Client = (Principal, Role);
 /// hashed again.
 type LoginLock = Arc<tokio::sync::Mutex<Option<PinResult>>>;
 
-/// The result of an attempt: the version of the PIN if it was correct.
+/// The result of an attempt: a ticket if the PIN was correct.
 struct PinResult {
     attempt: RequestId,
-    tag: AttemptTag,
-    outcome: Result<u32, ApiError>,
+    /// Distinguishes its PIN from others.
+    tag: [u8; 32],
+    outcome: Result<Ticket, ApiError>,
+}
+
+/// A role's PIN with its hash decrypted.
+struct CurrentPin {
+    version: u32,
+    verifier: PinVerifier,
 }
 
 /// An attempt to log in, with the time until which its caller waits.
@@ -105,18 +113,27 @@ fn wrong_pin() -> ApiError {
 fn not_logged_in(error: TicketError) -> ApiError {
     match error {
         TicketError::NoKey => ApiError::new(FailureKind::Internal, error),
+        TicketError::Pin(error) => refused(error),
+        // The login must not end, because another member may accept it.
+        TicketError::UnknownPin => ApiError::new(FailureKind::NotInSync, error),
         _ => ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, error),
     }
 }
 
 impl Core {
-    /// Login, Renew, SetPin, InitPin and InitToken. All except Renew run at the primary.
+    /// Login, Renew, SetPin, InitPin and InitToken. All that involve a PIN run at the primary.
     pub(super) async fn slot_login(&self, call: &SlotCall) -> Result<SlotAnswer, ApiError> {
         match &call.request {
+            SlotRequest::Login { role, attempt, .. } if self.logs_in_by_certificate(&call.who, *role) => {
+                Ok(SlotAnswer::Ticket(Ticket {
+                    client: attempt.client,
+                    who: call.who.clone(),
+                    role: *role,
+                    pin: None,
+                }))
+            }
             SlotRequest::Login { role, pin, attempt } => {
-                let version = self.authenticate(self.pin_attempt(call, *role, pin, *attempt)).await?;
-                let ticket = self.ticket(attempt.client, &call.who, *role, version)?;
-                Ok(SlotAnswer::Ticket(ticket))
+                self.authenticate(self.pin_attempt(call, *role, pin, *attempt)).await.map(SlotAnswer::Ticket)
             }
             SlotRequest::Renew => self.renew(call).await,
             SlotRequest::SetPin { change, old, new } => self.slot_set_pin(call, *change, old, new).await,
@@ -141,10 +158,25 @@ impl Core {
     /// CKR_USER_NOT_LOGGED_IN if the ticket is invalid.
     pub(super) fn ticket_role(&self, call: &SlotCall) -> Result<Option<Role>, ApiError> {
         let Some(ticket) = &call.ticket else { return Ok(call.who.is_operator().then_some(Role::User)) };
-        let checked = self
-            .state
-            .read(|state| ticket::check(&self.local.keys, self.epoch, state.pins(), ticket, &call.who));
-        checked.map(Some).map_err(not_logged_in)
+        if ticket.pin.is_none() && self.logs_in_by_certificate(&call.who, ticket.role) {
+            return Ok(Some(ticket.role));
+        }
+        let checked = self.state.read(|state| {
+            let (exposed, current) = (state.rotation().exposed, state.pins().pin(ticket.role));
+            ticket::check(&self.local.keys, exposed, self.epoch, current, ticket, &call.who)
+        });
+        if let Err(error @ (TicketError::Forged | TicketError::UnknownPin | TicketError::PinRequired)) =
+            checked
+        {
+            self.warn_about_client(Event::TicketNotVerified, &call.who, &error);
+        }
+        checked.map(|()| Some(ticket.role)).map_err(not_logged_in)
+    }
+
+    /// True if the client's connection is sufficient for this role.
+    fn logs_in_by_certificate(&self, who: &Principal, role: Role) -> bool {
+        role == Role::User
+            && self.state.read(|state| state.access().login_method(who)) == LoginMethod::Certificate
     }
 
     /// The state of the user's PIN and of the security officer's PIN for this client.
@@ -169,57 +201,52 @@ impl Core {
         let _ = tokio::time::timeout(patience, self.wait_read_index_with_retry()).await;
         match (&call.ticket, self.ticket_role(call)?) {
             (Some(old), Some(role)) => {
-                // A member whose state is older does not know the version of the PIN in the ticket.
-                let pin = if old.pin.epoch == self.epoch { old.pin } else { self.pin_mark(role)? };
-                let ticket = ticket::make(&self.local.keys, old.client, &call.who, role, pin);
+                let ticket =
+                    self.state.read(|state| ticket::renew(&self.local.keys, state.pins().pin(role), old));
                 Ok(SlotAnswer::Ticket(ticket.map_err(not_logged_in)?))
             }
             _ => Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, "nobody is logged in: log in first")),
         }
     }
 
-    /// Creates a ticket for a client that knew the PIN of this version.
-    pub(super) fn ticket(
+    /// Creates the ticket for an attempt whose PIN was correct.
+    fn ticket(
         &self,
-        client: ClientId,
-        who: &Principal,
-        role: Role,
-        version: u32,
+        pin_attempt: &PinAttempt<'_>,
+        current: &CurrentPin,
+        key: &PinKey,
     ) -> Result<Ticket, ApiError> {
-        let pin = self.pin_mark(role)?;
-        if pin.version != version {
-            return Err(not_logged_in(TicketError::OldPin));
-        }
-        ticket::make(&self.local.keys, client, who, role, pin).map_err(not_logged_in)
+        let PinAttempt { who, role, attempt, .. } = *pin_attempt;
+        let ticket = Ticket { client: attempt.client, who: who.clone(), role, pin: None };
+        let mark = PinMark { epoch: self.epoch, version: current.version };
+        ticket::with_proof(&self.local.keys, ticket, mark, &current.verifier, key).map_err(not_logged_in)
     }
 
-    fn pin_mark(&self, role: Role) -> Result<PinMark, ApiError> {
-        let now = self.state.read(|state| ticket::mark(self.epoch, state.pins().pin(role)));
-        now.ok_or_else(|| not_logged_in(TicketError::OldPin))
+    fn current_pin(&self, role: Role) -> Result<CurrentPin, ApiError> {
+        self.state.read(|state| {
+            let pin = state.pins().pin(role);
+            let hash = pin.hash.as_ref().ok_or_else(|| rejection_failure(&Rejection::PinNotSet(role)))?;
+            let verifier = PinVerifier::open(&self.local.keys, role, hash).map_err(refused)?;
+            Ok(CurrentPin { version: pin.version, verifier })
+        })
     }
 
-    /// Checks that the ticket was valid when it was created, see [`ticket::check_issued`]. The PIN may have
-    /// been changed since.
-    pub(super) fn check_ticket_was_valid(&self, call: &SlotCall, ticket: &Ticket) -> Result<(), ApiError> {
-        ticket::check_issued(&self.local.keys, ticket, &call.who).map_err(not_logged_in)
-    }
-
-    /// Counts an attempt, then checks the PIN. A correct one resets the counter. Returns the version of the
-    /// PIN. The last correct PIN is recognized immediately: every new process of an application logs in with
+    /// Counts an attempt, then checks the PIN. A correct one resets the counter. Returns the caller's
+    /// ticket. The last correct PIN is recognized immediately: every new process of an application logs in with
     /// it, and this needs neither a hash nor a log entry.
-    pub(super) async fn authenticate(&self, pin_attempt: PinAttempt<'_>) -> Result<u32, ApiError> {
+    pub(super) async fn authenticate(&self, pin_attempt: PinAttempt<'_>) -> Result<Ticket, ApiError> {
         let result = async {
             match self.known_pin(&pin_attempt).await {
-                Some(version) => Ok(version),
+                Some((current, key)) => self.ticket(&pin_attempt, &current, &key),
                 None => self.verify_pin(&pin_attempt).await,
             }
         };
         self.run_in_turn(&pin_attempt, result).await
     }
 
-    /// The version of the PIN if it is the last correct one, is still set, and the client has no counted
+    /// The key of the PIN if it is the last correct one, is still set, and the client has no counted
     /// attempts. Any other PIN is counted and checked before the client's next attempt.
-    async fn known_pin(&self, pin_attempt: &PinAttempt<'_>) -> Option<u32> {
+    async fn known_pin(&self, pin_attempt: &PinAttempt<'_>) -> Option<(CurrentPin, PinKey)> {
         if !self.has_primary_contact() {
             return None;
         }
@@ -228,14 +255,13 @@ impl Core {
         let leads = tokio::time::timeout(limits::RAFT_HEARTBEAT, self.consensus.read_index());
         let index = leads.await.ok()?.ok()?;
         self.wait_applied(index, limits::RAFT_HEARTBEAT).await.ok()?;
-        let version = self.state.read(|state| {
-            let (pins, pin) = (state.pins(), state.pins().pin(pin_attempt.role));
-            let is_open = pin.hash.is_some() && pins.tries(pin_attempt.who, pin_attempt.role) == 0;
-            is_open.then_some(pin.version)
-        })?;
-        let cached = self.logins.cached_pins.lock();
-        let is_known = cached.get(&pin_attempt.role)?.is(&self.local.keys, version, pin_attempt.pin).ok()?;
-        is_known.then_some(version)
+        let PinAttempt { who, role, pin, .. } = *pin_attempt;
+        if self.state.read(|state| state.pins().tries(who, role)) > 0 {
+            return None;
+        }
+        let current = self.current_pin(role).ok()?;
+        let key = self.logins.cached_pins.lock().get(&role)?.key(&current.verifier, pin)?;
+        Some((current, key))
     }
 
     /// Checks a client's attempts one after another. An attempt is skipped if it was checked while it waited,
@@ -243,12 +269,12 @@ impl Core {
     async fn run_in_turn(
         &self,
         pin_attempt: &PinAttempt<'_>,
-        check: impl Future<Output = Result<u32, ApiError>>,
-    ) -> Result<u32, ApiError> {
+        check: impl Future<Output = Result<Ticket, ApiError>>,
+    ) -> Result<Ticket, ApiError> {
         let login_lock = self.logins.login_lock(&(pin_attempt.who.clone(), pin_attempt.role));
         let mut last = login_lock.lock().await;
-        let tag = ticket::attempt_tag(&self.local.keys, pin_attempt.attempt, pin_attempt.pin)
-            .map_err(not_logged_in)?;
+        let tag =
+            self.envelope_key(self.local.keys.newest())?.mac(b"keyraft pin attempt", &[&pin_attempt.pin.0]);
         if let Some(result) =
             last.as_ref().filter(|last| last.attempt == pin_attempt.attempt && last.tag == tag)
         {
@@ -269,18 +295,25 @@ impl Core {
         outcome
     }
 
-    async fn verify_pin(&self, pin_attempt: &PinAttempt<'_>) -> Result<u32, ApiError> {
+    async fn verify_pin(&self, pin_attempt: &PinAttempt<'_>) -> Result<Ticket, ApiError> {
         let PinAttempt { who, role, pin, attempt, .. } = *pin_attempt;
         let client = (who.clone(), role);
-        let tag = ticket::attempt_tag(&self.local.keys, attempt, pin).map_err(not_logged_in)?;
+        let index = self.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
+        self.wait_applied(index, limits::ATTEMPT).await?;
+        // A locked client costs neither a hash nor a log entry.
+        if self.state.read(|state| state.pins().is_locked(who, role, attempt)) {
+            return Err(rejection_failure(&Rejection::PinLocked));
+        }
+        let current = self.current_pin(role)?;
+        let key = self.derive_key(&current, pin).await?;
+        let tag = key.attempt_tag(attempt);
         let command = Command::CountPinAttempt { who: who.clone(), role, attempt, tag };
         let tries = match self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1 {
             CommandResult::PinAttempts(tries) => tries,
             CommandResult::Rejected(rejection) => return Err(rejection_failure(&rejection)),
             other => return Err(unexpected(&other)),
         };
-        let stored = self.state.read(|state| state.pins().pin(role).clone());
-        if !self.check_pin(role, pin, &stored).await? {
+        if !current.verifier.accepts(&key) {
             if tries >= limits::PIN_TRIES_MAX {
                 warn!(
                     code = Event::LoginLocked.code(), client = %who, %role,
@@ -292,34 +325,24 @@ impl Core {
         }
         self.propose_simple(Command::ClearPin { who: who.clone(), role }).await?;
         self.logins.clear(&client);
-        let cached = CachedPin::new(&self.local.keys, stored.version, pin).map_err(not_logged_in)?;
-        self.logins.cached_pins.lock().insert(role, cached);
-        Ok(stored.version)
+        self.logins.cached_pins.lock().insert(role, CachedPin::new(&current.verifier, &key, pin));
+        self.ticket(pin_attempt, &current, &key)
     }
 
-    async fn check_pin(&self, role: Role, pin: &SecretBytes, stored: &Pin) -> Result<bool, ApiError> {
-        let Some(hash) = stored.hash.clone() else {
-            return Err(rejection_failure(&Rejection::PinNotSet(role)));
-        };
-        let pin = pin.clone();
-        self.hashing(move || pin::verify(&pin, &hash)).await
+    async fn derive_key(&self, current: &CurrentPin, pin: &SecretBytes) -> Result<PinKey, ApiError> {
+        let (verifier, pin) = (current.verifier.clone(), pin.clone());
+        self.hashing(move || verifier.derive_key(&pin)).await
     }
 
-    /// Hashes a new PIN.
-    pub(super) async fn hash_pin(&self, pin: &SecretBytes) -> Result<PinHash, ApiError> {
-        let salt = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
-        let pin = pin.clone();
-        self.hashing(move || pin::hash(&pin, salt)).await
-    }
-
-    async fn hashing<T: Send + 'static>(
+    /// Runs argon2id on another thread.
+    pub(super) async fn hashing<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, pin::PinError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
         let _permit = self.logins.hashing.acquire().await.map_err(|e| internal(&e))?;
         let result = blocking::spawn_blocking(work).await.map_err(|e| internal(&e))?;
-        result.map_err(super::pins::refused)
+        result.map_err(refused)
     }
 
     /// Logs in at the primary, or without a quorum at this member.
@@ -328,6 +351,9 @@ impl Core {
         let SlotRequest::Login { role, pin, attempt } = &call.request else {
             return Err(ApiError::new(FailureKind::Internal, "this request is not a login"));
         };
+        if self.logs_in_by_certificate(&call.who, *role) {
+            return self.slot_here(&call).await;
+        }
         let pin_attempt = self.pin_attempt(&call, *role, pin, *attempt);
         let patience = self.quorum_patience(limits::QUORUM_WAIT);
         // A primary that has lost its quorum would wait for it until the caller has given up.
@@ -351,8 +377,7 @@ impl Core {
         if !serves || self.check_may_answer().is_err() {
             return Err(failure);
         }
-        let version = self.run_in_turn(&pin_attempt, self.verify_pin_isolated(&pin_attempt)).await?;
-        let ticket = self.ticket(attempt.client, &call.who, *role, version)?;
+        let ticket = self.run_in_turn(&pin_attempt, self.verify_pin_isolated(&pin_attempt)).await?;
         let index = self.state.read(|state| state.applied());
         Ok(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Ticket(ticket)))))
     }
@@ -370,11 +395,11 @@ impl Core {
 
     /// Checks a PIN without a quorum. The replicated counter still applies, and this member allows only a
     /// limited number of further attempts.
-    async fn verify_pin_isolated(&self, pin_attempt: &PinAttempt<'_>) -> Result<u32, ApiError> {
+    async fn verify_pin_isolated(&self, pin_attempt: &PinAttempt<'_>) -> Result<Ticket, ApiError> {
         let PinAttempt { who, role, pin, .. } = *pin_attempt;
         let client = (who.clone(), role);
-        let (stored, counted) =
-            self.state.read(|state| (state.pins().pin(role).clone(), state.pins().tries(who, role)));
+        let current = self.current_pin(role)?;
+        let counted = self.state.read(|state| state.pins().tries(who, role));
         let remaining = limits::PIN_TRIES_MAX.saturating_sub(counted);
         let budget = remaining.min(limits::PIN_TRIES_ISOLATED_MAX);
         let tries = self.logins.count_attempt(&client, budget).ok_or_else(|| {
@@ -385,12 +410,13 @@ impl Core {
             );
             ApiError::pkcs11(CKR_PIN_LOCKED, text)
         })?;
-        if !self.check_pin(role, pin, &stored).await? {
+        let key = self.derive_key(&current, pin).await?;
+        if !current.verifier.accepts(&key) {
             tokio::time::sleep(delay(counted.saturating_add(tries))).await;
             return Err(wrong_pin());
         }
         self.logins.clear(&client);
-        Ok(stored.version)
+        self.ticket(pin_attempt, &current, &key)
     }
 }
 

@@ -13,6 +13,7 @@ mod pins; // changes PINs
 
 pub(super) use create::{ObjectSource, set_storage_attributes};
 pub use login::Logins;
+pub(super) use pins::reencrypt_pins_loop;
 
 use super::Core;
 use super::fallback::{FallbackOutcome, count_loss};
@@ -23,8 +24,10 @@ use crate::virtual_slot::sealed::Opened;
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::health::LostMembers;
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, MemberId, ObjectId, SessionObjectId,
+    ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, LoginForChanges, MemberId, ObjectId,
+    SessionObjectId,
 };
+use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ClientRequest, FailureKind, InDoubt, KeyRef, RetryAdvice, Sealed, SlotAnswer, SlotCall,
@@ -221,9 +224,9 @@ impl Core {
             SlotRequest::Create { change, keep, by } => {
                 to_slot_result(self.slot_create(call, *change, *keep, by, caller, until).await)
             }
-            SlotRequest::SetAttributes { change, key, attributes } => {
-                to_slot_result(self.slot_set_attributes(*change, key, attributes, caller, until).await)
-            }
+            SlotRequest::SetAttributes { change, key, attributes } => to_slot_result(
+                self.slot_set_attributes(*change, key, attributes, caller, call.owner(), until).await,
+            ),
             SlotRequest::Destroy { change, object } => {
                 self.slot_destroy(*change, *object, caller, until).await
             }
@@ -254,8 +257,12 @@ impl Core {
     /// these have.
     fn check_call(&self, call: &SlotCall) -> Result<CallerContext, ApiError> {
         let role = self.ticket_role(call)?;
-        if role.is_none() && call.request.in_doubt() != InDoubt::Nothing {
+        if role.is_none()
+            && call.request.in_doubt() != InDoubt::Nothing
+            && self.state.read(|state| state.options().login_for_changes) == LoginForChanges::Required
+        {
             let text = "only applications that are logged in can create, change and destroy token objects";
+            self.warn_about_client(Event::ChangeWithoutLogin, &call.who, &text);
             return Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text));
         }
         if let Some((number, function)) = call.request.key_use().filter(|_| !call.who.is_operator()) {

@@ -1,21 +1,51 @@
-//! C_SetPIN, C_InitPIN and C_InitToken.
+//! C_SetPIN, C_InitPIN and C_InitToken, and the encryption of the hashes after a rotation.
 
 use super::super::Core;
+use crate::telemetry::LogThrottle;
 use crate::virtual_slot::pin;
-use crate::virtual_slot::pin::PinError;
+use crate::virtual_slot::pin::{PinError, PinVerifier};
 use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_USER_NOT_LOGGED_IN};
 use futures::{StreamExt, stream};
-use keyraft_core::domain::{ClientId, ObjectId, RequestId, Role};
+use keyraft_core::domain::{ClientId, Generation, ObjectId, RequestId, Role};
+use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, Change, FailureKind, SecretBytes, SlotAnswer, SlotCall};
 use keyraft_state::{Command, Phase, PinHash};
+use std::sync::Arc;
+use tokio::sync::watch;
+use tracing::warn;
 
-/// The error for a text that is not allowed as a PIN.
+/// The error for a text that is not allowed as a PIN, or cannot be checked here.
 pub(super) fn refused(error: PinError) -> ApiError {
     match error {
         PinError::Length => ApiError::pkcs11(CKR_PIN_LEN_RANGE, error),
         PinError::Text => ApiError::pkcs11(CKR_PIN_INVALID, error),
+        PinError::NoKey(_) => ApiError::new(FailureKind::NotInSync, error),
         PinError::Hash => ApiError::new(FailureKind::Internal, error),
+    }
+}
+
+/// While this member is the primary, moves the hashes of the PINs to the current generation, until `stop`.
+pub(in crate::api) async fn reencrypt_pins_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
+    let warnings = LogThrottle::default();
+    let work = async {
+        loop {
+            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            for role in [Role::User, Role::SecurityOfficer] {
+                // Other errors come from elections and concurrent changes, and end by themselves.
+                if core.leads()
+                    && let Err(error @ ApiError { kind: FailureKind::Internal, .. }) =
+                        core.reencrypt_pin(role).await
+                    && warnings.should_log(role, core.clock.now())
+                {
+                    warn!(code = Event::PinNotReencrypted.code(), %role, %error, "a PIN delays the rotation");
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = work => {}
+        _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 
@@ -29,28 +59,20 @@ impl Core {
         new: &SecretBytes,
     ) -> Result<SlotAnswer, ApiError> {
         pin::check_new(new).map_err(refused)?;
-        let role = match &call.ticket {
-            Some(ticket) => {
-                self.check_ticket_was_valid(call, ticket)?;
-                ticket.role
-            }
-            None => Role::User,
-        };
+        let role = call.ticket.as_ref().map_or(Role::User, |ticket| ticket.role);
         if !self.was_set_by(role, change) {
             self.ticket_role(call)?;
-            let version = self.authenticate(self.pin_attempt(call, role, old, change.request)).await?;
-            let hash = self.hash_pin(new).await?;
+            let version = self.state.read(|state| state.pins().pin(role).version);
+            self.authenticate(self.pin_attempt(call, role, old, change.request)).await?;
+            let hash = self.hash_pin(role, new).await?;
             self.put_pin(role, Some(hash), version, Some(change.request)).await?;
         }
-        // The old ticket became invalid with the old PIN. The caller stays logged in.
-        let version = self.state.read(|state| state.pins().pin(role).version);
-        match &call.ticket {
-            Some(old) => {
-                let ticket = self.ticket(old.client, &call.who, role, version)?;
-                Ok(SlotAnswer::Ticket(ticket))
-            }
-            None => Ok(SlotAnswer::Done),
+        if call.ticket.as_ref().is_none_or(|ticket| ticket.pin.is_none()) {
+            return Ok(SlotAnswer::Done);
         }
+        // The old ticket became invalid with the old PIN. The caller logs in again, because the id of the
+        // change is no secret, and repeating it proves nothing.
+        self.authenticate(self.pin_attempt(call, role, new, change.request)).await.map(SlotAnswer::Ticket)
     }
 
     /// True if this change was already made.
@@ -72,10 +94,43 @@ impl Core {
         if !self.was_set_by(Role::User, change) {
             let version = self.state.read(|state| state.pins().pin(Role::User).version);
             let until = self.clock.now() + call.time_left();
-            let hash = self.run_until(until, Box::pin(self.hash_pin(new))).await?;
+            let hash = self.run_until(until, Box::pin(self.hash_pin(Role::User, new))).await?;
             self.put_pin(Role::User, Some(hash), version, Some(change.request)).await?;
         }
         Ok(SlotAnswer::Done)
+    }
+
+    async fn reencrypt_pin(&self, role: Role) -> Result<(), ApiError> {
+        let (pin, target) = self.state.read(|state| {
+            // A member without the new envelope key could not check any login.
+            let target = state.writable_generation().filter(|_| state.is_generation_distributed());
+            (state.pins().pin(role).clone(), target)
+        });
+        let (Some(old), Some(target)) = (pin.hash, target) else { return Ok(()) };
+        if old.generation == target {
+            return Ok(());
+        }
+        let verifier = PinVerifier::open(&self.local.keys, role, &old).map_err(refused)?;
+        let hash = self.seal_pin(role, &verifier, target)?;
+        self.propose_simple(Command::ReencryptPin { role, version: pin.version, hash }).await.map(|_| ())
+    }
+
+    async fn hash_pin(&self, role: Role, pin: &SecretBytes) -> Result<PinHash, ApiError> {
+        let salt = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        let pin = pin.clone();
+        let verifier = self.hashing(move || PinVerifier::new(&pin, salt)).await?;
+        self.seal_pin(role, &verifier, self.writable_generation().await?)
+    }
+
+    fn seal_pin(
+        &self,
+        role: Role,
+        verifier: &PinVerifier,
+        generation: Generation,
+    ) -> Result<PinHash, ApiError> {
+        let key = self.envelope_key(generation)?;
+        let nonce = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        verifier.seal((generation, &key), role, nonce).map_err(refused)
     }
 
     async fn put_pin(
@@ -91,7 +146,7 @@ impl Core {
     /// An operator sets a PIN. Runs at the primary.
     pub(in crate::api) async fn set_pin(&self, role: Role, new: &SecretBytes) -> Result<Answer, ApiError> {
         let version = self.state.read(|state| state.pins().pin(role).version);
-        let hash = self.hash_pin(new).await?;
+        let hash = self.hash_pin(role, new).await?;
         self.put_pin(role, Some(hash), version, None).await?;
         Ok(Answer::Done)
     }

@@ -108,6 +108,7 @@ pub(super) fn put(object: u64, bytes: usize) -> Command {
             not_approved: None,
             envelope: Envelope { nonce: [object as u8; 12], sealed },
             excluded: BTreeMap::new(),
+            owner: None,
         }],
     }
 }
@@ -123,6 +124,7 @@ fn put_wide(object: u64) -> Command {
         not_approved: None,
         envelope,
         excluded,
+        owner: None,
     };
     Command::CreateObjects { request: context(1, object), objects: vec![new] }
 }

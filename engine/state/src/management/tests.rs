@@ -1,11 +1,12 @@
 //! Tests of host configurations, bindings and operators, and their samples for the golden format tests.
 
 use super::*;
-use crate::Command;
 use crate::properties::{bootstrap, info};
+use crate::{Command, QuotaExceeded};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ClientId, Cluster, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, RequestId, ServingRole,
+    ClientId, Cluster, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, RequestId, Resource,
+    ServingRole,
 };
 use std::time::Duration;
 
@@ -209,6 +210,9 @@ pub(crate) fn every_command() -> Vec<Command> {
         ManagementChange::DeleteHostConfig(name("db")),
         bind(Some("web")),
         ManagementChange::RemoveOperator(name("ann")),
+        ManagementChange::SetLogin { client: name("shop"), method: LoginMethod::Certificate },
+        ManagementChange::SetQuotas { client: None, quotas: Resource::ALL.into_iter().zip(1..).collect() },
+        ManagementChange::ResetQuotas(Principal::parse_client("uid:33")),
     ];
     let changes = (1..).zip(changes).map(|(sequence, change)| command(sequence, change));
     changes.chain([add_client("web"), Command::AddOperator { name: name("ann"), tls: TLS }]).collect()
@@ -241,5 +245,11 @@ pub(crate) fn every_outcome() -> Vec<CommandResult> {
     ];
     let rejections = rejections.into_iter().chain(errors.map(|error| invalid(&name("web"), error)));
     let outcomes = rejections.map(|rejection| CommandResult::Rejected(rejection.into()));
-    outcomes.chain([CommandResult::Request(RequestState::Applied)]).collect()
+    let exceeded = QuotaExceeded { client: Principal("uid:33".into()), resource: Resource::Bytes, quota: 7 };
+    outcomes
+        .chain([
+            CommandResult::Request(RequestState::Applied),
+            CommandResult::Rejected(Rejection::Quota(exceeded)),
+        ])
+        .collect()
 }

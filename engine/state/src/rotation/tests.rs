@@ -92,6 +92,7 @@ fn write(state: &mut State, version: u32, generation: u32) -> CommandResult {
         not_approved: None,
         envelope: envelope(),
         excluded: BTreeMap::new(),
+        owner: None,
     };
     if version > 1 {
         return apply(state, Command::Replace { request, object });

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::slot::Slot;
-use keyraft_client::domain::{ClientId, ClusterEpoch};
-use keyraft_client::protocol::{PinMark, Role, Ticket};
+use keyraft_client::domain::ClientId;
+use keyraft_client::protocol::{Role, Ticket};
 
 /// The ticket of a login, identified by its number.
 pub(super) fn ticket(number: u64) -> Ticket {
@@ -11,8 +11,7 @@ pub(super) fn ticket(number: u64) -> Ticket {
         client: ClientId { born: LogIndex(1), nonce: number },
         who: Principal::default(),
         role: Role::User,
-        pin: PinMark { epoch: ClusterEpoch(1), version: 1, digest: [0; 16] },
-        mac: [0; 32],
+        pin: None,
     }
 }
 

@@ -37,6 +37,7 @@ fn answer(request: &SlotRequest) -> Result<SlotAnswer, ApiError> {
             applied: LogIndex(40),
             mechanisms: Vec::new(),
             fences: false,
+            login: keyraft_core::domain::LoginMethod::Pin,
             user_pin: pin,
             so_pin: pin,
             member: None,

@@ -1,0 +1,41 @@
+//! Commands for the quotas of clients.
+
+use crate::cli::{QuotaCommand, QuotaTarget};
+use crate::exit::CommandError;
+use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use crate::output::{self, CommandOutput};
+use keyraft_core::domain::{ManagementChange, Resource};
+use keyraft_protocol::{Answer, ClientRequest, ManagementRequest};
+use std::time::Duration;
+
+pub(super) async fn run(
+    client: &dyn MemberClient,
+    limit: Duration,
+    command: &QuotaCommand,
+) -> Result<CommandOutput, CommandError> {
+    match command {
+        QuotaCommand::List => {
+            match request(client, limit, ClientRequest::Management(Box::new(ManagementRequest::Quotas)))
+                .await?
+            {
+                Answer::Quotas(rows) => Ok(output::quotas(&rows)),
+                other => Err(unexpected_answer(&other)),
+            }
+        }
+        QuotaCommand::Set { target, objects: count, bytes, connections, calls } => {
+            let given = Resource::ALL.into_iter().zip([*count, *bytes, *connections, *calls]);
+            let quotas = given.filter_map(|(resource, quota)| Some((resource, quota?))).collect();
+            let change = ManagementChange::SetQuotas { client: target.client.clone(), quotas };
+            objects(client, limit)?.manage(change).await?;
+            Ok(CommandOutput::done(format!("{} were set", describe(target))))
+        }
+        QuotaCommand::Reset(target) => {
+            objects(client, limit)?.manage(ManagementChange::ResetQuotas(target.client.clone())).await?;
+            Ok(CommandOutput::done(format!("{} were reset", describe(target))))
+        }
+    }
+}
+
+fn describe(target: &QuotaTarget) -> String {
+    target.client.as_ref().map_or("the default quotas".into(), |client| format!("the quotas of {client}"))
+}
