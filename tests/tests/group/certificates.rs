@@ -95,7 +95,7 @@ async fn steal(member: &Member) -> (Identity, Zeroizing<Vec<u8>>) {
     let key = token.decrypt(&identity.generations[0].locked_envelope_key).await.expect("decrypts");
     token.close().await;
     let key = EnvelopeKey::from_bytes(key.as_slice().try_into().expect("has 32 bytes"));
-    let Storage { mut log, store, .. } = Storage::open(&member.data().join("store")).expect("opens");
+    let Storage { mut log, store, .. } = Storage::open(&member.data()).expect("opens");
     let state = read_surviving_log(&mut log, &(store as Arc<dyn Store>)).await.expect("reads").state;
     let sealed = &state.authority().expect("exists").sealed_key;
     let authority_key = open_bytes(&key, &authority_context(identity.group), sealed).expect("opens");
