@@ -160,8 +160,6 @@ pub const ON_DEMAND_KEYS_DEFAULT: u16 = 64;
 pub const ON_DEMAND_KEYS_MIN: u16 = 2;
 /// The largest one. An eviction looks at every key in the token.
 pub const ON_DEMAND_KEYS_MAX: u16 = 10_000;
-/// Shortest time between two warnings about keys that could not be read on demand.
-pub const UNREADABLE_KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One frame on a connection including its header, bytes.
 pub const FRAME_MAX_BYTES: usize = 4 * 1024 * 1024;

@@ -2,15 +2,13 @@
 
 use crate::envelope::{self, EnvelopeKeys};
 use crate::raft::AppliedState;
+use crate::telemetry::LogThrottle;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, Generation, GroupId, ObjectId};
 use keyraft_core::events::Event;
-use keyraft_core::limits;
 use keyraft_state::Phase;
 use keyraft_token::KeySource;
-use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 use tracing::warn;
 
 /// The group's keys in this member's store.
@@ -20,7 +18,7 @@ pub(super) struct StoredKeys {
     pub state: Weak<AppliedState>,
     pub keys: Arc<EnvelopeKeys>,
     pub clock: MemberClock,
-    pub last_warning: Mutex<Option<Instant>>,
+    pub warnings: LogThrottle<ObjectId>,
 }
 
 impl KeySource for StoredKeys {
@@ -43,10 +41,7 @@ impl KeySource for StoredKeys {
 
 impl StoredKeys {
     fn warn_unreadable(&self, object: ObjectId, reason: &str) {
-        let (now, mut last) = (self.clock.now(), self.last_warning.lock());
-        if last.is_none_or(|at| now.saturating_duration_since(at) >= limits::UNREADABLE_KEY_WARNING_INTERVAL)
-        {
-            *last = Some(now);
+        if self.warnings.should_log(object, self.clock.now()) {
             warn!(
                 code = Event::KeyNotLoaded.code(), %object, reason,
                 "a key could not be read from the store on demand; other members use it instead"

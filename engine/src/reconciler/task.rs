@@ -9,7 +9,7 @@ use super::sync_report::comparison;
 use crate::envelope::EnvelopeKeys;
 use crate::local_changes::LocalChanges;
 use crate::raft::AppliedState;
-use crate::telemetry::Metrics;
+use crate::telemetry::{LogThrottle, Metrics};
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, GroupId, MemberId, ObjectId, Residency};
@@ -82,7 +82,7 @@ impl Reconciler {
                 state: Arc::downgrade(&self.state),
                 keys: self.keys.clone(),
                 clock: self.clock,
-                last_warning: None.into(),
+                warnings: LogThrottle::default(),
             }));
         }
         let mut backlog = Backlog { scope: self.all_objects(), ..Backlog::default() };
