@@ -5,6 +5,7 @@
 //! The members are processes of this program, which acts as `keyraft` if an environment variable is set. So
 //! they are always of the same build as the benchmark.
 
+mod audit; // the cost of recorded uses
 mod bulk; // many keys
 mod commands; // complete commands of pkcs11-tool
 mod creates; // creating keys, and etcd's puts
@@ -66,6 +67,8 @@ enum Bench {
     Module,
     /// Complete commands of pkcs11-tool, compared with SoftHSM
     Commands,
+    /// Signing with and without recorded uses
+    Audit,
     /// The benefit of more members, and the cost of a slow one
     Shares,
     /// How long operations pause when a member is lost
@@ -132,6 +135,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Commands) {
         commands::run(options).await?;
+    }
+    if options.is_selected(Bench::Audit) {
+        audit::run(options).await?;
     }
     if options.is_selected(Bench::Shares) {
         shares::run(options).await?;

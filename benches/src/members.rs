@@ -388,6 +388,11 @@ impl Group {
         self.run(index, &["pin", "set", "--role", "user", "--pin-file", &file]).await.map(|_| ())
     }
 
+    /// Sets an option of the group.
+    pub async fn set_option(&self, name: &str, value: &str) -> Result<(), CommandError> {
+        self.run(0, &["option", "set", name, value]).await.map(|_| ())
+    }
+
     /// Sets the faults of a member's token: rules of the shim.
     pub fn set_token_faults(&self, index: usize, rules: &str) -> Result<(), CommandError> {
         let path = self.members[index].home.join("rules");

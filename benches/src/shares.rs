@@ -45,6 +45,13 @@ pub struct Measurement {
     pub pause_ms: f64,
 }
 
+impl Measurement {
+    /// Signatures per second.
+    pub fn mean_rate(&self) -> f64 {
+        self.seconds.iter().map(|second| second.rate).sum::<f64>() / self.seconds.len() as f64
+    }
+}
+
 /// One second.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Second {

@@ -7,6 +7,7 @@
 pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK
 pub mod api; // requests: create, use and delete keys
+pub mod audit; // the audit log
 pub mod backup; // the backup file
 pub mod blocking; // blocking work
 pub mod distribution; // which member serves which process

@@ -1,6 +1,7 @@
 //! The command line.
 
 mod addresses; // `address`
+mod audit; // `audit`
 mod backup; // `backup`
 mod diagnostics; // `explain` and `drill`
 mod domains; // `domain`
@@ -16,6 +17,7 @@ mod smk; // `smk` // quotas of clients
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
 pub use addresses::{AddressAdd, AddressCommand};
+pub use audit::{AuditCommand, AuditExport, AuditFormat, AuditVerify};
 pub use backup::{BackupCommand, BackupRestore};
 pub use diagnostics::{Drill, Explain};
 pub use domains::DomainCommand;
@@ -175,6 +177,9 @@ pub enum Command {
     Coverage,
     /// Show the latest operations of clients and their results
     Explain(Explain),
+    /// Verify or export the record of logins, changes and uses of keys
+    #[command(subcommand)]
+    Audit(AuditCommand),
     /// Test a failover: make another member the primary under a small load, and show the effect on the load
     Drill(Drill),
     /// Transfer the role of the primary to another member
@@ -322,6 +327,7 @@ pub enum Options {
     /// serve|fence, allow_init_token true|false, auto_recovery ATTEMPTS or ATTEMPTS,SECONDS (0 for none, -1
     /// for no limit), primary_override true|false (compare priority before uptime when the primary is
     /// selected), uptime_margin_s 0 to 86400 (uptimes that differ by at most this much count as equal),
+    /// audit_uses true|false, audit_full continue|stop, audit_keep_mib MIB (0 keeps everything),
     /// direct_changes undo|adopt, weak_keys refuse|allow (1,024-bit RSA keys), fips_mixed exclude|refuse
     /// (keys that members in FIPS mode may not hold), service_mode
     /// balanced|active-passive|distributed (applications select members, only the primary serves, or members

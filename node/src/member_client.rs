@@ -99,6 +99,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Operators(_) => "operators",
         Answer::Synchronized { .. } => "a comparison",
         Answer::Callers(_) => "callers",
+        Answer::AuditHeads(_) => "heads of an audit log",
         Answer::HealthReports(_) => "health reports",
         Answer::Operations { .. } => "operations",
         Answer::ComparedAndSet(_) => "a compare-and-set",

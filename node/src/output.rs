@@ -1,6 +1,7 @@
 //! Formats results as tables, or as JSON with `--json`. Pure.
 
 mod addresses; // `address list`
+mod audit; // `audit`
 mod domains; // `domain list`
 mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
@@ -11,6 +12,7 @@ mod smk; // `smk status`
 mod status; // `status`
 
 pub use addresses::{AddressRow, addresses};
+pub use audit::{audit_verification, cef_line, syslog_line};
 pub use domains::{domain_warnings, domains};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;

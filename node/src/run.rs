@@ -1,8 +1,8 @@
 //! Parses the command line, executes the command, and returns the exit code.
 
 use crate::cli::{
-    BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken, GroupPins, Init,
-    Join, Key,
+    AuditCommand, BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken,
+    GroupPins, Init, Join, Key,
 };
 use crate::config::{self, Config, LogSection};
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
@@ -60,6 +60,10 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
     check_operator_options(cli)?;
     match &cli.command {
         Command::Config(ConfigCommand::Example) => command::write_out(config::example().as_bytes()),
+        Command::Audit(AuditCommand::Export(options)) => command::audit::export(&cli.global, options),
+        Command::Audit(AuditCommand::Verify(options)) if options.offline => {
+            command::audit::verify_offline(&cli.global, options)
+        }
         Command::Demo(options) => runtime(false)?.block_on(demo::run(options, cli.global.json)),
         Command::Serve(options) => {
             let config = load_member_config(cli)?;

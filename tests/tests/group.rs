@@ -2,6 +2,8 @@
 
 #[path = "group/addresses.rs"]
 mod addresses; // virtual addresses
+#[path = "group/audit.rs"]
+mod audit; // the audit log
 #[path = "group/backup.rs"]
 mod backup; // backup files
 #[path = "group/certificates.rs"]

@@ -261,6 +261,20 @@ events! {
     TicketNotVerified = "2503";
     /// The hash of a PIN is still encrypted with an older envelope key.
     PinNotReencrypted = "2504";
+
+    // 26: the audit log
+    /// The audit log cannot be written.
+    AuditNotWritten = "2601";
+    /// The audit log is written again.
+    AuditResumed = "2602";
+    /// Audit records were lost, because the disk was full or too slow for too long.
+    AuditRecordsLost = "2603";
+    /// The audit log does not match the head that another member holds.
+    AuditLogChanged = "2604";
+    /// The head of an audit log cannot be compared or stored.
+    AuditHeadNotStored = "2605";
+    /// An old file of the audit log cannot be deleted.
+    AuditNotDeleted = "2606";
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Every limit of the system in one place: queues, retries, buffers, timeouts and counts.
 
+mod audit;
 mod availability;
 mod backup;
 mod rotation;
 
+pub use audit::*;
 pub use availability::*;
 pub use backup::*;
 pub use rotation::*;

@@ -1,7 +1,8 @@
 //! Requests of clients. A client may send them to any member, which forwards them to the right one.
 
+use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupRequest};
-use super::failure::InDoubt;
+use super::failure::{ApiError, InDoubt};
 use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
 use super::retired::{CreateKey, Deletion, ImportKey, UseRequest};
@@ -163,6 +164,8 @@ pub enum ClientRequest {
     KeyAdoption(KeyAdoptionRequest),
     /// Changes the cloning domains of the member at this socket. The answer is Findings, with warnings.
     ChangeDomain(super::join::DomainChange),
+    /// Asks all members what they hold about this member's audit log.
+    AuditHeads(MemberId),
 }
 
 impl ClientRequest {
@@ -206,6 +209,7 @@ impl ClientRequest {
             | Self::Check
             | Self::Clients
             | Self::Callers
+            | Self::AuditHeads(_)
             | Self::HealthReports
             | Self::Explain { .. } => InDoubt::Nothing,
             Self::Invite { .. }
@@ -348,6 +352,8 @@ pub enum Answer {
     KeyAdoption(KeyAdoptionAnswer),
     /// The answer to [`ManagementRequest::Quotas`].
     Quotas(Vec<super::management::QuotaRow>),
+    /// The answer to AuditHeads: one entry per member of the group.
+    AuditHeads(Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>),
 }
 
 /// The action of `synchronize` for one object on one member.

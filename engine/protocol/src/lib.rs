@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod addresses; // leases for virtual addresses
+mod audit; // the heads of audit logs
 mod backup; // reading a backup
 mod client; // requests of clients
 mod failure; // errors, and whether a retry can help
@@ -22,6 +23,7 @@ mod telemetry; // diagnostics
 mod topology; // what applications fetch
 
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
+pub use audit::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 pub use backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
 pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, CoverageCell, CoverageRow, CoverageState,

@@ -1,6 +1,7 @@
 //! Requests between members.
 
 use super::addresses::{AddressLeaseRequest, AddressLeases};
+use super::audit::{AuditHeadRequest, HeldAuditHeads};
 use super::client::ClientRequest;
 use super::join::JoinRequest;
 use super::rotation::{RotationAnswer, RotationRequest};
@@ -75,6 +76,8 @@ pub enum MemberRequest {
     Delegate(Box<SlotCall>),
     /// Asks the primary to commit a join for which the sender delivers the keys.
     CommitJoin(super::join::ProvenJoin),
+    /// Stores or reads the head of an audit log.
+    AuditHead(AuditHeadRequest),
 }
 
 /// The kinds of Raft requests.
@@ -201,4 +204,6 @@ pub enum MemberAnswer {
     Rotation(RotationAnswer),
     /// The answer to CommitJoin: the id of the member.
     JoinCommitted(MemberId),
+    /// The answer to AuditHead.
+    AuditHead(HeldAuditHeads),
 }

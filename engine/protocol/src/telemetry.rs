@@ -23,6 +23,8 @@ pub struct MemberHealthReport {
     pub rate: f64,
     /// Operations in progress.
     pub pending: u64,
+    /// The reason why its audit log is not written. None if it is.
+    pub audit_problem: Option<String>,
     /// The virtual addresses whose order has this member.
     pub addresses: Vec<(IpAddr, AddressState)>,
     /// When its process started.

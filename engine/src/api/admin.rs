@@ -298,6 +298,7 @@ impl Core {
             findings.push(failure.message);
         }
         findings.extend(self.node_health.disk_finding());
+        findings.extend(self.audit_finding());
         findings.extend(self.addresses.findings.lock().clone());
         findings.extend(self.domain_warnings());
         findings.extend(self.wrong_clocks().await);

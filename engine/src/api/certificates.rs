@@ -122,6 +122,7 @@ impl Core {
         self.propose_simple(Command::ReplaceAuthority(Authority { certificate, generation, sealed_key }))
             .await?;
         info!(code = Event::AuthorityRotated.code(), %generation, "the group has a new CA");
+        self.audit_event("authority rotate", generation);
         Ok(())
     }
 }

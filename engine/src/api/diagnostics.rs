@@ -19,7 +19,7 @@ impl Core {
     pub fn refusal_reason(&self) -> Option<String> {
         // A standby member on standby is healthy.
         let failure = self.check_may_use_keys().err().filter(|error| error.kind != FailureKind::Standby);
-        failure.map(|error| error.message)
+        failure.or_else(|| self.audit_refusal()).map(|error| error.message)
     }
 
     /// The current values for the metrics.
@@ -35,6 +35,7 @@ impl Core {
                 is_primary: leadership.is_me,
                 serves: self.check_may_use_keys().is_ok(),
                 token_healthy: self.local.progress.token() == TokenHealth::Healthy,
+                audit_healthy: self.audit_finding().is_none(),
                 term: leadership.term,
                 applied: state.applied().0,
                 objects: active as u64,
@@ -65,6 +66,7 @@ impl Core {
             reconcile_failures: self.local.progress.reconcile_failures().len() as u64,
             rate: *self.telemetry.rate.lock(),
             pending: self.telemetry.metrics.pending(),
+            audit_problem: self.audit_finding(),
             addresses: self.addresses.states.lock().clone(),
             started: self.telemetry.started,
             last_contacts,

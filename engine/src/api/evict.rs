@@ -39,6 +39,7 @@ async fn remove_member(core: &Core, member: MemberId) -> bool {
     }
     match core.propose_simple(Command::RemoveMember { member }).await {
         Ok(_) => {
+            core.audit_event("member remove", format!("{named}: its data directory was rolled back"));
             error!(
                 code = Event::RolledBackMemberRemoved.code(), %member,
                 "removed {named} from the group: its data directory was older than what it had \

@@ -4,6 +4,8 @@
 mod address_task; // requests and grants leases for virtual addresses
 mod admin; // requests of operators
 mod admission; // admits new members
+mod audit; // records requests in the audit log
+mod audit_task; // writes the audit log, and exchanges its head
 mod authorization; // what each kind of client may do
 mod backup; // sends backups
 mod call_rates; // the calls per second of each client (pure)
@@ -48,6 +50,8 @@ mod topology; // what applications fetch
 
 pub use address_task::{Addresses, hold_addresses};
 pub use admission::Joins;
+pub use audit::AuditLog;
+pub use audit_task::write_audit_log;
 pub use backup::OpenBackups;
 pub use certificates::authority_context;
 pub use distributor::Distributor;
@@ -75,7 +79,7 @@ use crate::reconciler::{ObjectIndex, Progress, Reporter};
 use crate::transport::pki::CertSubject;
 use crate::transport::{Caller, ConnectionId, Handler, Peers, is_operator};
 use crate::virtual_slot::sealed::DecryptedSessionObjects;
-use authorization::{authorize_application, authorize_local_user, local_user, without_operator_data};
+use authorization::{authorize_application, local_user, without_operator_data};
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{ClusterEpoch, GroupId, LogIndex, MemberId, Principal};
@@ -140,6 +144,8 @@ pub struct Core {
     pub node_health: NodeHealth,
     /// Metrics and the history of operations.
     pub telemetry: OperationLog,
+    /// Its audit log.
+    pub audit: AuditLog,
     /// Its socket, if other users may use it.
     pub shared_socket: Option<std::path::PathBuf>,
 }
@@ -259,20 +265,24 @@ impl Service {
                     Err(failure) => Err(failure),
                 }
             }
-            (Caller::Local { uid, .. }, Request::Client(request)) => match authorize_local_user(uid, request)
-            {
-                Ok(request) => {
-                    let response = self.0.execute_and_record(local_user(uid), request).await;
-                    let visible =
-                        |answer| if is_operator(uid) { answer } else { without_operator_data(answer) };
-                    response.map(|answer| Response::Client(visible(answer)))
+            (Caller::Local { uid, .. }, Request::Client(request)) => {
+                match self.0.authorize_local_audited(uid, request) {
+                    Ok(request) => {
+                        let response = self.0.execute_and_record(local_user(uid), request).await;
+                        let visible =
+                            |answer| if is_operator(uid) { answer } else { without_operator_data(answer) };
+                        response.map(|answer| Response::Client(visible(answer)))
+                    }
+                    Err(failure) => Err(failure),
                 }
-                Err(failure) => Err(failure),
-            },
+            }
             (Caller::Operator(operator), Request::Client(request)) => {
                 self.0.execute_for_operator(&operator, request).await.map(Response::Client)
             }
-            (_, Request::Join(request)) => self.0.join(connection, request).await.map(Response::Join),
+            (_, Request::Join(request)) => {
+                let step = |request| self.0.join(connection, request);
+                self.0.admit_audited("member join", request, step).await.map(Response::Join)
+            }
             _ => Err(ApiError::new(FailureKind::Forbidden, "this connection may not send this request")),
         };
         response.unwrap_or_else(Response::Failed)
@@ -305,7 +315,7 @@ impl Handler for Service {
             return Err(Box::new(Request::Client(ClientRequest::Slot(call))));
         }
         let running = self.0.start_operation(operation_log::slot_call_info(&call));
-        match self.0.try_slot_call_inline(&call) {
+        match self.0.try_audited_inline(&call) {
             Some(answer) => {
                 self.0.finish_operation(running, call.who, self.0.me, &answer);
                 Ok(answer.map_or_else(Response::Failed, Response::Client))
@@ -389,7 +399,7 @@ impl Core {
                 Ok(MemberAnswer::ReadIndex(index))
             }
             MemberRequest::Forward(request) => {
-                let result = self.execute_locally(*request).await;
+                let result = self.execute_forwarded(from, *request).await;
                 let answer = self.wait_for_deletions(result).await?;
                 Ok(MemberAnswer::Forwarded(Box::new(answer)))
             }
@@ -398,7 +408,8 @@ impl Core {
                 Ok(MemberAnswer::Acknowledged)
             }
             MemberRequest::RejoinWithNewToken(request) => {
-                let answer = self.rejoin_with_new_token(connection, from, *request).await?;
+                let step = |request| self.rejoin_with_new_token(connection, from, request);
+                let answer = self.admit_audited("member new-token", *request, step).await?;
                 Ok(MemberAnswer::RejoinWithNewToken(Box::new(answer)))
             }
             MemberRequest::CommitJoin(join) => self.commit_join(join).await.map(MemberAnswer::JoinCommitted),
@@ -426,6 +437,9 @@ impl Core {
                 Ok(MemberAnswer::Forwarded(Box::new(self.execute_delegated(&call).await?)))
             }
             MemberRequest::Sources(batch) => self.store_sources(&batch),
+            MemberRequest::AuditHead(request) => {
+                self.answer_head_request(from, request).await.map(MemberAnswer::AuditHead)
+            }
             MemberRequest::Callers => Ok(MemberAnswer::Callers(self.own_callers())),
             MemberRequest::Compare(index) => Ok(MemberAnswer::Compared(self.compare_here(index).await?)),
             MemberRequest::ResolveLocalChanges => {

@@ -135,6 +135,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         | ClientRequest::Addresses
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::AuditHeads(_)
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. } => return None,
     })
@@ -239,9 +240,11 @@ impl Core {
         if let ClientRequest::Slot(call) = &request {
             self.warn_if_repeated_after_loss(&client, call);
         }
-        let Some(info) = operation_info(&request) else { return self.client(request, &mut by).await };
+        let Some(info) = operation_info(&request) else {
+            return self.execute_audited(&client, request, &mut by).await;
+        };
         let running = self.start_operation(info);
-        let result = self.client(request, &mut by).await;
+        let result = self.execute_audited(&client, request, &mut by).await;
         if result.as_ref().is_err_and(|failure| failure.kind == FailureKind::Suspect) {
             self.warn_of_loss(
                 &client,

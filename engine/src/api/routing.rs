@@ -58,6 +58,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::ChangeDomain(_)
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::AuditHeads(_)
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. }
         | ClientRequest::Slot(_)
@@ -175,6 +176,7 @@ impl Core {
             ClientRequest::SetWeight { member, weight } => {
                 self.propose_simple(Command::SetWeight { member, weight }).await
             }
+            ClientRequest::AuditHeads(member) => Ok(self.audit_heads(member).await),
             ClientRequest::Callers => Ok(self.callers().await),
             ClientRequest::SetPriority { member, priority } => {
                 self.propose_simple(Command::SetPriority { member, priority }).await

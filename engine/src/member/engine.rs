@@ -12,6 +12,7 @@ use crate::api::{
     hold_addresses, maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby,
     update_peer_rosters,
 };
+use crate::api::{AuditLog, write_audit_log};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
 use crate::raft::{AppliedState, Consensus, LinkFailure, RaftTransport};
@@ -271,8 +272,10 @@ impl Engine {
             client_limiter: ClientLimiter::default(),
             node_health: NodeHealth::new(dir, interfaces, clock.now()),
             telemetry: OperationLog::new(clock.unix()),
+            audit: AuditLog::new(&config.dir),
             shared_socket: (!config.socket_users.is_empty()).then(|| config.socket.clone()),
         });
+        core.audit_event("member start", format!("group {}, epoch {}", core.group, core.epoch));
         let service = Service(core.clone());
         let own_info = own_member_info(&config, &identity, &core.local.token).await?;
         let mut tasks = JoinSet::new();
@@ -293,6 +296,7 @@ impl Engine {
         tasks.spawn(run_rotation(core.clone(), config.dir.clone(), stopped.clone()));
         tasks.spawn(evict_rolled_back_members(core.clone(), stopped.clone()));
         tasks.spawn(maintain_process_tables(core.clone(), stopped.clone()));
+        tasks.spawn(write_audit_log(core.clone(), stopped.clone()));
         tasks.spawn(run_standby(core.clone(), stopped.clone()));
         tasks.spawn(update_peer_rosters(core.clone(), stopped.clone()));
         tasks.spawn(monitor_leader(core.clone(), stopped.clone()));

@@ -98,6 +98,8 @@ pub struct GaugeValues {
     pub serves: bool,
     /// True if its token works.
     pub token_healthy: bool,
+    /// True if its audit log can be written.
+    pub audit_healthy: bool,
     /// Raft's term.
     pub term: u64,
     /// The last applied entry.
@@ -133,6 +135,7 @@ struct Gauges {
     is_primary: Gauge,
     serves: Gauge,
     token_healthy: Gauge,
+    audit_healthy: Gauge,
     term: Gauge,
     applied: Gauge,
     objects: Gauge,
@@ -206,6 +209,7 @@ impl Metrics {
             ("is_primary", "1 if this member is the primary", &now.is_primary),
             ("serving", "1 if this member may use keys", &now.serves),
             ("token_healthy", "1 if this member's token works", &now.token_healthy),
+            ("audit_healthy", "1 if this member can write its audit log", &now.audit_healthy),
             ("term", "Raft's term", &now.term),
             ("applied_index", "The last log entry that this member has applied", &now.applied),
             ("objects", "Objects of the group that are completely created", &now.objects),
@@ -267,6 +271,7 @@ impl Metrics {
         now.is_primary.set(i64::from(values.is_primary));
         now.serves.set(i64::from(values.serves));
         now.token_healthy.set(i64::from(values.token_healthy));
+        now.audit_healthy.set(i64::from(values.audit_healthy));
         now.term.set(number(values.term));
         now.applied.set(number(values.applied));
         now.objects.set(number(values.objects));

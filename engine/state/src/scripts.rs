@@ -11,6 +11,7 @@ use keyraft_core::domain::{
     AddressChange, AutoRecovery, ClientId, DirectChanges, Distribution, Fingerprint, GroupOption, InviteId,
     IsolatedService, PartialKeys, Principal, RecoveryCopy, Role, ServiceMode, Version, WeakKeys,
 };
+use keyraft_core::domain::{AuditFull, AuditKeep};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -405,6 +406,12 @@ fn every_command() -> Vec<Command> {
     commands.push(Command::SetOption(GroupOption::ServiceMode(ServiceMode::Distributed)));
     commands.push(Command::SetOption(GroupOption::Distribution(Distribution::RoundRobin)));
     commands.push(Command::SetOption(GroupOption::SessionPickup(true)));
+    let audit = [
+        GroupOption::AuditUses(true),
+        GroupOption::AuditFull(AuditFull::Stop),
+        GroupOption::AuditKeepMib(AuditKeep(64)),
+    ];
+    commands.extend(audit.map(Command::SetOption));
     commands.push(Command::SetWeight { member: MemberId(2), weight: 40 });
     let address = crate::addresses::tests::address("192.0.2.10", &[2, 1]);
     commands

@@ -221,6 +221,10 @@ fn option_note(option: GroupOption) -> &'static str {
             ": the next 'keyraft synchronize' adds objects that were created in a member's own slot to the \
              group. Objects that were deleted there are deleted in the whole group"
         }
+        GroupOption::AuditUses(true) => {
+            ": each use adds about 250 bytes to a member's audit log, whose oldest records are deleted beyond \
+             audit_keep_mib"
+        }
         GroupOption::WeakKeys(WeakKeys::Allow) => {
             ": RSA keys of 1,024 bits can be created from now on. They can be factored with enough effort: \
              use them only for old systems that support nothing longer"

@@ -1,6 +1,7 @@
 //! Commands that send requests to a running member.
 
 mod addresses; // virtual addresses
+pub(crate) mod audit; // `audit`
 pub(crate) mod backup; // `backup`
 mod client; // applications with a certificate
 mod credentials; // writes the folder of an application or an operator
@@ -25,7 +26,7 @@ mod streams; // reads and writes files
 
 pub(crate) use key_lookup::with_label;
 
-use crate::cli::{BackupCommand, Cli, Command};
+use crate::cli::{AuditCommand, BackupCommand, Cli, Command};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, request, unexpected_answer};
 use crate::output::CommandOutput;
@@ -52,6 +53,9 @@ pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandO
             backup::create(client, limit, file).await.map(Some)
         }
         Command::Explain(options) => explain::run(client, limit, options).await.map(Some),
+        Command::Audit(AuditCommand::Verify(options)) => {
+            audit::verify(client, &cli.global, options).await.map(|()| None)
+        }
         Command::Drill(options) => drill::run(client, limit, options, cli.global.json).await.map(Some),
         Command::Pin(command) => group::pin(client, limit, command).await.map(Some),
         Command::RecoveryMode(options) => member_roles::recovery_mode(client, limit, options).await.map(Some),

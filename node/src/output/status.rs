@@ -287,6 +287,7 @@ fn findings(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
     leaderless
         .into_iter()
         .chain(rows.iter().filter_map(MemberRow::problem))
+        .chain(rows.iter().filter_map(|row| row.health_report()?.audit_problem.clone()))
         .chain(clock_findings(rows))
         .collect()
 }

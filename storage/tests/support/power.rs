@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code, reason = "the ioctl that cuts the power of a file system")]
 
-use crate::root::root;
+use super::root;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -6,6 +6,7 @@ use crate::samples::{bytes, envelope, golden};
 use keyraft_core::domain::{
     ClientId, ContentKey, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId, Version,
 };
+use keyraft_engine::audit::Record;
 use keyraft_engine::backup::Header;
 use keyraft_engine::fuzz_api as engine;
 use keyraft_engine::local_changes::{LocalChangeList, MemberObject};
@@ -34,6 +35,15 @@ fn vote_and_marks() {
         bytes(&(7u64, Some((5u64, 9u64)), 10u64, 12u64, Some((6u64, Some(1u64), true)))),
     ];
     fuzz(seeds, |bytes| fuzz_entry_points::vote(bytes) | fuzz_entry_points::marks(bytes));
+}
+
+#[test]
+fn audit_records() {
+    let record = Record { objects: vec![CONTENT.object], ..Record::new("sign") }.with_detail("own slot");
+    fuzz(vec![serde_json::to_vec(&record).expect("encodes")], |bytes| {
+        let line = Record::parse(bytes).map(|record| keyraft_node::output::syslog_line(&record));
+        line.inspect(|line| assert_eq!(line.lines().count(), 1)).is_some()
+    });
 }
 
 #[test]

@@ -24,6 +24,7 @@ use keyraft_protocol::{
     Request, Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest,
     SourceEntry, TokenHealth, UseRequest,
 };
+use keyraft_protocol::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 use keyraft_protocol::{
     BackupAnswer, BackupId, BackupPage, BackupRequest, ClientRow, GroupSettings, KeyAdoptionAnswer,
     KeyAdoptionRequest, ManagementRequest, NamedMember, RotationAnswer, RotationRequest,
@@ -285,6 +286,12 @@ fn requests() -> Vec<Request> {
             kind: keyraft_protocol::JoinKind::NewToken(MEMBER),
             info: Box::new(info()),
         }),
+        MemberRequest::AuditHead(AuditHeadRequest::Store(AuditHeadUpdate {
+            previous: Some(AUDIT_HEAD),
+            continues: true,
+            head: AUDIT_HEAD,
+        })),
+        MemberRequest::Forward(Box::new(ClientRequest::AuditHeads(MEMBER))),
         MemberRequest::Relay(Box::new(slot_calls().swap_remove(0))),
         MemberRequest::Delegate(Box::new(slot_calls().swap_remove(0))),
         MemberRequest::Sources(vec![(
@@ -312,6 +319,7 @@ fn requests() -> Vec<Request> {
     requests
 }
 
+const AUDIT_HEAD: AuditHead = AuditHead { kept_from: 1, seq: 9, hash: [7; 32] };
 const LEASE: LeaseId = LeaseId { term: 4, sequence: 9 };
 
 fn address() -> VirtualAddress {
@@ -334,6 +342,7 @@ fn health_report() -> MemberHealthReport {
         reconcile_failures: 1,
         rate: 12.5,
         pending: 3,
+        audit_problem: Some("its disk is full".into()),
         addresses: vec![(address().ip, AddressState::Unable("eth0 is down".into()))],
         started: UnixMillis(5),
         last_contacts: vec![(MEMBER, 300)],
@@ -383,6 +392,10 @@ fn responses() -> Vec<Response> {
             host_configs: Vec::new(),
         }),
         Answer::ComparedAndSet(true),
+        Answer::AuditHeads(vec![(
+            MEMBER,
+            Ok(HeldAuditHeads { latest: Some(AUDIT_HEAD), abandoned: vec![AUDIT_HEAD] }),
+        )]),
         Answer::HealthReports(vec![MemberHealth {
             member: MEMBER,
             report: Some(health_report()),

@@ -1,5 +1,6 @@
 //! The names and values of the options, as commands read and show them.
 
+use super::audit::{AuditFull, AuditKeep};
 use super::login::LoginForChanges;
 use super::options::{
     DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
@@ -160,6 +161,27 @@ pub const OPTIONS: &[OptionInfo] = &[
         },
     },
     OptionInfo {
+        name: "audit_uses",
+        values: "true or false",
+        parse: |text| text.parse().ok().map(GroupOption::AuditUses),
+        value: |options| OptionValue::Flag(options.audit_uses),
+    },
+    OptionInfo {
+        name: "audit_full",
+        values: "continue or stop",
+        parse: |text| {
+            let all = [AuditFull::Continue, AuditFull::Stop];
+            all.into_iter().find(|value| value.name() == text).map(GroupOption::AuditFull)
+        },
+        value: |options| OptionValue::Word(options.audit_full.name()),
+    },
+    OptionInfo {
+        name: "audit_keep_mib",
+        values: "a number of MiB, or 0 to keep everything",
+        parse: |text| text.parse().ok().map(AuditKeep).map(GroupOption::AuditKeepMib),
+        value: |options| OptionValue::Number(options.audit_keep_mib.0),
+    },
+    OptionInfo {
         name: "service_mode",
         values: "balanced, active-passive or distributed",
         parse: |text| {
@@ -214,6 +236,9 @@ mod tests {
             "allow",
             "refuse",
             "optional",
+            "true",
+            "stop",
+            "64",
             "active-passive",
             "round-robin",
             "true",

@@ -1,5 +1,6 @@
 //! The options of a group. The order of the variants is the log format.
 
+use super::audit::{AuditFull, AuditKeep};
 use super::login::LoginForChanges;
 use super::roles::AutoRecovery;
 use super::rotation::RotationInterval;
@@ -134,6 +135,12 @@ pub struct Options {
     pub direct_changes: DirectChanges,
     /// See [`WeakKeys`].
     pub weak_keys: WeakKeys,
+    /// The audit log also records every use of a key.
+    pub audit_uses: bool,
+    /// See [`AuditFull`].
+    pub audit_full: AuditFull,
+    /// See [`AuditKeep`].
+    pub audit_keep_mib: AuditKeep,
     /// See [`ServiceMode`].
     pub service_mode: ServiceMode,
     /// See [`Distribution`].
@@ -181,6 +188,12 @@ pub enum GroupOption {
     FipsMixed(FipsMixed),
     /// See [`LoginForChanges`].
     LoginForChanges(LoginForChanges),
+    /// See [`Options::audit_uses`].
+    AuditUses(bool),
+    /// See [`AuditFull`].
+    AuditFull(AuditFull),
+    /// See [`AuditKeep`].
+    AuditKeepMib(AuditKeep),
 }
 
 impl GroupOption {
@@ -215,6 +228,9 @@ impl Options {
             GroupOption::DirectChanges(value) => self.direct_changes = value,
             GroupOption::WeakKeys(value) => self.weak_keys = value,
             GroupOption::FipsMixed(value) => self.fips_mixed = value,
+            GroupOption::AuditUses(value) => self.audit_uses = value,
+            GroupOption::AuditFull(value) => self.audit_full = value,
+            GroupOption::AuditKeepMib(value) => self.audit_keep_mib = value,
             GroupOption::ServiceMode(value) => self.service_mode = value,
             GroupOption::Distribution(value) => self.distribution = value,
             GroupOption::SessionPickup(value) => self.session_pickup = value,

@@ -113,6 +113,7 @@ impl Core {
         let installation = Installation { smk, copies, at: self.clock.unix(), reason };
         self.propose_rotation(RotationChange::Install(Box::new(installation))).await?;
         info!(code = Event::GenerationInstalled.code(), %generation, %reason, "the SMK was rotated");
+        self.audit_event("smk install", format!("{generation}: {reason}"));
         Ok(())
     }
 

@@ -101,6 +101,7 @@ impl Core {
         failpoints::point("rotation.unused").await;
         self.propose_rotation(RotationChange::Retire(generation)).await?;
         info!(code = Event::GenerationRetired.code(), %generation, "a generation of the SMK was retired");
+        self.audit_event("smk retire", generation);
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ pub(super) fn health(member: u64, report: Option<MemberHealthReport>) -> MemberH
 
 pub(super) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> MemberHealthReport {
     MemberHealthReport {
+        audit_problem: None,
         refuses: None,
         serves: token == TokenHealth::Healthy,
         token,

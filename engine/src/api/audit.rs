@@ -1,0 +1,298 @@
+//! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
+
+use super::Core;
+use super::authorization::{authorize_local_user, local_user};
+use crate::audit::{self, Class, HeadFile, Outcome, Queue, Record};
+use crate::telemetry::LogThrottle;
+use futures::FutureExt;
+use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
+use keyraft_core::events::Event;
+use keyraft_core::{limits, simulation};
+use keyraft_protocol::{
+    Answer, ApiError, AuditHead, ClientRequest, FailureKind, JoinAnswer, JoinRequest, SlotCall,
+};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{Notify, watch};
+use tracing::error;
+
+/// What requests share with the task that writes the audit log.
+pub struct AuditLog {
+    pub(super) dir: PathBuf,
+    pub(super) queue: Mutex<Queue>,
+    /// Notified when the queue gets its first record.
+    pub(super) queued: Notify,
+    /// Notified when a request waits for its record.
+    pub(super) awaited: Notify,
+    pub(super) status: watch::Sender<WriteStatus>,
+    /// The head of this log that each other member has stored since this one started.
+    pub(super) published: Mutex<BTreeMap<MemberId, AuditHead>>,
+    /// The heads of the other members' logs.
+    pub(super) held: Arc<tokio::sync::Mutex<HeadFile>>,
+    pub(super) warnings: LogThrottle<Event>,
+    requests: AtomicU64,
+}
+
+/// How far the audit log is on disk.
+#[derive(Default)]
+pub(super) struct WriteStatus {
+    /// The number of records that were synced since the start.
+    pub synced: u64,
+    /// The last of them.
+    pub head: Option<AuditHead>,
+    /// Why the next ones are not.
+    pub problem: Option<String>,
+    /// True when the member writes its last records.
+    pub is_closed: bool,
+}
+
+impl AuditLog {
+    /// The audit log in a data directory. Its task opens it.
+    pub fn new(data: &Path) -> Self {
+        Self {
+            dir: audit::directory(data),
+            queue: Mutex::default(),
+            queued: Notify::new(),
+            awaited: Notify::new(),
+            status: watch::Sender::default(),
+            published: Mutex::default(),
+            held: Arc::new(HeadFile::new(data).into()),
+            warnings: LogThrottle::default(),
+            requests: AtomicU64::new(1),
+        }
+    }
+}
+
+impl Core {
+    /// Executes a client's request like [`Core::client`], with its records.
+    pub(super) async fn execute_audited(
+        &self,
+        who: &Principal,
+        mut request: ClientRequest,
+        by: &mut MemberId,
+    ) -> Result<Answer, ApiError> {
+        let mut description = audit::describe_request(&request, self.records_uses());
+        if let Some((class, record)) = &mut description {
+            record.who.clone_from(&who.0);
+            // An operator can always let the group continue. The records wait in the queue.
+            let is_exempt = matches!(request, ClientRequest::SetOption(GroupOption::AuditFull(_)));
+            if !is_exempt {
+                self.check_may_record()?;
+            }
+            if *class == Class::Change {
+                let until = self.clock.now() + request.time_left();
+                self.record_intent(record, is_exempt).await?;
+                request.set_time_left(until.saturating_duration_since(self.clock.now()));
+            }
+        }
+        // Boxed, because the type of this future would be too deep for the compiler.
+        let result = self.client(request, by).boxed().await;
+        if let Some((class, record)) = description {
+            let position = self.record_result(class, record, *by, &result);
+            if class == Class::Change {
+                // The result is returned in any case, because the change has happened.
+                self.wait_until_synced(position).await;
+            }
+        }
+        result
+    }
+
+    /// Like [`Core::try_slot_call_inline`], with the record of the use.
+    pub(super) fn try_audited_inline(&self, call: &SlotCall) -> Option<Result<Answer, ApiError>> {
+        if !self.records_uses() {
+            return self.try_slot_call_inline(call);
+        }
+        self.check_may_record().ok()?;
+        let result = self.try_slot_call_inline(call)?;
+        if let Some((class, record)) = audit::describe_call(call, true) {
+            self.record_result(class, Record { who: call.who.0.clone(), ..record }, self.me, &result);
+        }
+        Some(result)
+    }
+
+    /// Executes a request for another member, which has recorded it with its caller. A change is recorded here too,
+    /// so that it is known without that member's disk.
+    pub(super) async fn execute_forwarded(
+        &self,
+        from: MemberId,
+        request: ClientRequest,
+    ) -> Result<Answer, ApiError> {
+        let description = audit::describe_request(&request, false);
+        let result = self.execute_locally(request).boxed().await;
+        if let Some((class, record)) = description {
+            self.record_result(class, Record { who: member_principal(from), ..record }, self.me, &result);
+        }
+        result
+    }
+
+    /// Checks a local user's permission, and records a change that it may not request.
+    pub(super) fn authorize_local_audited(
+        &self,
+        uid: u32,
+        request: ClientRequest,
+    ) -> Result<ClientRequest, ApiError> {
+        let description = audit::describe_request(&request, false);
+        authorize_local_user(uid, request).inspect_err(|failure| {
+            if let Some((_, record)) = description {
+                // Like a use, so that these records cannot displace those of real changes.
+                self.record_result(
+                    Class::Use,
+                    Record { who: local_user(uid).0, ..record },
+                    self.me,
+                    &Err(failure.clone()),
+                );
+            }
+        })
+    }
+
+    /// Executes a step of a handshake, and records whether it ended with the delivery of the group's keys. The first
+    /// step is not recorded, because anybody can send it.
+    pub(super) async fn admit_audited<F: Future<Output = Result<JoinAnswer, ApiError>>>(
+        &self,
+        action: &str,
+        request: JoinRequest,
+        step: impl FnOnce(JoinRequest) -> F,
+    ) -> Result<JoinAnswer, ApiError> {
+        self.check_may_record()?;
+        let is_proof = matches!(request, JoinRequest::Prove { .. });
+        let result = step(request).await;
+        let mut record = Record { who: "unknown".into(), ..Record::new(action) };
+        match &result {
+            Ok(JoinAnswer::Admitted(delivery)) => {
+                record.who = member_principal(delivery.member);
+                record.add_detail(self.named(delivery.member));
+            }
+            Err(failure) if is_proof && failure.kind == FailureKind::Forbidden => record.set_failure(failure),
+            _ => return result,
+        }
+        self.wait_until_synced(self.enqueue_record(Class::Change, record)).await;
+        self.check_may_record().and(result)
+    }
+
+    /// Records what this member has done without a request.
+    pub fn audit_event(&self, action: &str, detail: impl std::fmt::Display) {
+        self.record_own(Record::new(action).with_detail(detail));
+    }
+
+    pub(super) fn record_own(&self, record: Record) {
+        self.enqueue_record(Class::Change, Record { who: member_principal(self.me), ..record });
+        self.audit.awaited.notify_one();
+    }
+
+    /// Why the audit log is not written and what follows from that, for the operator.
+    pub(super) fn audit_finding(&self) -> Option<String> {
+        let problem = self.audit.status.borrow().problem.clone();
+        let too_slow = || self.audit.queue.lock().is_congested().then(|| "its disk is too slow".into());
+        let problem = problem.or_else(too_slow)?;
+        let effect = match self.state.read(|state| state.options().audit_full) {
+            AuditFull::Continue => "The member continues, and may lose records: free some space there",
+            AuditFull::Stop => {
+                "The member refuses what it would have to record: free some space there, or run 'keyraft option set \
+                 audit_full continue'"
+            }
+        };
+        Some(format!("the audit log of {} cannot be written: {problem}. {effect}", self.named(self.me)))
+    }
+
+    /// Why this member refuses uses of keys for the sake of its audit log.
+    pub(super) fn audit_refusal(&self) -> Option<ApiError> {
+        self.check_may_record().err().filter(|_| self.records_uses())
+    }
+
+    pub(super) fn report_audit_problem(&self, problem: String) {
+        self.audit.status.send_modify(|status| status.problem = Some(problem));
+        if let Some(finding) = self.audit_finding()
+            && self.audit.warnings.should_log(Event::AuditNotWritten, self.clock.now())
+        {
+            error!(code = Event::AuditNotWritten.code(), dir = %self.audit.dir.display(), "{finding}");
+        }
+    }
+
+    fn records_uses(&self) -> bool {
+        self.state.read(|state| state.options().audit_uses)
+    }
+
+    fn stops_without_audit(&self) -> bool {
+        self.state.read(|state| state.options().audit_full == AuditFull::Stop)
+    }
+
+    /// The error sends the caller to another member.
+    fn check_may_record(&self) -> Result<(), ApiError> {
+        if self.audit.status.borrow().is_closed {
+            return Err(ApiError::new(
+                FailureKind::Stopping,
+                format!("{} is shutting down", self.named(self.me)),
+            ));
+        }
+        let finding = self.stops_without_audit().then(|| self.audit_finding()).flatten();
+        finding.map_or(Ok(()), |finding| Err(ApiError::new(FailureKind::NotInSync, finding)))
+    }
+
+    /// Writes the first record of a change, so that a crash cannot leave a change without one.
+    async fn record_intent(&self, record: &mut Record, is_exempt: bool) -> Result<(), ApiError> {
+        record.request = Some(self.audit.requests.fetch_add(1, Ordering::Relaxed));
+        self.add_label(record);
+        let position =
+            self.enqueue_record(Class::Change, Record { outcome: Outcome::Requested, ..record.clone() });
+        if self.wait_until_synced(position).await || is_exempt || !self.stops_without_audit() {
+            return Ok(());
+        }
+        let late = || format!("the audit log of {} was not written in time: try again", self.named(self.me));
+        let failure = ApiError::new(FailureKind::NotInSync, self.audit_finding().unwrap_or_else(late));
+        self.record_result(Class::Change, record.clone(), self.me, &Err(failure.clone()));
+        Err(failure)
+    }
+
+    fn record_result(
+        &self,
+        class: Class,
+        mut record: Record,
+        by: MemberId,
+        result: &Result<Answer, ApiError>,
+    ) -> Option<u64> {
+        match result {
+            Ok(answer) => audit::add_answer(&mut record, answer),
+            Err(failure) => record.set_failure(failure),
+        }
+        record.executed_by = (by != self.me).then(|| by.to_string());
+        self.add_label(&mut record);
+        self.enqueue_record(class, record)
+    }
+
+    fn add_label(&self, record: &mut Record) {
+        if let Some(entry) = record.objects.first().and_then(|object| self.local.index.entry(*object)) {
+            record.set_label(&entry.label);
+        }
+    }
+
+    /// Returns the record's position for [`Core::wait_until_synced`], or None if it is lost.
+    fn enqueue_record(&self, class: Class, mut record: Record) -> Option<u64> {
+        // Simulated members have no files to write to.
+        if simulation::is_on() {
+            return None;
+        }
+        (record.time_ms, record.member) = (self.clock.unix().0, self.me.to_string());
+        let mut queue = self.audit.queue.lock();
+        if queue.is_empty() {
+            self.audit.queued.notify_one();
+        }
+        queue.push(class, record)
+    }
+
+    /// False if the record is not on disk. Does not wait for a disk that is known to fail.
+    async fn wait_until_synced(&self, position: Option<u64>) -> bool {
+        let Some(position) = position else { return false };
+        self.audit.awaited.notify_one();
+        let mut status = self.audit.status.subscribe();
+        let ended = status.wait_for(|status| status.synced >= position || status.problem.is_some());
+        let ended = tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, ended).await;
+        matches!(ended, Ok(Ok(status)) if status.synced >= position)
+    }
+}
+
+fn member_principal(member: MemberId) -> String {
+    format!("member:{member}")
+}

@@ -1,0 +1,192 @@
+//! What is recorded about each request. The matches have no wildcard, so a new request does not compile until it is
+//! listed here. Parameters are selected one by one, because requests contain secrets.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use super::record::{Class, Outcome, Record};
+use data_encoding::HEXLOWER;
+use keyraft_core::domain::{AttributeType, AttributeValue, UseKind, pkcs11_names};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    AdoptionOutcome, Answer, BackupAnswer, BackupRequest, ClientRequest, CreateMethod, DomainChange,
+    KeyAdoptionAnswer, KeyAdoptionRequest, KeyRef, ManagementRequest, Persistence, SlotAnswer, SlotCall,
+    SlotRequest, retired_requests,
+};
+use std::fmt::Display;
+
+/// None for a request that is not recorded.
+type Description = Option<(Class, Record)>;
+
+/// Describes a request. `uses` is the option `audit_uses`.
+pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
+    match request {
+        ClientRequest::Slot(call) => describe_call(call, uses),
+        ClientRequest::Operator(call) => describe_slot_request(&call.request, uses),
+        ClientRequest::Management(request) => describe_management(request),
+        ClientRequest::CompareAndSet(request) => {
+            let record = Record { objects: vec![request.object], ..Record::new("compare-and-set") };
+            Some((Class::Change, record.with_detail(attribute_text(request.attribute, &request.value))))
+        }
+        ClientRequest::Adopt(adoption) => change("adopt", adoption.content),
+        ClientRequest::Synchronize => change("synchronize", ""),
+        ClientRequest::SetPin { role, .. } => change("pin set", role),
+        ClientRequest::SetOption(option) => change("option set", format!("{option:?}")),
+        ClientRequest::Invite { life_seconds } => change("invite", format!("for {life_seconds} s")),
+        ClientRequest::InviteStandby { life_seconds } => {
+            change("member add-standby", format!("for {life_seconds} s"))
+        }
+        ClientRequest::RemoveMember(member) => change("member remove", member),
+        ClientRequest::RecoverMember(member) => change("member recover", member),
+        ClientRequest::SetServingRole { member, serving_role } => {
+            change("member role", format!("{member} {serving_role}"))
+        }
+        ClientRequest::SetPriority { member, priority } => {
+            change("member priority", format!("{member} {priority}"))
+        }
+        ClientRequest::SetWeight { member, weight } => change("member weight", format!("{member} {weight}")),
+        ClientRequest::StepDown { to } => {
+            change("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
+        }
+        ClientRequest::Recover => change("recover", ""),
+        ClientRequest::AddClient { name, .. } => change("client add", name),
+        ClientRequest::RemoveClient(name) => change("client remove", name),
+        ClientRequest::ChangeAddress(address) => change("address", format!("{address:?}")),
+        ClientRequest::RotateSmk { after } => change("smk rotate", format!("after {after}")),
+        ClientRequest::ChangeDomain(DomainChange::Add { name, .. }) => change("domain add", name),
+        ClientRequest::ChangeDomain(DomainChange::Remove(name)) => change("domain remove", name),
+        ClientRequest::Backup(BackupRequest::Begin) => change("backup create", ""),
+        ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(object)) => {
+            change("key adopt", format!("handle {}", object.handle))
+        }
+        retired_requests!()
+        | ClientRequest::Status
+        | ClientRequest::StatusAtReadIndex
+        | ClientRequest::Backup(BackupRequest::Page { .. } | BackupRequest::End(_))
+        | ClientRequest::KeyAdoption(KeyAdoptionRequest::List { .. })
+        | ClientRequest::Topology { .. }
+        | ClientRequest::Coverage { .. }
+        | ClientRequest::Check
+        | ClientRequest::Addresses
+        | ClientRequest::Clients
+        | ClientRequest::Callers
+        | ClientRequest::HealthReports
+        | ClientRequest::AuditHeads(_)
+        | ClientRequest::Explain { .. } => None,
+    }
+}
+
+/// Describes an application's call to a slot.
+pub fn describe_call(call: &SlotCall, uses: bool) -> Description {
+    let (class, record) = describe_slot_request(&call.request, uses)?;
+    Some((class, if call.to_member_slot { record.with_detail("own slot") } else { record }))
+}
+
+/// Adds what only the answer shows.
+pub fn add_answer(record: &mut Record, answer: &Answer) {
+    if let Answer::ComparedAndSet(false) = answer {
+        record.add_detail("not set: the value differs");
+    } else if let Answer::Backup(BackupAnswer::Begun(_, summary)) = answer {
+        record.add_detail(format!("{} objects at {}", summary.objects, summary.index));
+    } else if let Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) = answer {
+        record.set_label(&row.label);
+        record.add_detail(format!("{:?}", row.outcome));
+        if matches!(row.outcome, AdoptionOutcome::Skipped(_)) {
+            record.outcome = Outcome::Refused;
+        }
+    }
+    let (Answer::Slot(reply) | Answer::Operator { reply, .. }) = answer else { return };
+    if let SlotAnswer::Created(created) = &reply.answer {
+        created.iter().for_each(|created| add_key(record, &created.key));
+    } else if let SlotAnswer::Ticket(ticket) = &reply.answer
+        && ticket.pin.is_none()
+    {
+        record.add_detail("by certificate");
+    } else if let SlotAnswer::SendSealed(_) = reply.answer {
+        record.outcome = Outcome::Failed;
+        record.add_detail("the caller has to send the session object");
+    }
+}
+
+fn change(action: &str, detail: impl Display) -> Description {
+    Some((Class::Change, Record::new(action).with_detail(detail)))
+}
+
+fn describe_management(request: &ManagementRequest) -> Description {
+    match request {
+        ManagementRequest::Change { change: edit, .. } => change(edit.label(), format!("{edit:?}")),
+        ManagementRequest::AddOperator { name, .. } => change("operator add", name),
+        ManagementRequest::Settings | ManagementRequest::Operators | ManagementRequest::Quotas => None,
+    }
+}
+
+fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
+    let with_keys = |class, action, keys: &[&KeyRef]| {
+        (uses || class == Class::Change).then(|| {
+            let mut record = Record::new(action);
+            record.mechanism = request.mechanism().map(pkcs11_names::mechanism);
+            keys.iter().for_each(|key| add_key(&mut record, key));
+            (class, record)
+        })
+    };
+    match request {
+        SlotRequest::Login { role, .. } => change("login", role),
+        SlotRequest::SetPin { .. } => change("set-pin", ""),
+        SlotRequest::InitPin { .. } => change("init-pin", ""),
+        SlotRequest::InitToken { .. } => change("init-token", ""),
+        SlotRequest::Create { keep, by, .. } => {
+            let class = if *keep == Persistence::Session { Class::Use } else { Class::Change };
+            match &**by {
+                CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => {
+                    with_keys(class, "generate", &[])
+                }
+                CreateMethod::Create { .. } => with_keys(class, "create", &[]),
+                CreateMethod::Copy { of, .. } => with_keys(class, "copy", &[of]),
+                CreateMethod::Unwrap { unwrapping, .. } => with_keys(class, "unwrap", &[unwrapping]),
+                CreateMethod::Derive { base, .. } => with_keys(class, "derive", &[base]),
+            }
+        }
+        SlotRequest::SetAttributes { key, attributes, .. } => {
+            let class = if matches!(key, KeyRef::Object(_)) { Class::Change } else { Class::Use };
+            let (class, record) = with_keys(class, "set-attributes", &[key])?;
+            let shown = attributes.iter().take(limits::AUDIT_TEXT_MAX_BYTES);
+            let texts: Vec<_> = shown.map(|(attribute, value)| attribute_text(*attribute, value)).collect();
+            Some((class, record.with_detail(texts.join(", "))))
+        }
+        SlotRequest::Destroy { object, .. } => {
+            with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])
+        }
+        SlotRequest::Use { key, kind, .. } => with_keys(Class::Use, use_name(kind), &[key]),
+        SlotRequest::Wrap { wrapping, key, .. } => with_keys(Class::Use, "wrap", &[key, wrapping]),
+        SlotRequest::Info
+        | SlotRequest::Renew
+        | SlotRequest::Reseal { .. }
+        | SlotRequest::Find { .. }
+        | SlotRequest::Read(_)
+        | SlotRequest::ReadAhead { .. }
+        | SlotRequest::Random { .. } => None,
+    }
+}
+
+fn use_name(kind: &UseKind) -> &'static str {
+    match kind {
+        UseKind::Sign | UseKind::SignRecover => "sign",
+        UseKind::Verify(_) | UseKind::VerifyRecover => "verify",
+        UseKind::Encrypt => "encrypt",
+        UseKind::Decrypt => "decrypt",
+    }
+}
+
+fn add_key(record: &mut Record, key: &KeyRef) {
+    match key {
+        KeyRef::Object(object) => record.objects.push(*object),
+        // The complete name would allow a reader to use the object.
+        KeyRef::Session { name, .. } => {
+            record.add_detail(format!("session object {}", HEXLOWER.encode(&name.0[..4])))
+        }
+    }
+}
+
+/// Only flags are shown with their value. Other values may be secret.
+fn attribute_text(attribute: AttributeType, value: &AttributeValue) -> String {
+    if let AttributeValue::Bool(flag) = value { format!("{attribute}={flag}") } else { attribute.to_string() }
+}

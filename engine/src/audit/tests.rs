@@ -1,0 +1,133 @@
+//! Chains on disk: what a crash leaves is accepted, and every change is found.
+
+use super::*;
+use keyraft_core::domain::MemberId;
+use keyraft_core::limits;
+use keyraft_protocol::{AuditHead, AuditHeadUpdate};
+use std::fs;
+use std::path::Path;
+use tempfile::{TempDir, tempdir};
+
+const HOLDER: MemberId = MemberId(2);
+/// With this limit, a batch of three records fills a file.
+const SMALL: u64 = 3000;
+
+fn append(writer: &mut Writer, action: &str, keep_bytes: u64) -> AuditHead {
+    writer.append(&mut vec![Record::new(action); 3], keep_bytes).expect("writes")
+}
+
+/// A log with one file for each action.
+fn log_with(actions: &[&str]) -> (TempDir, Vec<AuditFile>, AuditHead) {
+    let dir = tempdir().expect("a directory");
+    let mut writer = Writer::open(dir.path()).expect("opens");
+    let heads: Vec<_> = actions.iter().map(|action| append(&mut writer, action, SMALL)).collect();
+    let files = list_files(dir.path()).expect("lists");
+    assert_eq!(files.len(), actions.len());
+    (dir, files, heads[heads.len() - 1])
+}
+
+fn problems(dir: &Path, head: AuditHead) -> String {
+    verify(dir, &[(HOLDER, head)]).expect("reads").problems.join("\n")
+}
+
+#[test]
+fn every_edited_byte_every_cut_and_every_missing_file_is_found() {
+    let (dir, files, head) = log_with(&["login", "sign", "destroy"]);
+    for file in files {
+        let original = fs::read(&file.path).expect("reads");
+        for at in 0..original.len() {
+            let with_byte = |byte| [&original[..at], &[byte], &original[at + 1..]].concat();
+            for changed in
+                [with_byte(original[at] ^ 1), with_byte(0), original[..at].into(), original[at + 1..].into()]
+            {
+                fs::write(&file.path, changed).expect("writes");
+                assert_ne!(problems(dir.path(), head), "", "byte {at} of {file:?}");
+                fs::remove_file(&file.path).expect("removes");
+            }
+        }
+        assert_ne!(problems(dir.path(), head), "", "without {file:?}");
+        fs::write(&file.path, original).expect("writes");
+        assert_eq!(problems(dir.path(), head), "");
+    }
+}
+
+#[test]
+fn only_a_head_finds_hashes_that_were_computed_again() {
+    let (_, _, held) = log_with(&["login", "destroy", "sign"]);
+    let (forged, _, head) = log_with(&["login", "verify", "sign", "sign"]);
+    assert_eq!(problems(forged.path(), head), "");
+    assert!(problems(forged.path(), held).contains("m2 holds another hash of record 9"));
+    assert!(!continues(forged.path(), HOLDER, held, head).expect("reads"));
+
+    let (genuine, files, head) = log_with(&["login", "destroy", "sign", "sign"]);
+    assert!(continues(genuine.path(), HOLDER, held, head).expect("reads"));
+    fs::remove_file(&files[0].path).expect("removes");
+    assert!(!continues(genuine.path(), HOLDER, held, head).expect("reads"));
+}
+
+#[test]
+fn interrupted_write_is_no_problem_before_or_after_the_restart() {
+    // The interrupted batch continues a file, or begins one.
+    for keep_bytes in [u64::MAX, SMALL] {
+        for (written, has_hole) in [0, 1, 200, 400].into_iter().flat_map(|at| [(at, false), (at, true)]) {
+            let (dir, files, held) = log_with(&["login"]);
+            let dir = dir.path();
+            let synced = if keep_bytes == SMALL { 0 } else { fs::read(&files[0].path).expect("reads").len() };
+            append(&mut Writer::open(dir).expect("opens"), "sign", keep_bytes);
+            let newest = list_files(dir).expect("lists").pop().expect("a file").path;
+            let mut bytes = fs::read(&newest).expect("reads");
+            match has_hole {
+                true => bytes[synced + written..][..20].fill(0),
+                false => bytes.truncate(synced + written),
+            }
+            fs::write(&newest, bytes).expect("writes");
+            assert_eq!(problems(dir, held), "");
+            let head = append(&mut Writer::open(dir).expect("opens"), "member start", keep_bytes);
+            assert_eq!(problems(dir, head), "");
+            assert!(continues(dir, HOLDER, held, head).expect("reads"));
+        }
+    }
+}
+
+#[test]
+fn old_files_are_deleted_only_as_far_as_heads_allow() {
+    let (dir, _, old) = log_with(&["login"]);
+    let mut writer = Writer::open(dir.path()).expect("opens");
+    let head = (0..12).fold(old, |_, _| append(&mut writer, "sign", SMALL));
+    writer.delete_before(old.kept_from).expect("deletes");
+    assert_eq!(problems(dir.path(), old), "");
+    writer.delete_before(u64::MAX).expect("deletes");
+    assert_eq!(problems(dir.path(), head), "");
+    assert!(problems(dir.path(), old).contains("the beginning was cut"));
+    let files = list_files(dir.path()).expect("lists");
+    let kept: u64 = files.iter().map(|file| fs::metadata(&file.path).expect("exists").len()).sum();
+    assert!((SMALL..SMALL * 3 / 2).contains(&kept), "{kept}");
+}
+
+#[test]
+fn holder_ignores_late_updates_and_keeps_abandoned_heads() {
+    let dir = tempdir().expect("a directory");
+    let head = |seq| AuditHead { kept_from: 1, seq, hash: [7; 32] };
+    let update = |previous: Option<u64>, continues, seq| {
+        let update = AuditHeadUpdate { previous: previous.map(head), continues, head: head(seq) };
+        let held = HeadFile::new(dir.path()).update(HOLDER, update).expect("writes");
+        (held.latest.map(|head| head.seq), held.abandoned.iter().map(|head| head.seq).collect::<Vec<_>>())
+    };
+    assert_eq!(update(None, true, 5), (Some(5), vec![]));
+    assert_eq!(update(Some(5), true, 9), (Some(9), vec![]));
+    assert_eq!(update(Some(5), true, 7), (Some(9), vec![]));
+    assert_eq!(update(Some(9), true, 8), (Some(8), vec![9]));
+    assert_eq!(update(Some(8), false, 20), (Some(20), vec![9, 8]));
+    assert_eq!(update(Some(20), true, 21), (Some(21), vec![9, 8]));
+}
+
+#[test]
+fn full_queue_prefers_changes_and_counts_lost_records() {
+    let mut queue = Queue::default();
+    let lost =
+        (0..limits::AUDIT_QUEUE_MAX).filter(|_| queue.push(Class::Use, Record::default()).is_none()).count();
+    assert!(lost > 0 && queue.is_congested());
+    assert!(queue.push(Class::Change, Record::default()).is_some());
+    assert_eq!(queue.take_loss().and_then(|record| record.detail), Some(lost.to_string()));
+    assert_eq!(queue.take_loss(), None);
+}

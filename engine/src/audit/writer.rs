@@ -1,0 +1,136 @@
+//! Appends batches of records to the newest file, begins new files, and deletes the oldest.
+
+use super::files::{AuditFile, list_files};
+use super::record::{Record, hash_line};
+use data_encoding::HEXLOWER;
+use keyraft_core::limits;
+use keyraft_protocol::AuditHead;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// The end of an audit log. All its functions block.
+pub struct Writer {
+    dir: PathBuf,
+    head: AuditHead,
+    /// The newest file, and the length of its synced records.
+    current: Option<(AuditFile, u64)>,
+    /// A file with the remains of a failed write, and its length before that.
+    failed: Option<(File, u64)>,
+    /// No file begins before this record.
+    deleted_before: u64,
+}
+
+impl Writer {
+    /// Continues after the last record in a directory. A damaged chain is continued too, and stays as it is for
+    /// [`verify`](super::verify()).
+    pub fn open(dir: &Path) -> io::Result<Self> {
+        let files = list_files(dir)?;
+        let (mut head, mut current) = (AuditHead { kept_from: 1, seq: 0, hash: [0; 32] }, None);
+        for file in files.iter().rev() {
+            let content = file.read()?;
+            let last =
+                content.lines().rev().find_map(|line| Some((Record::parse(line)?.seq, hash_line(line))));
+            let Some((seq, hash)) = last else {
+                // Its name is needed for the next file.
+                fs::rename(&file.path, file.path.with_extension("incomplete"))?;
+                continue;
+            };
+            // A process that was killed leaves records that a power failure could still remove.
+            File::open(&file.path)?.sync_data()?;
+            File::open(dir)?.sync_all()?;
+            head = AuditHead { kept_from: files[0].first, seq: seq.max(file.first), hash };
+            current = Some((file.clone(), content.bytes.len() as u64));
+            break;
+        }
+        Ok(Self { dir: dir.into(), head, current, failed: None, deleted_before: head.kept_from })
+    }
+
+    /// Numbers, chains, writes and syncs records. After an error, none of them counts, and the call can be repeated.
+    /// `keep_bytes` is the size beyond which the head gives up the oldest files.
+    pub fn append(&mut self, records: &mut [Record], keep_bytes: u64) -> io::Result<AuditHead> {
+        self.undo_failed_write()?;
+        let (mut head, mut bytes) = (self.head, Vec::new());
+        for record in records {
+            head.seq = head.seq.saturating_add(1);
+            (record.seq, record.prev) = (head.seq, HEXLOWER.encode(&head.hash));
+            let start = bytes.len();
+            serde_json::to_writer(&mut bytes, record)?;
+            bytes.push(b'\n');
+            head.hash = hash_line(&bytes[start..]);
+        }
+        let (name, length) = self.select_file(keep_bytes);
+        if length == 0 {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            head.kept_from = head.kept_from.max(self.oldest_to_keep(keep_bytes)?);
+        }
+        check_free_space(&self.dir)?;
+        // Opened for each batch, so that records never go to a file that was deleted or replaced.
+        let mut file = File::options().append(true).create(true).mode(0o600).open(&name.path)?;
+        if length == 0 {
+            self.dir.ancestors().take(2).try_for_each(|dir| File::open(dir)?.sync_all())?;
+        }
+        if let Err(error) = file.write_all(&bytes).and_then(|()| file.sync_data()) {
+            (self.current, self.failed) = (Some((name, length)), Some((file, length)));
+            return self.undo_failed_write().and(Err(error));
+        }
+        (self.head, self.current) = (head, Some((name, length + bytes.len() as u64)));
+        Ok(head)
+    }
+
+    /// Deletes the files that the head has given up, as far as they begin before this record.
+    pub fn delete_before(&mut self, seq: u64) -> io::Result<()> {
+        let seq = seq.min(self.head.kept_from);
+        if seq > self.deleted_before {
+            for file in list_files(&self.dir)?.iter().filter(|file| file.first < seq) {
+                fs::remove_file(&file.path)?;
+                // One at a time, so that a power failure leaves no gap.
+                File::open(&self.dir)?.sync_all()?;
+            }
+            self.deleted_before = seq;
+        }
+        Ok(())
+    }
+
+    /// The file for the next batch, with its length. A file that does not end with the last record is not continued.
+    fn select_file(&self, keep_bytes: u64) -> (AuditFile, u64) {
+        let full = (keep_bytes / limits::AUDIT_FILES_MIN).min(limits::AUDIT_FILE_BYTES);
+        let is_usable = |(file, length): &(AuditFile, u64)| {
+            *length < full && fs::metadata(&file.path).is_ok_and(|found| found.len() == *length)
+        };
+        let next = || (AuditFile::new(&self.dir, self.head.seq.saturating_add(1)), 0);
+        self.current.clone().filter(is_usable).unwrap_or_else(next)
+    }
+
+    /// The first record of the newest files that together have `keep_bytes`.
+    fn oldest_to_keep(&self, keep_bytes: u64) -> io::Result<u64> {
+        let mut total = 0u64;
+        for file in list_files(&self.dir)?.iter().rev() {
+            total = total.saturating_add(fs::metadata(&file.path)?.len().min(limits::AUDIT_READ_MAX_BYTES));
+            if total >= keep_bytes {
+                return Ok(file.first.min(self.head.seq));
+            }
+        }
+        Ok(1)
+    }
+
+    fn undo_failed_write(&mut self) -> io::Result<()> {
+        if let Some((file, length)) = &self.failed {
+            file.set_len(*length)?;
+            file.sync_data()?;
+        }
+        self.failed = None;
+        Ok(())
+    }
+}
+
+/// The audit log must not take the space that the store and the token need.
+fn check_free_space(dir: &Path) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    if disk.f_bavail.saturating_mul(disk.f_frsize) >= limits::AUDIT_FREE_MIN_BYTES {
+        return Ok(());
+    }
+    let text = format!("its disk has less than {} MiB free", limits::AUDIT_FREE_MIN_BYTES >> 20);
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
+}

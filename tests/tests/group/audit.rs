@@ -1,0 +1,299 @@
+//! The audit log: what it records, changes to its files, crashes, and a full disk.
+
+use crate::login::login;
+use data_encoding::HEXLOWER;
+use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_engine::audit::{self, Outcome, Record};
+use keyraft_node::exit::Exit;
+use keyraft_protocol::{FailureKind, Role};
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::PIN;
+use keyraft_tests::disk::TestDisk;
+use keyraft_tests::group::write_private;
+use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
+use keyraft_tests::signers::Signers;
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root, test_application};
+use sha2::{Digest, Sha256};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+#[path = "../../../storage/tests/support/power.rs"]
+mod power;
+
+const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
+/// A label that tries to add a field and a line to an export.
+const LABEL: &str = "web\\ suser=root\nx";
+
+fn directory(group: &Group, index: usize) -> PathBuf {
+    audit::directory(&group.members[index].data())
+}
+
+async fn export(group: &Group, index: usize, arguments: &[&str]) -> String {
+    let output = group.run(index, &[&["audit", "export"], arguments].concat()).await;
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    output.stdout
+}
+
+async fn records(group: &Group, index: usize) -> Vec<Record> {
+    export(group, index, &[]).await.lines().map(|line| Record::parse(line.as_bytes()).expect(line)).collect()
+}
+
+fn find<'a>(records: &'a [Record], action: &str, outcome: Outcome) -> &'a Record {
+    let found = records.iter().find(|record| record.action == action && record.outcome == outcome);
+    found.unwrap_or_else(|| panic!("no '{action}' with {outcome:?} in {records:#?}"))
+}
+
+/// Sets an option, and waits until this member has applied it.
+async fn set_option(group: &Group, index: usize, name: &str, value: &str) {
+    group.json(index, &["option", "set", name, value]).await;
+    list(&group.members[index].socket).await;
+}
+
+async fn set_pin(group: &Group, index: usize) {
+    write_private(&group.path("user-pin"), PIN);
+    group.json(index, &["pin", "set", "--role", "user", "--pin-file", "user-pin"]).await;
+}
+
+/// Waits until all other members hold the last record. A problem fails the test at once.
+async fn wait_confirmed(group: &Group, index: usize) {
+    eventually(async || {
+        let output = group.run(index, &["--json", "audit", "verify"]).await;
+        assert_ne!(output.code, i32::from(Exit::CheckFailed.code()), "{}", output.text());
+        let result: serde_json::Value = serde_json::from_str(&output.stdout).map_err(|_| output.text())?;
+        let current =
+            result["held_by"].as_object().expect("a map").values().filter(|seq| **seq == result["last"]);
+        if current.count() == group.members.len() - 1 { Ok(()) } else { Err(output.text()) }
+    })
+    .await;
+}
+
+async fn wait_logged(group: &Group, index: usize, event: Event) {
+    let is_logged = || group.members[index].log().contains(event.code());
+    eventually(async || is_logged().then_some(()).ok_or(format!("{event:?} is not logged"))).await;
+}
+
+#[tokio::test]
+async fn requests_are_recorded_and_changes_to_the_files_are_found() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 3]).await;
+    logins_changes_and_uses_are_recorded(&group).await;
+    idle_group_writes_nothing(&group).await;
+    cut_reordered_and_edited_files_are_found(&mut group).await;
+}
+
+async fn logins_changes_and_uses_are_recorded(group: &Group) {
+    let (socket, other) = (&group.members[1].socket, group.members[2].id);
+    set_pin(group, 1).await;
+    login(socket, Role::User, PIN, 1).await.expect("logs in");
+    login(socket, Role::User, "a-wrong-pin", 2).await.expect_err("is refused");
+    group.json(1, &["client", "add", "web", "--out", "web"]).await;
+    let key = create_at(socket, LABEL, P256).await.expect("creates");
+    sign_once(socket, &key, None, STEP_LIMIT).await.expect("signs");
+    set_option(group, 1, "audit_uses", "true").await;
+    eventually(async || {
+        sign_once(socket, &key, Some(other), STEP_LIMIT).await.map_err(|kind| format!("{kind:?}"))
+    })
+    .await;
+    delete(&objects(socket, STEP_LIMIT), &key).await.expect("deletes");
+
+    let all = records(group, 1).await;
+    let who = format!("uid:{}", rustix::process::geteuid().as_raw());
+    for action in ["pin set", "login", "client add", "generate", "option set", "destroy"] {
+        assert!(find(&all, action, Outcome::Requested).seq < find(&all, action, Outcome::Ok).seq);
+        assert_eq!(find(&all, action, Outcome::Ok).who, who);
+    }
+    assert!(
+        find(&all, "login", Outcome::Refused)
+            .error
+            .as_ref()
+            .expect("has one")
+            .starts_with("CKR_PIN_INCORRECT")
+    );
+    assert!(find(&all, "generate", Outcome::Ok).objects.contains(&key.token_object()));
+    assert_eq!(find(&all, "destroy", Outcome::Ok).label.as_deref(), Some(LABEL));
+    let sign = find(&all, "sign", Outcome::Ok);
+    assert!(sign.seq > find(&all, "option set", Outcome::Ok).seq, "a use was recorded without the option");
+    assert_eq!(
+        (&sign.objects[..], sign.mechanism.as_deref()),
+        (&[key.token_object()][..], Some("CKM_ECDSA"))
+    );
+    assert_eq!(
+        (&sign.member, &sign.executed_by),
+        (&group.members[1].id.to_string(), &Some(other.to_string()))
+    );
+    assert_eq!(find(&records(group, 0).await, "member join", Outcome::Ok).who, "member:m2");
+
+    let cef = export(group, 1, &["--format", "cef"]).await;
+    assert!(cef.lines().all(|line| line.starts_with("CEF:0|keyraft|")), "{cef}");
+    assert!(!cef.contains(PIN) && !cef.contains("a-wrong-pin"));
+    let syslog = export(group, 1, &["--format", "syslog", "--after", &(sign.seq - 1).to_string()]).await;
+    let line = syslog.lines().next().expect("a line");
+    for part in
+        ["<110>1 20", "Z m2 keyraft - audit - CEF:0|", "|sign|sign|3|", " cs2=web\\\\ suser\\=root\u{fffd}x "]
+    {
+        assert!(line.contains(part), "no '{part}' in {line}");
+    }
+}
+
+async fn idle_group_writes_nothing(group: &Group) {
+    let mut paths = Vec::new();
+    for index in 0..group.members.len() {
+        wait_confirmed(group, index).await;
+        paths.extend(
+            audit::list_files(&directory(group, index)).expect("lists").into_iter().map(|file| file.path),
+        );
+        paths.push(group.members[index].data().join("audit-heads"));
+    }
+    let times = || -> Vec<_> {
+        paths
+            .iter()
+            .map(|path| fs::metadata(path).and_then(|file| file.modified()).expect("exists"))
+            .collect()
+    };
+    let before = times();
+    group.json(0, &["status"]).await;
+    tokio::time::sleep(limits::AUDIT_HEAD_INTERVAL * 2).await;
+    assert_eq!(times(), before);
+}
+
+async fn cut_reordered_and_edited_files_are_found(group: &mut Group) {
+    // The heads have to survive the processes of their holders.
+    (0..3).for_each(|index| group.kill(index));
+    group.start(0).await;
+    group.start(2).await;
+    list(&group.members[0].socket).await;
+    let path = audit::list_files(&directory(group, 1)).expect("lists").remove(0).path;
+    let original = fs::read_to_string(&path).expect("reads");
+    let lines: Vec<&str> = original.split_inclusive('\n').collect();
+    let edited = original.replace("\"refused\"", "\"ok\"");
+    let verify = ["--socket", "a/sock", "audit", "verify"];
+    group.json(1, &verify).await;
+    for (text, problem) in [
+        (lines[1..].concat(), "the beginning was cut"),
+        (lines[..lines.len() - 1].concat(), "the end was cut"),
+        (String::new(), "the end was cut"),
+        ([&lines[..2], &lines[3..]].concat().concat(), "record 4 follows record 2"),
+        ([&[lines[0], lines[2], lines[1]], &lines[3..]].concat().concat(), "record 2 follows record 3"),
+        (edited.clone(), "one of them was edited"),
+        (with_new_hashes(&edited), "holds another hash"),
+    ] {
+        fs::write(&path, text).expect("writes");
+        let output = group.run(1, &verify).await;
+        assert_eq!(output.code, i32::from(Exit::CheckFailed.code()), "{problem}: {}", output.text());
+        assert!(output.stdout.contains(problem), "{problem}: {}", output.text());
+    }
+    group.json(1, &["audit", "verify", "--offline"]).await;
+
+    // The member continues the forged chain. Its new heads must not replace the evidence.
+    group.start(1).await;
+    wait_logged(group, 1, Event::AuditLogChanged).await;
+    eventually(async || {
+        let output = group.run(1, &["audit", "verify"]).await;
+        assert_ne!(output.code, 0, "{}", output.text());
+        if output.stdout.matches("and then continued").count() == 2 { Ok(()) } else { Err(output.text()) }
+    })
+    .await;
+    wait_confirmed(group, 0).await;
+}
+
+fn with_new_hashes(text: &str) -> String {
+    let mut prev = "0".repeat(64);
+    let chain = |line: &str| {
+        let line = line.replace(&Record::parse(line.as_bytes()).expect(line).prev, &prev);
+        prev = HEXLOWER.encode(&Sha256::digest(&line));
+        line
+    };
+    text.split_inclusive('\n').map(chain).collect()
+}
+
+#[tokio::test]
+async fn crashes_power_failures_and_rotation_raise_no_alarm() {
+    let Some(drive) = power::Drive::new(128) else { return };
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded; 2]);
+    fs::create_dir(group.members[1].data()).expect("creates");
+    std::os::unix::fs::symlink(drive.path(), directory(&group, 1)).expect("links");
+    group.create_group().await;
+    set_pin(&group, 1).await;
+    set_option(&group, 1, "audit_uses", "true").await;
+    let config = group.path("client.toml");
+    write_private(&config, &format!("[[group]]\nsockets = [{:?}]\n", group.members[1].dir.join("sock")));
+    let start_signers = || Signers::start(Command::new(test_application::program()), &config, 2);
+    for loses_power in [false, true] {
+        let mut signers = start_signers();
+        signers.wait_for_signatures().await;
+        let key = create_at(&group.members[1].socket, "answered", P256).await.expect("creates");
+        if loses_power {
+            drive.cut();
+        }
+        group.kill(1);
+        drop(signers);
+        if loses_power {
+            drive.restore();
+        }
+        let all = records(&group, 1).await;
+        assert!(
+            all.iter().any(|record| record.objects.contains(&key.token_object())),
+            "an answered change is missing"
+        );
+        assert_eq!(find(&all, "sign", Outcome::Ok).label.as_deref(), Some("signs"));
+        group.start(1).await;
+        group.wait_in_sync().await;
+        wait_confirmed(&group, 1).await;
+    }
+
+    set_option(&group, 1, "audit_keep_mib", "1").await;
+    let signers = start_signers();
+    let oldest = || audit::list_files(&directory(&group, 1)).expect("lists")[0].first;
+    eventually(async || if oldest() > 1 { Ok(()) } else { Err("no file was deleted".into()) }).await;
+    signers.finish();
+    group.stop(1).await;
+    group.start(1).await;
+    group.wait_in_sync().await;
+    wait_confirmed(&group, 1).await;
+    find(&records(&group, 1).await, "member stop", Outcome::Ok);
+    assert!(!group.members[1].log().contains(Event::AuditLogChanged.code()));
+}
+
+#[tokio::test]
+async fn full_disk_does_what_the_option_says() {
+    if !root("mounting a small file system") {
+        return;
+    }
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded; 2]);
+    fs::create_dir_all(directory(&group, 1)).expect("creates");
+    let disk = TestDisk::mount(&directory(&group, 1), 40);
+    group.create_group().await;
+    let (socket, healthy) = (&group.members[1].socket, &group.members[0].socket);
+    let key = create_at(socket, "before", P256).await.expect("creates");
+    set_option(&group, 1, "audit_uses", "true").await;
+    set_option(&group, 1, "audit_full", "stop").await;
+
+    let filler = disk.fill();
+    create(&objects(socket, limits::ATTEMPT), "refused", P256).await.expect_err("is refused");
+    wait_logged(&group, 1, Event::AuditNotWritten).await;
+    assert_eq!(sign_once(socket, &key, None, STEP_LIMIT).await, Err(FailureKind::NotInSync));
+    assert_eq!(list(healthy).await.len(), key.rows.len());
+    sign_once(healthy, &key, None, STEP_LIMIT).await.expect("the other member serves");
+
+    set_option(&group, 1, "audit_full", "continue").await;
+    let created = create_at(socket, "meanwhile", P256).await.expect("creates");
+    sign_once(socket, &key, None, STEP_LIMIT).await.expect("signs");
+    for command in ["status", "check"] {
+        let text = group.run(1, &[command]).await.text();
+        assert!(text.contains("cannot be written") && text.contains("may lose records"), "{text}");
+    }
+
+    fs::remove_file(filler).expect("removes");
+    wait_logged(&group, 1, Event::AuditResumed).await;
+    set_option(&group, 1, "audit_full", "stop").await;
+    let all = records(&group, 1).await;
+    find(&all, "generate", Outcome::Failed);
+    find(&all, "sign", Outcome::Ok);
+    assert!(all.iter().any(|record| record.objects.contains(&created.token_object())));
+    wait_confirmed(&group, 1).await;
+}
