@@ -75,6 +75,7 @@ soak: deps-test
 	KEYRAFT_BACKUP_KEYS=10000 cargo test --package keyraft-tests --test group backup::file_and -- --nocapture
 	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test crash -- --nocapture
 	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --workspace --test commands --test group -- --nocapture
+	KEYRAFT_REPLICATION=cloning cargo test --package keyraft-tests --test group --test clients --test programs --test pauses
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --mode fence --seed 10001..20000 \
 		--out $(TARGET)/soak-fence

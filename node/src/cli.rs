@@ -35,7 +35,7 @@ pub use smk::SmkCommand;
 use crate::exit::Exit;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, Replication};
 use keyraft_core::limits;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -214,6 +214,10 @@ pub struct Init {
     /// of the group
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
+    /// How keys reach the other tokens: smk (under a key that all of them have) or cloning (each under a key of its
+    /// own). It cannot be changed later
+    #[arg(long, default_value_t, value_name = "smk|cloning")]
+    pub replication: Replication,
     /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,

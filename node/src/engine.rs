@@ -483,6 +483,7 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::OtherRecoveryKey
         | StartError::OtherMembersRunning(_)
         | StartError::OnlyVoter(_)
+        | StartError::KeysNotCloned(_)
         | StartError::QuorumReachable(_) => Exit::Refused,
         StartError::NoMemberReachable(_) => Exit::Unreachable,
         StartError::Listen { .. } | StartError::OtherConfiguration { .. } => Exit::Config,

@@ -87,6 +87,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Used { .. } => "a use",
         Answer::Backup(_) => "a backup",
         Answer::KeyAdoption(_) => "an adoption",
+        Answer::KeyCopy(_) => "a step of a copy",
         Answer::Coverage { .. } => "coverage",
         Answer::Invitation(_) => "an invitation",
         Answer::Addresses(_) => "virtual addresses",

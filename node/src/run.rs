@@ -258,7 +258,14 @@ fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
             let (user_pin, so_pin) = group_pins(&options.pins, &mut inputs);
             inputs.check()?;
             let label = options.label.clone();
-            let group = InitGroup { label, recovery_key, user_pin, so_pin, ..InitGroup::default() };
+            let group = InitGroup {
+                label,
+                recovery_key,
+                replication: options.replication,
+                user_pin,
+                so_pin,
+                ..InitGroup::default()
+            };
             runtime(true)?.block_on(member.ok_or_else(secrets_not_read)?.init(group))?
         }
     };

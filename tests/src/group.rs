@@ -1,5 +1,6 @@
 //! A group of real processes.
 
+use crate::replication::replication;
 use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
@@ -332,6 +333,9 @@ impl Group {
     pub async fn run(&self, index: usize, arguments: &[&str]) -> CommandOutput {
         let mut command = self.command(index);
         command.args(arguments);
+        if arguments.contains(&"init") && !arguments.contains(&"--replication") {
+            command.args(["--replication", &replication().to_string()]);
+        }
         let running = tokio::process::Command::from(command).kill_on_drop(true).output();
         let output: Output = tokio::time::timeout(STEP_LIMIT, running)
             .await

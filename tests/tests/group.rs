@@ -10,6 +10,8 @@ mod backup; // backup files
 mod certificates; // rotation of the CA, and renewal
 #[path = "group/clients.rs"]
 mod clients; // applications on other machines
+#[path = "group/cloning.rs"]
+mod cloning; // groups without an SMK, and copies between groups
 #[path = "group/crash.rs"]
 mod crash; // members that are killed under load
 #[path = "group/domains.rs"]

@@ -223,6 +223,13 @@ events! {
     RotationRecordAltered = "2006";
 
     // 23: backups, and the adoption of keys
+    /// Objects were cloned for another group.
+    ObjectsExported = "2201";
+    /// Objects of another group were created in this one.
+    ObjectsImported = "2202";
+    /// A copy between two groups was refused.
+    KeyCopyRefused = "2203";
+
     /// An operator reads a backup from this member.
     BackupBegun = "2301";
     /// This member's store gives no complete backup.

@@ -4,6 +4,7 @@ use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupRequest};
 use super::failure::{ApiError, InDoubt};
 use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
+use super::key_copy::{KeyCopyAnswer, KeyCopyRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
 use super::retired::{CreateKey, Deletion, ImportKey, UseRequest};
 use super::retired_requests;
@@ -166,6 +167,8 @@ pub enum ClientRequest {
     ChangeDomain(super::join::DomainChange),
     /// Asks all members what they hold about this member's audit log.
     AuditHeads(MemberId),
+    /// A step of a copy between two groups.
+    KeyCopy(Box<KeyCopyRequest>),
 }
 
 impl ClientRequest {
@@ -195,6 +198,7 @@ impl ClientRequest {
     pub fn in_doubt(&self) -> InDoubt {
         match self {
             Self::Slot(call) => call.request.in_doubt(),
+            Self::KeyCopy(request) => request.in_doubt(),
             Self::Operator(call) => call.request.in_doubt(),
             Self::Management(request) => request.in_doubt(),
             Self::CompareAndSet(_) => InDoubt::Modification,
@@ -354,6 +358,8 @@ pub enum Answer {
     Quotas(Vec<super::management::QuotaRow>),
     /// The answer to AuditHeads: one entry per member of the group.
     AuditHeads(Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>),
+    /// The answer to KeyCopy.
+    KeyCopy(Box<KeyCopyAnswer>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -12,6 +12,7 @@ mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
 mod key_adoption; // `key adopt`
+mod key_copy; // copies between groups
 mod management; // host configurations and operators
 mod member; // requests between members
 mod retired; // requests that are no longer supported
@@ -32,6 +33,7 @@ pub use client::{
 pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
+pub use key_copy::{CopyTarget, KeyCopyAnswer, KeyCopyRequest};
 pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, QuotaRow};
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,

@@ -3,13 +3,16 @@
 use super::slot::Sealed;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AttributeRecord, Generation, MemberId, Recipient, RotationReason, SessionObjectId, WrappedKey,
+    AttributeRecord, Generation, MemberId, Recipient, Replication, RotationReason, SessionObjectId,
+    WrappedKey,
 };
 use serde::{Deserialize, Serialize};
 
 /// The generations of the SMK, as one member knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SmkStatus {
+    /// With cloning, a generation has an envelope key but no SMK.
+    pub replication: Replication,
     /// The current generation.
     pub current: Generation,
     /// True if a former member knows it, so that changes wait for the next one.

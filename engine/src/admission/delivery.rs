@@ -164,7 +164,8 @@ fn check(generations: &[GenerationSecrets]) -> Result<(), HandshakeError> {
     }
     for generation in generations {
         for blob in [&generation.wrapped_smk, &generation.self_blob] {
-            if blob.is_empty() || blob.len() > PUBLIC_KEY_MAX_BYTES {
+            // Both are empty in a group that replicates by cloning.
+            if blob.is_empty() != generation.self_blob.is_empty() || blob.len() > PUBLIC_KEY_MAX_BYTES {
                 return Err(HandshakeError::FieldLength("a wrapped SMK"));
             }
         }

@@ -25,6 +25,7 @@ mod domain; // cloning domains
 mod domain_list; // the cloning domains of one member
 mod invitation; // the text that an operator copies to the new member
 mod joiner; // the joining member's side
+pub mod key_copy; // two groups prove a common domain
 mod member; // the admitting member's side
 mod message; // the unencrypted messages
 mod overlap; // which members have cloning domains in common

@@ -146,13 +146,13 @@ impl Core {
     }
 
     /// How new keys are exported from this member's token, so that every member that can import them does.
-    pub(super) fn transfer_mode(&self, generation: Generation) -> TransferMode {
+    pub(super) fn transfer_mode(&self, generation: Generation) -> Result<TransferMode, ApiError> {
         let in_memory = self.state.read(|state| {
             let allowed = state.options().allow_inmemory_import;
             let members = state.members().filter(|_| allowed);
             members.flat_map(|(_, row)| row.info.profile.supported_in_memory.iter().copied()).collect()
         });
-        TransferMode { generation, in_memory }
+        Ok(TransferMode { generation, in_memory, cloning: self.clone_recipients(generation)? })
     }
 
     pub(super) fn seal(

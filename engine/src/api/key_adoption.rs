@@ -100,7 +100,7 @@ impl Core {
         let Some(plan) = plan else {
             return Ok(EnvelopeContent { record: adoption::plain_record(&foreign.record)?, wrapped: None });
         };
-        let transfer = self.transfer_mode(generation);
+        let transfer = self.transfer_mode(generation)?;
         let key =
             self.local.token.wrap_foreign(object, transfer, plan.algorithm, plan.attributes.clone()).await;
         let key = key.map_err(|e| token_failure(self.me, &e))?;

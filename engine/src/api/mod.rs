@@ -24,6 +24,7 @@ mod failures; // errors for the caller
 mod fallback; // the result of a request that is tried at several members (pure)
 pub mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
 mod key_adoption; // takes the keys of this member's token into the group
+mod key_copy; // copies between groups
 mod leader_monitor; // metrics and log messages about the primary
 mod leader_transfer; // transfers the leadership to the best candidate
 pub mod lease; // the rules for leases (pure)

@@ -111,6 +111,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::SetOption(_) => admin("option set"),
         ClientRequest::AddClient { .. } => admin("client add"),
         ClientRequest::RemoveClient(_) => admin("client remove"),
+        ClientRequest::KeyCopy(_) => admin("key copy"),
         ClientRequest::Management(request) => admin(request.change_label()?),
         ClientRequest::Backup(keyraft_protocol::BackupRequest::Begin) => admin("backup create"),
         ClientRequest::KeyAdoption(_) => admin("key adopt"),

@@ -42,6 +42,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::RecoverMember(_)
         | ClientRequest::SetWeight { .. }
         | ClientRequest::SetPriority { .. }
+        | ClientRequest::KeyCopy(_)
         | ClientRequest::Adopt(_)
         | ClientRequest::CompareAndSet(_)
         | ClientRequest::SetOption(_) => Route::Primary,
@@ -181,6 +182,7 @@ impl Core {
             ClientRequest::SetPriority { member, priority } => {
                 self.propose_simple(Command::SetPriority { member, priority }).await
             }
+            ClientRequest::KeyCopy(request) => Box::pin(self.execute_key_copy(*request, until)).await,
             ClientRequest::Adopt(adoption) => self.adopt(*adoption, until).await,
             ClientRequest::CompareAndSet(request) => self.compare_and_set(*request, until).await,
             ClientRequest::HealthReports => Ok(self.health_reports().await),

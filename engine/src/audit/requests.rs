@@ -9,8 +9,8 @@ use keyraft_core::domain::{AttributeType, AttributeValue, UseKind, pkcs11_names}
 use keyraft_core::limits;
 use keyraft_protocol::{
     AdoptionOutcome, Answer, BackupAnswer, BackupRequest, ClientRequest, CreateMethod, DomainChange,
-    KeyAdoptionAnswer, KeyAdoptionRequest, KeyRef, ManagementRequest, Persistence, SlotAnswer, SlotCall,
-    SlotRequest, retired_requests,
+    KeyAdoptionAnswer, KeyAdoptionRequest, KeyCopyAnswer, KeyCopyRequest, KeyRef, ManagementRequest,
+    Persistence, SlotAnswer, SlotCall, SlotRequest, retired_requests,
 };
 use std::fmt::Display;
 
@@ -27,6 +27,7 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
             let record = Record { objects: vec![request.object], ..Record::new("compare-and-set") };
             Some((Class::Change, record.with_detail(attribute_text(request.attribute, &request.value))))
         }
+        ClientRequest::KeyCopy(request) => describe_key_copy(request),
         ClientRequest::Adopt(adoption) => change("adopt", adoption.content),
         ClientRequest::Synchronize => change("synchronize", ""),
         ClientRequest::SetPin { role, .. } => change("pin set", role),
@@ -87,6 +88,10 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
         record.add_detail("not set: the value differs");
     } else if let Answer::Backup(BackupAnswer::Begun(_, summary)) = answer {
         record.add_detail(format!("{} objects at {}", summary.objects, summary.index));
+    } else if let Answer::KeyCopy(answer) = answer
+        && let KeyCopyAnswer::Imported(objects) = &**answer
+    {
+        record.objects.extend(objects);
     } else if let Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) = answer {
         record.set_label(&row.label);
         record.add_detail(format!("{:?}", row.outcome));
@@ -109,6 +114,18 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
 
 fn change(action: &str, detail: impl Display) -> Description {
     Some((Class::Change, Record::new(action).with_detail(detail)))
+}
+
+fn describe_key_copy(request: &KeyCopyRequest) -> Description {
+    match request {
+        KeyCopyRequest::Prepare(_) => None,
+        KeyCopyRequest::Export { target, objects } => {
+            let objects = objects.iter().copied().take(limits::OBJECTS_PER_REQUEST_MAX).collect();
+            let detail = format!("{} to group {}", target.change.request, target.group);
+            Some((Class::Change, Record { objects, ..Record::new("key copy export") }.with_detail(detail)))
+        }
+        KeyCopyRequest::Import { target, .. } => change("key copy import", target.change.request),
+    }
 }
 
 fn describe_management(request: &ManagementRequest) -> Description {

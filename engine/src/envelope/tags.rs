@@ -3,8 +3,8 @@
 //! import a known SMK and rewrap all keys with it.
 
 use super::EnvelopeKey;
-use keyraft_core::domain::MemberId;
-use keyraft_state::Smk;
+use keyraft_core::domain::{CloningKey, MemberId};
+use keyraft_state::{ClonedFor, Smk};
 use subtle::ConstantTimeEq;
 
 /// The MAC of the group's recovery key.
@@ -18,8 +18,16 @@ pub fn recipient_tag(
     member: MemberId,
     transport_key: &[u8],
     unlock_key: &[u8],
+    cloning_key: Option<CloningKey>,
 ) -> [u8; 32] {
-    key.mac(b"keyraft recipient", &[&member.0.to_be_bytes(), transport_key, unlock_key])
+    let cloning_key = cloning_key.map(|key| key.point()).unwrap_or_default();
+    key.mac(b"keyraft recipient", &[&member.0.to_be_bytes(), transport_key, unlock_key, &cloning_key])
+}
+
+/// The tokens that a generation's keys are cloned for, with the MAC of these and of the recovery key.
+pub fn cloned_for(key: &EnvelopeKey, tokens: Vec<CloningKey>, recovery_key: Option<&[u8]>) -> ClonedFor {
+    let points: Vec<u8> = tokens.iter().flat_map(CloningKey::point).collect();
+    ClonedFor { tokens, tag: key.mac(b"keyraft cloned for", &[&points, recovery_key.unwrap_or_default()]) }
 }
 
 /// The MAC of a member's copy of a generation.

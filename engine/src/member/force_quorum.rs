@@ -82,6 +82,9 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         if same_epoch && reachable_voters * 2 > surviving_log.voters.len() {
             return Err(StartError::QuorumReachable(reachable.into_iter().collect()));
         }
+        if state.lacks_clones(me) {
+            return Err(StartError::KeysNotCloned(me));
+        }
         let check = check_recovery(&identity, &surviving_log, epoch, &reachable);
         let command = "keyraft force-quorum";
         Ok(Self { identity, surviving_log, check, command, info: None, log, store })

@@ -8,11 +8,14 @@ use crate::raft::{Consensus, ConsensusError, LinkFailure, RaftTransport};
 use crate::transport::pki;
 use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, MemberId, Options, RecoveryCopy, Role};
+use keyraft_core::domain::{
+    ClusterEpoch, Generation, GroupId, MemberId, Options, RecoveryCopy, Replication, Role,
+};
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_state::{Authority, Bootstrap, Command, Smk};
+use keyraft_token::{NewSmk, Token};
 use openraft::storage::RaftLogStorage;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +27,8 @@ pub struct InitGroup {
     pub label: String,
     /// SubjectPublicKeyInfo (DER) of an offline RSA key that can decrypt everything if all tokens are lost.
     pub recovery_key: Option<Vec<u8>>,
+    /// How keys get from one token to the others. It cannot be changed later.
+    pub replication: Replication,
     /// The initial options.
     pub options: Options,
     /// The virtual token's user PIN. Without one, nobody can log in.
@@ -89,6 +94,33 @@ async fn initial_entries(
     Ok(())
 }
 
+/// Creates the SMK or the cloning key in the token, and the copy for the recovery key.
+async fn first_generation(
+    token: &Token,
+    group: &InitGroup,
+    envelope_key: &EnvelopeKey,
+) -> Result<Smk, StartError> {
+    let recovery_key = group.recovery_key.as_deref();
+    let (smk, cloning) = match group.replication {
+        Replication::Smk => (token.create_smk(FIRST_GENERATION, recovery_key).await?, None),
+        Replication::Cloning => {
+            let tokens = vec![token.get_or_create_cloning_key().await?];
+            let no_smk = NewSmk { self_blob: Vec::new(), recovery: Some(Vec::new()) };
+            (no_smk, Some(tags::cloned_for(envelope_key, tokens, recovery_key)))
+        }
+    };
+    let recovery = match recovery_key.zip(smk.recovery) {
+        Some((recipient, smk)) => Some(RecoveryCopy {
+            recipient: recipient.to_vec(),
+            smk,
+            envelope_key: token.encrypt_to(recipient, envelope_key.expose()).await?,
+            tag: tags::recovery_tag(envelope_key, recipient),
+        }),
+        None => None,
+    };
+    Ok(Smk { generation: FIRST_GENERATION, self_blob: smk.self_blob, recovery, cloning })
+}
+
 /// Creates a group with this member as its first. Everything is on disk when this returns, and nothing is
 /// running.
 pub async fn init<L: RaftLogStorage<TypeConfig>>(
@@ -105,17 +137,9 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let token = open_token(config.token.clone()).await?;
     token.set_group(id);
     let keys = token.get_or_create_member_keys().await?;
-    let smk = token.create_smk(FIRST_GENERATION, group.recovery_key.as_deref()).await?;
     let locked_envelope_key = token.encrypt_to_self(envelope_key.expose()).await?;
-    let recovery = match (group.recovery_key, smk.recovery) {
-        (Some(recipient), Some(smk)) => {
-            let tag = tags::recovery_tag(&envelope_key, &recipient);
-            let envelope_key = token.encrypt_to(&recipient, envelope_key.expose()).await?;
-            Some(RecoveryCopy { recipient, smk, envelope_key, tag })
-        }
-        _ => None,
-    };
-    let recoverable = recovery.is_some();
+    let smk = first_generation(&token, &group, &envelope_key).await?;
+    let recoverable = smk.recovery.is_some();
 
     let (authority, authority_key) = pki::new_authority(id)?;
     let tls_key = pki::new_tls_key()?;
@@ -128,7 +152,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
         epoch: ClusterEpoch(1),
         label: group.label,
         info: member_info(config, tls, &keys, &token),
-        smk: Smk { generation: FIRST_GENERATION, self_blob: smk.self_blob.clone(), recovery },
+        smk: smk.clone(),
         authority: Authority { certificate: authority, generation: FIRST_GENERATION, sealed_key },
         options: group.options,
     };

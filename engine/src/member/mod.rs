@@ -220,6 +220,12 @@ pub enum StartError {
     /// There is no majority that could be lost.
     #[error("{0} is the group's only voter and does not need other members. Start it with 'keyraft serve'")]
     OnlyVoter(MemberId),
+    /// The group replicates by cloning, and this member's token is too new to have all keys.
+    #[error(
+        "the group's keys were not yet cloned for the token of {0}. Run force-quorum at a member that was in sync, \
+         or 'keyraft recover --recovery-key' here"
+    )]
+    KeysNotCloned(MemberId),
     /// A majority is alive.
     #[error(
         "force-quorum is not needed: a quorum is reachable with {}. Start this member with 'keyraft serve'. \

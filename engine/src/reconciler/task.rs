@@ -216,7 +216,7 @@ impl Reconciler {
             // During a long round, the object may have been rewrapped, and its old envelope deleted.
             let name =
                 self.state.read(|state| state.object(name.object).map_or(name, |object| object.content));
-            if self.defer_without_key(name, backlog) {
+            if self.defer_without_key(name, backlog) || self.defer_without_clone(name, backlog) {
                 continue;
             }
             match self.open(name) {
@@ -237,6 +237,19 @@ impl Reconciler {
                 self.record_failure(backlog, object, error.to_string(), refused);
             }
         }
+    }
+
+    /// Leaves a key to the next round if the group replicates by cloning, and has yet to clone it for this token.
+    fn defer_without_clone(&self, name: ContentKey, backlog: &mut Backlog) -> bool {
+        let cloned_for = self
+            .state
+            .read(|state| state.smks().find(|smk| smk.generation == name.generation)?.cloning.clone());
+        let is_missing =
+            cloned_for.is_some_and(|list| !self.token.can_unwrap_clones(name.generation, &list.tokens));
+        if is_missing {
+            backlog.scope.insert(name.object);
+        }
+        is_missing
     }
 
     /// Leaves an object to the next round if this member lacks its generation: it is about to import that one, or it

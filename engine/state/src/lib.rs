@@ -11,6 +11,7 @@ mod addresses; // virtual addresses
 mod applications; // applications with a certificate
 mod apply; // applies a command
 mod authority; // rotation of the CA
+mod cloning; // groups without an SMK
 pub mod command; // commands and their results
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
@@ -48,7 +49,7 @@ pub use quotas::{QuotaExceeded, Quotas};
 pub use rejection::Rejection;
 pub use requests::RequestTable;
 pub use rotation::Rotation;
-pub use rotation_change::{Installation, MemberCopy, RotationChange, Smk};
+pub use rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
 
 pub use keyraft_core::{clock, codec, domain, events, limits, mutant, simulation};
 

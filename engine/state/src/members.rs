@@ -1,6 +1,7 @@
 //! Bootstrap, members, invitations and the in-sync set.
 
 use super::apply::{Applied, malformed, truncate_reason};
+use super::cloning::check_smk;
 use super::{
     Bootstrap, CommandResult, Effects, Group, Invite, LeaveReason, Member, Rejection, RejoinAttempts,
     ServingRole, State, SyncState,
@@ -30,9 +31,7 @@ impl State {
         if label.is_empty() || label.len() > TEXT_MAX_BYTES {
             return Err(malformed("the label is empty or too long"));
         }
-        if smk.self_blob.is_empty() || smk.self_blob.len() > PUBLIC_KEY_MAX_BYTES {
-            return Err(malformed("the wrapped SMK is empty or too long"));
-        }
+        check_smk(&smk)?;
         self.group = Some(Group { id: group, epoch, label, authority });
         self.options = options;
         self.set_isolated_service(index, options.isolated_service);
@@ -123,6 +122,7 @@ impl State {
     /// are revoked, because the removed member may have created or read one and could use it to join again.
     pub(super) fn remove_member(&mut self, id: MemberId) -> Applied {
         self.check_not_last(id)?;
+        self.check_not_last_recipient(id)?;
         self.members.remove(&id);
         self.remove_former_members_from_host_configs();
         self.access.weights.remove(&id);

@@ -157,7 +157,7 @@ pub(super) fn bootstrap() -> Command {
         epoch: ClusterEpoch(1),
         label: "keys".into(),
         info: info("one"),
-        smk: Smk { generation: Generation(1), self_blob: vec![3; 40], recovery: None },
+        smk: Smk { generation: Generation(1), self_blob: vec![3; 40], recovery: None, cloning: None },
         authority: Authority { generation: Generation(1), certificate: vec![4], sealed_key: envelope() },
         options: Options::default(),
     }))

@@ -11,7 +11,9 @@ use super::objects::check_envelope;
 use super::{Effects, Installation, MemberCopy, Rejection, RotationChange, State};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ContentKey, Envelope, Generation, MemberId, Recipient, RotationReason};
+use keyraft_core::domain::{
+    ContentKey, Envelope, Generation, MemberId, Recipient, Replication, RotationReason,
+};
 use keyraft_core::limits::{GENERATIONS_MAX, GENERATIONS_UNFORCED_MAX, PUBLIC_KEY_MAX_BYTES, REWRAP_BATCH};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -117,6 +119,9 @@ impl State {
         if self.generation() != self.writable_generation() {
             return Some(RotationReason::MemberRemoved);
         }
+        if self.has_new_clone_recipient() {
+            return Some(RotationReason::NewToken);
+        }
         // A start far in the future comes from a wrong clock, and must not suspend the schedule.
         let elapsed = self.rotation.schedule_start?.0.abs_diff(now.0);
         (elapsed >= self.options.smk_rotation.millis()?).then_some(RotationReason::Scheduled)
@@ -181,8 +186,9 @@ impl State {
         if generation < self.next_generation()? {
             return Err(Rejection::StaleGeneration(generation));
         }
-        check_lengths([&smk.self_blob])?;
-        check_lengths(smk.recovery.iter().flat_map(|copy| [&copy.recipient, &copy.smk, &copy.envelope_key]))?;
+        self.check_replication(&smk)?;
+        smk.recovery.iter().try_for_each(|copy| self.check_wrapped_smk(&copy.smk))?;
+        check_lengths(smk.recovery.iter().flat_map(|copy| [&copy.recipient, &copy.envelope_key]))?;
         let recovery_key = smk.recovery.as_ref().map(|copy| &copy.recipient);
         if self.smks().any(|old| old.recovery.as_ref().map(|copy| &copy.recipient) != recovery_key) {
             return Err(malformed("a new generation must be encrypted to the group's recovery key"));
@@ -203,7 +209,16 @@ impl State {
         if self.rotation.recipients.get(&member).is_none_or(|recipient| recipient.tag != copy.recipient_tag) {
             return Err(Rejection::RecipientChanged(member));
         }
-        check_lengths([&copy.smk, &copy.envelope_key])
+        self.check_wrapped_smk(&copy.smk)?;
+        check_lengths([&copy.envelope_key])
+    }
+
+    fn check_wrapped_smk(&self, wrapped: &Vec<u8>) -> Result<(), Rejection> {
+        if wrapped.is_empty() && self.replication() == Replication::Cloning {
+            Ok(())
+        } else {
+            check_lengths([wrapped])
+        }
     }
 
     fn confirm_generation(

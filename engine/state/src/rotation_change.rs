@@ -2,7 +2,7 @@
 
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ContentKey, Envelope, Generation, MemberId, Recipient, RecoveryCopy, RotationReason,
+    CloningKey, ContentKey, Envelope, Generation, MemberId, Recipient, RecoveryCopy, RotationReason,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -75,12 +75,23 @@ pub struct Smk {
     pub self_blob: Vec<u8>,
     /// SMK and envelope key, encrypted to the offline recovery key, if there is one.
     pub recovery: Option<RecoveryCopy>,
+    /// Set in a group that replicates by cloning. There is no SMK then, and all its wrapped forms are empty.
+    pub cloning: Option<ClonedFor>,
 }
 
 impl fmt::Debug for Smk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Smk({})", self.generation)
     }
+}
+
+/// The tokens that all keys of a generation are cloned for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClonedFor {
+    /// Their cloning keys.
+    pub tokens: Vec<CloningKey>,
+    /// A MAC of these and of the recovery key, under the generation's envelope key.
+    pub tag: [u8; 32],
 }
 
 /// A generation, encrypted to the token of one member (RSA-OAEP).

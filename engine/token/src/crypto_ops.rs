@@ -99,7 +99,9 @@ impl TokenInner {
                         inventory.ours.push(name);
                     }
                 }
-                ObjectState::Complete(Some(Tag::Transport | Tag::Unlock | Tag::HealthCheck))
+                ObjectState::Complete(Some(
+                    Tag::Transport | Tag::Unlock | Tag::Cloning(_) | Tag::HealthCheck,
+                ))
                 | ObjectState::Ignored => {}
             }
         }

@@ -163,6 +163,9 @@ pub enum TokenError {
     /// An object that keyraft did not create cannot be identified.
     #[error("{0}")]
     Foreign(&'static str),
+    /// A cloned key was wrapped for other tokens.
+    #[error("the key is not cloned for this token yet: see 'keyraft smk status'")]
+    NotARecipient,
     /// The group is not known yet.
     #[error("the token is not bound to a group yet")]
     Unbound,
@@ -195,7 +198,7 @@ impl TokenError {
     pub fn cause(&self) -> TokenErrorCause {
         match self {
             Self::Call { cause, .. } => *cause,
-            Self::Missing(_) | Self::UnknownSession => TokenErrorCause::Missing,
+            Self::Missing(_) | Self::UnknownSession | Self::NotARecipient => TokenErrorCause::Missing,
             Self::Busy(_) | Self::TooLong(_) => TokenErrorCause::Limit,
             Self::BadInput(_) => TokenErrorCause::Caller(CKR_ARGUMENTS_BAD),
             Self::Foreign(_) => TokenErrorCause::Refused,

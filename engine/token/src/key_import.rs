@@ -3,6 +3,7 @@
 //! application wants a readable key, or if the type has to be imported by value.
 
 use super::backend::{Handle, Session};
+use super::cloning::generate_object_key;
 use super::crypto_ops::check_modulus_length;
 use super::fips::check_mechanism;
 use super::key_wrap::{self, GeneratedKey};
@@ -282,14 +283,17 @@ impl TokenInner {
         if let Some(length @ 1..) = session.read_number(key, A::VALUE_LEN) {
             return Ok(length);
         }
-        let smk = self.smk(incoming.transfer.generation)?;
-        let wrapped = session.wrap(&self.abilities.rfc5649, smk, key)?;
+        let mut temporary = TempObjects::new(session);
+        let wrapping = match incoming.transfer.cloning {
+            Some(_) => temporary.add(generate_object_key(session)?),
+            None => self.smk(incoming.transfer.generation)?,
+        };
+        let wrapped = session.wrap(&self.abilities.rfc5649, wrapping, key)?;
         let length = wrapped.len().saturating_sub(WRAP_OVERHEAD_BYTES);
         if incoming.key_type == CKK_AES {
             return Ok(length as u64);
         }
-        let mut temporary = TempObjects::new(session);
-        let copy = session.unwrap(&self.abilities.rfc5649, smk, &wrapped, &incoming.template())?;
+        let copy = session.unwrap(&self.abilities.rfc5649, wrapping, &wrapped, &incoming.template())?;
         let copy = temporary.add(copy);
         let digest = |key| session.digest_key(&Mechanism::plain(CKM_SHA256), key);
         if digest(copy)? != digest(key)? {

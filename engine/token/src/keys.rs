@@ -116,18 +116,25 @@ impl TokenInner {
             let wrapped = Some(WrappedKey { algorithm: WrapAlgorithm::InEnvelope, bytes });
             return Ok(WrappedNewKey { wrapped, public_attributes });
         }
-        let smk = self.smk(transfer.generation)?;
-        let bytes = key_wrap::wrap_and_verify(
-            session,
-            (&self.abilities.rfc5649, smk),
-            algorithm,
-            requested,
-            generated,
-        )?;
-        Ok(WrappedNewKey {
-            wrapped: Some(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes }),
-            public_attributes,
-        })
+        let wrapped = self.wrap_session_key(session, transfer, algorithm, requested, generated)?;
+        Ok(WrappedNewKey { wrapped: Some(wrapped), public_attributes })
+    }
+
+    /// Wraps an extractable session key by the SMK or clones it, and verifies the result.
+    pub fn wrap_session_key(
+        &self,
+        session: &Session,
+        transfer: &TransferMode,
+        algorithm: KeyAlgorithm,
+        requested: &Attributes,
+        key: &GeneratedKey,
+    ) -> Result<WrappedKey, TokenError> {
+        if let Some(recipients) = &transfer.cloning {
+            return self.clone_key(session, recipients, algorithm, requested, key);
+        }
+        let smk = (&self.abilities.rfc5649, self.smk(transfer.generation)?);
+        let bytes = key_wrap::wrap_and_verify(session, smk, algorithm, requested, key)?;
+        Ok(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes })
     }
 
     /// Imports an object of the group. Repeating it, even after a crash at any point, results in one valid
@@ -334,6 +341,7 @@ pub(super) struct KeyMaterial<'a> {
 enum Source<'a> {
     /// The wrapped key, and the handle of the SMK.
     Wrapped(&'a [u8], Handle),
+    Cloned(&'a [u8], Generation),
     Value(&'a [u8]),
 }
 
@@ -352,6 +360,7 @@ impl<'a> KeyMaterial<'a> {
             Some(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes }) => {
                 Source::Wrapped(bytes, inner.smk(generation)?)
             }
+            Some(WrappedKey { algorithm: WrapAlgorithm::Cloned, bytes }) => Source::Cloned(bytes, generation),
             Some(WrappedKey { algorithm: WrapAlgorithm::InEnvelope, bytes }) => Source::Value(bytes),
             Some(WrappedKey { algorithm: WrapAlgorithm::InToken, .. }) => {
                 return Err(TokenError::BadInput("a reference to a key that cannot leave its token"));
@@ -373,12 +382,14 @@ impl<'a> KeyMaterial<'a> {
         let mut template = template::key(self.algorithm, token, sensitive, extractable)
             .usages(self.record.class, |usage| self.record.flag(usage));
         if let Some(tag) = tag {
-            let tag = tag.text();
-            template = template.bytes(A::ID, tag.as_bytes()).bytes(A::LABEL, tag.as_bytes());
+            template = template.tagged(*tag);
         }
         let handle = match self.source {
             Source::Wrapped(blob, smk) => {
                 inner.owner_session.unwrap(&inner.abilities.rfc5649, smk, blob, &template)?
+            }
+            Source::Cloned(bytes, generation) => {
+                inner.unwrap_clone(&inner.owner_session, generation, bytes, &template)?
             }
             Source::Value(value) => {
                 inner.owner_session.create(&key_wrap::with_value(template, self.algorithm, value)?)?

@@ -5,6 +5,8 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod cloning; // wraps and unwraps keys without an SMK
+mod cloning_key; // the key with which the token agrees on keys
 mod crypto_ops; // operations with keys
 #[cfg(feature = "embedded")]
 mod embedded; // kryoptic's slots
@@ -59,7 +61,7 @@ pub use tag::Tag;
 pub use task::Token;
 
 use keyraft_core::domain::{
-    Attributes, ContentKey, Generation, GroupId, KeyAlgorithm, Residency, WrappedKey,
+    Attributes, CloneRecipients, ContentKey, Generation, GroupId, KeyAlgorithm, Residency, WrappedKey,
 };
 use std::collections::BTreeSet;
 use std::fmt;
@@ -171,6 +173,8 @@ pub struct TransferMode {
     /// Key types that are exported by value, because some member's token cannot unwrap them. See
     /// [`KeyAlgorithm::representative`].
     pub in_memory: BTreeSet<KeyAlgorithm>,
+    /// If set, keys are cloned for these recipients, and no SMK is used.
+    pub cloning: Option<CloneRecipients>,
 }
 
 impl TransferMode {
@@ -183,7 +187,7 @@ impl TransferMode {
 impl From<Generation> for TransferMode {
     /// All types are wrapped.
     fn from(generation: Generation) -> Self {
-        Self { generation, in_memory: BTreeSet::new() }
+        Self { generation, in_memory: BTreeSet::new(), cloning: None }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The token's part of a rotation: it generates the next SMK, wraps keys with it, and destroys retired SMKs.
 
 use super::backend::{Handle, Session};
-use super::key_wrap::{self, GeneratedKey};
+use super::key_wrap::GeneratedKey;
 use super::smk::{Purpose, generate_extractable_smk, oaep, parse_rsa};
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
@@ -31,7 +31,7 @@ impl Token {
         self.with_session(Work::Write, move |inner, session| inner.generate_smk(session, &recipients)).await
     }
 
-    /// Wraps a key of generation `from` with another SMK, and verifies the result. The copies of the key that
+    /// Wraps a key of generation `from` as `to` specifies, and verifies the result. The copies of the key that
     /// operations use are not touched.
     ///
     /// # Errors
@@ -96,19 +96,25 @@ impl TokenInner {
         record: &AttributeRecord,
         wrapped: &WrappedKey,
     ) -> Result<WrappedKey, TokenError> {
+        let is_cloned = wrapped.algorithm == WrapAlgorithm::Cloned;
+        if let Some(recipients) = to.cloning.as_ref().filter(|_| is_cloned) {
+            return self.change_recipients(session, from, &wrapped.bytes, recipients);
+        }
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
         self.check_supported(algorithm, false)?;
-        let (mechanism, old, new) = (&self.abilities.rfc5649, self.smk(from)?, self.smk(to.generation)?);
         let extractable = template::key(algorithm, false, true, true)
             .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
         let mut temporary = TempObjects::new(session);
+        let unwrapped = if is_cloned {
+            self.unwrap_clone(session, from, &wrapped.bytes, &extractable)?
+        } else {
+            session.unwrap(&self.abilities.rfc5649, self.smk(from)?, &wrapped.bytes, &extractable)?
+        };
         let key = GeneratedKey {
-            key: temporary.add(session.unwrap(mechanism, old, &wrapped.bytes, &extractable)?),
+            key: temporary.add(unwrapped),
             public: PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO)).filter(|_| algorithm.is_pair()),
         };
-        let bytes =
-            key_wrap::wrap_and_verify(session, (mechanism, new), algorithm, &record.attributes, &key)?;
-        Ok(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes })
+        self.wrap_session_key(session, to, algorithm, &record.attributes, &key)
     }
 
     fn retire_smk(&self, generation: Generation) -> Result<(), TokenError> {

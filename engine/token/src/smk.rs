@@ -1,5 +1,7 @@
 //! The SMK (storage master key), and the member's own RSA keys. The SMK is never stored as an extractable
 //! object, and no process ever sees its value.
+//!
+//! A group that replicates by cloning has no SMK: its blobs are empty, and the token's cloning key takes its place.
 
 use super::backend::{Handle, Session};
 use super::tag::Tag;
@@ -73,8 +75,7 @@ impl TokenInner {
             .extend(MEMBER_KEY.size_attributes());
         let mut private = template::key(MEMBER_KEY, true, true, false)
             .usages(ObjectClass::PrivateKey, |u| u == usage)
-            .bytes(A::ID, tag.text().as_bytes())
-            .bytes(A::LABEL, tag.text().as_bytes());
+            .tagged(tag);
         if purpose == Purpose::Transport {
             private =
                 self.abilities.restrict_unwrapping(private, &[(A::SENSITIVE, true), (A::EXTRACTABLE, false)]);
@@ -93,7 +94,7 @@ impl TokenInner {
             .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP);
         template = self.abilities.restrict_unwrapping(template, &[(A::SENSITIVE, true)]);
         if let Some(tag) = tag {
-            template = template.bytes(A::ID, tag.text().as_bytes()).bytes(A::LABEL, tag.text().as_bytes());
+            template = template.tagged(tag);
         }
         self.abilities.make_read_only(template)
     }
@@ -132,6 +133,9 @@ impl TokenInner {
 
     /// Checks whether the token has the SMK that wrapped itself in this blob.
     pub fn has_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<SmkPresence, TokenError> {
+        if self_blob.is_empty() {
+            return self.has_cloning_key();
+        }
         let group = self.group()?;
         let _exclusive = self.object_lock.write();
         let (known, candidates, has_other_groups) = {
@@ -175,6 +179,9 @@ impl TokenInner {
         self_blob: &[u8],
         recipient: &[u8],
     ) -> Result<Vec<u8>, TokenError> {
+        if self_blob.is_empty() {
+            return Ok(Vec::new());
+        }
         let recipient = parse_rsa(recipient)?;
         let smk = self.smk(generation)?;
         let _exclusive = self.object_lock.write();
@@ -191,6 +198,9 @@ impl TokenInner {
         wrapped: &[u8],
         self_blob: &[u8],
     ) -> Result<(), TokenError> {
+        if self_blob.is_empty() {
+            return self.get_or_create_cloning_key().map(drop);
+        }
         if self.needs_smk(generation, self_blob)? {
             let transport = self.member_key(Purpose::Transport)?;
             let _exclusive = self.object_lock.write();
@@ -208,6 +218,10 @@ impl TokenInner {
         self_blob: &[u8],
         recovery: &RecoveryKey,
     ) -> Result<(), TokenError> {
+        if self_blob.is_empty() {
+            self.get_or_create_cloning_key()?;
+            return self.store_recovery_key(generation, recovery);
+        }
         if !self.needs_smk(generation, self_blob)? {
             return Ok(());
         }
@@ -219,6 +233,29 @@ impl TokenInner {
         let mut temporary = TempObjects::new(&self.owner_session);
         let unwrapper = temporary.add(self.owner_session.create(&template)?);
         self.unwrap_smk(generation, unwrapper, wrapped, self_blob)
+    }
+
+    /// Stores the recovery key until a generation is retired, because none of its keys is cloned for this token.
+    fn store_recovery_key(&self, generation: Generation, recovery: &RecoveryKey) -> Result<(), TokenError> {
+        let (session, tag) = (&self.owner_session, Tag::Smk(self.group()?, generation));
+        let _exclusive = self.object_lock.write();
+        if self.has_generation(generation)? {
+            return Ok(());
+        }
+        let template = template::key(recovery.algorithm(), true, true, false)
+            .usages(ObjectClass::PrivateKey, |usage| usage == A::UNWRAP)
+            .tagged(tag);
+        let template = key_wrap::with_value(template, recovery.algorithm(), recovery.pkcs8())?;
+        let mut temporary = TempObjects::new(session);
+        let stored = temporary.add(session.create(&self.abilities.make_read_only(template))?);
+        self.enforce_protection(stored, true, false)?;
+        // A token that does not unwrap with it has to say so before the restore changes anything.
+        let test_key = temporary.add(generate_extractable_smk(session)?);
+        let wrapped = self.wrap_for(session, test_key, &parse_rsa(recovery.public())?)?;
+        temporary.add(session.unwrap(&oaep(), stored, &wrapped, &self.smk_template(None))?);
+        temporary.release(stored);
+        self.state.index.lock().found.insert(tag, vec![stored]);
+        Ok(())
     }
 
     /// False if the token already has this SMK. A different SMK is never replaced.

@@ -10,8 +10,10 @@ const PREFIX: &str = "kr1:";
 pub enum Tag {
     /// A key of a group.
     Key(GroupId, ContentKey),
-    /// The SMK of a group.
+    /// The SMK of a group. In a restored group without an SMK, the recovery key in its place.
     Smk(GroupId, Generation),
+    /// Both halves of this member's cloning key for a group.
+    Cloning(GroupId),
     /// This member's transport key.
     Transport,
     /// This member's unlock key.
@@ -28,6 +30,7 @@ impl Tag {
                 format!("{PREFIX}{group}:{}.{}.{}", name.object.0, name.version.0, name.generation.0)
             }
             Self::Smk(group, generation) => format!("{PREFIX}{group}:smk.{}", generation.0),
+            Self::Cloning(group) => format!("{PREFIX}{group}:cloning"),
             Self::Transport => format!("{PREFIX}transport"),
             Self::Unlock => format!("{PREFIX}unlock"),
             Self::HealthCheck => format!("{PREFIX}canary"),
@@ -47,6 +50,7 @@ impl Tag {
                 let group = GroupId(group.try_into().ok()?);
                 match name.strip_prefix("smk.") {
                     Some(generation) => Self::Smk(group, Generation(generation.parse().ok()?)),
+                    None if name == "cloning" => Self::Cloning(group),
                     None => Self::Key(group, content_key(name)?),
                 }
             }
@@ -78,6 +82,7 @@ mod tests {
         for tag in [
             Tag::Key(group, name),
             Tag::Smk(group, Generation(9)),
+            Tag::Cloning(group),
             Tag::Transport,
             Tag::Unlock,
             Tag::HealthCheck,

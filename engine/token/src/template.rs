@@ -1,5 +1,6 @@
 //! Attribute templates for tokens: ordered, with all usage attributes set explicitly, and wiped when dropped.
 
+use super::tag::Tag;
 use keyraft_core::domain::{AttributeType, AttributeValue, KeyAlgorithm, ObjectClass};
 use zeroize::Zeroize;
 
@@ -22,6 +23,12 @@ impl Template {
     pub fn bytes(mut self, attribute: AttributeType, value: &[u8]) -> Self {
         self.0.push((attribute, AttributeValue::Bytes(value.to_vec())));
         self
+    }
+
+    /// Sets CKA_ID and CKA_LABEL.
+    pub fn tagged(self, tag: Tag) -> Self {
+        self.bytes(AttributeType::ID, tag.text().as_bytes())
+            .bytes(AttributeType::LABEL, tag.text().as_bytes())
     }
 
     pub fn extend(mut self, attributes: impl IntoIterator<Item = (AttributeType, AttributeValue)>) -> Self {

@@ -10,7 +10,8 @@ use super::watchdog::RunningCalls;
 use super::{TokenError, TokenErrorCause, key_check};
 use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::domain::{
-    AttributeType as A, ContentKey, Generation, GroupId, Mechanism, ObjectId, TokenCapabilities, Version,
+    AttributeType as A, CloningKey, ContentKey, Generation, GroupId, Mechanism, ObjectId, TokenCapabilities,
+    Version,
 };
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock};
@@ -72,6 +73,8 @@ pub(super) struct Index {
     pub retired_smks: BTreeMap<Generation, Handle>,
     pub transport: Option<MemberKey>,
     pub unlock: Option<MemberKey>,
+    /// The private and the public cloning key, once they are verified.
+    pub cloning_key: Option<(Handle, CloningKey)>,
     pub cached_objects: SessionObjectCache,
     /// Set if keys are imported on demand. A verified key then has no copy, except in `cached_objects`.
     pub key_source: Option<Arc<dyn KeySource>>,

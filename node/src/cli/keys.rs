@@ -45,6 +45,14 @@ pub enum Key {
         /// Object id, or a label that is unique
         key: String,
     },
+    /// Copy a key to another group that has a cloning domain in common with this one
+    Copy {
+        /// Object id, or a label that is unique. A label selects both keys of a pair
+        key: String,
+        /// The folder that 'keyraft operator add' wrote in the other group
+        #[arg(long, value_name = "FOLDER")]
+        to: PathBuf,
+    },
     /// Sign
     Sign(KeySign),
     /// Verify a signature

@@ -1,7 +1,7 @@
 //! Commands that create, import, list, show and delete keys.
 
 use super::key_lookup::{KeyLookup, KeyRole, with_label};
-use super::{key_operations, streams};
+use super::{key_copy, key_operations, streams};
 use crate::cli::{ImportKind, Key, KeyImport, KeyTraits, Usage};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
@@ -41,12 +41,13 @@ pub(super) async fn run(
             output::object(&row)
         }
         Key::Delete { key } => {
-            let found = lookup.find_for_deletion(key).await?;
+            let found = lookup.find_object_or_pair(key).await?;
             delete_all(&objects, &found).await?;
             let ids: Vec<String> = found.iter().map(ToString::to_string).collect();
             let deleted: Vec<u64> = found.iter().map(|object| object.0).collect();
             CommandOutput::line(format!("deleted {}", ids.join(" and ")), json!({"deleted": deleted}))
         }
+        Key::Copy { key, to } => key_copy::run(&objects, key, to, limit).await?,
         Key::Sign(sign) => return key_operations::sign(client, limit, sign).await,
         Key::Verify(verify) => return key_operations::verify(client, limit, verify).await,
         Key::Encrypt(cipher) => return key_operations::encrypt(client, limit, cipher).await,

@@ -69,8 +69,8 @@ impl<'a, 'c> KeyLookup<'a, 'c> {
         }
     }
 
-    /// The objects to delete: one object for an id. For a label, a single object or both keys of a pair.
-    pub async fn find_for_deletion(&self, name: &str) -> Result<Vec<ObjectId>, CommandError> {
+    /// One object for an id. For a label, a single object or both keys of a pair.
+    pub async fn find_object_or_pair(&self, name: &str) -> Result<Vec<ObjectId>, CommandError> {
         let label = match parse(name) {
             KeyName::Object(object) => return Ok(vec![object]),
             KeyName::Label(label) => label,
@@ -177,8 +177,8 @@ mod tests {
         assert_eq!(lookup.find("x", KeyRole::Private).await.map(|r| r.object), Ok(ObjectId(1)));
         assert_eq!(lookup.find("x", KeyRole::Public).await.map(|r| r.object), Ok(ObjectId(2)));
         assert_eq!(lookup.find("2", KeyRole::Private).await.expect_err("is public").exit, Exit::Usage);
-        assert_eq!(lookup.find_for_deletion("x").await, Ok(vec![ObjectId(1), ObjectId(2)]));
-        assert_eq!(lookup.find_for_deletion("2").await, Ok(vec![ObjectId(2)]));
+        assert_eq!(lookup.find_object_or_pair("x").await, Ok(vec![ObjectId(1), ObjectId(2)]));
+        assert_eq!(lookup.find_object_or_pair("2").await, Ok(vec![ObjectId(2)]));
     }
 
     #[tokio::test]
@@ -186,7 +186,7 @@ mod tests {
         let keys = Keys(&[ObjectClass::SecretKey, ObjectClass::SecretKey]);
         let objects = objects(&keys, LIMIT).expect("has random bytes");
         let lookup = KeyLookup::new(&objects);
-        let problem = lookup.find_for_deletion("x").await.expect_err("is ambiguous");
+        let problem = lookup.find_object_or_pair("x").await.expect_err("is ambiguous");
         assert!(problem.help.contains("1 (secret), 2 (secret)"), "{problem}");
         let problem = lookup.find("7", KeyRole::Any).await.expect_err("does not exist");
         assert_eq!(problem.exit, Exit::NotFound);

@@ -14,6 +14,7 @@ pub(crate) use group::coverage;
 mod host_config; // `host-config`
 mod key; // creates, imports, lists, shows and deletes keys
 mod key_adoption; // `key adopt`
+mod key_copy; // `key copy`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod member_roles; // roles and recovery of members

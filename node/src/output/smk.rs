@@ -2,6 +2,7 @@
 
 use super::{CommandOutput, table};
 use crate::time_format::format_utc;
+use keyraft_core::domain::Replication;
 use keyraft_protocol::{GenerationStatus, SmkStatus};
 use serde_json::{Value, json};
 
@@ -17,6 +18,7 @@ pub fn smk(status: &SmkStatus) -> CommandOutput {
         .iter()
         .map(|row| json!({"generation": row.generation.0, "objects": row.objects, "members": members(row)}));
     let json = json!({
+        "replication": status.replication.to_string(),
         "generation": status.current.0,
         "rotating": status.is_rotating(),
         "generations": generations.collect::<Value>(),
@@ -32,7 +34,11 @@ pub(super) fn summary(status: &SmkStatus) -> String {
     let progress = if status.is_rotating() { " (rotation in progress)" } else { "" };
     let last = status.last.map_or("never".into(), |(at, reason)| format!("{} ({reason})", format_utc(at)));
     let next = status.next.map_or("not scheduled".into(), format_utc);
-    format!("SMK {}{progress}, last rotation {last}, next {next}", status.current)
+    let name = match status.replication {
+        Replication::Smk => "SMK",
+        Replication::Cloning => "cloning without an SMK, generation",
+    };
+    format!("{name} {}{progress}, last rotation {last}, next {next}", status.current)
 }
 
 fn members(row: &GenerationStatus) -> Vec<String> {

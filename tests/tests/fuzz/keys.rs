@@ -8,8 +8,8 @@ use aws_lc_rs::rsa;
 use aws_lc_rs::signature::{ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, GroupId,
-    KeyAlgorithm, Mechanism, ObjectClass, SessionObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ClonedKey, CloningKey,
+    EnvelopeContent, GroupId, KeyAlgorithm, Mechanism, ObjectClass, SessionObjectId,
 };
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys, seal_bytes};
@@ -49,6 +49,14 @@ fn public_keys_in_der() {
 #[test]
 fn private_keys_in_der() {
     fuzz(pairs().into_iter().map(|(_, private)| private.to_vec()).collect(), fuzz_api::private_key);
+}
+
+#[test]
+fn cloned_keys() {
+    let ephemeral = CloningKey([[1; 32]; 2]);
+    let object_keys = [(ephemeral, vec![2; 40])].into();
+    let key = ClonedKey { wrapped: vec![3; 40], ephemeral, object_keys, recovery: Some(vec![4; 256]) };
+    fuzz(vec![bytes(&key)], |bytes| ClonedKey::decode(bytes).is_ok());
 }
 
 #[test]

@@ -8,8 +8,8 @@ use crate::samples::{
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ForeignObject;
 use keyraft_core::domain::{
-    AddressChange, AttributeType, AttributeValue, Curve, InviteId, KeyAlgorithm, LogIndex, LoginMethod,
-    ObjectClass, Resource, SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
+    AddressChange, AttributeType, AttributeValue, CloningKey, Curve, InviteId, KeyAlgorithm, LogIndex,
+    LoginMethod, ObjectClass, Resource, SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
 };
 use keyraft_core::domain::{
     Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Recipient, Server,
@@ -17,12 +17,12 @@ use keyraft_core::domain::{
 use keyraft_engine::fuzz_api;
 use keyraft_protocol::{
     AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, Answer, ApiError, Callers, Change,
-    Channel, ClientProcesses, ClientRequest, CompareAndSet, CreateKey, CreateMethod, CreatedObject, Deletion,
-    ElectionRank, FailureKind, Fitness, Hello, ImportKey, JoinAnswer, JoinRequest, KeyRef, KeyTemplate,
-    LastLease, LeaseId, MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest, ObjectReport,
-    ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal, QuotaRow, RaftCall, Report,
-    Request, Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest,
-    SourceEntry, TokenHealth, UseRequest,
+    Channel, ClientProcesses, ClientRequest, CompareAndSet, CopyTarget, CreateKey, CreateMethod,
+    CreatedObject, Deletion, ElectionRank, FailureKind, Fitness, Hello, ImportKey, JoinAnswer, JoinRequest,
+    KeyCopyRequest, KeyRef, KeyTemplate, LastLease, LeaseId, MemberAnswer, MemberHealth, MemberHealthReport,
+    MemberRequest, ObjectReport, ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal,
+    QuotaRow, RaftCall, Report, Request, Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall,
+    SlotReply, SlotRequest, SourceEntry, TokenHealth, UseRequest,
 };
 use keyraft_protocol::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 use keyraft_protocol::{
@@ -35,7 +35,12 @@ fn sealed() -> Sealed {
 }
 
 fn rotation_requests() -> Vec<Request> {
-    let recipient = Recipient { transport_key: vec![1; 422], unlock_key: vec![2; 422], tag: [3; 32] };
+    let recipient = Recipient {
+        transport_key: vec![1; 422],
+        unlock_key: vec![2; 422],
+        cloning_key: Some(CloningKey([[4; 32]; 2])),
+        tag: [3; 32],
+    };
     let key = content().wrapped.expect("is a key");
     let of_members = [
         RotationRequest::Confirm { generation: GENERATION, recipient },
@@ -186,6 +191,7 @@ pub fn client_requests() -> Vec<ClientRequest> {
         ClientRequest::Backup(BackupRequest::Page { id: BackupId { member: MEMBER, nonce: 7 }, from: 300 }),
         ClientRequest::KeyAdoption(KeyAdoptionRequest::List { label: Some("web".into()) }),
         ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(FOREIGN)),
+        key_export(),
         ClientRequest::Coverage { after: None },
         ClientRequest::Callers,
         ClientRequest::ChangeDomain(keyraft_protocol::DomainChange::Add {
@@ -198,6 +204,12 @@ pub fn client_requests() -> Vec<ClientRequest> {
     ];
     requests.extend(slot_calls().into_iter().map(|call| ClientRequest::Slot(Box::new(call))));
     requests
+}
+
+fn key_export() -> ClientRequest {
+    let (change, token) = (Change { request: request(), watermark: 1 }, CloningKey([[4; 32]; 2]));
+    let target = CopyTarget { group: GroupId([1; 8]), change, token, proofs: vec![[5; 32]] };
+    ClientRequest::KeyCopy(Box::new(KeyCopyRequest::Export { target, objects: vec![OBJECT] }))
 }
 
 fn host_config() -> (Name, HostConfig) {

@@ -101,7 +101,7 @@ async fn run_documented_drill(dir: &Path) -> String {
 }
 
 #[tokio::test]
-async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
+pub async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
     let _permit = acquire_group_permit().await;
     let (mut old, mut new) = (Group::prepare(&[Embedded; 2]), Group::prepare(&[Embedded; 2]));
     let (public, private) = new_key(&new, "recovery");

@@ -156,7 +156,7 @@ async fn check_reports_what_would_prevent_a_start() {
 }
 
 #[tokio::test]
-async fn token_lost_by_a_running_member_is_detected_and_replaced() {
+pub async fn token_lost_by_a_running_member_is_detected_and_replaced() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[SoftHsm, Embedded, Embedded]).await;
     let keys = create_keys(&group, 0, "before").await;

@@ -21,7 +21,7 @@ use std::process::Command;
 const MECHANISM_INVALID: &str = "0x70";
 
 #[tokio::test]
-async fn softhsm_and_the_embedded_token_have_equal_keys() {
+pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
     let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, SoftHsm, Embedded]).await;
     let members: Vec<_> = group.members.iter().map(|m| m.id).collect();

@@ -42,7 +42,7 @@ pub async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) ->
     .await
 }
 
-async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
+pub async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
     eventually(async || {
         let is_logged =
             group.members[at].log().lines().any(|line| line.contains(event.code()) && line.contains(text));
@@ -52,7 +52,7 @@ async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
 }
 
 /// Uses each key at every running member.
-async fn check_keys(group: &Group, keys: &[CreatedKey]) {
+pub async fn check_keys(group: &Group, keys: &[CreatedKey]) {
     let running = || group.members.iter().filter(|member| member.is_running());
     let ids: Vec<MemberId> = running().map(|member| member.id).collect();
     for member in running() {
@@ -273,7 +273,7 @@ async fn absent_members_delay_retirement_and_catch_up() {
 }
 
 /// The store of a stopped member, with the checkpoint that it wrote when it destroyed a generation.
-fn open_store(group: &Group, member: usize) -> (Storage, Checkpoint) {
+pub fn open_store(group: &Group, member: usize) -> (Storage, Checkpoint) {
     let storage = Storage::open(&group.members[member].data()).expect("opens");
     let checkpoint = storage.store.load_checkpoint().expect("is read").expect("exists");
     (storage, checkpoint)
@@ -324,7 +324,7 @@ async fn removed_member_reads_nothing_new_with_its_token_and_store() {
 }
 
 /// The same checkpoint, with one bit changed in the middle of every occurrence of these bytes.
-fn altered(checkpoint: &Checkpoint, part: &[u8]) -> Checkpoint {
+pub fn altered(checkpoint: &Checkpoint, part: &[u8]) -> Checkpoint {
     let mut bytes = keyraft_core::codec::encode(checkpoint).expect("encodes");
     while let Some(at) = bytes.windows(part.len()).position(|window| window == part) {
         bytes[at + part.len() / 2] ^= 1;

@@ -2,6 +2,7 @@
 //! operator or by a user who is logged in. It needs no async runtime: [`SendRequest`] does the waiting.
 
 pub mod ecdsa; // the formats of ECDSA signatures
+mod key_copy; // copies between groups
 mod management; // host configurations
 mod mechanism; // mechanisms by name
 mod template; // the templates of new objects

@@ -4,6 +4,7 @@
 pub mod attribute; // attributes
 pub mod attribute_record; // the record of an object
 pub mod audit; // options for the audit log
+pub mod cloning; // replication without a shared SMK
 pub mod cloning_domain; // names of cloning domains
 pub mod digest_info; // hashes as RSA signs them
 pub mod fips; // what is approved in FIPS mode
@@ -32,6 +33,7 @@ pub mod virtual_address; // IP addresses that move between members
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
 pub use audit::{AuditFull, AuditKeep};
+pub use cloning::{CloneRecipients, ClonedKey, CloningKey, Replication};
 pub use cloning_domain::DomainId;
 pub use digest_info::digest_info;
 pub use group::{InviteId, LeaveReason, RecoveryCopy};

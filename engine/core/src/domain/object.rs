@@ -19,6 +19,8 @@ pub enum WrapAlgorithm {
     /// Not exported: the [`ForeignObject::name`] of a key that cannot leave its token. Only in that member's own
     /// slot.
     InToken,
+    /// Wrapped for certain tokens, without an SMK: an encoded [`ClonedKey`](super::ClonedKey).
+    Cloned,
 }
 
 /// A key wrapped by the SMK, or its plain value where wrapping is impossible. Wiped when dropped, never

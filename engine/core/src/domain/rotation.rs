@@ -1,5 +1,6 @@
 //! Facts about the rotation of the SMK that requests and the replicated state share.
 
+use super::cloning::CloningKey;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -12,6 +13,8 @@ pub enum RotationReason {
     Scheduled,
     /// A former member knows the generation before it.
     MemberRemoved,
+    /// The group replicates by cloning, and a member has a token that the keys are not cloned for.
+    NewToken,
 }
 
 impl fmt::Display for RotationReason {
@@ -20,6 +23,7 @@ impl fmt::Display for RotationReason {
             Self::Requested => "requested",
             Self::Scheduled => "scheduled",
             Self::MemberRemoved => "member removed",
+            Self::NewToken => "new token",
         })
     }
 }
@@ -31,7 +35,9 @@ pub struct Recipient {
     pub transport_key: Vec<u8>,
     /// Decrypts the envelope key. SubjectPublicKeyInfo, DER.
     pub unlock_key: Vec<u8>,
-    /// A MAC of the member's id and both keys, under the generation that the member has confirmed.
+    /// Receives cloned keys. None in a group with an SMK.
+    pub cloning_key: Option<CloningKey>,
+    /// A MAC of the member's id and its keys, under the generation that the member has confirmed.
     pub tag: [u8; 32],
 }
 

@@ -62,7 +62,7 @@ impl TestGroup {
             epoch: ClusterEpoch(1),
             label: "g".into(),
             info: info("a"),
-            smk: Smk { generation: Generation(1), self_blob: vec![0; 40], recovery: None },
+            smk: Smk { generation: Generation(1), self_blob: vec![0; 40], recovery: None, cloning: None },
             authority: Authority { generation: Generation(1), certificate: vec![1], sealed_key: envelope() },
             options: Options::default(),
         })));

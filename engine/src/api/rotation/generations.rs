@@ -3,10 +3,10 @@
 use crate::api::Core;
 use crate::api::delete::rejection_failure;
 use crate::envelope::{EnvelopeKey, tags};
-use keyraft_core::domain::{Generation, MemberId};
+use keyraft_core::domain::{CloneRecipients, Generation, MemberId, Replication};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, GenerationStatus, SmkStatus};
-use keyraft_state::{Rejection, State};
+use keyraft_state::{Rejection, Smk, State};
 
 impl Core {
     /// The envelope key of a generation, also of one that was retired during the request.
@@ -63,6 +63,26 @@ impl Core {
         Ok(state.smks().map(|smk| (smk.generation, smk.self_blob.clone())).collect())
     }
 
+    /// The keys that the keys of a generation are cloned for, after their MAC was verified. None with an SMK.
+    pub(in crate::api) fn clone_recipients(
+        &self,
+        generation: Generation,
+    ) -> Result<Option<CloneRecipients>, ApiError> {
+        if self.state.read(State::replication) == Replication::Smk {
+            return Ok(None);
+        }
+        let live = self.state.read(|state| state.smks().find(|smk| smk.generation == generation).cloned());
+        let Some(Smk { cloning: Some(stored), recovery, .. }) = live else {
+            return Err(ApiError::new(FailureKind::NotInSync, Rejection::StaleGeneration(generation)));
+        };
+        let recovery = recovery.map(|copy| copy.recipient);
+        let expected = tags::cloned_for(&self.envelope_key(generation)?, stored.tokens, recovery.as_deref());
+        if !tags::is_equal(&stored.tag, &expected.tag) {
+            return Err(self.altered_record(&format!("the list of the tokens of {generation}")));
+        }
+        Ok(Some(CloneRecipients { tokens: expected.tokens, recovery }))
+    }
+
     /// The group's offline recovery key (SubjectPublicKeyInfo), after its MAC was verified.
     pub(in crate::api) fn recovery_key(&self) -> Result<Option<Vec<u8>>, ApiError> {
         let newest = self.state.read(|state| state.smks().last().cloned());
@@ -90,6 +110,7 @@ pub(in crate::api) fn smk_status(state: &State) -> SmkStatus {
             .collect(),
     });
     SmkStatus {
+        replication: state.replication(),
         current: state.generation().unwrap_or_default(),
         exposed: state.generation() != state.writable_generation(),
         generations: generations.collect(),

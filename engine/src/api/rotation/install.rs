@@ -5,7 +5,7 @@ use crate::api::delete::rejection_failure;
 use crate::api::{Core, failpoints, token_failure};
 use crate::envelope::{EnvelopeKey, tags};
 use crate::transport::random_bytes;
-use keyraft_core::domain::{Generation, MemberId, Recipient, RecoveryCopy, RotationReason};
+use keyraft_core::domain::{Generation, MemberId, Recipient, RecoveryCopy, Replication, RotationReason};
 use keyraft_core::events::Event;
 use keyraft_protocol::{Answer, ApiError};
 use keyraft_state::{Installation, MemberCopy, Rejection, RotationChange, Smk, State};
@@ -34,7 +34,7 @@ impl Core {
         Ok(Answer::Done)
     }
 
-    /// Starts a rotation if a removal or the schedule requires one.
+    /// Starts a rotation if a removal, a new token or the schedule requires one.
     pub(super) async fn rotate_if_due(&self) -> Result<(), ApiError> {
         let now = self.clock.unix();
         if let Some((reason, state)) =
@@ -88,14 +88,13 @@ impl Core {
             .chain(&recovery_key)
             .cloned()
             .collect();
-        let GeneratedSmk { self_blob, wrapped } = self
-            .local
-            .token
-            .generate_smk(public_keys)
-            .await
-            .map_err(|error| token_failure(self.me, &error))?;
+        let GeneratedSmk { self_blob, wrapped } = self.generate_smk(state.replication(), public_keys).await?;
         let envelope_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
-        let mut smk = Smk { generation, self_blob, recovery: None };
+        let cloning = (state.replication() == Replication::Cloning).then(|| {
+            let tokens = recipients.iter().filter_map(|recipient| recipient.keys.cloning_key).collect();
+            tags::cloned_for(&envelope_key, tokens, recovery_key.as_deref())
+        });
+        let mut smk = Smk { generation, self_blob, recovery: None, cloning };
         if let Some((recipient, wrapped)) = recovery_key.zip(wrapped.last()) {
             smk.recovery = Some(RecoveryCopy {
                 smk: wrapped.clone(),
@@ -117,6 +116,24 @@ impl Core {
         Ok(())
     }
 
+    async fn generate_smk(
+        &self,
+        replication: Replication,
+        recipients: Vec<Vec<u8>>,
+    ) -> Result<GeneratedSmk, ApiError> {
+        match replication {
+            Replication::Smk => self
+                .local
+                .token
+                .generate_smk(recipients)
+                .await
+                .map_err(|error| token_failure(self.me, &error)),
+            Replication::Cloning => {
+                Ok(GeneratedSmk { self_blob: Vec::new(), wrapped: vec![Vec::new(); recipients.len()] })
+            }
+        }
+    }
+
     fn verify_recipient<'a>(
         &self,
         state: &'a State,
@@ -127,7 +144,8 @@ impl Core {
         let (keys, confirmed) =
             registered.ok_or_else(|| rejection_failure(&Rejection::RecipientChanged(member)))?;
         let shared_key = self.envelope_key(*confirmed)?;
-        let expected = tags::recipient_tag(&shared_key, member, &keys.transport_key, &keys.unlock_key);
+        let expected =
+            tags::recipient_tag(&shared_key, member, &keys.transport_key, &keys.unlock_key, keys.cloning_key);
         if !tags::is_equal(&keys.tag, &expected) {
             return Err(self.altered_record(&format!("the record with the token keys of {member}")));
         }

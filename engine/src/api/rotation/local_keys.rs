@@ -7,7 +7,7 @@ use crate::blocking;
 use crate::envelope::{EnvelopeKey, tags};
 use crate::local_changes::{LocalChangeList, MemberObject};
 use crate::member::data_dir::{self, LockedGeneration};
-use keyraft_core::domain::{ContentKey, EnvelopeContent, Generation, Recipient};
+use keyraft_core::domain::{ContentKey, EnvelopeContent, Generation, Recipient, Replication};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, RotationRequest};
@@ -64,8 +64,13 @@ impl Core {
             .get_or_create_member_keys()
             .await
             .map_err(|error| token_failure(self.me, &error))?;
-        let tag = tags::recipient_tag(&key, self.me, &own.transport_key, &own.unlock_key);
-        let recipient = Recipient { transport_key: own.transport_key, unlock_key: own.unlock_key, tag };
+        let cloning_key = match self.state.read(State::replication) {
+            Replication::Smk => None,
+            Replication::Cloning => Some(self.cloning_key().await?),
+        };
+        let tag = tags::recipient_tag(&key, self.me, &own.transport_key, &own.unlock_key, cloning_key);
+        let recipient =
+            Recipient { transport_key: own.transport_key, unlock_key: own.unlock_key, cloning_key, tag };
         self.send_rotation_request(primary, RotationRequest::Confirm { generation, recipient })
             .await
             .map(drop)

@@ -34,7 +34,7 @@ impl Core {
         }
     }
 
-    pub(super) async fn rewrap_here(
+    pub(in crate::api) async fn rewrap_here(
         &self,
         from: Generation,
         to: Generation,
@@ -44,7 +44,7 @@ impl Core {
         // The token would report a missing SMK as its own failure.
         self.wait_for_generation(|_| Some(to)).await?;
         self.envelope_key(from)?;
-        let rewrapped = self.local.token.rewrap(from, self.transfer_mode(to), record, key).await;
+        let rewrapped = self.local.token.rewrap(from, self.transfer_mode(to)?, record, key).await;
         rewrapped.map_err(|error| token_failure(self.me, &error))
     }
 

@@ -39,7 +39,7 @@ pub(in crate::api) enum ObjectSource {
     Derived { plan: ImportPlan, mechanism: Mechanism, base: UsedKey, provenance: Provenance },
     /// The token derives the value of a data object from a key of the application.
     DerivedData { record: AttributeRecord, length: Option<u64>, mechanism: Mechanism, base: UsedKey },
-    /// Another member's token has created them, under this generation.
+    /// The token of another member or group has created them. They are wrapped under this generation.
     Delegated(Vec<(Generation, EnvelopeContent)>),
 }
 
@@ -300,7 +300,7 @@ impl Core {
         generation: Generation,
     ) -> Result<Vec<EnvelopeContent>, ApiError> {
         let token_error = |error| token_failure(self.me, &error);
-        let transfer_mode = self.transfer_mode(generation);
+        let transfer_mode = self.transfer_mode(generation)?;
         let key_content = |plan: KeyPlan, created: WrappedNewKey, provenance| EnvelopeContent {
             record: template::key_record(plan, &created.public_attributes, provenance),
             wrapped: created.wrapped,

@@ -19,13 +19,18 @@ fn copy() -> MemberCopy {
 }
 
 fn confirmation(member: u64, generation: u32) -> RotationChange {
-    let recipient = Recipient { transport_key: info("any").transport_key, unlock_key: vec![5], tag: [1; 32] };
+    let recipient = Recipient {
+        transport_key: info("any").transport_key,
+        unlock_key: vec![5],
+        cloning_key: None,
+        tag: [1; 32],
+    };
     RotationChange::Confirm { member: MemberId(member), generation: Generation(generation), recipient }
 }
 
 fn installation(generation: u32, members: &[u64]) -> RotationChange {
     RotationChange::Install(Box::new(Installation {
-        smk: Smk { generation: Generation(generation), self_blob: vec![6], recovery: None },
+        smk: Smk { generation: Generation(generation), self_blob: vec![6], recovery: None, cloning: None },
         copies: members.iter().map(|member| (MemberId(*member), copy())).collect(),
         at: UnixMillis(50_000),
         reason: RotationReason::Requested,

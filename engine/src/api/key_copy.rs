@@ -1,0 +1,164 @@
+//! `key copy`: clones objects for another group, and creates those that another group has cloned. Runs at the
+//! primary. [`crate::admission::key_copy`] authenticates the groups.
+
+use super::slot::ObjectSource;
+use super::{Core, token_failure};
+use crate::admission::key_copy::{self, CopiedObjects};
+use crate::transport::random_bytes;
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, CloneRecipients, CloningKey, Envelope, EnvelopeContent,
+    Generation, ObjectId, WrapAlgorithm,
+};
+use keyraft_core::events::Event;
+use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
+use keyraft_protocol::{Answer, ApiError, Change, CopyTarget, FailureKind, KeyCopyAnswer, KeyCopyRequest};
+use keyraft_token::TransferMode;
+use std::time::Instant;
+use tracing::{info, warn};
+
+impl Core {
+    pub(super) async fn execute_key_copy(
+        &self,
+        request: KeyCopyRequest,
+        until: Instant,
+    ) -> Result<Answer, ApiError> {
+        let answer = match request {
+            KeyCopyRequest::Prepare(change) => KeyCopyAnswer::Prepared(self.prepare_copy(change).await?),
+            KeyCopyRequest::Export { target, objects } => {
+                KeyCopyAnswer::Exported(self.export_copy(&target, &objects).await?)
+            }
+            KeyCopyRequest::Import { target, objects } => {
+                KeyCopyAnswer::Imported(self.import_copy(&target, &objects, until).await?)
+            }
+        };
+        Ok(Answer::KeyCopy(Box::new(answer)))
+    }
+
+    /// The cloning key of this member's token.
+    pub(super) async fn cloning_key(&self) -> Result<CloningKey, ApiError> {
+        self.local.token.get_or_create_cloning_key().await.map_err(|error| token_failure(self.me, &error))
+    }
+
+    async fn prepare_copy(&self, change: Change) -> Result<CopyTarget, ApiError> {
+        let target =
+            CopyTarget { group: self.group, change, token: self.cloning_key().await?, proofs: Vec::new() };
+        key_copy::prove(target, &self.domain_keys(self.group).await?)
+            .map_err(|e| ApiError::new(FailureKind::Internal, e))
+    }
+
+    async fn export_copy(&self, target: &CopyTarget, objects: &[ObjectId]) -> Result<Envelope, ApiError> {
+        check_count(objects.len())?;
+        let domains = self.domain_keys(target.group).await?;
+        let domain = key_copy::proved_domain(target, &domains).ok_or_else(|| {
+            refuse_copy(format!(
+                "group {} has not proved a cloning domain of {}. Give the members of both groups a common one with \
+                 'keyraft domain add'",
+                target.group,
+                self.named(self.me)
+            ))
+        })?;
+        self.wait_read_index_with_retry().await?;
+        let mut copied = CopiedObjects { source: self.group, contents: Vec::new() };
+        for object in objects {
+            copied.contents.push(self.clone_object(*object, target.token).await?);
+        }
+        let nonce = random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        let sealed = key_copy::seal(domain, target, &copied, nonce)
+            .map_err(|e| ApiError::new(FailureKind::Refused, e))?;
+        info!(code = Event::ObjectsExported.code(), ?objects, to = %target.group, "objects were cloned for another group");
+        Ok(sealed)
+    }
+
+    async fn clone_object(
+        &self,
+        object: ObjectId,
+        recipient: CloningKey,
+    ) -> Result<EnvelopeContent, ApiError> {
+        let not_found = || ApiError::new(FailureKind::NotFound, format!("there is no object {object}"));
+        let name = self.active_content(object).ok_or_else(not_found)?;
+        let mut content = self.content(name)?;
+        if content.record.attributes.get(&A::COPYABLE) == Some(&V::Bool(false)) {
+            return Err(refuse_copy(format!(
+                "object {object} has CKA_COPYABLE=false, so it stays in this group"
+            )));
+        }
+        if let Some(key) = content.wrapped.as_mut().filter(|key| key.algorithm != WrapAlgorithm::InEnvelope) {
+            let cloning = Some(CloneRecipients { tokens: vec![recipient], recovery: None });
+            let transfer = TransferMode { cloning, ..name.generation.into() };
+            let cloned = self.local.token.rewrap(name.generation, transfer, &content.record, key).await;
+            *key = cloned.map_err(|error| token_failure(self.me, &error))?;
+        }
+        Ok(content)
+    }
+
+    async fn import_copy(
+        &self,
+        target: &CopyTarget,
+        sealed: &Envelope,
+        until: Instant,
+    ) -> Result<Vec<ObjectId>, ApiError> {
+        let context = self.context(target.change.request, target.change.watermark, sealed)?;
+        if let Some(state) = self.repeated(&context)? {
+            return self.created(self.wait_finished(context.id, state).await?);
+        }
+        let CopiedObjects { source, contents } =
+            key_copy::open(&self.domain_keys(self.group).await?, target, sealed).map_err(|error| {
+                refuse_copy(format!("the sender has not proved a cloning domain: {error}"))
+            })?;
+        check_count(contents.len())?;
+        if target.token != self.cloning_key().await? {
+            let text = "the primary of the target group changed, and nothing was copied: run 'keyraft key copy' again";
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
+        let generation = self.writable_generation().await?;
+        let mut received = Vec::new();
+        for content in contents {
+            received.push((generation, self.receive_object(content, generation).await?));
+        }
+        let objects =
+            self.create_and_replicate(context, &ObjectSource::Delegated(received), None, until).await?;
+        info!(code = Event::ObjectsImported.code(), ?objects, from = %source, "objects of another group were created");
+        Ok(objects)
+    }
+
+    /// Wraps the key of a copied object like a new key of this group.
+    async fn receive_object(
+        &self,
+        mut content: EnvelopeContent,
+        generation: Generation,
+    ) -> Result<EnvelopeContent, ApiError> {
+        self.check_key_type(content.record.algorithm.filter(|_| content.record.class.is_resident()))?;
+        // Only the security officer of this group decides which keys may export its others.
+        content.record.attributes.entry(A::TRUSTED).and_modify(|trusted| *trusted = V::Bool(false));
+        let Some(key) = &mut content.wrapped else { return Ok(content) };
+        match key.algorithm {
+            WrapAlgorithm::Cloned => {
+                *key = self.rewrap_here(generation, generation, &content.record, key).await?;
+            }
+            WrapAlgorithm::InEnvelope if self.state.read(|state| state.options().allow_inmemory_import) => {}
+            WrapAlgorithm::InEnvelope => {
+                let text = "the source group replicates this key by value. The target group accepts such keys after \
+                            'keyraft option set allow_inmemory_import true'";
+                return Err(ApiError::new(FailureKind::Refused, text));
+            }
+            // These would name a key of this group, even its SMK, with attributes of the sender's choice.
+            WrapAlgorithm::Rfc5649 | WrapAlgorithm::InToken => {
+                return Err(refuse_copy("the sender's key is not a cloned key".into()));
+            }
+        }
+        Ok(content)
+    }
+}
+
+fn check_count(count: usize) -> Result<(), ApiError> {
+    if (1..=OBJECTS_PER_REQUEST_MAX).contains(&count) {
+        return Ok(());
+    }
+    Err(ApiError::new(FailureKind::BadRequest, "a copy consists of one object, or both keys of a pair"))
+}
+
+/// Logs a refusal that may be an attack, and returns its error.
+fn refuse_copy(reason: String) -> ApiError {
+    warn!(code = Event::KeyCopyRefused.code(), "a copy between groups was refused: {reason}");
+    ApiError::new(FailureKind::Refused, reason)
+}
