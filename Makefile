@@ -82,7 +82,7 @@ soak: deps-test
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis rotation,kill,power,membership --time 20 --seed 1..1000 \
 		--out $(TARGET)/soak-rotation
 	KEYRAFT_ROTATION_KEYS=10000 KEYRAFT_ROTATION_PAUSE_MS=200 cargo test --release --workspace --test commands --test group -- --nocapture rotation_under_load
-	KEYRAFT_ON_DEMAND_KEYS=100000 cargo test --package keyraft-tests --test group -- on_demand:: --nocapture
+	KEYRAFT_ON_DEMAND_KEYS=100000 cargo test --release --workspace --test commands --test group -- on_demand:: --nocapture
 	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture
 	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
 	KEYRAFT_PIN_STORM_GUESSES=30 cargo test --package keyraft-tests --test group pin_storm -- --nocapture

@@ -61,12 +61,16 @@ impl State {
         }
         // The survivor's own token may be among the lost ones, and so may members that it has never heard of.
         next.rotation.exposed = self.generation();
+        let has_changed_mode = row.info.profile.fips != info.profile.fips;
         row.info = info;
         row.sync_state = SyncState::InSync;
         row.serving_role = ServingRole::Active;
         row.rejoin_attempts = RejoinAttempts::default();
         row.index = applied;
         next.members = OrdMap::unit(survivor, row);
+        if has_changed_mode {
+            next.update_fips_exclusions(survivor);
+        }
         next.remove_former_members_from_host_configs();
         next.access.changed = applied;
         next.access.retain_address_holders(|member| member == survivor);

@@ -62,11 +62,8 @@ async fn create_object(
     traits: &KeyTraits,
 ) -> Result<CommandOutput, CommandError> {
     let rows = objects.create(object, &attributes(traits, object.class())).await?;
-    let mut view = output::objects(&rows, false);
-    let warnings: Vec<&String> = rows.iter().flat_map(|row| &row.warnings).collect();
-    view.text.extend(warnings.iter().map(|warning| format!("\nwarning: {warning}")));
-    view.json["warnings"] = json!(warnings);
-    Ok(view)
+    let warnings: Vec<String> = rows.iter().flat_map(|row| row.warnings.clone()).collect();
+    Ok(output::objects(&rows, false).with_warnings(&warnings))
 }
 
 /// A label refers to the private key of a pair. With --pem it refers to the public key.

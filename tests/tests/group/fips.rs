@@ -1,6 +1,6 @@
 //! Members in FIPS mode beside others. The shim plays their token, and reports whatever it has to refuse.
 
-use super::rotation::wait_for_generations;
+use super::on_demand::wait_for_rotation;
 use super::unresponsive::call;
 use cryptoki_sys::{
     CKK_AES, CKM_AES_ECB_ENCRYPT_DATA, CKM_MD5_RSA_PKCS, CKM_SHA1_RSA_PKCS, CKM_SHA256_RSA_PKCS,
@@ -114,7 +114,7 @@ async fn what_is_not_approved_never_reaches_a_token_in_fips_mode() {
     assert_eq!(list(socket).await.len(), count);
 
     group.json(FIPS, &["smk", "rotate"]).await;
-    wait_for_generations(&group, FIPS, &[2]).await;
+    wait_for_rotation(&group, FIPS).await;
     check_change_of_mode(&mut group, weak).await;
     assert!(!group.members[FIPS].log().contains("keyraft-shim: refused"), "its token was never asked");
 

@@ -10,7 +10,7 @@ use keyraft_node::member_client::Objects;
 use keyraft_protocol::{ApiError, SecretBytes};
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::keys::{check_usable, create, create_at, objects};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
 use std::time::Duration;
 
 /// The member with the small token.
@@ -52,6 +52,23 @@ async fn create_keys(group: &Group, count: usize) -> Vec<Key> {
     stream::iter(0..count).map(create_one).buffered(CALLERS).collect().await
 }
 
+/// Waits for the end of a rotation for as long as it makes progress.
+pub async fn wait_for_rotation(group: &Group, at: usize) {
+    let mut remaining = u64::MAX;
+    while remaining > 0 {
+        remaining = eventually(async || {
+            let generations = group.status(at).await.smk.generations;
+            let old: u64 = generations.iter().rev().skip(1).map(|row| row.objects).sum();
+            (old < remaining).then_some(old).ok_or(format!("{old} objects are not rewrapped"))
+        })
+        .await;
+        // A status counts all objects, so asking without a pause would slow the rotation down.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    let current = group.status(at).await.smk.generations.pop().expect("there is an SMK").generation;
+    wait_for_generations(group, at, &[current.0]).await;
+}
+
 #[tokio::test]
 async fn token_for_100_objects_serves_all_keys() {
     let _permit = acquire_group_permit().await;
@@ -69,7 +86,7 @@ async fn token_for_100_objects_serves_all_keys() {
 
     group.json(0, &["smk", "rotate"]).await;
     use_all(&group, &keys).await;
-    wait_for_generations(&group, SMALL, &[2]).await;
+    wait_for_rotation(&group, SMALL).await;
     use_all(&group, &keys).await;
 
     group.kill(SMALL);

@@ -194,6 +194,9 @@ fn key_that_is_not_approved_needs_a_member_outside_of_fips_mode() {
     group.apply(Command::Admit { invite: id, at, info: in_fips_mode("dddd") });
     let key = group.state.object(ObjectId(1)).expect("is pending");
     assert_eq!([1, 2, 3, 4].map(|member| key.is_held_by(MemberId(member))), [false, true, true, false]);
+    let restored =
+        group.state.survived_by(MemberId(2), *in_fips_mode("bb"), LogIndex(99)).expect("is a member");
+    assert!(!restored.object(ObjectId(1)).expect("is kept").is_held_by(MemberId(2)), "its new token may not");
 
     group.report_imported(1, 1);
     assert_eq!(group.results(), []);
