@@ -18,7 +18,7 @@ use keyraft_protocol::{
 };
 use keyraft_state::{Command, CommandResult, Rejection};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
@@ -61,6 +61,8 @@ pub struct Logins {
     hashing: Semaphore,
     /// The last correct PINs.
     cached_pins: Mutex<BTreeMap<Role, CachedPin>>,
+    /// Clients whose last PIN differed from the cached one, and is not counted yet.
+    uncounted: Mutex<BTreeSet<Client>>,
     /// Wrong PINs that this member checked without a quorum, until the client's next correct one.
     isolated: Mutex<BTreeMap<Client, u32>>,
 }
@@ -71,6 +73,7 @@ impl Default for Logins {
             locks: Mutex::default(),
             hashing: Semaphore::new(limits::PIN_HASHES_MAX),
             cached_pins: Mutex::default(),
+            uncounted: Mutex::default(),
             isolated: Mutex::default(),
         }
     }
@@ -81,6 +84,20 @@ impl Logins {
         let mut locks = self.locks.lock();
         locks.retain(|_, login_lock| Arc::strong_count(login_lock) > 1);
         locks.entry(client.clone()).or_default().clone()
+    }
+
+    /// The key of the last correct PIN. The speed of the answer shows whether it was found, and an attempt may
+    /// time out before it is counted. So after a miss, the client cannot use the cache until an attempt is.
+    fn cached_key(&self, client: &Client, verifier: &PinVerifier, pin: &SecretBytes) -> Option<PinKey> {
+        let mut uncounted = self.uncounted.lock();
+        if uncounted.contains(client) || uncounted.len() >= limits::PIN_CLIENTS_MAX {
+            return None;
+        }
+        let key = self.cached_pins.lock().get(&client.1)?.key(verifier, pin);
+        if key.is_none() {
+            uncounted.insert(client.clone());
+        }
+        key
     }
 
     /// Counts an attempt without a quorum. None if the client has used up `budget`.
@@ -260,7 +277,7 @@ impl Core {
             return None;
         }
         let current = self.current_pin(role).ok()?;
-        let key = self.logins.cached_pins.lock().get(&role)?.key(&current.verifier, pin)?;
+        let key = self.logins.cached_key(&(who.clone(), role), &current.verifier, pin)?;
         Some((current, key))
     }
 
@@ -313,6 +330,7 @@ impl Core {
             CommandResult::Rejected(rejection) => return Err(rejection_failure(&rejection)),
             other => return Err(unexpected(&other)),
         };
+        self.logins.uncounted.lock().remove(&client);
         if !current.verifier.accepts(&key) {
             if tries >= limits::PIN_TRIES_MAX {
                 warn!(
@@ -428,6 +446,19 @@ mod tests {
     fn delay_after_wrong_pins_grows_up_to_a_limit() {
         let delays: Vec<u128> = [1, 2, 3, 6, 10, 40].map(|tries| delay(tries).as_millis()).into();
         assert_eq!(delays, [100, 200, 400, 3000, 3000, 3000]);
+    }
+
+    #[test]
+    fn cache_answers_one_guess_until_an_attempt_is_counted() {
+        let [right, wrong] = ["1234", "1235"].map(|text| SecretBytes(text.as_bytes().to_vec().into()));
+        let (logins, verifier) = (Logins::default(), PinVerifier::new(&right, [7; 16]).expect("hashes"));
+        let key = verifier.derive_key(&right).expect("hashes");
+        logins.cached_pins.lock().insert(Role::User, CachedPin::new(&verifier, &key, &right));
+        let attempts = [("a", &right), ("a", &wrong), ("a", &right), ("b", &right)];
+        let found = attempts.map(|(name, pin)| {
+            logins.cached_key(&(Principal(name.into()), Role::User), &verifier, pin).is_some()
+        });
+        assert_eq!(found, [true, false, false, true]);
     }
 
     #[test]

@@ -71,8 +71,9 @@ impl Core {
             return Ok(SlotAnswer::Done);
         }
         // The old ticket became invalid with the old PIN. The caller logs in again, because the id of the
-        // change is no secret, and repeating it proves nothing.
-        self.authenticate(self.pin_attempt(call, role, new, change.request)).await.map(SlotAnswer::Ticket)
+        // change is no secret, and repeating it proves nothing. Another PIN needs another attempt id.
+        let attempt = RequestId { sequence: !change.request.sequence, ..change.request };
+        self.authenticate(self.pin_attempt(call, role, new, attempt)).await.map(SlotAnswer::Ticket)
     }
 
     /// True if this change was already made.
