@@ -82,6 +82,7 @@ impl Core {
             ClientRequest::Slot(call) => return self.slot_anywhere(*call, by).await,
             ClientRequest::Operator(call) => return Box::pin(self.operator_call(*call, by)).await,
             ClientRequest::KeyAdoption(request) => return Box::pin(self.execute_key_adoption(request)).await,
+            ClientRequest::ChangeDomain(change) => return Box::pin(self.change_domain(change)).await,
             ClientRequest::Recover if self.has_left_in_sync_set().await => {
                 ClientRequest::RecoverMember(self.me)
             }
@@ -158,7 +159,11 @@ impl Core {
             ClientRequest::RotateSmk { after } => Box::pin(self.rotate_smk(after)).await,
             ClientRequest::StepDown { to } => self.step_down(to).await,
             ClientRequest::Recover => self.recover(),
-            ClientRequest::ChangeDomain(change) => Box::pin(self.change_domain(change)).await,
+            // A member could otherwise give the others a domain with which it returns after its removal.
+            ClientRequest::ChangeDomain(_) => Err(ApiError::new(
+                FailureKind::Forbidden,
+                "cloning domains are changed on the member's machine",
+            )),
             ClientRequest::SetOption(option) => self.set_option(option).await,
             ClientRequest::ChangeAddress(change) => self.propose_simple(Command::ChangeAddress(change)).await,
             ClientRequest::Addresses => {

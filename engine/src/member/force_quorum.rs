@@ -85,7 +85,8 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         if state.lacks_clones(me) {
             return Err(StartError::KeysNotCloned(me));
         }
-        let check = check_recovery(&identity, &surviving_log, epoch, &reachable);
+        let mut check = check_recovery(&identity, &surviving_log, epoch, &reachable);
+        check.warnings.extend(missing_generations(&identity, state));
         let command = "keyraft force-quorum";
         Ok(Self { identity, surviving_log, check, command, info: None, log, store })
     }
@@ -112,6 +113,24 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         self.surviving_log.force_new_cluster(member, info, &mut self.log, &self.store).await?;
         Ok(self.check)
     }
+}
+
+/// A warning for each generation of the state that the survivor's token never received, because it is too new.
+fn missing_generations(identity: &Identity, state: &keyraft_state::State) -> Vec<String> {
+    let me = identity.member;
+    let missing = state.smks().map(|smk| smk.generation).filter(|generation| {
+        identity.generations.iter().all(|row| row.generation != *generation)
+            && !state.rotation().copies.contains_key(&(me, *generation))
+    });
+    missing
+        .map(|generation| {
+            let objects = state.contents().filter(|content| content.generation == generation).count();
+            format!(
+                "{me} lacks generation {generation} of the SMK, so {objects} objects cannot be used, and logins and \
+                 changes may fail. Continue with another member, or with 'keyraft recover --recovery-key'"
+            )
+        })
+        .collect()
 }
 
 /// The other members that answer as members of this group.

@@ -126,7 +126,10 @@ fn stale(generation: u32) -> CommandResult {
 fn nothing_is_written_under_a_generation_that_a_former_member_knows() {
     let mut state = group();
     let forced = state.survived_by(MemberId(1), info("one"), LogIndex(99)).expect("is a member");
-    let forced = State { reserved: state.reserved.clone(), ..forced };
+    let mut forced = State { reserved: state.reserved.clone(), ..forced };
+    let for_its_earlier_token = change(&mut forced, installation(3, &[1]));
+    assert_eq!(for_its_earlier_token, CommandResult::Rejected(Rejection::RecipientChanged(MemberId(1))));
+    confirm(&mut forced, &[1], 2);
     apply(&mut state, Command::RemoveMember { member: M3 });
     for mut state in [state, forced] {
         assert_eq!(state.rotation_due(UnixMillis(0)), Some(RotationReason::MemberRemoved));
