@@ -27,6 +27,11 @@ pub fn seal(
     nonce: [u8; 12],
 ) -> Result<Envelope, EnvelopeError> {
     check(content)?;
+    if content.wrapped.is_some() {
+        // A rewrap can make the wrapped key longer. It must still fit, or the key would block every rotation.
+        let record = codec::encode_secret(&content.record)?;
+        within("the record of a key", record.len(), ENVELOPE_MAX_BYTES - WRAPPED_KEY_MAX_BYTES)?;
+    }
     let clear = codec::encode_secret(content)?;
     encrypt(key, &associated(group, name), &clear, nonce)
 }

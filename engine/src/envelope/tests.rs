@@ -89,6 +89,13 @@ fn too_long_contents_are_refused() {
         seal(&key(), GROUP, NAME, &long, [0; 12]),
         Err(EnvelopeError::TooLong { what: "an attribute", .. })
     ));
+    let mut full = content();
+    let value = AttributeValue::Bytes(vec![0; ENVELOPE_MAX_BYTES / 4 - 100]);
+    full.record.attributes.extend((0..4).map(|number| (AttributeType(0x8000_0000 + number), value.clone())));
+    assert!(matches!(
+        seal(&key(), GROUP, NAME, &full, [0; 12]),
+        Err(EnvelopeError::TooLong { what: "the record of a key", .. })
+    ));
     let mut many = content();
     for number in 0..=ATTRIBUTES_MAX {
         many.record.attributes.insert(AttributeType(0x8000_0000 + number as u64), AttributeValue::Bool(true));
