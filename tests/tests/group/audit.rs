@@ -250,11 +250,19 @@ async fn crashes_power_failures_and_rotation_raise_no_alarm() {
     let oldest = || audit::list_files(&directory(&group, 1)).expect("lists")[0].first;
     eventually(async || if oldest() > 1 { Ok(()) } else { Err("no file was deleted".into()) }).await;
     signers.finish();
+    group.json(1, &["smk", "rotate"]).await;
+    // It is refused, because the group has no recovery key.
+    group.run(1, &["backup", "create", "backup"]).await;
     group.stop(1).await;
     group.start(1).await;
     group.wait_in_sync().await;
     wait_confirmed(&group, 1).await;
-    find(&records(&group, 1).await, "member stop", Outcome::Ok);
+    let mut all = [records(&group, 0).await, records(&group, 1).await].concat();
+    all.retain(|record| record.action != "sign");
+    for action in ["member stop", "smk rotate", "smk install"] {
+        find(&all, action, Outcome::Ok);
+    }
+    find(&all, "backup create", Outcome::Refused);
     assert!(!group.members[1].log().contains(Event::AuditLogChanged.code()));
 }
 
