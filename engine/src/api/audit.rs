@@ -120,7 +120,10 @@ impl Core {
         from: MemberId,
         request: ClientRequest,
     ) -> Result<Answer, ApiError> {
-        let description = audit::describe_request(&request, false);
+        let mut description = audit::describe_request(&request, false);
+        if let (Some((_, record)), ClientRequest::Slot(call)) = (&mut description, &request) {
+            record.add_detail(format!("for {}", call.who));
+        }
         let result = self.execute_locally(request).boxed().await;
         if let Some((class, record)) = description {
             self.record_result(class, Record { who: member_principal(from), ..record }, self.me, &result);

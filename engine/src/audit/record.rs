@@ -10,7 +10,7 @@ use std::fmt::Display;
 /// How a request is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// A change or a login. One record is on disk before it is executed, and another before it is answered.
+    /// A change, a login or an export. One record is on disk before it is executed, and one before it is answered.
     Change,
     /// A use of a key. With the option `audit_uses`, it gets one record, which its answer does not wait for.
     Use,

@@ -173,6 +173,10 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])
         }
         SlotRequest::Use { key, kind, .. } => with_keys(Class::Use, use_name(kind), &[key]),
+        // A key of the group must not leave it without a record.
+        SlotRequest::Wrap { wrapping, key: key @ KeyRef::Object(_), .. } => {
+            with_keys(Class::Change, "wrap", &[key, wrapping])
+        }
         SlotRequest::Wrap { wrapping, key, .. } => with_keys(Class::Use, "wrap", &[key, wrapping]),
         SlotRequest::Info
         | SlotRequest::Renew

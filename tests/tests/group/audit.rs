@@ -221,9 +221,8 @@ async fn crashes_power_failures_and_rotation_raise_no_alarm() {
     set_option(&group, 1, "audit_uses", "true").await;
     let config = group.path("client.toml");
     write_private(&config, &format!("[[group]]\nsockets = [{:?}]\n", group.members[1].dir.join("sock")));
-    let start_signers = || Signers::start(Command::new(test_application::program()), &config, 2);
     for loses_power in [false, true] {
-        let mut signers = start_signers();
+        let mut signers = Signers::start(Command::new(test_application::program()), &config, 2);
         signers.wait_for_signatures().await;
         let key = create_at(&group.members[1].socket, "answered", P256).await.expect("creates");
         if loses_power {
@@ -245,11 +244,7 @@ async fn crashes_power_failures_and_rotation_raise_no_alarm() {
         wait_confirmed(&group, 1).await;
     }
 
-    set_option(&group, 1, "audit_keep_mib", "1").await;
-    let signers = start_signers();
-    let oldest = || audit::list_files(&directory(&group, 1)).expect("lists")[0].first;
-    eventually(async || if oldest() > 1 { Ok(()) } else { Err("no file was deleted".into()) }).await;
-    signers.finish();
+    oldest_file_is_deleted(&group).await;
     group.json(1, &["smk", "rotate"]).await;
     // It is refused, because the group has no recovery key.
     group.run(1, &["backup", "create", "backup"]).await;
@@ -264,6 +259,21 @@ async fn crashes_power_failures_and_rotation_raise_no_alarm() {
     }
     find(&all, "backup create", Outcome::Refused);
     assert!(!group.members[1].log().contains(Event::AuditLogChanged.code()));
+}
+
+async fn oldest_file_is_deleted(group: &Group) {
+    set_option(group, 1, "audit_keep_mib", "1").await;
+    let socket = &group.members[1].socket;
+    // JSON needs six bytes for each of these characters, so few records fill the files.
+    let key = create_at(socket, &"\u{1}".repeat(200), P256).await.expect("creates");
+    eventually(async || {
+        for _ in 0..50 {
+            sign_once(socket, &key, None, STEP_LIMIT).await.map_err(|kind| format!("{kind:?}"))?;
+        }
+        let files = audit::list_files(&directory(group, 1)).expect("lists");
+        if files[0].first > 1 { Ok(()) } else { Err(format!("no file was deleted: {files:?}")) }
+    })
+    .await;
 }
 
 #[tokio::test]
