@@ -211,7 +211,16 @@ impl Group {
         }
         self.wait_in_sync().await;
         for index in 0..self.members.len() {
-            self.members[index].id = self.status(index).await.answered_by;
+            // With cloning, every join starts a rotation.
+            self.members[index].id = eventually(async || {
+                let status = self.status(index).await;
+                if status.smk.is_rotating() {
+                    Err(format!("{:?}", status.smk))
+                } else {
+                    Ok(status.answered_by)
+                }
+            })
+            .await;
         }
     }
 

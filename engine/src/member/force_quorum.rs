@@ -2,14 +2,14 @@
 //! Only an operator can start it.
 
 use super::data_dir::{self, Identity};
-use super::engine::{SeedAddresses, transport_hello, transport_identity};
-use super::{MemberConfig, StartError};
+use super::engine::{SeedAddresses, transport_hello, transport_identity, unlock};
+use super::{MemberConfig, StartError, open_token};
 use crate::api::roster_of;
 use crate::raft;
 use crate::raft::SurvivingLog;
 use crate::transport::{Links, Peers, pki};
 use futures::future::join_all;
-use keyraft_core::domain::{ClusterEpoch, GroupId, MemberId, MemberInfo};
+use keyraft_core::domain::{CloningKey, ClusterEpoch, GroupId, MemberId, MemberInfo, Replication};
 use keyraft_core::limits;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
 use keyraft_state::raft::TypeConfig;
@@ -82,7 +82,9 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         if same_epoch && reachable_voters * 2 > surviving_log.voters.len() {
             return Err(StartError::QuorumReachable(reachable.into_iter().collect()));
         }
-        if state.lacks_clones(me) {
+        if state.replication() == Replication::Cloning
+            && state.token_lacks_clones(Some(cloning_key(config, &identity).await?))
+        {
             return Err(StartError::KeysNotCloned(me));
         }
         let mut check = check_recovery(&identity, &surviving_log, epoch, &reachable);
@@ -131,6 +133,18 @@ fn missing_generations(identity: &Identity, state: &keyraft_state::State) -> Vec
             )
         })
         .collect()
+}
+
+/// The cloning key of the survivor's token. Its state may still show that of a token that was replaced.
+async fn cloning_key(config: &MemberConfig, identity: &Identity) -> Result<CloningKey, StartError> {
+    let token = open_token(config.token.clone()).await?;
+    token.set_group(identity.group);
+    let key = match unlock(&token, identity).await {
+        Ok(_) => token.get_or_create_cloning_key().await.map_err(StartError::from),
+        Err(error) => Err(error),
+    };
+    token.close().await;
+    key
 }
 
 /// The other members that answer as members of this group.

@@ -14,7 +14,13 @@ impl State {
 
     /// True if some keys, or those that are created next, are not cloned for a member's token. Never with an SMK.
     pub fn lacks_clones(&self, member: MemberId) -> bool {
-        let key = self.rotation.recipients.get(&member).and_then(|recipient| recipient.cloning_key);
+        self.token_lacks_clones(
+            self.rotation.recipients.get(&member).and_then(|recipient| recipient.cloning_key),
+        )
+    }
+
+    /// The same for the token with this cloning key.
+    pub fn token_lacks_clones(&self, key: Option<CloningKey>) -> bool {
         self.smks().filter(|smk| !is_recipient(smk, key)).any(|smk| {
             Some(smk.generation) == self.generation()
                 || self

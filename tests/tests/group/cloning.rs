@@ -1,6 +1,5 @@
 //! Groups without an SMK, and copies between groups. `make soak` runs all tests of groups with cloning too.
 
-use super::clients::add_client;
 use super::recovery::new_key;
 use super::rotation::{altered, check_keys, open_store, wait_for_event, wait_for_generations};
 use keyraft_client::objects::NewObject;
@@ -18,6 +17,7 @@ use keyraft_protocol::{
 };
 use keyraft_state::store::Store;
 use keyraft_tests::TokenKind::{self, Embedded, SoftHsm};
+use keyraft_tests::clients::set_user_pin;
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, label, list, objects};
 use keyraft_tests::replication::with_cloning;
@@ -44,7 +44,6 @@ also_with_cloning! {
     backup::file_and_recovery_key_restore_every_key_in_a_new_group,
     lost::token_lost_by_a_running_member_is_detected_and_replaced,
     mixed::softhsm_and_the_embedded_token_have_equal_keys,
-    recovery::offline_key_restores_every_key_without_a_token,
 }
 
 async fn form(kinds: &[TokenKind], replication: &str) -> Group {
@@ -72,7 +71,9 @@ async fn new_token_is_in_sync_only_after_every_key_is_cloned_for_it() {
     let joined = group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await;
     assert_eq!(joined.code, 0, "{}", joined.text());
     group.members[1].id = MemberId(2);
-    let folder = add_client(&group).await;
+    set_user_pin(&group).await;
+    let folder = group.path("web");
+    group.json(0, &["client", "add", "web", "--out", &folder.display().to_string()]).await;
     let mut application =
         TestApplication::start(client_command(Command::new(program()), &folder, "commands"));
     let session = application.login();
@@ -142,6 +143,7 @@ async fn recovery_key_leaves_the_token_and_an_edited_store_redirects_no_key() {
     for recipient in [token.0.as_flattened(), &recovery] {
         open_store(&group, 0).0.store.save_checkpoint(&altered(&intact, recipient)).expect("is written");
         group.start(0).await;
+        group.wait_in_sync().await;
         for command in [&["key", "create", "aes:256"][..], &["smk", "rotate"]] {
             let refused = group.run(0, command).await;
             assert!(refused.stderr.contains("was altered"), "{}", refused.text());

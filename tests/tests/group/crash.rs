@@ -2,13 +2,14 @@
 //! answer is determined by repeating it.
 
 use keyraft_client::objects::{NamedMechanism, Purpose};
-use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId, UseKind};
+use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId, Replication, UseKind};
 use keyraft_node::mechanism;
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::{Embedded, Protected, Shim, SoftHsm};
 use keyraft_tests::keys::{
     AnyMember, CreatedKey, DATA, check_usable, create, delete, label, list, objects, use_key, wait_replicated,
 };
+use keyraft_tests::replication::{expected_smks, replication};
 use keyraft_tests::token::{embedded_objects, softhsm_objects};
 use keyraft_tests::{Group, Rng, STEP_LIMIT, TokenKind, acquire_group_permit};
 use std::cell::Cell;
@@ -203,14 +204,19 @@ async fn check_keys_usable(
 /// The tokens of the stopped members, inspected independently, contain every key once, with the right
 /// attributes, and nothing else.
 async fn check_token_contents(group: &mut Group, live: &BTreeMap<ObjectId, CreatedKey>) {
-    let id = group.status(0).await.group;
+    let status = group.status(0).await;
+    let (id, generation) = (status.group, status.smk.current);
     for index in 0..MEMBERS {
         group.stop(index).await;
     }
-    let member_keys = ["transport".into(), "unlock".into(), "canary".into(), format!("{id}:smk.1")];
-    let keys = live.keys().map(|object| format!("{id}:{}.1.1", object.0));
+    let member_keys = ["transport".into(), "unlock".into(), "canary".into()];
+    let group_keys = match replication() {
+        Replication::Smk => vec![format!("{id}:smk.1")],
+        Replication::Cloning => vec![format!("{id}:cloning"); 2],
+    };
+    let keys = live.keys().map(|object| format!("{id}:{}.1.{}", object.0, generation.0));
     let mut expected: Vec<String> =
-        member_keys.into_iter().chain(keys).map(|id| format!("kr1:{id}")).collect();
+        member_keys.into_iter().chain(group_keys).chain(keys).map(|id| format!("kr1:{id}")).collect();
     expected.sort();
     for (member, kind) in group.members.iter().zip(KINDS) {
         match kind {
@@ -219,16 +225,26 @@ async fn check_token_contents(group: &mut Group, live: &BTreeMap<ObjectId, Creat
                 let mut ids: Vec<String> = objects.iter().map(|object| object.id.clone()).collect();
                 ids.sort();
                 assert_eq!(ids, expected, "the objects in the token of {}", member.name);
+                // Only the public half of a cloning key is readable.
+                let readable = objects.iter().filter(|object| !object.access.starts_with("sensitive"));
+                assert_eq!(
+                    readable.count(),
+                    usize::from(replication() == Replication::Cloning),
+                    "{objects:?}"
+                );
                 for object in &objects {
                     assert_eq!(object.label, object.id, "{object:?}");
-                    assert!(object.access.starts_with("sensitive"), "{object:?}");
                     assert!(object.access.split(", ").all(|word| word != "extractable"), "{object:?}");
                 }
             }
             Embedded => {
                 let found = embedded_objects(member, id).await;
                 let whole = (found.ours.len(), found.smks.len(), found.other_groups.len());
-                assert_eq!(whole, (0, 1, 0), "keys are session objects: {found:?}");
+                assert_eq!(
+                    whole,
+                    (0, expected_smks(generation).len(), 0),
+                    "keys are session objects: {found:?}"
+                );
                 assert_eq!((found.foreign, found.partial_objects), (0, 0), "{found:?}");
             }
         }

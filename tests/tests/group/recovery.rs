@@ -38,7 +38,7 @@ pub(super) async fn encrypted(group: &Group, key: &CreatedKey) -> Vec<u8> {
 }
 
 #[tokio::test]
-pub async fn offline_key_restores_every_key_without_a_token() {
+async fn offline_key_restores_every_key_without_a_token() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[SoftHsm, Embedded]);
     let (public, private) = new_key(&group, "recovery");

@@ -18,6 +18,7 @@ use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{PIN, Target, module};
 use keyraft_tests::keys::{CreatedKey, check_usable, create, create_at, objects};
+use keyraft_tests::replication::expected_smks;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::token::{embedded_objects, open_embedded, softhsm_objects};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
@@ -40,6 +41,16 @@ pub async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) ->
         if is_rewrapped && is_equal { Ok(smk) } else { Err(format!("expected {expected:?}: {smk:?}")) }
     })
     .await
+}
+
+/// The generation of a new group once its members have no other, and the next one. With cloning, joins rotate.
+async fn first_generations(group: &Group) -> (Generation, Generation) {
+    for member in &group.members {
+        let count = || data_dir::load(&member.data()).expect("is read").generations.len();
+        eventually(async || (count() == 1).then_some(()).ok_or(format!("{} has several", member.name))).await;
+    }
+    let first = group.status(0).await.smk.current;
+    (first, Generation(first.0 + 1))
 }
 
 pub async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
@@ -88,6 +99,7 @@ fn number_in(variable: &str) -> Option<u64> {
 async fn rotation_under_load_fails_no_operation() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
+    let (first, next) = first_generations(&group).await;
     let dir = add_client(&group).await;
     let count = number_in("KEYRAFT_ROTATION_KEYS").unwrap_or(150);
     let relabelled = create_at(&group.members[0].socket, "0", AES).await.expect("is created");
@@ -106,7 +118,7 @@ async fn rotation_under_load_fails_no_operation() {
     application.request_ok("load-pauses");
 
     let start = Clock.now();
-    assert_eq!(group.json(0, &["smk", "rotate"]).await["generation"], 2);
+    assert_eq!(group.json(0, &["smk", "rotate"]).await["generation"], next.0);
     for step in 1.. {
         relabel(&group, &relabelled, step).await;
         let smk = group.status(0).await.smk;
@@ -116,7 +128,7 @@ async fn rotation_under_load_fails_no_operation() {
         assert!(Clock.now() < start + STEP_LIMIT * (1 + count as u32 / 1000), "{smk:?}");
     }
     for member in 0..3 {
-        wait_for_event(&group, member, Event::GenerationDestroyed, "g1").await;
+        wait_for_event(&group, member, Event::GenerationDestroyed, &first.to_string()).await;
     }
     let (pauses, report) = (application.request_ok("load-pauses"), application.request_ok("stop-load"));
     println!(
@@ -156,6 +168,7 @@ async fn rotation_continues_after_a_kill_at_every_step() {
     fs::create_dir(&pauses).expect("is created");
     group.environment.push(("KEYRAFT_PAUSE_DIR".into(), pauses.display().to_string()));
     group.create_group().await;
+    let (first, next) = first_generations(&group).await;
     let mut keys = Vec::new();
     for algorithm in [AES, P256, KeyAlgorithm::Rsa { bits: 2048 }, KeyAlgorithm::GenericSecret { bytes: 32 }]
     {
@@ -174,23 +187,23 @@ async fn rotation_continues_after_a_kill_at_every_step() {
         (0..3).for_each(|member| group.spawn(member));
     }
     group.wait_count_in_sync(3).await;
-    wait_for_generations(&group, 0, &[2]).await;
+    wait_for_generations(&group, 0, &[next.0]).await;
     check_keys(&group, &keys).await;
 
     let id = group.status(0).await.group;
     for member in 0..3 {
-        wait_for_event(&group, member, Event::GenerationDestroyed, "g1").await;
+        wait_for_event(&group, member, Event::GenerationDestroyed, &first.to_string()).await;
     }
     for member in 0..3 {
         group.kill(member);
         let identity = data_dir::load(&group.members[member].data()).expect("is read");
-        assert!(identity.generations.iter().map(|row| row.generation).eq([Generation(2)]));
+        assert!(identity.generations.iter().map(|row| row.generation).eq([next]));
     }
-    assert_eq!(embedded_objects(&group.members[0], id).await.smks, [Generation(2)]);
+    assert_eq!(embedded_objects(&group.members[0], id).await.smks, expected_smks(next));
     let tags: Vec<String> = softhsm_objects(&group.members[1]).into_iter().map(|object| object.id).collect();
-    let count = |end| tags.iter().filter(|tag| tag.ends_with(end)).count();
-    assert_eq!((count("smk.1"), count("smk.2")), (0, 1), "{tags:?}");
-    assert_eq!(count(".1.1"), keys.len(), "keys were imported again: {tags:?}");
+    let count = |end: &str| tags.iter().filter(|tag| tag.ends_with(end)).count();
+    assert_eq!((count("smk.1"), count("smk.2")), (0, expected_smks(next).len()), "{tags:?}");
+    assert_eq!(count(&format!(".1.{}", first.0)), keys.len(), "keys were imported again: {tags:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -199,7 +212,8 @@ async fn absent_members_delay_retirement_and_catch_up() {
     let mut group = Group::prepare(&[SoftHsm, Embedded, Embedded, Embedded]);
     let late = group.members.pop().expect("is prepared");
     let (public, private) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    // With cloning, a token that joins late adds a generation: cloning.rs tests that.
+    group.create_group_with(&["--replication", "smk", "--recovery-key", &public]).await;
     add_client(&group).await;
     let config = group.path("members.toml");
     Target::group_as("members", &group, "members.toml", 2..3, "ha_only = false");
@@ -300,12 +314,13 @@ async fn readable_objects(group: &Group, reader: usize, storage: &Storage, check
 async fn removed_member_reads_nothing_new_with_its_token_and_store() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
+    let (first, next) = first_generations(&group).await;
     let old = new_key_at(&group, 0, AES).await;
     group.json(0, &["step-down", "--to", "m1"]).await;
     // It keeps running, and receives whatever the others still send.
     group.json(0, &["member", "remove", "m3"]).await;
     let new = new_key_at(&group, 0, AES).await;
-    wait_for_generations(&group, 0, &[2]).await;
+    wait_for_generations(&group, 0, &[next.0]).await;
     group.kill(2);
     group.start(2).await;
     wait_for_event(&group, 0, Event::RemovedMemberRuns, "m3").await;
@@ -314,13 +329,13 @@ async fn removed_member_reads_nothing_new_with_its_token_and_store() {
     check_keys(&group, &[old, new]).await;
 
     // It obtains a copy of another member's store.
-    wait_for_event(&group, 0, Event::GenerationDestroyed, "g1").await;
+    wait_for_event(&group, 0, Event::GenerationDestroyed, &first.to_string()).await;
     let id = group.status(0).await.group;
     group.stop(0).await;
     let (storage, checkpoint) = open_store(&group, 0);
     assert_ne!(readable_objects(&group, 0, &storage, &checkpoint).await, 0);
     assert_eq!(readable_objects(&group, 2, &storage, &checkpoint).await, 0);
-    assert_eq!(embedded_objects(&group.members[2], id).await.smks, [Generation(1)]);
+    assert_eq!(embedded_objects(&group.members[2], id).await.smks, expected_smks(first));
 }
 
 /// The same checkpoint, with one bit changed in the middle of every occurrence of these bytes.
@@ -380,5 +395,5 @@ async fn edited_store_neither_redirects_nor_plants_a_generation() {
         group.kill(0);
     }
     let id = intact.state.group().expect("exists").id;
-    assert_eq!(embedded_objects(&group.members[0], id).await.smks, [Generation(2)]);
+    assert_eq!(embedded_objects(&group.members[0], id).await.smks, expected_smks(Generation(2)));
 }
