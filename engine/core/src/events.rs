@@ -221,6 +221,8 @@ events! {
     RotationDelayed = "2005";
     /// A public key or a new generation in the store has a wrong MAC, and is not used.
     RotationRecordAltered = "2006";
+    /// A session object with CKA_TRUSTED was refused, because a removed member could have forged it.
+    TrustedSessionObjectRefused = "2007";
 
     // 23: backups, and the adoption of keys
     /// Objects were cloned for another group.

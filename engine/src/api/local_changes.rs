@@ -219,6 +219,7 @@ impl Core {
         let key = self.envelope_key(name.generation)?;
         let content = envelope::open(&key, self.group, name, &adoption.envelope)
             .map_err(|error| bad_request(format!("the object is not one of this group's: {error}")))?;
+        self.check_not_forged(&content, name.generation, cryptoki_sys::CKR_ACTION_PROHIBITED)?;
         let generation = content.wrapped.is_some().then_some(name.generation);
         let source = ObjectSource::Record { generation, content: Box::new(content) };
         self.create_and_replicate(context, &source, None, until).await?;

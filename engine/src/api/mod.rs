@@ -83,7 +83,7 @@ use crate::virtual_slot::sealed::DecryptedSessionObjects;
 use authorization::{authorize_application, local_user, without_operator_data};
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{ClusterEpoch, GroupId, LogIndex, MemberId, Principal};
+use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -167,7 +167,7 @@ pub struct LocalObjects {
     pub latest_report: watch::Sender<Option<Report>>,
     /// Recently decrypted session objects of applications.
     pub session_objects: Mutex<DecryptedSessionObjects>,
-    /// Limits the log lines about records with a wrong MAC.
+    /// Limits the log lines about records that may be forged.
     pub altered_records: crate::telemetry::LogThrottle<String>,
 }
 
@@ -347,6 +347,10 @@ impl Handler for Service {
         let has_unstarted_member =
             |state: &State| state.members().any(|(_, row)| row.sync_state == SyncState::OutOfSync(None));
         self.0.state.read(|state| state.has_open_invite(now) || has_unstarted_member(state))
+    }
+
+    fn oldest_proof(&self, member: MemberId) -> Generation {
+        self.0.state.read(|state| state.oldest_proof_between(self.0.me, member))
     }
 
     fn removed(&self, member: MemberId) -> Option<String> {

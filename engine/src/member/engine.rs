@@ -22,7 +22,7 @@ use crate::transport::{Directory, Handler, LinkError, Links, Peers, TcpListeners
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{Fingerprint, MemberId};
+use keyraft_core::domain::{Fingerprint, Generation, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -133,6 +133,13 @@ impl Directory for RosterDirectory {
             state.read(|state| state.member(member).map(|row| (row.info.address.clone(), row.info.tls)))
         });
         state.or_else(|| self.seeds.address(member))
+    }
+
+    fn oldest_proof(&self, me: MemberId, member: MemberId) -> Generation {
+        self.state
+            .get()
+            .map(|state| state.read(|state| state.oldest_proof_between(me, member)))
+            .unwrap_or_default()
     }
 }
 

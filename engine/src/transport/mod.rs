@@ -44,7 +44,7 @@ pub use unix::{bind_unix, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ApplicationName, Fingerprint, MemberId};
+use keyraft_core::domain::{ApplicationName, Fingerprint, Generation, MemberId};
 use keyraft_protocol::{
     ApiError, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
@@ -152,6 +152,11 @@ pub trait Handler: Send + Sync + 'static {
         true
     }
 
+    /// The oldest generation with which a member may prove its token.
+    fn oldest_proof(&self, _member: MemberId) -> Generation {
+        Generation::default()
+    }
+
     /// When a member was removed, for messages, such as "12 min ago". None if it was not.
     fn removed(&self, _member: MemberId) -> Option<String> {
         None
@@ -162,6 +167,11 @@ pub trait Handler: Send + Sync + 'static {
 pub trait Directory: Send + Sync + 'static {
     /// The `host:port` of a member and the fingerprint of its TLS key. None if it is not in the member list.
     fn address(&self, member: MemberId) -> Option<(String, Fingerprint)>;
+
+    /// The oldest generation with which a member may prove its token to this one.
+    fn oldest_proof(&self, _me: MemberId, _member: MemberId) -> Generation {
+        Generation::default()
+    }
 }
 
 /// Connections to the other members: [`Links`], or the network of a simulation.

@@ -288,7 +288,8 @@ impl Inner {
             TokenProofs::new(keys, stream.get_ref().1, Side::Caller)
                 .map_err(|e| LinkError::Refused(e.to_string()))
         });
-        let proofs = proofs.transpose()?;
+        let oldest = self.hello.member.map(|me| self.directory.oldest_proof(me, to)).unwrap_or_default();
+        let proofs = proofs.transpose()?.map(|proofs| proofs.not_older_than(oldest));
         let channel = if proofs.is_some() { channel } else { Channel::Recovery };
         let ours = Hello { channel, ..self.hello.clone() };
         let (connection, theirs) =

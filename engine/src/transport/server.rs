@@ -219,6 +219,7 @@ impl Server {
         let mut checked = handshake::check_caller(&self.hello, &theirs, subject.as_ref(), admits);
         let (mut ours, mut event) = (None, None);
         if let Ok(Caller::Member(member)) = checked {
+            let proofs = proofs.map(|proofs| proofs.not_older_than(self.handler.oldest_proof(member)));
             ours = check_proof(&mut reader, proofs.as_ref()).await;
             if ours.is_none() {
                 (checked, event) = (Err(handshake::not_proved(member)), Some(Event::TokenNotProved));

@@ -11,6 +11,7 @@
 
 use super::pki::PkiError;
 use crate::envelope::{EnvelopeKeys, tags};
+use keyraft_core::domain::Generation;
 use rustls::ConnectionCommon;
 
 const LABEL: &[u8] = b"EXPORTER-keyraft-member";
@@ -45,7 +46,7 @@ impl Side {
 pub(super) struct TokenProofs {
     /// The proof that this side sends.
     pub(super) ours: Vec<[u8; 32]>,
-    theirs: Vec<[u8; 32]>,
+    theirs: Vec<(Generation, [u8; 32])>,
 }
 
 impl TokenProofs {
@@ -59,12 +60,24 @@ impl TokenProofs {
             let bytes = session.export_keying_material([0; 32], LABEL, Some(side.context()));
             bytes.map_err(|e| PkiError::Key(format!("TLS exports no key: {e}")))
         };
-        let proofs = |bytes: [u8; 32]| keys.iter().map(|(_, key)| key.mac(KEY_INFO, &[&bytes])).collect();
-        Ok(Self { ours: proofs(exported(side)?), theirs: proofs(exported(side.other())?) })
+        let (ours, theirs) = (exported(side)?, exported(side.other())?);
+        Ok(Self {
+            ours: keys.iter().map(|(_, key)| key.mac(KEY_INFO, &[&ours])).collect(),
+            theirs: keys
+                .iter()
+                .map(|(generation, key)| (generation, key.mac(KEY_INFO, &[&theirs])))
+                .collect(),
+        })
+    }
+
+    /// Accepts no older generation. One may be live for the sake of a third member, and known to a removed one.
+    pub(super) fn not_older_than(mut self, oldest: Generation) -> Self {
+        self.theirs.retain(|(generation, _)| *generation >= oldest);
+        self
     }
 
     /// True if the other side has proved a generation that is live here.
     pub(super) fn accept(&self, theirs: &[[u8; 32]]) -> bool {
-        self.theirs.iter().any(|expected| theirs.iter().any(|proof| tags::is_equal(expected, proof)))
+        self.theirs.iter().any(|(_, expected)| theirs.iter().any(|proof| tags::is_equal(expected, proof)))
     }
 }

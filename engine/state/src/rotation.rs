@@ -83,6 +83,13 @@ impl State {
         self.in_sync().iter().all(|member| self.rotation.confirmed.get(member).copied() == self.generation())
     }
 
+    /// The oldest generation with which two members may prove their tokens to each other. Both have this one or a
+    /// newer one in common, even if this state is outdated.
+    pub fn oldest_proof_between(&self, one: MemberId, other: MemberId) -> Generation {
+        let confirmed = |member| self.rotation.confirmed.get(&member).copied().unwrap_or_default();
+        confirmed(one).min(confirmed(other))
+    }
+
     /// True if anything in the state is encrypted under a generation. Reads all objects.
     pub fn uses_generation(&self, generation: Generation) -> bool {
         self.authority().is_some_and(|authority| authority.generation == generation)

@@ -5,13 +5,19 @@ use super::recovery::new_key;
 use futures::{StreamExt, stream};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, ClientId, Curve, Generation, KeyAlgorithm, LogIndex, MemberId, RequestId,
+    AttributeRecord, AttributeType, AttributeValue, ClientId, Curve, EnvelopeContent, Fingerprint,
+    Generation, KeyAlgorithm, LogIndex, MemberId, ObjectClass, RequestId, SessionObjectId,
 };
 use keyraft_core::events::Event;
-use keyraft_engine::envelope::{self, EnvelopeKey};
+use keyraft_engine::envelope::{self, EnvelopeKey, EnvelopeKeys};
 use keyraft_engine::member::data_dir;
+use keyraft_engine::transport::{Directory, Identity, LinkError, Links, Peers};
+use keyraft_engine::virtual_slot::sealed;
 use keyraft_node::member_client::request;
-use keyraft_protocol::{Answer, ClientRequest, CompareAndSet, SmkStatus};
+use keyraft_protocol::{
+    Answer, ApiError, Channel, ClientRequest, CompareAndSet, Hello, MemberRequest, Request, Response,
+    RosterRow, SlotCall, SlotRequest, SmkStatus,
+};
 use keyraft_state::store::{Checkpoint, Store};
 use keyraft_state::{Installation, MemberCopy, RotationChange, Smk};
 use keyraft_storage::Storage;
@@ -24,6 +30,7 @@ use keyraft_tests::token::{embedded_objects, open_embedded, softhsm_objects};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
 use std::fs;
 use std::process::Command;
+use std::sync::Arc;
 
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
@@ -293,48 +300,114 @@ pub fn open_store(group: &Group, member: usize) -> (Storage, Checkpoint) {
     (storage, checkpoint)
 }
 
-/// How many objects in a store the token and the identity of a stopped member decrypt.
-async fn readable_objects(group: &Group, reader: usize, storage: &Storage, checkpoint: &Checkpoint) -> usize {
-    let identity = data_dir::load(&group.members[reader].data()).expect("is read");
-    let token = open_embedded(&group.members[reader], identity.group).await;
-    let mut count = 0;
-    for row in &identity.generations {
-        let key = token.decrypt(&row.locked_envelope_key).await.expect("is its own");
-        let key = EnvelopeKey::from_bytes(key.as_slice().try_into().expect("has 32 bytes"));
-        for name in checkpoint.state.contents() {
-            let sealed = storage.store.content(name).expect("is read").expect("exists");
-            count += usize::from(envelope::open(&key, identity.group, name, &sealed).is_ok());
-        }
-    }
+/// An envelope key that the token of a stopped member decrypts. It must be the newest that the member has.
+async fn envelope_key_of(group: &Group, member: usize, generation: Generation) -> EnvelopeKey {
+    let identity = data_dir::load(&group.members[member].data()).expect("is read");
+    let row = identity.generations.last().expect("has one");
+    assert_eq!(row.generation, generation);
+    let token = open_embedded(&group.members[member], identity.group).await;
+    let key = token.decrypt(&row.locked_envelope_key).await.expect("is its own");
     token.close().await;
-    count
+    EnvelopeKey::from_bytes(key.as_slice().try_into().expect("has 32 bytes"))
+}
+
+struct FirstMember(RosterRow);
+
+impl Directory for FirstMember {
+    fn address(&self, _: MemberId) -> Option<(String, Fingerprint)> {
+        Some((self.0.address.clone(), self.0.tls))
+    }
+}
+
+/// Calls the first member with the second one's identity file and this envelope key.
+async fn call_as_second_member(
+    group: &Group,
+    (generation, key): (Generation, &EnvelopeKey),
+) -> Result<Response, LinkError> {
+    let copied = data_dir::load(&group.members[1].data()).expect("is read");
+    let keys = EnvelopeKeys::default();
+    keys.insert(generation, key.clone());
+    let hello = Hello {
+        group: Some(copied.group),
+        epoch: copied.epoch,
+        member: Some(copied.member),
+        ..Hello::anonymous()
+    };
+    let identity = Identity {
+        certificate: copied.certificate,
+        key: copied.tls_key,
+        renewed: Default::default(),
+        envelope_keys: Some(Arc::new(keys)),
+    };
+    let links = Links::new(identity, hello, Arc::new(FirstMember(copied.roster.0[0].clone())));
+    links.call(MemberId(1), Channel::Calls, Request::Member(MemberRequest::Roster), STEP_LIMIT).await
+}
+
+/// Asks the group to reseal a forged session object.
+async fn reseal_forged(
+    group: &Group,
+    key: (Generation, &EnvelopeKey),
+    trusted: bool,
+) -> Result<Answer, ApiError> {
+    let attributes = [(AttributeType::TRUSTED, AttributeValue::Bool(trusted))].into();
+    let record = AttributeRecord { class: ObjectClass::PublicKey, algorithm: None, attributes };
+    let (id, name) = (group.status(0).await.group, SessionObjectId([1; 16]));
+    let forged = sealed::seal(key, id, name, &EnvelopeContent { record, wrapped: None }, [0; 12]);
+    let call = SlotCall::new(SlotRequest::Reseal { name, sealed: Box::new(forged.expect("encrypts")) });
+    request(&group.members[0].socket, STEP_LIMIT, ClientRequest::Slot(Box::new(call))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_reads_nothing_new_with_its_token_and_store() {
     let _permit = acquire_group_permit().await;
-    let mut group = Group::form(&[Embedded; 3]).await;
+    let mut group = Group::prepare(&[Embedded; 3]);
+    group.environment.push(("KEYRAFT_PAUSE_DIR".into(), group.path("").display().to_string()));
+    group.create_group().await;
     let (first, next) = first_generations(&group).await;
     let old = new_key_at(&group, 0, AES).await;
     group.json(0, &["step-down", "--to", "m1"]).await;
+    let retirement = group.path("rotation.unused");
+    fs::write(&retirement, "").expect("requests the pause");
     // It keeps running, and receives whatever the others still send.
     group.json(0, &["member", "remove", "m3"]).await;
     let new = new_key_at(&group, 0, AES).await;
-    wait_for_generations(&group, 0, &[next.0]).await;
+    wait_for_generations(&group, 0, &[first.0, next.0]).await;
     group.kill(2);
     group.start(2).await;
     wait_for_event(&group, 0, Event::RemovedMemberRuns, "m3").await;
     group.kill(2);
     assert_eq!(group.status(0).await.members.len(), 2);
+
+    // While its generation is still live, it obtains the identity file of another member.
+    let stolen = envelope_key_of(&group, 2, first).await;
+    let refused = call_as_second_member(&group, (first, &stolen)).await;
+    assert!(matches!(&refused, Err(LinkError::Refused(why)) if why.contains("envelope key")), "{refused:?}");
+    wait_for_event(&group, 0, Event::TokenNotProved, "m2").await;
+    fs::remove_file(retirement).expect("ends the pause");
+    wait_for_generations(&group, 0, &[next.0]).await;
     check_keys(&group, &[old, new]).await;
+
+    reseal_forged(&group, (first, &stolen), false).await.expect("any application may create such an object");
+    let refused = reseal_forged(&group, (first, &stolen), true)
+        .await
+        .expect_err("it could wrap keys with CKA_WRAP_WITH_TRUSTED");
+    assert!(refused.message.contains("older than the removal"), "{refused}");
+    wait_for_event(&group, 0, Event::TrustedSessionObjectRefused, &first.to_string()).await;
 
     // It obtains a copy of another member's store.
     wait_for_event(&group, 0, Event::GenerationDestroyed, &first.to_string()).await;
     let id = group.status(0).await.group;
     group.stop(0).await;
     let (storage, checkpoint) = open_store(&group, 0);
-    assert_ne!(readable_objects(&group, 0, &storage, &checkpoint).await, 0);
-    assert_eq!(readable_objects(&group, 2, &storage, &checkpoint).await, 0);
+    let current = envelope_key_of(&group, 0, next).await;
+    assert_ne!(checkpoint.state.contents().count(), 0);
+    for name in checkpoint.state.contents() {
+        let stored = storage.store.content(name).expect("is read").expect("exists");
+        assert_eq!(
+            [&current, &stolen].map(|key| envelope::open(key, id, name, &stored).is_ok()),
+            [true, false]
+        );
+    }
     assert_eq!(embedded_objects(&group.members[2], id).await.smks, expected_smks(first));
 }
 

@@ -86,21 +86,33 @@ impl Core {
         let _changing = self.local_changes_lock.lock().await;
         let before = self.local_changes.list();
         let mut list = LocalChangeList::clone(&before);
+        let mut result = Ok(());
         for object in before.objects() {
             let Some((old, opened)) =
                 self.local_changes.get(object.content.object).filter(|_| is_old(object))
             else {
                 continue;
             };
-            let envelope =
-                self.rewrap_envelope(old, EnvelopeContent::clone(&opened.content), generation).await?;
-            list.put(vec![MemberObject {
-                content: ContentKey { generation, ..old },
-                envelope,
-                ..object.clone()
-            }])?;
+            match self.rewrap_envelope(old, EnvelopeContent::clone(&opened.content), generation).await {
+                Ok(envelope) => list.put(vec![MemberObject {
+                    content: ContentKey { generation, ..old },
+                    envelope,
+                    ..object.clone()
+                }])?,
+                Err(failure) => {
+                    let text = format!("object {} of the own slot was not rewrapped: {failure}", old.object);
+                    result = Err(ApiError::new(failure.kind, text));
+                }
+            }
         }
-        self.save_local_changes(&before, list).await
+        if list != *before {
+            self.save_local_changes(&before, list).await?;
+        }
+        result
+    }
+
+    fn own_slot_uses(&self, generation: Generation) -> bool {
+        self.local_changes.list().objects().any(|object| object.content.generation == generation)
     }
 
     /// Removes a generation that the group has retired from the identity file and from the token.
@@ -114,7 +126,7 @@ impl Core {
         });
         self.run_until(self.clock.now() + limits::ATTEMPT, checkpoint).await?;
         let _changing = self.local_changes_lock.lock().await;
-        if self.local_changes.list().objects().any(|object| object.content.generation == generation) {
+        if self.own_slot_uses(generation) {
             return Ok(());
         }
         save_generation(dir, generation, None).await?;
@@ -134,7 +146,7 @@ impl Core {
         }
         let held =
             self.local.keys.iter().map(|(generation, _)| generation).chain(self.local.token.stored_smks());
-        held.filter(|generation| *generation < newest && !state.is_live(*generation)).min()
+        held.filter(|old| *old < newest && !state.is_live(*old) && !self.own_slot_uses(*old)).min()
     }
 }
 

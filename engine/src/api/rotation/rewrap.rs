@@ -9,7 +9,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, RotationAnswer, RotationRequest};
+use keyraft_protocol::{ApiError, FailureKind, RotationAnswer, RotationRequest};
 use keyraft_state::{RotationChange, State};
 use tracing::info;
 
@@ -41,6 +41,12 @@ impl Core {
         record: &AttributeRecord,
         key: &WrappedKey,
     ) -> Result<WrappedKey, ApiError> {
+        if to < from {
+            return Err(ApiError::new(
+                FailureKind::NotInSync,
+                format!("a key of {from} is never wrapped under the older {to}"),
+            ));
+        }
         // The token would report a missing SMK as its own failure.
         self.wait_for_generation(|_| Some(to)).await?;
         self.envelope_key(from)?;

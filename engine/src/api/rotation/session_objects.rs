@@ -7,7 +7,8 @@ use crate::api::Core;
 use crate::transport::random_bytes;
 use crate::virtual_slot::sealed;
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
-use keyraft_core::domain::{AttributeType, EnvelopeContent, SessionObjectId};
+use keyraft_core::domain::{AttributeType, EnvelopeContent, Generation, SessionObjectId};
+use keyraft_core::events::Event;
 use keyraft_protocol::{ApiError, RotationAnswer, RotationRequest, Sealed};
 
 impl Core {
@@ -29,16 +30,33 @@ impl Core {
         let content = sealed::open(&self.local.keys, self.group, name, sealed).map_err(|error| {
             ApiError::pkcs11(code, format!("the session object is not one of this group's: {error}"))
         })?;
-        // A former member can forge such an object, and would export newer keys with it.
-        if content.record.flag(AttributeType::TRUSTED)
-            && Some(sealed.generation) <= self.state.read(|state| state.rotation().exposed)
-        {
-            return Err(ApiError::pkcs11(
-                code,
-                "the trusted session object is older than the removal of a member: create it again",
-            ));
-        }
+        self.check_not_forged(&content, sealed.generation, code)?;
         Ok(content)
+    }
+
+    /// Refuses a trusted object from outside the group if a former member knows its generation. That member can
+    /// forge one, and would export newer keys with it.
+    pub(in crate::api) fn check_not_forged(
+        &self,
+        content: &EnvelopeContent,
+        generation: Generation,
+        code: u64,
+    ) -> Result<(), ApiError> {
+        if !content.record.flag(AttributeType::TRUSTED)
+            || Some(generation) > self.state.read(|state| state.rotation().exposed)
+        {
+            return Ok(());
+        }
+        if self.local.altered_records.should_log("a trusted object".into(), self.clock.now()) {
+            tracing::warn!(
+                code = Event::TrustedSessionObjectRefused.code(), %generation,
+                "refused a trusted object of a generation that a removed member knows"
+            );
+        }
+        Err(ApiError::pkcs11(
+            code,
+            "the trusted object is older than the removal of a member: create it again",
+        ))
     }
 
     /// The same session object under the newest generation, from any member that still has its old one.

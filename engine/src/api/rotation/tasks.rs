@@ -46,9 +46,11 @@ async fn repeat(core: &Core, dir: &Path, task: Task) {
     let (mut applied, mut imported) = (core.state.applied(), core.local.keys.changes());
     let mut leadership = core.consensus.leadership();
     let warnings = LogThrottle::default();
+    let mut last_success = core.clock.now();
     loop {
         match run_once(core, dir, task).await {
             Ok(()) => {
+                last_success = core.clock.now();
                 if matches!(task, Task::Rewrap | Task::CleanUp) {
                     sleep(limits::ROTATION_TASK_PAUSE).await;
                 }
@@ -59,7 +61,7 @@ async fn repeat(core: &Core, dir: &Path, task: Task) {
                     () = sleep(limits::ROTATION_CHECK_INTERVAL) => {}
                 }
             }
-            Err(failure) if is_transient(&failure) => {
+            Err(failure) if is_transient(&failure) && core.clock.now() < last_success + limits::OVERALL => {
                 debug!(?task, %failure, "a step of the rotation is repeated");
                 sleep(limits::RETRY_PAUSE).await;
             }
@@ -73,7 +75,7 @@ async fn repeat(core: &Core, dir: &Path, task: Task) {
     }
 }
 
-/// True for the errors of an election or a concurrent change, which need no operator.
+/// True for the errors of an election or a concurrent change, which need no operator unless they last.
 fn is_transient(failure: &ApiError) -> bool {
     use FailureKind::{Busy, Deadline, MemberLost, NoQuorum, NotInSync, NotPrimary, Stopping};
     matches!(failure.kind, Busy | Deadline | MemberLost | NoQuorum | NotInSync | NotPrimary { .. } | Stopping)
