@@ -73,7 +73,11 @@ impl Core {
         self.wait_read_index_with_retry().await?;
         let checkpoint = self.consensus.pin_applied();
         let state = &checkpoint.state;
-        let recipient = recovery_recipient(state)?;
+        let recipient = self.recovery_key()?.ok_or_else(|| {
+            let text = "this group was created without 'keyraft init --recovery-key', so nothing could decrypt \
+                        a backup. Only the tokens of its members have its keys";
+            ApiError::new(FailureKind::Refused, text)
+        })?;
         let keys = self.envelope_keys_of(state)?;
         let summary = BackupSummary {
             group: self.group,
@@ -117,17 +121,6 @@ impl Core {
             ApiError::new(FailureKind::Refused, text)
         })
     }
-}
-
-/// The public recovery key, if it can decrypt every generation.
-fn recovery_recipient(state: &State) -> Result<Vec<u8>, ApiError> {
-    let mut recipients = state.smks().map(|smk| smk.recovery.as_ref().map(|copy| &copy.recipient));
-    let first = recipients.next().flatten();
-    first.filter(|_| recipients.all(|other| other == first)).cloned().ok_or_else(|| {
-        let text = "this group was created without 'keyraft init --recovery-key', so nothing could decrypt a \
-                    backup. Only the tokens of its members have its keys";
-        ApiError::new(FailureKind::Refused, text)
-    })
 }
 
 fn internal(error: impl std::fmt::Display) -> ApiError {

@@ -6,6 +6,7 @@ use super::Core;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_state::Command;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -25,6 +26,25 @@ pub async fn evict_rolled_back_members(core: Arc<Core>, mut stop: watch::Receive
             () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if is_unfinished => {}
             _ = stop.changed() => {}
         }
+    }
+}
+
+impl Core {
+    /// A member that was rolled back never receives the entry that removes it, and would serve deleted keys as
+    /// if it were isolated. It recognizes that it is not: it reaches the others, and most of them refuse it.
+    pub(super) fn check_not_evicted(&self) -> Result<(), ApiError> {
+        let is_refused = |state: &keyraft_state::State| {
+            let others = || state.members().map(|(id, _)| id).filter(|id| *id != self.me);
+            others().filter(|id| self.links.is_refused_by(*id)).count() * 2 > others().count()
+        };
+        if *self.readiness.confirmed.borrow() || !self.state.read(is_refused) {
+            return Ok(());
+        }
+        let text = format!(
+            "the other members refuse {}, so its keys may be outdated. If it was removed, let it join again",
+            self.named(self.me)
+        );
+        Err(ApiError::new(FailureKind::NotInSync, text))
     }
 }
 

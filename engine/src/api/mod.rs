@@ -516,6 +516,7 @@ impl Core {
             ));
         }
         self.check_lease()?;
+        self.check_not_evicted()?;
         if self.awaiting_quorum() {
             let grace = limits::ISOLATION_GRACE.as_secs();
             let me = self.named(self.me);

@@ -3,7 +3,6 @@
 use crate::envelope::EnvelopeKey;
 use aes_gcm::aead::Aead;
 use aes_gcm::{Aes256Gcm, KeyInit};
-use aws_lc_rs::hmac;
 use keyraft_core::codec::{self, CodecError};
 use keyraft_core::domain::{Generation, ObjectId};
 use keyraft_core::limits;
@@ -75,7 +74,7 @@ pub(super) struct Manifest {
     pub summary: BackupSummary,
     pub checkpoint_bytes: usize,
     /// A [`FileKey::proof`] for each generation of the state.
-    pub proofs: BTreeMap<Generation, Vec<u8>>,
+    pub proofs: BTreeMap<Generation, [u8; 32]>,
 }
 
 /// The key of one file.
@@ -84,11 +83,8 @@ pub(super) struct FileKey(pub EnvelopeKey);
 impl FileKey {
     /// Shows that the author of the file had an envelope key. Anybody can encrypt to the recovery key. Without
     /// this, a copy of a store would suffice for a backup with the group's keys and the attacker as operator.
-    pub fn proof(&self, key: &EnvelopeKey) -> Vec<u8> {
-        let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key.expose()));
-        mac.update(b"keyraft/backup/1");
-        mac.update(self.0.expose());
-        mac.sign().as_ref().to_vec()
+    pub fn proof(&self, key: &EnvelopeKey) -> [u8; 32] {
+        key.mac(b"keyraft backup", &[self.0.expose()])
     }
 
     /// Appends a record. A number must always have the same content, because it is the nonce.

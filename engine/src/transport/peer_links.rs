@@ -44,6 +44,8 @@ struct Table {
     slots: HashMap<(MemberId, Channel), Slot>,
     /// Members whose machine refused the last connection.
     absent: HashSet<MemberId>,
+    /// See [`Peers::is_refused_by`].
+    refusing: HashSet<MemberId>,
 }
 
 type Connected = Result<Arc<Connection>, LinkError>;
@@ -113,6 +115,10 @@ impl Peers for Links {
         table.absent.contains(&member) && !table.slots.iter().any(open)
     }
 
+    fn is_refused_by(&self, member: MemberId) -> bool {
+        self.0.table.lock().refusing.contains(&member)
+    }
+
     fn absences(&self) -> watch::Receiver<u64> {
         self.0.absences.subscribe()
     }
@@ -120,6 +126,7 @@ impl Peers for Links {
     fn forget(&self, member: MemberId) {
         let mut table = self.0.table.lock();
         table.absent.remove(&member);
+        table.refusing.remove(&member);
         for (_, slot) in table.slots.extract_if(|(to, _), _| *to == member) {
             slot.close("the member was removed");
         }
@@ -237,6 +244,7 @@ impl Inner {
             Ok(connection) => {
                 debug!(%to, ?channel, "connected");
                 table.absent.remove(&to);
+                table.refusing.remove(&to);
                 Slot::Open(connection.clone())
             }
             Err(why) => {
@@ -292,8 +300,11 @@ impl Inner {
         let proofs = proofs.transpose()?.map(|proofs| proofs.not_older_than(oldest));
         let channel = if proofs.is_some() { channel } else { Channel::Recovery };
         let ours = Hello { channel, ..self.hello.clone() };
-        let (connection, theirs) =
-            Connection::open(stream, &ours, PeerMonitor::Pings, proofs.as_ref()).await?;
+        let opened = Connection::open(stream, &ours, PeerMonitor::Pings, proofs.as_ref()).await;
+        if matches!(opened, Err(LinkError::Refused(_))) {
+            self.table.lock().refusing.insert(to);
+        }
+        let (connection, theirs) = opened?;
         handshake::check_member(&ours, &theirs, to).map_err(LinkError::Refused)?;
         Ok(connection)
     }

@@ -85,6 +85,11 @@ impl Peers for Links {
         lock(&self.absences.absent).contains(&member)
     }
 
+    /// The simulation has no handshakes, so a refused member behaves like an isolated one.
+    fn is_refused_by(&self, _member: MemberId) -> bool {
+        false
+    }
+
     fn absences(&self) -> watch::Receiver<u64> {
         self.absences.absences.subscribe()
     }

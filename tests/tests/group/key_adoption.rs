@@ -14,13 +14,18 @@ const KEYS: [(&str, &str, &str, &str); 11] = [
     ("rsa", "--keypairgen --key-type rsa:2048 --id 01 --extractable", "adopted", ""),
     ("aes", "--keygen --key-type aes:32 --id 02 --sensitive --extractable", "adopted", ""),
     ("readable", "--keygen --key-type aes:16 --id 03 --extractable", "adopted", ""),
-    ("ecdh", "--keypairgen --key-type EC:prime256v1 --id 04 --usage-derive --extractable", "adopted", ""),
+    (
+        "ecdh",
+        "--keypairgen --key-type EC:prime256v1 --id 04 --allowed-mechanisms ECDH1-DERIVE --extractable",
+        "adopted",
+        "",
+    ),
     ("hmac", "--keygen --key-type generic:32 --id 05 --usage-sign --sensitive --extractable", "adopted", ""),
     ("fixed-rsa", "--keypairgen --key-type rsa:2048 --id 11", "member-only", "CKA_EXTRACTABLE"),
     ("fixed-aes", "--keygen --key-type aes:32 --id 12 --sensitive", "member-only", "CKA_EXTRACTABLE"),
     ("weak", "--keypairgen --key-type rsa:1024 --id 13 --extractable", "member-only", "weak_keys"),
     ("taken", "--keygen --key-type generic:32 --sensitive --extractable", "member-only", "another key"),
-    ("des", "--keygen --key-type des3:24 --id 21 --extractable", "skipped", "type or size"),
+    ("curve", "--keypairgen --key-type EC:secp256k1 --id 21 --extractable", "skipped", "type or size"),
     ("pin", "--keypairgen --key-type EC:prime256v1 --id 22 --always-auth", "skipped", "token's PIN"),
 ];
 /// Operations whose result depends only on the key.
@@ -118,7 +123,10 @@ async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member() {
     assert!(tool(&b, "--delete-object --type secrkey --id 12").is_err());
     let rows = list(&group.members[0].socket).await;
     let ecdh = rows.iter().find(|row| label(row) == "ecdh" && row.class.is_resident()).expect("is listed");
-    assert_eq!([&ecdh.attributes[&A::DERIVE], &ecdh.attributes[&A::SIGN]], [&V::Bool(true), &V::Bool(false)]);
+    assert_eq!(
+        ecdh.attributes[&A::ALLOWED_MECHANISMS],
+        V::Bytes(cryptoki_sys::CKM_ECDH1_DERIVE.to_le_bytes().into())
+    );
 
     // The references outlive all of this, and a second run creates nothing.
     group.json(0, &["smk", "rotate", "--wait", "--deadline", "50"]).await;

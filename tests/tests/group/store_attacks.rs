@@ -91,7 +91,7 @@ async fn rolled_back_store_is_expelled_and_brings_no_key_back() {
         assert!(sign_once(&member.socket, &deleted, None, STEP_LIMIT).await.is_err());
         check_usable(&member.socket, &kept, member.id, &[]).await;
     }
-    // A member that reaches no quorum serves after this time. One that was told of its removal must not.
+    // A member that reaches no quorum serves after this time. One that the others refuse must not.
     tokio::time::sleep(keyraft_core::limits::ISOLATION_GRACE).await;
     let signed = sign_once(&group.members[2].socket, &deleted, Some(attacked), STEP_LIMIT).await;
     assert!(signed.is_err(), "the deleted key was used");

@@ -15,7 +15,10 @@ use tracing::info;
 
 /// The key of an object, if the SMK protects it.
 pub(super) fn smk_wrapped_key(content: &EnvelopeContent) -> Option<&WrappedKey> {
-    content.wrapped.as_ref().filter(|key| key.algorithm != WrapAlgorithm::InEnvelope)
+    content
+        .wrapped
+        .as_ref()
+        .filter(|key| !matches!(key.algorithm, WrapAlgorithm::InEnvelope | WrapAlgorithm::InToken))
 }
 
 impl Core {
