@@ -2,6 +2,7 @@
 //! the number of keys.
 
 use crate::recovery::{encrypted, new_key};
+use crate::store_attacks::write_checkpoints;
 use futures::StreamExt;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
@@ -209,8 +210,8 @@ async fn backup_during_a_rotation_is_one_point_in_time_and_is_refused_if_altered
     create_at(socket, "too late", AES).await.expect("is created");
     fs::remove_file(pause).expect("removes");
     wait_for_generations(&old, 1).await;
-    // Members write a checkpoint for this option, and then delete the envelopes that nothing refers to.
-    old.json(0, &["option", "set", "isolated_service", "fence"]).await;
+    // After a checkpoint, members delete the envelopes that nothing refers to.
+    write_checkpoints(&old).await;
     let pages = read_pages(&old, 1, id).await;
     assert!(pages.len() > 1);
     assert!(read_pages(&old, 0, id).await == pages, "a repeated page differs");

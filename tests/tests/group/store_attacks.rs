@@ -16,6 +16,17 @@ async fn create(group: &Group, label: &str) -> CreatedKey {
     create_at(&group.members[0].socket, label, KeyAlgorithm::Ec(Curve::P256)).await.expect("is created")
 }
 
+/// Lets every member write a checkpoint, as it does to confirm fencing.
+pub(super) async fn write_checkpoints(group: &Group) {
+    for value in ["fence", "serve"] {
+        eventually(async || {
+            let output = group.run(0, &["option", "set", "isolated_service", value]).await;
+            (output.code == 0).then_some(()).ok_or(output.text())
+        })
+        .await;
+    }
+}
+
 /// Waits until a member has logged an event with this text.
 async fn wait_logged(group: &Group, event: Event, text: &str) {
     eventually(async || {
@@ -33,11 +44,8 @@ async fn altered_and_swapped_records_are_never_used() {
     let (public, _) = new_key(&group, "recovery");
     group.create_group_with(&["--recovery-key", &public]).await;
     let keys = [create(&group, "altered").await, create(&group, "one").await, create(&group, "other").await];
-    // Members write a checkpoint for this option. Without one, replaying the log would repair the records.
-    group.json(0, &["option", "set", "isolated_service", "fence"]).await;
-    let checkpoint = group.members[2].data().join("snapshots/checkpoint");
-    eventually(async || fs::metadata(&checkpoint).map_err(|e| e.to_string())).await;
-    group.json(0, &["option", "set", "isolated_service", "serve"]).await;
+    // Otherwise replaying the log would repair the records.
+    write_checkpoints(&group).await;
     group.stop(2).await;
     {
         let Storage { store, .. } = Storage::open(&group.members[2].data()).expect("opens");
