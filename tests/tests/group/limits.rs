@@ -198,11 +198,12 @@ async fn client_changes_nothing_without_a_login_or_beyond_its_quotas() {
     run(&group, "option set login_for_changes required").await;
 
     web.login(Role::User, PIN).expect("logs in");
-    run(&group, "client quota set web --objects 4 --bytes 5000").await;
-    for result in [web.create(5000).map(drop), web.set_label(own, 5000), web.set_label(foreign, 5000)] {
+    run(&group, "client quota set web --bytes 250").await;
+    for result in [web.create(250).map(drop), web.set_label(own, 250), web.set_label(foreign, 250)] {
         assert_eq!(result, Err(CKR_DEVICE_MEMORY));
     }
-    wait_for_event(&group, Event::QuotaReached, "quota of 5000 bytes").await;
+    wait_for_event(&group, Event::QuotaReached, "quota of 250 bytes").await;
+    run(&group, "client quota set web --objects 4 --bytes 5000").await;
     let results = std::thread::scope(|scope| {
         [(); 12].map(|()| scope.spawn(|| web.create(10))).map(|thread| thread.join().expect("ends"))
     });
@@ -318,7 +319,7 @@ async fn steal_pin_hash(member: &Member) -> (EnvelopeKeys, PinVerifier) {
         keys.insert(stored.generation, EnvelopeKey::from_bytes(key[..].try_into().expect("32 bytes")));
     }
     token.close().await;
-    let Storage { mut log, store, .. } = Storage::open(&member.data().join("store")).expect("opens");
+    let Storage { mut log, store, .. } = Storage::open(&member.data()).expect("opens");
     let store: Arc<dyn Store> = store;
     let state = read_surviving_log(&mut log, &store).await.expect("is read").state;
     let hash = state.pins().pin(Role::User).hash.as_ref().expect("is set");

@@ -252,33 +252,7 @@ impl Core {
     /// ticket. The last correct PIN is recognized immediately: every new process of an application logs in with
     /// it, and this needs neither a hash nor a log entry.
     pub(super) async fn authenticate(&self, pin_attempt: PinAttempt<'_>) -> Result<Ticket, ApiError> {
-        let result = async {
-            match self.known_pin(&pin_attempt).await {
-                Some((current, key)) => self.ticket(&pin_attempt, &current, &key),
-                None => self.verify_pin(&pin_attempt).await,
-            }
-        };
-        self.run_in_turn(&pin_attempt, result).await
-    }
-
-    /// The key of the PIN if it is the last correct one, is still set, and the client has no counted
-    /// attempts. Any other PIN is counted and checked before the client's next attempt.
-    async fn known_pin(&self, pin_attempt: &PinAttempt<'_>) -> Option<(CurrentPin, PinKey)> {
-        if !self.has_primary_contact() {
-            return None;
-        }
-        // A primary with a valid Raft lease confirms its leadership immediately. Otherwise it may have lost
-        // its quorum, and is not waited for.
-        let leads = tokio::time::timeout(limits::RAFT_HEARTBEAT, self.consensus.read_index());
-        let index = leads.await.ok()?.ok()?;
-        self.wait_applied(index, limits::RAFT_HEARTBEAT).await.ok()?;
-        let PinAttempt { who, role, pin, .. } = *pin_attempt;
-        if self.state.read(|state| state.pins().tries(who, role)) > 0 {
-            return None;
-        }
-        let current = self.current_pin(role).ok()?;
-        let key = self.logins.cached_key(&(who.clone(), role), &current.verifier, pin)?;
-        Some((current, key))
+        self.run_in_turn(&pin_attempt, self.verify_pin(&pin_attempt)).await
     }
 
     /// Checks a client's attempts one after another. An attempt is skipped if it was checked while it waited,
@@ -322,6 +296,12 @@ impl Core {
             return Err(rejection_failure(&Rejection::PinLocked));
         }
         let current = self.current_pin(role)?;
+        // A client with counted attempts needs the log to reset them.
+        if self.state.read(|state| state.pins().tries(who, role)) == 0
+            && let Some(key) = self.logins.cached_key(&client, &current.verifier, pin)
+        {
+            return self.ticket(pin_attempt, &current, &key);
+        }
         let key = self.derive_key(&current, pin).await?;
         let tag = key.attempt_tag(attempt);
         let command = Command::CountPinAttempt { who: who.clone(), role, attempt, tag };
