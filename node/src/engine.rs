@@ -479,6 +479,7 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::NotInGroup
         | StartError::NoOtherMember(_)
         | StartError::Backup(_)
+        | StartError::TokenHasOtherKeys
         | StartError::NoRecoveryKey
         | StartError::OtherRecoveryKey
         | StartError::OtherMembersRunning(_)

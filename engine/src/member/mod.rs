@@ -158,6 +158,12 @@ pub enum StartError {
          changed. Use the right file"
     )]
     OtherRecoveryKey,
+    /// A restore would destroy keys in the token.
+    #[error(
+        "the token has keys of this group that the backup lacks, and the restored member would destroy them. \
+         They were not changed. Restore to another token"
+    )]
+    TokenHasOtherKeys,
     /// A backup file.
     #[error(transparent)]
     Backup(#[from] crate::backup::BackupError),

@@ -92,7 +92,14 @@ impl VerifiedBackup {
             recovery: self.recovery.clone(),
         };
         let token = open_token(config.token.clone()).await?;
-        let replaced = restored.replace_identity(config, &token).await;
+        token.set_group(restored.group.id);
+        // The member would destroy them when it starts, and they may be the last copies.
+        let has_other_keys = token.stored_smks().iter().any(|generation| !self.keys.contains_key(generation))
+            || token.imported_versions().keys().any(|object| state.object(*object).is_none());
+        let replaced = match has_other_keys {
+            true => Err(StartError::TokenHasOtherKeys),
+            false => restored.replace_identity(config, &token).await,
+        };
         token.close().await;
         replaced
     }

@@ -232,4 +232,11 @@ async fn backup_during_a_rotation_is_one_point_in_time_and_is_refused_if_altered
     for key in &keys {
         check_usable(&new.members[0].socket, key, first, &[first]).await;
     }
+
+    // The token now gets a key that the backup lacks.
+    create_at(&new.members[0].socket, "newer", AES).await.expect("is created");
+    new.stop(0).await;
+    fs::remove_dir_all(new.members[0].data()).expect("removes");
+    let refused = new.run(0, &["backup", "restore", "good", "--recovery-key", &private]).await;
+    assert!(refused.stderr.contains("that the backup lacks"), "{}", refused.text());
 }

@@ -42,6 +42,7 @@ macro_rules! also_with_cloning {
 
 also_with_cloning! {
     backup::file_and_recovery_key_restore_every_key_in_a_new_group,
+    key_adoption::keys_of_a_token_are_adopted_or_stay_usable_at_their_member,
     lost::token_lost_by_a_running_member_is_detected_and_replaced,
     mixed::softhsm_and_the_embedded_token_have_equal_keys,
 }

@@ -100,7 +100,7 @@ fn originals(group: &Group) -> Vec<StoredObject> {
 }
 
 #[tokio::test]
-async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member() {
+pub(super) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, SoftHsm]).await;
     set_user_pin(&group).await;
