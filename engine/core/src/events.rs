@@ -224,7 +224,21 @@ events! {
     /// A session object with CKA_TRUSTED was refused, because a removed member could have forged it.
     TrustedSessionObjectRefused = "2007";
 
-    // 23: backups, and the adoption of keys
+    // 21: certificates and cloning domains
+    /// The group has a new CA.
+    AuthorityRotated = "2101";
+    /// This member has a new certificate.
+    CertificateRenewed = "2102";
+    /// A certificate or the CA could not be replaced.
+    RenewalFailed = "2103";
+    /// The loss of a member would leave members without a common cloning domain.
+    DomainsDoNotOverlap = "2110";
+    /// A cloning domain was added to this member, or removed from it.
+    DomainsChanged = "2111";
+    /// The added cloning domains were lost with the member's previous token.
+    DomainsLost = "2112";
+
+    // 22: copies between groups
     /// Objects were cloned for another group.
     ObjectsExported = "2201";
     /// Objects of another group were created in this one.
@@ -232,6 +246,7 @@ events! {
     /// A copy between two groups was refused.
     KeyCopyRefused = "2203";
 
+    // 23: backups, and the adoption of keys
     /// An operator reads a backup from this member.
     BackupBegun = "2301";
     /// This member's store gives no complete backup.
@@ -246,20 +261,6 @@ events! {
     KeyNotOnAllMembers = "2401";
     /// A key could not be read from the store on demand.
     KeyNotLoaded = "2402";
-
-    // 21: certificates and cloning domains
-    /// The group has a new CA.
-    AuthorityRotated = "2101";
-    /// This member has a new certificate.
-    CertificateRenewed = "2102";
-    /// A certificate or the CA could not be replaced.
-    RenewalFailed = "2103";
-    /// The loss of a member would leave members without a common cloning domain.
-    DomainsDoNotOverlap = "2110";
-    /// A cloning domain was added to this member, or removed from it.
-    DomainsChanged = "2111";
-    /// The added cloning domains were lost with the member's previous token.
-    DomainsLost = "2112";
 
     // 25: logins and quotas
     /// A client that is not logged in tried to change token objects.

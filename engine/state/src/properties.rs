@@ -270,7 +270,8 @@ fn command(state: &State, step: &Step) -> Command {
         }
         Step::SetPin(so, set, follows) => Command::SetPin {
             role: role(so),
-            hash: set.then(|| pin_hash("hash")),
+            hash: set
+                .then(|| PinHash { generation: state.generation().unwrap_or_default(), ..pin_hash("hash") }),
             follows: follows.max(state.pins.pin(role(so)).version.saturating_sub(1)),
             by: None,
         },
@@ -453,7 +454,7 @@ fn generated_steps_reach_every_result() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut reached: BTreeMap<String, u32> = BTreeMap::new();
-    for _ in 0..400 {
+    for _ in 0..500 {
         let steps = steps().new_tree(&mut runner).expect("steps").current();
         let mut state = initial_state();
         for (at, step) in steps.iter().enumerate() {
