@@ -7,7 +7,7 @@ use keyraft_client::domain::{
 };
 use keyraft_client::protocol::{KeyRef, Sealed};
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -88,7 +88,7 @@ pub(crate) struct SessionObjects {
     /// The newest generation of the SMK that a member has reported.
     generation: AtomicU32,
     /// The handles that existed then, and have not been resealed since.
-    to_reseal: Mutex<Vec<u64>>,
+    to_reseal: Mutex<BTreeSet<u64>>,
 }
 
 impl SessionObjects {
@@ -122,10 +122,17 @@ impl SessionObjects {
         object.content.read().sealed.generation.0 < self.generation.load(Ordering::Relaxed)
     }
 
-    /// An object from before the last rotation. Each is returned once.
+    /// An object from before the last rotation. Each is returned once, and again after [`Self::reseal_later`].
     pub fn next_to_reseal(&self) -> Option<Object> {
-        let handle = self.to_reseal.lock().pop()?;
+        let handle = self.to_reseal.lock().pop_last()?;
         self.get(handle)
+    }
+
+    /// Requests another attempt for an object, if it is still outdated.
+    pub fn reseal_later(&self, object: &SessionObject) {
+        if self.is_outdated(object) {
+            self.to_reseal.lock().insert(object.handle);
+        }
     }
 
     /// Removes an object.

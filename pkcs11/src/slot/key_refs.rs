@@ -4,7 +4,7 @@ use super::{Slot, unexpected_answer};
 use crate::object::{Object, ObjectContent};
 use crate::rv::{Result, debug_log};
 use keyraft_client::health::CallClass;
-use keyraft_client::protocol::{KeyRef, SlotAnswer, SlotRequest};
+use keyraft_client::protocol::{ApiError, KeyRef, RetryAdvice, SlotAnswer, SlotRequest};
 
 impl Slot {
     /// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
@@ -27,7 +27,7 @@ impl Slot {
         }
     }
 
-    /// If this fails, the object keeps its old form, which members usually still accept. Its next use tries again.
+    /// If this fails, the object keeps its old form, which members usually still accept. A later call tries again.
     fn reseal_if_outdated(&self, object: &Object) {
         let Object::Session(object) = object else { return };
         if !self.session_objects.is_outdated(object) {
@@ -36,9 +36,18 @@ impl Slot {
         let ObjectContent { name, sealed, .. } = object.content();
         let call = self.slot_call(SlotRequest::Reseal { name, sealed: Box::new(sealed) });
         match self.update_seen_index(self.group.call_once(call, CallClass::Quick)) {
-            Ok(SlotAnswer::Resealed(sealed)) => object.replace_sealed(name, sealed),
+            Ok(SlotAnswer::Resealed(sealed)) => {
+                object.replace_sealed(name, sealed);
+                // The member may not have imported the new generation yet.
+                self.session_objects.reseal_later(object);
+            }
             Ok(_) => debug_log(&unexpected_answer()),
-            Err(error) => debug_log(&error),
+            Err(error) => {
+                debug_log(&error);
+                if ApiError::from(error).retry_advice() != RetryAdvice::Fail {
+                    self.session_objects.reseal_later(object);
+                }
+            }
         }
     }
 }

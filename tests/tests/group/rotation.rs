@@ -50,11 +50,15 @@ pub async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) ->
     .await
 }
 
+async fn wait_for_single_generation(group: &Group, at: usize) {
+    let count = || data_dir::load(&group.members[at].data()).expect("is read").generations.len();
+    eventually(async || (count() == 1).then_some(()).ok_or(format!("member {at} has several"))).await;
+}
+
 /// The generation of a new group once its members have no other, and the next one. With cloning, joins rotate.
 async fn first_generations(group: &Group) -> (Generation, Generation) {
-    for member in &group.members {
-        let count = || data_dir::load(&member.data()).expect("is read").generations.len();
-        eventually(async || (count() == 1).then_some(()).ok_or(format!("{} has several", member.name))).await;
+    for member in 0..group.members.len() {
+        wait_for_single_generation(group, member).await;
     }
     let first = group.status(0).await.smk.current;
     (first, Generation(first.0 + 1))
@@ -199,7 +203,11 @@ async fn rotation_continues_after_a_kill_at_every_step() {
 
     let id = group.status(0).await.group;
     for member in 0..3 {
-        wait_for_event(&group, member, Event::GenerationDestroyed, &first.to_string()).await;
+        wait_for_single_generation(&group, member).await;
+        // Without an SMK, a member that was killed at the last step has nothing left to destroy.
+        for smk in expected_smks(first) {
+            wait_for_event(&group, member, Event::GenerationDestroyed, &smk.to_string()).await;
+        }
     }
     for member in 0..3 {
         group.kill(member);
