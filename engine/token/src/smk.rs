@@ -179,10 +179,10 @@ impl TokenInner {
         self_blob: &[u8],
         recipient: &[u8],
     ) -> Result<Vec<u8>, TokenError> {
+        let recipient = parse_rsa(recipient)?;
         if self_blob.is_empty() {
             return Ok(Vec::new());
         }
-        let recipient = parse_rsa(recipient)?;
         let smk = self.smk(generation)?;
         let _exclusive = self.object_lock.write();
         let mut temporary = TempObjects::new(session);
