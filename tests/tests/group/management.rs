@@ -137,22 +137,30 @@ async fn operator_manages_the_group_until_it_is_removed() {
     assert_fails(&group, &format!("{stale} status"), Exit::Refused, "the operator 'ann'").await;
 }
 
+/// The group, an operator's folder, and the address of the removed member. The primary may close its
+/// connections before the member has learned that its removal is committed. Then another group is formed.
+async fn group_with_a_member_that_knows_of_its_removal() -> (Group, String, String) {
+    for _ in 0..10 {
+        let group = Group::form(&[Embedded; 3]).await;
+        let ann = add(&group, "operator add ann", "ann").await;
+        let status = group.status(0).await;
+        let index =
+            status.members.iter().rposition(|row| Some(row.member) != status.primary).expect("has three");
+        let removed = &status.members[index];
+        run(&group, &format!("member remove {}", removed.member)).await;
+        run(&group, &format!("--operator {ann} operator list")).await;
+        if group.status(index).await.members.len() == 2 {
+            return (group, ann, removed.address.clone());
+        }
+    }
+    panic!("ten removed members in a row did not learn of their removal");
+}
+
 #[tokio::test]
 async fn member_that_knows_of_its_removal_does_not_answer_operators() {
     let _permit = acquire_group_permit().await;
-    let group = Group::form(&[Embedded; 3]).await;
-    let ann = add(&group, "operator add ann", "ann").await;
-    let status = group.status(0).await;
-    let index = status.members.iter().rposition(|row| Some(row.member) != status.primary).expect("has three");
-    let removed = &status.members[index];
-    run(&group, &format!("member remove {}", removed.member)).await;
-    run(&group, &format!("--operator {ann} operator list")).await;
-    // The primary may close its connections before the member has learned that its removal is committed.
-    if group.status(index).await.members.len() == 3 {
-        eprintln!("not checked: {} has missed its removal", removed.member);
-        return;
-    }
-    let at_removed = format!("--operator {ann} --via {} --deadline 3 status", removed.address);
+    let (group, ann, address) = group_with_a_member_that_knows_of_its_removal().await;
+    let at_removed = format!("--operator {ann} --via {address} --deadline 3 status");
     assert_fails(&group, &at_removed, Exit::Unreachable, "operator refresh").await;
     // Each command begins at a random member of the folder.
     for _ in 0..6 {
