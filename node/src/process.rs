@@ -6,6 +6,7 @@ use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::member::data_dir;
+use rustix::mm::MlockAllFlags;
 use rustix::process::{DumpableBehavior, Resource, Rlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -25,6 +26,25 @@ pub fn harden_process() -> Result<(), CommandError> {
         .map_err(|e| CommandError::io("keeping debuggers out", &e.into()))?;
     rustix::process::umask(rustix::fs::Mode::from_bits_truncate(0o077));
     Ok(())
+}
+
+/// Keeps all present and future memory of this process out of swap, including that of the token's library.
+/// Pages are locked when they are first used.
+///
+/// # Errors
+/// If the process has neither an unlimited RLIMIT_MEMLOCK nor CAP_IPC_LOCK. Nothing is locked then.
+pub fn lock_memory() -> std::io::Result<()> {
+    let before = rustix::process::getrlimit(Resource::Memlock);
+    // Under a finite limit, locking could succeed now and make an allocation fail later. With a limit of zero,
+    // it succeeds only if the kernel applies no limit to this process (mlock(2)).
+    let current = before.maximum.map(|_| 0);
+    rustix::process::setrlimit(Resource::Memlock, Rlimit { current, ..before })?;
+    let locked =
+        rustix::mm::mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT);
+    if locked.is_err() {
+        rustix::process::setrlimit(Resource::Memlock, before)?;
+    }
+    Ok(locked?)
 }
 
 /// An error if root uses the data directory of another user's member, which could not read new files of root.

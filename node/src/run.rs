@@ -72,6 +72,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             }
             process::raise_file_limit();
             serve::start_log(&config.log)?;
+            serve::lock_memory();
             let runtime = runtime(true)?;
             let result = runtime.block_on(serve::serve(&config, options.again));
             // A thread that waits for a hanging token, or the token's library, must not prevent the exit.

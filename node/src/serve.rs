@@ -21,6 +21,17 @@ pub fn start_log(log: &LogSection) -> Result<(), CommandError> {
     started.map_err(|e| CommandError::new(Exit::Unexpected, format!("the log cannot start: {e}"), ""))
 }
 
+/// Locks the member's memory before any secret is read, or logs why it cannot.
+pub fn lock_memory() {
+    if let Err(error) = process::lock_memory() {
+        tracing::warn!(
+            code = Event::MemoryNotLocked.code(), %error,
+            "the member's memory is not locked, so secrets may be written to swap: set \
+             LimitMEMLOCK=infinity in its systemd unit"
+        );
+    }
+}
+
 /// Serves until SIGTERM or SIGINT (then the result is Ok), or until the member cannot continue. `again` is
 /// true if the member's process ended unexpectedly before: it skips the checks, and waits for a missing
 /// token.

@@ -195,6 +195,8 @@ events! {
     MemberRestarted = "1713";
     /// A test has enabled a deliberate defect.
     DefectEnabled = "1714";
+    /// The member's memory could not be locked.
+    MemoryNotLocked = "1715";
 
     // 18: virtual addresses
     /// This member holds a virtual address.

@@ -68,6 +68,22 @@ async fn imported_value_is_never_stored_or_sent_unencrypted() {
     );
 }
 
+#[tokio::test]
+async fn memory_is_locked_or_the_member_says_that_it_is_not() {
+    let _permit = acquire_group_permit().await;
+    let group = Group::form(&[Embedded]).await;
+    let member = &group.members[0];
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", member.process().expect("runs"))).expect("reads");
+    let kib = |name: &str| -> u64 {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect(name);
+        line.trim_end_matches("kB").trim().parse().expect("a number")
+    };
+    // Only the few pages that the kernel maps into every process cannot be locked.
+    let is_locked = kib("VmLck:") + 1024 > kib("VmSize:");
+    assert_eq!(member.log().contains("KR1715"), !is_locked, "{status}");
+}
+
 /// A key that cannot be unwrapped by SoftHSM is stored by value in its envelope.
 #[tokio::test]
 async fn value_imported_in_memory_is_never_stored_unencrypted() {
