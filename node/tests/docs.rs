@@ -33,7 +33,14 @@ fn commands(text: &str) -> Vec<String> {
 #[test]
 fn documented_commands_are_valid() {
     let mut count = 0;
-    for path in ["README.md", "CONTRIBUTING.md", "docs/ARCHITECTURE.md", "docs/OPERATING.md"] {
+    for path in [
+        "README.md",
+        "CONTRIBUTING.md",
+        "docs/ARCHITECTURE.md",
+        "docs/OPERATING.md",
+        "docs/PLAYBOOKS.md",
+        "docs/THREAT_MODEL.md",
+    ] {
         let Ok(text) = std::fs::read_to_string(project().join(path)) else {
             panic!("{path} is missing");
         };

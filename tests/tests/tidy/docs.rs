@@ -151,7 +151,7 @@ fn every_dependency_is_used() {
     assert_none(&unused, "dependencies that no crate uses:");
 }
 
-/// Every row of the comparisons with other products mentions existing tests.
+/// Every row of the comparisons with other products, and of the attacks, mentions existing tests.
 #[test]
 fn comparisons_mention_existing_tests() {
     let tests = files(&[".rs"]);
@@ -162,7 +162,7 @@ fn comparisons_mention_existing_tests() {
                 && text(path).contains(&format!("fn {function}("))
         })
     };
-    for document in ["docs/LUNA.md", "docs/SITES.md"] {
+    for document in ["docs/LUNA.md", "docs/SITES.md", "docs/THREAT_MODEL.md"] {
         let content = text(document);
         let tables = content.split("\n\n").filter(|paragraph| paragraph.contains("| shown by |"));
         let heading = |line: &&str| !line.contains("| shown by |") && !line.starts_with("| ---");
