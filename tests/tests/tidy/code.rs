@@ -50,9 +50,11 @@ fn files_have_no_whitespace_errors_or_todo_marks() {
 fn every_limit_is_used() {
     let sources = production(&["engine/", "storage/", "node/", "pkcs11/"]);
     let mut problems = Vec::new();
-    for home in
-        ["engine/core/src/limits.rs", "engine/core/src/limits/availability.rs", "storage/src/limits.rs"]
-    {
+    let is_home =
+        |path: &&String| path.starts_with("engine/core/src/limits") || *path == "storage/src/limits.rs";
+    let paths = files(&[".rs"]);
+    let homes = paths.iter().filter(is_home);
+    for home in homes {
         for line in text(home).lines() {
             let name = line.strip_prefix("pub const ").and_then(|rest| rest.split(':').next());
             let Some(name) = name else { continue };
