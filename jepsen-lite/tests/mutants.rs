@@ -65,8 +65,8 @@ const MUTANT_TESTS: &[MutantTest] = &[
     mutant_test(Mutant::ServeWithoutALease, ("fence", "partition", "12"), 8, "no use after delete"),
     mutant_test(Mutant::ResumeNothing, ("serve", "kill", "10"), 6, "recovered in time"),
     // Several members must be killed at the same time, and another than the last primary must start the
-    // election first, which is rare.
-    mutant_test(Mutant::ForgetTheVote, ("serve", "kill", "12"), 12, "one primary per term"),
+    // election first, which happens in about one seed of ten.
+    mutant_test(Mutant::ForgetTheVote, ("serve", "kill", "12"), 48, "one primary per term"),
     MutantTest {
         access: "address",
         ..mutant_test(Mutant::GrantAddressEarly, ("serve", "pause", "10"), 6, "one holder per address")
