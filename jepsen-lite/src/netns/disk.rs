@@ -75,6 +75,11 @@ impl TestDisk {
     /// Mounts the file system again with the data on the device. No process may have a file of it open.
     pub fn restore(&self) -> Result<(), String> {
         run_command(&["umount", &self.mount_point.display().to_string()])?;
+        // A mount namespace that another test has created meanwhile keeps the failed file system mounted.
+        // Removing the directory detaches it there too.
+        let replaced =
+            std::fs::remove_dir(&self.mount_point).and_then(|()| std::fs::create_dir(&self.mount_point));
+        replaced.map_err(|error| format!("{}: {error}", self.mount_point.display()))?;
         self.wait_for_release()?;
         self.attach()
     }

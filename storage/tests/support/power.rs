@@ -57,6 +57,11 @@ impl Drive {
             unmounted
         });
         assert!(unmounted, "{} is still in use", self.path().display());
+        // A mount namespace that another test has created meanwhile keeps the failed file system mounted.
+        // Removing the directory detaches it there too.
+        std::fs::remove_dir(self.path())
+            .and_then(|()| std::fs::create_dir(self.path()))
+            .expect("is replaced");
         self.mount();
     }
 }
