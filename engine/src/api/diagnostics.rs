@@ -147,7 +147,7 @@ impl Core {
             Some(removed) => {
                 format!("{} min ago", self.clock.unix().0.saturating_sub(removed.at.0) / 60_000)
             }
-            None => "before this member started".into(),
+            None => "from the group".into(),
         })
     }
 

@@ -273,7 +273,7 @@ async fn rejoin_as_new(group: &mut Group, keys: &[CreatedKey]) {
         if log.contains("the older member must join again as a new one") { Ok(()) } else { Err(log) }
     })
     .await;
-    let message = "m2 was removed before this member started and is still running";
+    let message = "m2 was removed from the group and is still running";
     assert!(group.members[0].log().contains(message), "{}", group.members[0].log());
     group.stop(1).await;
     let output = group.join(1, 0, &[]).await;
