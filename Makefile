@@ -11,7 +11,7 @@ SIMULATED := --test mutants --test sim --test stalls
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
 	@echo "make test    format, lints, and the tests that every change needs (8 minutes)"
-	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, documentation (25 minutes)"
+	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, documentation (40 minutes)"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
 	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing (hours)"
 	@echo "make bench   the measurements in docs/BENCHMARKS.md"
