@@ -3,7 +3,7 @@
 use super::Core;
 use super::authorization::{authorize_local_user, local_user};
 use crate::audit::{self, Class, HeadFile, Outcome, Queue, Record};
-use crate::telemetry::LogThrottle;
+use crate::telemetry::{LogThrottle, step_ended};
 use futures::FutureExt;
 use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
 use keyraft_core::events::Event;
@@ -84,7 +84,9 @@ impl Core {
             }
             if *class == Class::Change {
                 let until = self.clock.now() + request.time_left();
+                step_ended("receive");
                 self.record_intent(record, is_exempt).await?;
+                step_ended("audit-request");
                 request.set_time_left(until.saturating_duration_since(self.clock.now()));
             }
         }
@@ -95,6 +97,7 @@ impl Core {
             if class == Class::Change {
                 // The result is returned in any case, because the change has happened.
                 self.wait_until_synced(position).await;
+                step_ended("audit-result");
             }
         }
         result

@@ -5,6 +5,7 @@ use super::exclusions::excluded_members;
 use super::slot::{self, ObjectSource};
 use super::{Core, consensus_failure, failpoints};
 use crate::envelope;
+use crate::telemetry::step_ended;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
     ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, Principal, WeakKeys, fips,
@@ -51,14 +52,17 @@ impl Core {
             self.check_object_quota(owner, source.count())?;
             let mut objects = self.run_until(until, Box::pin(self.new_objects(source))).await?;
             self.assign_owner(&mut objects, owner)?;
+            step_ended("generate");
             let put = Command::CreateObjects { request: context, objects };
             let (_, outcome) = self.consensus.propose(put).await.map_err(|e| consensus_failure(&e))?;
+            step_ended("commit");
             failpoints::point("create.committed").await;
             match outcome {
                 CommandResult::Request(RequestState::Rejected(Rejection::StaleGeneration(_)))
                 | CommandResult::Rejected(Rejection::StaleGeneration(_)) => {}
                 CommandResult::Request(state) => {
                     let state = self.wait_finished(context.id, state).await?;
+                    step_ended("finalize");
                     failpoints::point("create.finalized").await;
                     let ids = self.created(state)?;
                     for warning in ids.iter().flat_map(|id| self.exclusion_warnings(*id)) {

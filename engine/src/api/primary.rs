@@ -10,6 +10,7 @@ use super::slot::reencrypt_pins_loop;
 use super::{Core, failpoints};
 use crate::leadership::{ClusterView, Step, next_step};
 use crate::raft::ConsensusError;
+use crate::telemetry::step_ended;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -105,6 +106,7 @@ async fn finalize_round(core: &Core) {
             let event = event_of(&command);
             let finalizes = matches!(command, Command::Finalize { .. });
             if finalizes {
+                step_ended("import");
                 failpoints::point("finalize.before").await;
             }
             let proposed = core.consensus.propose_in(term, command).await;

@@ -6,8 +6,10 @@ pub mod metrics; // metrics for Prometheus
 mod rate; // operations per second
 mod repeats; // limits repeated log messages
 mod ring; // a ring buffer
+mod steps; // the steps of a change
 
 pub use metrics::{GaugeValues, Kind, Metrics, OperationResult};
 pub use rate::Rate;
 pub use repeats::LogThrottle;
 pub use ring::Ring;
+pub use steps::step_ended;

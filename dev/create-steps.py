@@ -1,0 +1,27 @@
+#!/usr/bin/env python3
+"""Prints the median duration of each step of a create, from the primary's log on standard input.
+
+The log needs `filter = "info,keyraft::steps=trace"`, and the keys must be created one at a time.
+"""
+import re
+import sys
+from datetime import datetime
+from statistics import median
+
+STEPS = ("receive", "audit-request", "generate", "commit", "import", "finalize", "audit-result")
+
+lines = (re.match(r'(\S+)Z +TRACE keyraft::steps: step="(\S+)"', line) for line in sys.stdin)
+ends = [(line[2], datetime.fromisoformat(line[1])) for line in lines if line]
+windows = (dict(ends[at : at + len(STEPS)]) for at in range(len(ends)))
+creates = [window for window in windows if tuple(window) == STEPS]
+if not creates:
+    sys.exit("The log contains no complete create.\n\n" + __doc__)
+
+
+def print_median(name, start, end):
+    print(f"{name:14} {median((create[end] - create[start]).total_seconds() for create in creates) * 1000:6.2f} ms")
+
+
+for previous, step in zip(STEPS, STEPS[1:]):
+    print_median(step, previous, step)
+print_median(f"{len(creates)} creates", STEPS[0], STEPS[-1])
