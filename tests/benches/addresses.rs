@@ -104,7 +104,7 @@ async fn measure_rates() {
         "| members and addresses | signatures /s | share of N times the rate of one |\n| --- | --- | --- |"
     );
     let mut single = None;
-    for count in [1, 2, 4] {
+    for count in [1, 2, 4, 8] {
         let rate = measure_rate(count).await;
         println!("| {count} | {rate:.0} | {:.3} |", rate / (*single.get_or_insert(rate) * count as f64));
     }
@@ -121,7 +121,7 @@ async fn measure_rate(count: usize) -> f64 {
         member.set_token_faults("C_Sign serve 5\n");
         add_address(&group, &ip, &member.id.to_string()).await;
         set_members(&config, &[&format!("{ip}:{PORT}")]);
-        let mut application = Signers::start(network.command(&program()), &config, CALLERS);
+        let mut application = Signers::start_unpaced(network.command(&program()), &config, CALLERS);
         application.wait_for_signatures().await;
         applications.push(application);
     }

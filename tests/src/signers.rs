@@ -13,13 +13,22 @@ pub struct Signers(TestApplication);
 
 impl Signers {
     /// Starts the application with a command for [`crate::test_application::program`]. It logs in, creates a key, and
-    /// signs with it.
-    pub fn start(mut command: Command, config: &Path, threads: usize) -> Self {
+    /// signs with it. Each thread pauses before each signature, which leaves processor time for the group.
+    pub fn start(command: Command, config: &Path, threads: usize) -> Self {
+        Self::start_with(command, config, threads, "start-signing")
+    }
+
+    /// The same without pauses, so that the rate is that of the group.
+    pub fn start_unpaced(command: Command, config: &Path, threads: usize) -> Self {
+        Self::start_with(command, config, threads, "start-unpaced-signing")
+    }
+
+    fn start_with(mut command: Command, config: &Path, threads: usize, load: &str) -> Self {
         command.env("XDG_CACHE_HOME", config.with_file_name("cache"));
         let mut application = TestApplication::start(client_command_with_config(command, config, "commands"));
         let session = application.login();
         let key = application.request_ok(&format!("ec {session} token signs"));
-        application.request_ok(&format!("start-signing {threads} {key}"));
+        application.request_ok(&format!("{load} {threads} {key}"));
         Self(application)
     }
 

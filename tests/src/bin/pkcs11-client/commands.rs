@@ -124,6 +124,9 @@ impl CommandRunner {
             "fork-as-other-user" => format_value(self.fork_as_other_user(words.get(1) == Some(&"finalized"))),
             "start-load" => format_done(self.load(LoadKind::SigningAndChanges, number(1)?, object()?)),
             "start-signing" => format_done(self.load(LoadKind::PacedSigning, number(1)?, object()?)),
+            "start-unpaced-signing" => {
+                format_done(self.load(LoadKind::UnpacedSigning, number(1)?, object()?))
+            }
             "load-signatures" => format_value(Ok(self.load_guard().as_ref()?.signatures())),
             "load-pauses" => {
                 let (operations, changes) = self.load_guard().as_ref()?.pauses();

@@ -21,6 +21,8 @@ pub enum LoadKind {
     SigningAndChanges,
     /// They only sign, which needs no quorum, and leave processor time for a large group.
     PacedSigning,
+    /// They only sign, as fast as possible.
+    UnpacedSigning,
 }
 
 /// The results of one thread.
@@ -102,7 +104,7 @@ impl Load {
                 module.sign(session, key).map(|_| ())
             })));
         }
-        if kind == LoadKind::PacedSigning {
+        if kind != LoadKind::SigningAndChanges {
             return Ok(Self { stop, signers, key_writer: None });
         }
         let (module, session) = (module.clone(), module.open(slot, true)?);
