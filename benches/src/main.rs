@@ -13,6 +13,7 @@ mod etcd; // a group of etcd members
 mod failover; // the time without a leader
 mod load; // callers and their latencies
 mod members; // a group of members
+mod on_demand; // the cost of a hot key in a small token
 mod pauses; // pauses when a member is lost
 mod pkcs11; // the limit of a token
 mod shares; // the benefit of more members
@@ -69,6 +70,8 @@ enum Bench {
     Commands,
     /// Signing with and without recorded uses
     Audit,
+    /// Signing with one key, resident compared with residency "on-demand"
+    OnDemand,
     /// The benefit of more members, and the cost of a slow one
     Shares,
     /// How long operations pause when a member is lost
@@ -138,6 +141,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Audit) {
         audit::run(options).await?;
+    }
+    if options.is_selected(Bench::OnDemand) {
+        on_demand::run(options).await?;
     }
     if options.is_selected(Bench::Shares) {
         shares::run(options).await?;

@@ -106,6 +106,8 @@ pub struct Group {
     module: String,
     /// The library between a member and its token.
     shim: Option<PathBuf>,
+    /// The members' `token.residency`, unless it is the default.
+    residency: Option<&'static str>,
     log: Option<String>,
 }
 
@@ -117,7 +119,7 @@ impl Group {
         count: usize,
         log: Option<&str>,
     ) -> Result<Self, CommandError> {
-        Self::form_with(parent, module, count, log, None).await
+        Self::form_with(parent, module, count, log, None, None).await
     }
 
     /// The same with tokens whose faults are defined by [`Group::set_token_faults`] and simulated by this
@@ -129,7 +131,16 @@ impl Group {
         log: Option<&str>,
         shim: &Path,
     ) -> Result<Self, CommandError> {
-        Self::form_with(parent, module, count, log, Some(shim.to_path_buf())).await
+        Self::form_with(parent, module, count, log, Some(shim.to_path_buf()), None).await
+    }
+
+    /// Creates a group of one member with an embedded token and this `token.residency`.
+    pub async fn form_with_residency(
+        parent: &Path,
+        log: Option<&str>,
+        residency: Option<&'static str>,
+    ) -> Result<Self, CommandError> {
+        Self::form_with(parent, "embedded", 1, log, None, residency).await
     }
 
     async fn form_with(
@@ -138,6 +149,7 @@ impl Group {
         count: usize,
         log: Option<&str>,
         shim: Option<PathBuf>,
+        residency: Option<&'static str>,
     ) -> Result<Self, CommandError> {
         let dir = TempDirectory::new(parent, "group", log.is_some())?;
         let mut secret = [0; 32];
@@ -148,7 +160,7 @@ impl Group {
         write_private(&dir.path().join("domain-secret"), &secret)?;
         write_private(&dir.path().join("so-pin"), "12345678")?;
         let log = log.map(str::to_string);
-        let mut group = Self { members: Vec::new(), dir, module: module.into(), shim, log };
+        let mut group = Self { members: Vec::new(), dir, module: module.into(), shim, residency, log };
         group.prepare()?;
         group.run(0, &["init", "--label", "bench", "--create-token"]).await?;
         group.start(0).await?;
@@ -176,6 +188,9 @@ impl Group {
         token.insert("module".into(), library.into());
         token.insert("label".into(), format!("bench-{name}").into());
         token.insert("pin_file".into(), "pin".into());
+        if let Some(residency) = self.residency {
+            token.insert("residency".into(), residency.into());
+        }
         if self.module != "embedded" {
             let mut environment = toml::Table::new();
             let conf = softhsm_conf(&home)?;
