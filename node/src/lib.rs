@@ -16,6 +16,7 @@ pub mod inputs; // reports all problems of the inputs at once
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them
 pub mod operator_client; // sends requests with an operator's certificate
+pub mod option_warning; // warnings about combinations of options (pure)
 pub mod output; // tables and JSON
 pub mod process; // environment, core files and signals
 pub mod run; // executes the command line

@@ -1,6 +1,7 @@
 //! What `settings push` has to change so that another group has the options and host configurations of this one.
 //! Pure.
 
+use crate::option_warning::option_warning;
 use keyraft_core::domain::{GroupOption, HostConfig, Name, OPTIONS, OptionInfo, OptionValue, Server};
 use keyraft_protocol::GroupSettings;
 use std::collections::BTreeSet;
@@ -80,6 +81,10 @@ pub fn plan(source: &GroupSettings, target: &GroupSettings, mirror: bool) -> Res
         if old != new {
             let option = to_option(info, new).ok_or(PlanError::InvalidOption(info.name))?;
             plan.steps.push(Step::SetOption { name: info.name, old, new, option });
+            // After the push, the target has all options of the source.
+            if let Some(warning) = option_warning(option, source.options, target.members.len()) {
+                plan.warnings.push(format!("{} in the other group: {warning}", info.name));
+            }
         }
     }
     Ok(plan)
@@ -120,7 +125,7 @@ fn to_option(info: &OptionInfo, value: OptionValue) -> Option<GroupOption> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::{Fingerprint, GroupId, HostSettings, MemberId, Options};
+    use keyraft_core::domain::{Fingerprint, GroupId, HostSettings, IsolatedService, MemberId, Options};
     use keyraft_protocol::NamedMember;
     use serde_json::{Value, json};
     use std::collections::BTreeMap;
@@ -179,6 +184,15 @@ mod tests {
         let warnings = push(&source, &mut target, false);
         assert_eq!(target.host_configs[&web].servers, [3, 1].map(member));
         assert_eq!(warnings, ["web: the other group has no member 'b', so it is left out"]);
+    }
+
+    #[test]
+    fn fencing_is_warned_of_if_the_target_is_a_pair() {
+        let mut source = group(1, &["a", "b", "c"], &json!({}));
+        source.options.isolated_service = IsolatedService::Fence;
+        assert!(push(&source, &mut group(2, &["a", "b", "c"], &json!({})), false).is_empty());
+        let warnings = push(&source, &mut group(2, &["a", "b"], &json!({})), false);
+        assert!(matches!(&warnings[..], [only] if only.contains("A pair stops serving")), "{warnings:?}");
     }
 
     #[test]

@@ -5,13 +5,11 @@ use super::{member_roles, run_change};
 use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
 use crate::member_client::{MemberClient, request, status, unexpected_answer};
+use crate::option_warning::option_warning;
 use crate::output::{self, CommandOutput};
 use crate::secret;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{
-    self, DirectChanges, Distribution, GroupOption, IsolatedService, OPTIONS, ObjectId, Role, ServiceMode,
-    WeakKeys,
-};
+use keyraft_core::domain::{DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys};
 use keyraft_protocol::{Answer, Callers, ClientRequest, CoverageRow, FailureKind, MemberHealth};
 use serde_json::json;
 use std::io::IsTerminal;
@@ -243,31 +241,6 @@ fn option_note(option: GroupOption) -> &'static str {
     }
 }
 
-/// What an option means together with the others, in a group with this number of members.
-fn option_warning(option: GroupOption, mut options: domain::Options, members: usize) -> Option<&'static str> {
-    options.set(option);
-    let is_fenced = options.isolated_service == IsolatedService::Fence;
-    let is_distributed = options.service_mode == ServiceMode::Distributed;
-    match option {
-        GroupOption::ServiceMode(_) | GroupOption::IsolatedService(_)
-            if is_fenced && (members == 2 || options.service_mode == ServiceMode::ActivePassive) =>
-        {
-            Some(
-                "with isolated_service = fence, a member serves only with a lease, which needs a quorum. A pair \
-                 stops serving when either member is lost: keep at least three members ('keyraft member \
-                 add-standby'), or run 'keyraft option set isolated_service serve'",
-            )
-        }
-        GroupOption::Distribution(_) | GroupOption::SessionPickup(true) if !is_distributed => {
-            Some("this has no effect until 'keyraft option set service_mode distributed'")
-        }
-        GroupOption::SessionPickup(true) if options.distribution != Distribution::Source => {
-            Some("this has no effect until 'keyraft option set distribution source'")
-        }
-        _ => None,
-    }
-}
-
 fn parse_option(name: &str, value: &str) -> Result<GroupOption, CommandError> {
     let Some(option) = OPTIONS.iter().find(|option| option.name == name) else {
         let names: Vec<&str> = OPTIONS.iter().map(|option| option.name).collect();
@@ -285,19 +258,6 @@ fn parse_option(name: &str, value: &str) -> Result<GroupOption, CommandError> {
 mod tests {
     use super::*;
     use keyraft_core::domain::PartialKeys;
-
-    #[test]
-    fn fenced_pair_is_warned_of_in_either_order() {
-        let fence = GroupOption::IsolatedService(IsolatedService::Fence);
-        let active_passive = GroupOption::ServiceMode(ServiceMode::ActivePassive);
-        for (first, second) in [(fence, active_passive), (active_passive, fence)] {
-            let mut options = domain::Options::default();
-            assert_eq!(option_warning(first, options, 3), None);
-            options.set(first);
-            let warning = option_warning(second, options, 2).expect("warns");
-            assert!(warning.contains("A pair stops serving when either member is lost"), "{warning}");
-        }
-    }
 
     #[test]
     fn options_are_parsed_by_name() {

@@ -1,0 +1,46 @@
+//! The warnings about combinations of options, for `option set` and `settings push`. Pure.
+
+use keyraft_core::domain::{Distribution, GroupOption, IsolatedService, Options, ServiceMode};
+
+/// What an option means together with the others, in a group with this number of members.
+pub fn option_warning(option: GroupOption, mut options: Options, members: usize) -> Option<&'static str> {
+    options.set(option);
+    let is_fenced = options.isolated_service == IsolatedService::Fence;
+    let is_distributed = options.service_mode == ServiceMode::Distributed;
+    match option {
+        GroupOption::ServiceMode(_) | GroupOption::IsolatedService(_)
+            if is_fenced && (members == 2 || options.service_mode == ServiceMode::ActivePassive) =>
+        {
+            Some(
+                "with isolated_service = fence, a member serves only with a lease, which needs a quorum. A pair \
+                 stops serving when either member is lost: keep at least three members ('keyraft member \
+                 add-standby'), or run 'keyraft option set isolated_service serve'",
+            )
+        }
+        GroupOption::Distribution(_) | GroupOption::SessionPickup(true) if !is_distributed => {
+            Some("this has no effect until 'keyraft option set service_mode distributed'")
+        }
+        GroupOption::SessionPickup(true) if options.distribution != Distribution::Source => {
+            Some("this has no effect until 'keyraft option set distribution source'")
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fenced_pair_is_warned_of_in_either_order() {
+        let fence = GroupOption::IsolatedService(IsolatedService::Fence);
+        let active_passive = GroupOption::ServiceMode(ServiceMode::ActivePassive);
+        for (first, second) in [(fence, active_passive), (active_passive, fence)] {
+            let mut options = Options::default();
+            assert_eq!(option_warning(first, options, 3), None);
+            options.set(first);
+            let warning = option_warning(second, options, 2).expect("warns");
+            assert!(warning.contains("A pair stops serving when either member is lost"), "{warning}");
+        }
+    }
+}
