@@ -11,7 +11,9 @@ use cryptoki_sys::{
 use keyraft_client::domain::{AttributeType as A, Attributes, Mechanism};
 use keyraft_client::limits;
 use keyraft_client::protocol::{CreateMethod, CreatedObject, KeyRef, Persistence, SlotAnswer, SlotRequest};
+use std::io::Write;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Whether a new object is a token object, according to its template or the default.
 fn persistence(session: &Session, template: &Attributes, default: bool) -> Result<Persistence> {
@@ -38,8 +40,23 @@ fn create_at_member(
     }
 }
 
+/// PKCS#11 has no warnings, so those of a process's first object that has any go to standard error. Later ones
+/// need KEYRAFT_DEBUG, because an application may create many such keys.
+fn print_warnings(warnings: &[String]) {
+    static WAS_PRINTED: AtomicBool = AtomicBool::new(false);
+    if warnings.is_empty() || WAS_PRINTED.swap(true, Ordering::Relaxed) {
+        return warnings.iter().for_each(|warning| debug_log(warning));
+    }
+    // The object exists, so the call must succeed even if standard error cannot be written.
+    let _ = writeln!(
+        std::io::stderr(),
+        "keyraft-pkcs11: warning: {}. This is printed only once: 'keyraft coverage' shows all such objects",
+        warnings.join("; ")
+    );
+}
+
 fn store_created(session: &Session, created: CreatedObject) -> Result<u64> {
-    created.warnings.iter().for_each(|warning| debug_log(warning));
+    print_warnings(&created.warnings);
     match created.key {
         KeyRef::Object(id) => Ok(id.0),
         KeyRef::Session { name, sealed: Some(sealed) } => {

@@ -17,6 +17,7 @@ use keyraft_protocol::{
     Persistence, SecretBytes, SlotAnswer, SlotRequest,
 };
 use keyraft_tests::TokenKind::{Shim, SoftHsm};
+use keyraft_tests::clients::{PIN, StepRunner, Target, check_success, finish, module, set_user_pin};
 use keyraft_tests::keys::{DATA, coverage, create_at, list, objects};
 use keyraft_tests::token::softhsm_objects;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
@@ -123,6 +124,24 @@ async fn what_is_not_approved_never_reaches_a_token_in_fips_mode() {
     group.members[FIPS].set_token_option("fips", "\"off\"");
     group.start(FIPS).await;
     assert!(group.members[FIPS].log().contains("keyraft-shim: refused a key"));
+}
+
+#[tokio::test]
+async fn module_warns_once_of_keys_that_a_member_does_not_get() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[SoftHsm; 2]);
+    group.members[FIPS].set_token_option("fips", "\"on\"");
+    group.create_group().await;
+    group.json(0, &["option", "set", "weak_keys", "allow"]).await;
+    set_user_pin(&group).await;
+    let target = Target::group("a group with a member in FIPS mode", &group);
+    let runner = StepRunner::new(&target);
+    let mut command = runner.command("pkcs11-tool");
+    command.env_remove("KEYRAFT_DEBUG").arg("--module").arg(module());
+    // Both objects of the pair have a warning.
+    command.args(["--login", "--pin", PIN, "--keypairgen", "--key-type", "rsa:1024"]);
+    let stderr = finish(command).and_then(check_success).expect("creates the key").stderr;
+    assert_eq!(stderr.lines().filter(|line| line.contains("it is in FIPS mode")).count(), 1, "{stderr}");
 }
 
 /// Derives an approved key with a mechanism that is not approved. The request is sent twice.

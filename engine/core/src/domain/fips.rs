@@ -1,7 +1,8 @@
 //! What a member in FIPS mode may hold and do. Whatever is not listed here is not approved.
 //!
-//! As of December 2026, after the FIPS 140-3 Implementation Guidance (IG), SP 800-131A Rev. 2 (March 2019) and
-//! FIPS 186-5 (February 2023). The remaining uses of SHA-1 end with 2030.
+//! Written in December 2026, after the FIPS 140-3 Implementation Guidance (IG), SP 800-131A Rev. 2 (March 2019) and
+//! FIPS 186-5 (February 2023). It has not been checked line by line against NIST's current texts, so a token's
+//! security policy takes precedence. The remaining uses of SHA-1 end with 2030.
 
 use super::key_types::KeyAlgorithm;
 use super::mechanism::{Mechanism, MechanismInfo, Parameters};
