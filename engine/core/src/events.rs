@@ -129,6 +129,10 @@ events! {
     UnauthenticatedConnectionLimit = "1309";
     /// A caller has a member's certificate, but not its token.
     TokenNotProved = "1310";
+    /// A connection was closed because its caller sent invalid data.
+    InvalidDataReceived = "1311";
+    /// A caller sent a request that its kind of caller may not send.
+    RequestRefused = "1312";
 
     // 14: logins
     /// A PIN is locked for a client.

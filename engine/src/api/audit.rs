@@ -4,6 +4,7 @@ use super::Core;
 use super::authorization::{authorize_local_user, local_user};
 use crate::audit::{self, Class, HeadFile, Outcome, Queue, Record};
 use crate::telemetry::{LogThrottle, step_ended};
+use crate::transport::ConnectionId;
 use futures::FutureExt;
 use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
 use keyraft_core::events::Event;
@@ -12,7 +13,7 @@ use keyraft_protocol::{
     Answer, ApiError, AuditHead, ClientRequest, FailureKind, JoinAnswer, JoinRequest, SlotCall,
 };
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,6 +34,10 @@ pub struct AuditLog {
     /// The heads of the other members' logs.
     pub(super) held: Arc<tokio::sync::Mutex<HeadFile>>,
     pub(super) warnings: LogThrottle<Event>,
+    /// The open connections whose login by certificate is recorded.
+    pub(super) certificate_logins: Mutex<BTreeSet<ConnectionId>>,
+    /// The clients and actions whose refusal was recorded recently.
+    forbidden: LogThrottle<(Principal, String)>,
     requests: AtomicU64,
 }
 
@@ -61,6 +66,8 @@ impl AuditLog {
             published: Mutex::default(),
             held: Arc::new(HeadFile::new(data).into()),
             warnings: LogThrottle::default(),
+            certificate_logins: Mutex::default(),
+            forbidden: LogThrottle::default(),
             requests: AtomicU64::new(1),
         }
     }
@@ -152,6 +159,30 @@ impl Core {
                 );
             }
         })
+    }
+
+    /// Records an operator's request that an application has sent. No quota limits these requests, so repetitions
+    /// are left out, or they could fill the log.
+    pub(super) fn record_forbidden(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
+        let description = audit::describe_request(request, true);
+        let record = description.map_or_else(|| Record::new("operator request"), |(_, record)| record);
+        if self.audit.forbidden.should_log((who.clone(), record.action.clone()), self.clock.now()) {
+            self.record_result(Class::Use, Record { who: who.0, ..record }, self.me, &Err(failure.clone()));
+        }
+    }
+
+    /// Records the first call of a connection that is logged in by its certificate. Its ticket proves nothing, so
+    /// the client can make one itself and never send a login.
+    pub(super) fn record_certificate_login(&self, connection: ConnectionId, request: &ClientRequest) {
+        if let ClientRequest::Slot(call) = request
+            && let Some(ticket) = call.ticket.as_ref().filter(|ticket| ticket.pin.is_none())
+            && self.logs_in_by_certificate(&call.who, ticket.role)
+            && self.audit.certificate_logins.lock().insert(connection)
+        {
+            let record =
+                Record::new("login").with_detail(ticket.role).with_detail("by the connection's certificate");
+            self.enqueue_record(Class::Change, Record { who: call.who.0.clone(), ..record });
+        }
     }
 
     /// Executes a step of a handshake, and records whether it ended with the delivery of the group's keys. The first

@@ -259,6 +259,7 @@ impl Service {
                 match authorize_application(&name, request) {
                     Ok(request) => {
                         let client = Principal::of_application(&name);
+                        self.0.record_certificate_login(connection, &request);
                         let response = self.0.execute_and_record(client, request).await;
                         let response = response.map(|answer| self.0.with_topology_hint(answer));
                         response.map(|answer| Response::Client(without_operator_data(answer)))
@@ -329,7 +330,14 @@ impl Handler for Service {
         self.0.local.token.is_hung()
     }
 
+    fn record_forbidden(&self, caller: &Caller, request: &Request, failure: &ApiError) {
+        if let (Caller::Application(name), Request::Client(request)) = (caller, request) {
+            self.0.record_forbidden(Principal::of_application(name), request, failure);
+        }
+    }
+
     fn closed(&self, connection: ConnectionId) {
+        self.0.audit.certificate_logins.lock().remove(&connection);
         self.0.admission.joins.forget(connection);
     }
 

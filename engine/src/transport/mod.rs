@@ -134,6 +134,9 @@ pub trait Handler: Send + Sync + 'static {
         false
     }
 
+    /// A request was refused without a call of [`Handler::handle`], because its caller may not send it.
+    fn record_forbidden(&self, _caller: &Caller, _request: &Request, _failure: &ApiError) {}
+
     /// The connection is closed, and none of its requests is in progress.
     fn closed(&self, _connection: ConnectionId) {}
 

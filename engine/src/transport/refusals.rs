@@ -1,13 +1,16 @@
 //! Logs refused callers. They retry again and again, so each one is logged only once in a while.
 
-use super::Handler;
 use super::connection_limits::Origin;
 use super::pki::CertSubject;
+use super::{Caller, Handler};
 use crate::telemetry::LogThrottle;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
+use keyraft_protocol::frames::frame::FrameError;
 use keyraft_protocol::{ApiError, FailureKind, Hello};
+use std::fmt::Display;
+use std::io;
 use tracing::{debug, info, warn};
 
 /// What was logged recently.
@@ -20,6 +23,8 @@ enum LogSubject {
     TooManyCallers,
     /// A refusal of a caller whose certificate names this member, or none.
     Refusal(Event, Option<MemberId>),
+    /// A connection that was closed without an answer.
+    Closed(Event),
 }
 
 /// The event for a refusal.
@@ -42,6 +47,44 @@ impl Refusals {
                 "too many callers that have not proved who they are, most of them from {busiest}: their \
                  oldest connections are closed. Members and applications have connections reserved for \
                  them"
+            );
+        }
+    }
+
+    /// Logs a failed TLS handshake, unless the caller has ended it or the connection was lost.
+    pub(super) fn log_tls_error(&self, error: &io::Error, origin: &Origin) {
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            None | Some(rustls::Error::AlertReceived(_)) => {
+                debug!(%error, "a connection failed before its hello")
+            }
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                self.log_closed(Event::CertificateRefused, error, origin)
+            }
+            Some(_) => self.log_closed(Event::InvalidDataReceived, error, origin),
+        }
+    }
+
+    /// Logs an invalid frame. A lost connection is not the caller's fault.
+    pub(super) fn log_frame_error(&self, error: &FrameError, origin: &Origin) {
+        match error {
+            FrameError::Stream(_) => debug!(%error, "a connection failed"),
+            _ => self.log_closed(Event::InvalidDataReceived, error, origin),
+        }
+    }
+
+    /// Logs why a connection is closed without an answer.
+    pub(super) fn log_closed(&self, event: Event, why: &dyn Display, origin: &Origin) {
+        if self.0.should_log(LogSubject::Closed(event), Clock.now()) {
+            info!(code = event.code(), from = %origin, %why, "a connection was closed");
+        }
+    }
+
+    /// Logs a request that this kind of caller may not send.
+    pub(super) fn log_forbidden_request(&self, caller: &Caller, origin: &Origin) {
+        if self.0.should_log(LogSubject::Refusal(Event::RequestRefused, None), Clock.now()) {
+            info!(
+                code = Event::RequestRefused.code(), ?caller, from = %origin,
+                "a request was refused: its caller may not send it"
             );
         }
     }

@@ -99,6 +99,7 @@ struct Peer {
     caller: Caller,
     /// The subject of its certificate, if it has one.
     subject: Option<CertSubject>,
+    origin: Origin,
     slot: ConnectionSlot,
 }
 
@@ -207,14 +208,18 @@ impl Server {
     {
         let log = |error: &dyn std::fmt::Display| debug!(%error, "a connection failed before its hello");
         tcp::prepare(&stream).map_err(|e| log(&e)).ok()?;
-        let stream = TlsAcceptor::from(config).accept(stream).await.map_err(|e| log(&e)).ok()?;
+        let stream = TlsAcceptor::from(config).accept(stream).await;
+        let stream = stream.map_err(|e| self.refusals.log_tls_error(&e, origin)).ok()?;
         let session = stream.get_ref().1;
-        let subject = tls::caller(session.peer_certificates()).map_err(|e| log(&e)).ok()?;
+        let subject = tls::caller(session.peer_certificates());
+        let subject =
+            subject.map_err(|e| self.refusals.log_closed(Event::CertificateRefused, &e, origin)).ok()?;
         let proofs = self.envelope_keys.as_ref().map(|keys| TokenProofs::new(keys, session, Side::Listener));
         let proofs = proofs.transpose().map_err(|e| log(&e)).ok()?;
         let (reader, mut writer) = tokio::io::split(stream);
         let (mut reader, activity) = monitored_stream::monitor(reader);
-        let theirs = self.read_hello(&mut reader).await.map_err(|e| log(&e)).ok()?;
+        let theirs =
+            self.read_hello(&mut reader).await.map_err(|e| self.refusals.log_frame_error(&e, origin)).ok()?;
         let admits = |subject: &CertSubject| self.handler.admits(subject);
         let mut checked = handshake::check_caller(&self.hello, &theirs, subject.as_ref(), admits);
         let (mut ours, mut event) = (None, None);
@@ -232,7 +237,7 @@ impl Server {
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), failure, origin);
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;
-        Some((reader, writer, activity, Peer { caller, subject, slot }))
+        Some((reader, writer, activity, Peer { caller, subject, origin: origin.clone(), slot }))
     }
 
     async fn serve_local(
@@ -254,7 +259,12 @@ impl Server {
                 self.refusals.log_refusal(&*self.handler, Event::ConnectionRefused, None, failure, &origin);
             }
             let (caller, slot) = self.answer_hello(&mut writer, &theirs, checked, None).await?;
-            Some((reader, writer, theirs.channel, Peer { caller, subject: None, slot }))
+            Some((
+                reader,
+                writer,
+                theirs.channel,
+                Peer { caller, subject: None, origin: origin.clone(), slot },
+            ))
         };
         let opened = tokio::select! {
             opened = timeout(limits::CONNECT, opened) => opened.ok().flatten(),
@@ -366,7 +376,7 @@ impl Server {
         let mut calls = JoinSet::new();
         let mut shutdown = self.shutdown.clone();
         let end = tokio::select! {
-            why = self.read_requests(&mut reader, connection, &peer.caller, &mut calls, &queue) => End::Disconnected(why),
+            why = self.read_requests(&mut reader, connection, &peer, &mut calls, &queue) => End::Disconnected(why),
             ended = &mut writing => End::Disconnected(ended.map_or_else(|e| e.to_string(), |()| "closed".into())),
             why = self.watch_peer(&peer, activity, &queue) => End::Disconnected(why),
             () = peer.slot.evicted() => End::Disconnected("it was closed for a newer connection".into()),
@@ -397,7 +407,7 @@ impl Server {
         &self,
         reader: &mut R,
         connection: ConnectionId,
-        caller: &Caller,
+        Peer { caller, origin, .. }: &Peer,
         calls: &mut JoinSet<()>,
         queue: &mpsc::Sender<Frame>,
     ) -> String {
@@ -422,14 +432,20 @@ impl Server {
                     return "it sent a second hello".into();
                 }
                 Ok(None) => return "it closed the connection".into(),
-                Err(error) => return error.to_string(),
+                Err(error) => {
+                    self.refusals.log_frame_error(&error, origin);
+                    return error.to_string();
+                }
             };
             while calls.try_join_next().is_some() {}
             let refusal = if !may_send(caller, &request) {
-                Some(ApiError::new(
+                let failure = ApiError::new(
                     FailureKind::Forbidden,
                     "this connection's caller may not send this request",
-                ))
+                );
+                self.refusals.log_forbidden_request(caller, origin);
+                self.handler.record_forbidden(caller, &request, &failure);
+                Some(failure)
             } else if calls.len() >= in_flight_max {
                 let message = format!("{in_flight_max} requests are in progress on this connection");
                 Some(ApiError::new(FailureKind::Busy, message))

@@ -46,6 +46,18 @@ fn find<'a>(records: &'a [Record], action: &str, outcome: Outcome) -> &'a Record
     found.unwrap_or_else(|| panic!("no '{action}' with {outcome:?} in {records:#?}"))
 }
 
+/// Waits until the first member has written such a record, and returns their number.
+pub async fn wait_for_record(group: &Group, who: &str, action: &str, outcome: Outcome) -> usize {
+    eventually(async || {
+        let all = records(group, 0).await;
+        let matches =
+            |record: &&Record| record.who == who && record.action == action && record.outcome == outcome;
+        let count = all.iter().filter(matches).count();
+        (count > 0).then_some(count).ok_or(format!("no '{action}' of {who} in {all:#?}"))
+    })
+    .await
+}
+
 /// Sets an option, and waits until this member has applied it.
 async fn set_option(group: &Group, index: usize, name: &str, value: &str) {
     group.json(index, &["option", "set", name, value]).await;

@@ -1,6 +1,7 @@
 //! What a client may do: quotas, logins by certificate, and attacks on PINs and tickets. The attackers do not use
 //! the module, which would refuse some of their requests itself.
 
+use super::audit::wait_for_record;
 use cryptoki_sys::{CKO_DATA, CKR_DEVICE_MEMORY, CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN};
 use futures::{StreamExt, stream};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
@@ -12,6 +13,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::{CONNECTIONS_EACH_APPLICATION_MAX, PIN_TRIES_MAX};
+use keyraft_engine::audit::Outcome;
 use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys};
 use keyraft_engine::member::data_dir;
 use keyraft_engine::raft::read_surviving_log;
@@ -308,6 +310,21 @@ async fn certificate_replaces_the_pin_only_for_the_chosen_client_and_only_as_the
     let successor = Client { ticket: Some(ticket), ..Client::add(&group, "web").await };
     assert_eq!(successor.create(1), Err(CKR_USER_NOT_LOGGED_IN));
     assert_eq!(group.status(0).await.objects, 3);
+}
+
+#[tokio::test]
+async fn login_by_certificate_is_recorded_although_the_client_sends_none() {
+    let _permit = acquire_group_permit().await;
+    let group = Group::form(&[Embedded]).await;
+    let mut web = Client::add(&group, "web").await;
+    run(&group, "client set web --login certificate").await;
+    let who = Principal("client:web".into());
+    web.ticket = Some(Ticket { client: change().request.client, who, role: Role::User, pin: None });
+    let mut connection = web.connect().expect("connects");
+    for _ in 0..2 {
+        connection.call(&web.request(create_public_data(1)), STEP_LIMIT).expect("is logged in");
+    }
+    assert_eq!(wait_for_record(&group, "client:web", "login", Outcome::Ok).await, 1);
 }
 
 /// What the token and the store of a stopped member reveal about the user's PIN.

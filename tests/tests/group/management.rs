@@ -1,7 +1,11 @@
 //! The commands for host configurations, operators on other machines, and `settings push`.
 
+use super::audit::wait_for_record;
+use super::rotation::wait_for_event;
 use keyraft_client::operator_folder::OperatorFolder;
 use keyraft_client::{CallError, Connection};
+use keyraft_core::events::Event;
+use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{ClientRequest, FailureKind};
 use keyraft_tests::TokenKind::Embedded;
@@ -189,6 +193,9 @@ async fn other_certificates_do_not_make_an_operator() {
         }
         assert_fails(&group, &format!("--operator {folder} --deadline 3 operator list"), exit, why).await;
     }
+    wait_for_event(&group, 0, Event::CertificateRefused, "is not one that this member knows").await;
+    wait_for_event(&group, 0, Event::RequestRefused, "ann").await;
+    wait_for_record(&group, "client:ann", "operator request", Outcome::Refused).await;
     run(&group, &format!("--operator {current} operator list")).await;
 }
 

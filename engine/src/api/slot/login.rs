@@ -191,7 +191,7 @@ impl Core {
     }
 
     /// True if the client's connection is sufficient for this role.
-    fn logs_in_by_certificate(&self, who: &Principal, role: Role) -> bool {
+    pub(in crate::api) fn logs_in_by_certificate(&self, who: &Principal, role: Role) -> bool {
         role == Role::User
             && self.state.read(|state| state.access().login_method(who)) == LoginMethod::Certificate
     }

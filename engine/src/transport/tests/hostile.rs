@@ -40,6 +40,7 @@ async fn wrong_hellos_are_refused_with_the_reason() {
 
 #[tokio::test]
 async fn both_sides_need_the_listed_key() {
+    let log = CapturedLog::start();
     let group = Group::new(GROUP);
     let member = serve(&group).await;
     // A caller that has only a member's certificate, which is public, and signs the handshake with another key.
@@ -50,6 +51,7 @@ async fn both_sides_need_the_listed_key() {
     config.client_auth_cert_resolver = copied.clone();
     let alert = member.connect_tls(Arc::new(config)).await.read_u8().await.expect_err("is refused");
     assert!(alert.to_string().contains("DecryptError"), "{alert}");
+    log.wait_for(Event::CertificateRefused, "BadSignature").await;
     // The same as a server.
     let mut config = (*tls::server(&member.identity).expect("config")).clone();
     config.cert_resolver = copied;
@@ -65,6 +67,7 @@ async fn both_sides_need_the_listed_key() {
         refused(call_raft(&links, b"").await.expect_err("another key"))
             .contains("not the one that the group")
     );
+    log.wait_for(Event::ConnectFailed, "not the one that the group").await;
     assert!(member.echo.callers.lock().is_empty());
     member.stop().await;
 }
@@ -105,6 +108,7 @@ async fn joining_member_checks_the_pinned_key_and_may_only_join() {
 
 #[tokio::test]
 async fn invalid_data_closes_only_the_connection_of_its_sender() {
+    let log = CapturedLog::start();
     let group = Group::new(GROUP);
     let member = serve(&group).await;
     let links = member.links(&group);
@@ -123,6 +127,7 @@ async fn invalid_data_closes_only_the_connection_of_its_sender() {
         assert!(receive(&mut stream).await.is_none(), "{garbage:?}");
         assert_eq!(call_raft(&links, b"well").await, Ok(b"well".to_vec()));
     }
+    log.wait_for(Event::InvalidDataReceived, "exceeds the limit").await;
     let mut hello_twice = member.connect_as_member(&group).await;
     send(&mut hello_twice, NO_REQUEST, &RequestFrame::Hello(hello(CALLER))).await;
     assert!(receive(&mut hello_twice).await.is_none());

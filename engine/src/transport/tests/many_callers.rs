@@ -10,6 +10,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 
 #[tokio::test]
 async fn unauthenticated_callers_do_not_block_members() {
+    let log = CapturedLog::start();
     let group = Group::new(GROUP);
     let member = serve(&group).await;
     let mut silent = Vec::new();
@@ -19,6 +20,7 @@ async fn unauthenticated_callers_do_not_block_members() {
     // A member that has just started, without open connections.
     assert_eq!(call_raft(&member.links(&group), b"in").await, Ok(b"in".to_vec()));
     assert!(is_closed(&mut silent[0]).await, "the oldest was closed");
+    log.wait_for(Event::UnauthenticatedConnectionLimit, "127.0.0.1").await;
 
     let mut joiners = Vec::new();
     for _ in 0..limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX + 1 {

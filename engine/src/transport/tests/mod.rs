@@ -2,6 +2,7 @@
 //! the protocol.
 
 mod applications; // applications with a certificate
+mod captured_log; // the log lines of a test
 mod hostile; // wrong certificates and invalid data
 mod many_callers; // limits of connections
 mod proofs; // copied certificates
@@ -10,8 +11,10 @@ use super::connection::{Connection, PeerMonitor};
 use super::token_proof::{Side, TokenProofs};
 use super::*;
 use crate::envelope::EnvelopeKey;
+use captured_log::CapturedLog;
 use futures::FutureExt;
 use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, ObjectId};
+use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
