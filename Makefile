@@ -81,6 +81,8 @@ soak: deps-test
 		--out $(TARGET)/soak-fence
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis rotation,kill,power,membership --time 20 --seed 1..1000 \
 		--out $(TARGET)/soak-rotation
+	cargo build --workspace
+	$(TARGET)/debug/jepsen-lite run --rung netns --nemesis rotation,kill --time 300 --out $(TARGET)/soak-rotation-netns
 	KEYRAFT_ROTATION_KEYS=10000 KEYRAFT_ROTATION_PAUSE_MS=200 cargo test --release --workspace --test commands --test group -- --nocapture rotation_under_load
 	KEYRAFT_ON_DEMAND_KEYS=100000 cargo test --release --workspace --test commands --test group -- on_demand:: --nocapture
 	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture

@@ -45,6 +45,8 @@ also_with_cloning! {
     key_adoption::keys_of_a_token_are_adopted_or_stay_usable_at_their_member,
     lost::token_lost_by_a_running_member_is_detected_and_replaced,
     mixed::softhsm_and_the_embedded_token_have_equal_keys,
+    rotation::rotation_continues_after_a_kill_at_every_step,
+    rotation::removed_member_reads_nothing_new_with_its_token_and_store,
 }
 
 async fn form(kinds: &[TokenKind], replication: &str) -> Group {

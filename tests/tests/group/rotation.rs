@@ -148,7 +148,10 @@ async fn rotation_under_load_fails_no_operation() {
     );
     let numbers = |text: &str| text.split(' ').map_while(|word| word.parse().ok()).collect::<Vec<u64>>();
     assert!(matches!(numbers(&report)[..], [uses, _, 0] if uses > 0), "{report}");
-    assert!(number_in("KEYRAFT_ROTATION_PAUSE_MS").is_none_or(|limit| numbers(&pauses)[0] <= limit));
+    if let Some(limit) = number_in("KEYRAFT_ROTATION_PAUSE_MS") {
+        let is_short = matches!(numbers(&pauses)[..], [uses, changes] if uses.max(changes) <= limit);
+        assert!(is_short, "the longest pauses of uses and changes are {pauses} ms");
+    }
 
     // After this, no member has the first generation even in memory.
     (0..3).for_each(|member| group.kill(member));
@@ -172,7 +175,7 @@ const STEPS: [&str; 9] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rotation_continues_after_a_kill_at_every_step() {
+pub async fn rotation_continues_after_a_kill_at_every_step() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded, SoftHsm, Embedded, Embedded]);
     let pauses = group.path("pauses");
@@ -366,7 +369,7 @@ async fn reseal_forged(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn removed_member_reads_nothing_new_with_its_token_and_store() {
+pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 3]);
     group.environment.push(("KEYRAFT_PAUSE_DIR".into(), group.path("").display().to_string()));
