@@ -11,6 +11,7 @@ use keyraft_tests::group::write_private;
 use keyraft_tests::packet_capture::{Capture, Traffic};
 use keyraft_tests::search::SecretPatterns;
 use keyraft_tests::{Group, acquire_group_permit, root};
+use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -82,6 +83,19 @@ async fn memory_is_locked_or_the_member_says_that_it_is_not() {
     // Only the few pages that the kernel maps into every process cannot be locked.
     let is_locked = kib("VmLck:") + 1024 > kib("VmSize:");
     assert_eq!(member.log().contains("KR1715"), !is_locked, "{status}");
+    assert!(is_locked || !may_lock_memory(), "{}", member.log());
+}
+
+/// True if the kernel lets this process and its children lock any amount of memory (mlock(2)).
+fn may_lock_memory() -> bool {
+    const CAP_IPC_LOCK: u64 = 1 << 14;
+    let read = |name| fs::read_to_string(format!("/proc/self/{name}")).expect(name);
+    let status = read("status");
+    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:")).expect("is listed");
+    let has_capability = u64::from_str_radix(effective.trim(), 16).expect("is a number") & CAP_IPC_LOCK != 0;
+    // The capability counts only in the initial user namespace.
+    let is_initial_namespace = read("uid_map").split_whitespace().eq(["0", "0", "4294967295"]);
+    (has_capability && is_initial_namespace) || getrlimit(Resource::Memlock).maximum.is_none()
 }
 
 /// A key that cannot be unwrapped by SoftHSM is stored by value in its envelope.
