@@ -312,3 +312,26 @@ fn check_kernel_timers(ip: &str, own: &str, neighbour: &str) {
     host.release(&address).expect("releases");
     assert!(UdpSocket::bind((ip, 0)).is_err(), "the address is gone");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interface_of_an_address_counts_when_the_primary_is_selected() {
+    let _permit = acquire_group_permit().await;
+    if !root("virtual addresses") {
+        return;
+    }
+    let mut group = Group::prepare(&[Embedded; 2]);
+    let network = Network::for_group(&mut group);
+    group.create_group().await;
+    // Both members have a second interface, which no configuration file names. The primary's has no link.
+    let follower = 1 - group.primary(0).await;
+    for index in 0..2 {
+        network.in_member(index, "ip link add eth1 up type veth peer name cable");
+    }
+    network.in_member(follower, "ip link set cable up");
+    group.json(0, &["address", "add", "10.78.0.100/24", "--interface", "eth1"]).await;
+    eventually(async || {
+        let primary = group.primary(0).await;
+        (primary == follower).then_some(()).ok_or(format!("member {primary} leads without a link"))
+    })
+    .await;
+}

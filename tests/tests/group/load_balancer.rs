@@ -37,16 +37,16 @@ async fn wait_until_ready(group: &Group, monitoring: &[SocketAddr], mode: &str) 
     .await;
 }
 
-/// Kills and restarts each member, and then makes a rolling restart. An application signs all the time, and no
-/// call may fail.
-async fn check_members_are_replaced_under_load(members: usize, modes: [&str; 2]) {
+/// In each mode, kills and restarts each member, and then makes a rolling restart. An application signs all the
+/// time, and no call may fail.
+async fn check_members_are_replaced_under_load(members: usize) {
     let _permit = acquire_group_permit().await;
     let (mut group, monitoring) = group_with_monitoring(&vec![Embedded; members]).await;
     let config = add_client(&group).await.join("client.toml");
     let (_haproxy, address) = start_haproxy(&group, &monitoring).await;
     set_members(&config, &[&address]);
     let mut signers = Signers::start(Command::new(program()), &config, 8);
-    for mode in modes {
+    for mode in ["balanced", "distributed", "active-passive"] {
         group.json(0, &["option", "set", "service_mode", mode]).await;
         wait_until_ready(&group, &monitoring, mode).await;
         for fault in ["kill -9", "rolling restart"] {
@@ -68,12 +68,12 @@ async fn check_members_are_replaced_under_load(members: usize, modes: [&str; 2])
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_operation_fails_behind_a_load_balancer() {
-    check_members_are_replaced_under_load(3, ["balanced", "distributed"]).await;
+    check_members_are_replaced_under_load(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pair_of_members_behind_a_load_balancer_survives_the_loss_of_either() {
-    check_members_are_replaced_under_load(2, ["balanced", "active-passive"]).await;
+    check_members_are_replaced_under_load(2).await;
 }
 
 /// In this mode, a health check reads the leadership several times, while Raft updates it with each heartbeat.

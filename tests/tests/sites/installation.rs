@@ -20,6 +20,10 @@ use std::time::Duration;
 
 /// The application in the first site, which follows a host configuration.
 pub const WEB: &str = "web";
+/// The application that knows the addresses of all members.
+pub const LIST: &str = "list";
+/// The application that knows only the load balancer. All remaining ones know only virtual addresses.
+pub const BEHIND_LOAD_BALANCER: &str = "load-balancer";
 /// The virtual addresses whose order begins with the members of each site.
 pub const SITE_ADDRESSES: [[&str; 2]; 2] = [["10.77.0.101", "fd77::101"], ["10.77.0.102", "fd77::102"]];
 /// A virtual address that stays with its holder.
@@ -148,12 +152,10 @@ impl Installation {
     }
 
     /// The longest time without a signature of each application, since the last query.
-    pub fn longest_pauses(&mut self) -> String {
+    pub fn longest_pauses(&mut self) -> Vec<(&'static str, Duration)> {
         let others = self.others.iter_mut().map(|(name, signers)| (*name, signers));
         let all = [(WEB, &mut self.web)].into_iter().chain(others);
-        all.map(|(name, signers)| format!("{name} {:.1?}", signers.longest_pause()))
-            .collect::<Vec<_>>()
-            .join(", ")
+        all.map(|(name, signers)| (name, signers.longest_pause())).collect()
     }
 
     /// Panics if a call has failed, or if two members have answered for one address.
@@ -222,8 +224,8 @@ async fn start_other_applications(group: &Group, network: &Network) -> Vec<(&'st
     let [[first_v4, first_v6], [_, second_v6]] = SITE_ADDRESSES;
     let mut applications = Vec::new();
     for (name, addresses) in [
-        ("list", (0..=STANDBY).map(member_address).collect()),
-        ("load-balancer", vec![LOAD_BALANCER.into()]),
+        (LIST, (0..=STANDBY).map(member_address).collect()),
+        (BEHIND_LOAD_BALANCER, vec![LOAD_BALANCER.into()]),
         ("ipv4", vec![at(first_v4)]),
         ("ipv6", vec![at(first_v6)]),
         ("no-preempt", vec![at(ADDRESS_WITHOUT_PREEMPTION)]),
