@@ -11,6 +11,7 @@ mod commands; // complete commands of pkcs11-tool
 mod creates; // creating keys, and etcd's puts
 mod etcd; // a group of etcd members
 mod failover; // the time without a leader
+mod goals; // the goals, and whether they are met
 mod load; // callers and their latencies
 mod members; // a group of members
 mod on_demand; // the cost of a hot key in a small token
@@ -155,5 +156,6 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
         let module = options.softhsm.display().to_string();
         bulk::run(options, &module, if options.quick { 100 } else { 2_000 }).await?;
     }
+    goals::print();
     Ok(())
 }

@@ -1,0 +1,70 @@
+//! The project's goals for speed and size, each with what was measured for it in this run.
+
+use crate::table;
+use std::sync::Mutex;
+
+/// The limit that a figure has to keep.
+#[derive(Clone, Copy, Debug)]
+pub enum Limit {
+    AtLeast(f64),
+    AtMost(f64),
+}
+
+/// A goal, and its measurement.
+pub struct Goal {
+    /// What was measured.
+    pub what: String,
+    /// keyraft's figure, with its unit.
+    pub measured: String,
+    /// The other side's figure from the same run, with its name. Empty if there is none.
+    pub other_side: String,
+    /// The goal in words.
+    pub goal: &'static str,
+    /// Numbers and their limits. The goal is met if all are kept.
+    pub checks: Vec<(f64, Limit)>,
+}
+
+static GOALS: Mutex<Vec<Goal>> = Mutex::new(Vec::new());
+
+impl Goal {
+    /// Adds the goal to the table that [`print`] prints at the end of the run.
+    pub fn record(self) {
+        GOALS.lock().expect("nothing panics under this lock").push(self);
+    }
+
+    fn is_met(&self) -> bool {
+        self.checks.iter().all(|(value, limit)| match limit {
+            Limit::AtLeast(limit) => value >= limit,
+            Limit::AtMost(limit) => value <= limit,
+        })
+    }
+}
+
+/// Prints the goals that this run has measured.
+pub fn print() {
+    let row = |goal: &Goal| {
+        let result = if goal.is_met() { "met" } else { "**missed**" };
+        [&goal.what, &goal.measured, &goal.other_side, goal.goal, result].map(String::from).to_vec()
+    };
+    let rows: Vec<_> = GOALS.lock().expect("nothing panics under this lock").iter().map(row).collect();
+    if !rows.is_empty() {
+        table::print("Goals", &["what", "keyraft", "in the same run", "goal", "result"], &rows);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn goal_is_met_only_if_every_limit_is_kept() {
+        let is_met = |checks: &[(f64, Limit)]| {
+            let text = String::new;
+            Goal { what: text(), measured: text(), other_side: text(), goal: "", checks: checks.to_vec() }
+                .is_met()
+        };
+        assert!(is_met(&[(0.7, Limit::AtLeast(0.7)), (2.0, Limit::AtMost(2.0))]));
+        assert!(!is_met(&[(0.7, Limit::AtLeast(0.7)), (2.1, Limit::AtMost(2.0))]));
+        assert!(!is_met(&[(f64::NAN, Limit::AtLeast(0.7))]));
+    }
+}
