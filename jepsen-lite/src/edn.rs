@@ -132,7 +132,7 @@ pub struct EdnError {
 /// Parses a text value by value.
 #[derive(Debug)]
 pub struct Reader<'a> {
-    text: &'a [u8],
+    text: &'a str,
     position: usize,
     line: usize,
 }
@@ -142,7 +142,7 @@ type ParseResult<T> = Result<T, EdnError>;
 impl<'a> Reader<'a> {
     /// Starts at the beginning of a text.
     pub fn new(text: &'a str) -> Self {
-        Self { text: text.as_bytes(), position: 0, line: 1 }
+        Self { text, position: 0, line: 1 }
     }
 
     /// The current line, from 1.
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
     }
 
     fn peek(&self) -> Option<u8> {
-        self.text.get(self.position).copied()
+        self.text.as_bytes().get(self.position).copied()
     }
 
     fn bump(&mut self) -> Option<u8> {
@@ -188,6 +188,14 @@ impl<'a> Reader<'a> {
         Some(byte)
     }
 
+    /// The text up to the next byte that ends it, which must be ASCII, or up to the end.
+    fn take_until(&mut self, is_end: impl Fn(u8) -> bool) -> &'a str {
+        let rest = self.text.get(self.position..).unwrap_or_default();
+        let taken = &rest[..rest.bytes().position(is_end).unwrap_or(rest.len())];
+        self.position += taken.len();
+        taken
+    }
+
     fn skip(&mut self) -> ParseResult<()> {
         while let Some(byte) = self.peek() {
             match byte {
@@ -195,7 +203,7 @@ impl<'a> Reader<'a> {
                     self.bump();
                 }
                 b';' => while self.bump().is_some_and(|byte| byte != b'\n') {},
-                b'#' if self.text.get(self.position + 1) == Some(&b'_') => {
+                b'#' if self.text.as_bytes().get(self.position + 1) == Some(&b'_') => {
                     self.position += 2;
                     self.skip()?;
                     self.value(0)?;
@@ -233,7 +241,8 @@ impl<'a> Reader<'a> {
     fn list(&mut self, close: u8, depth: usize) -> ParseResult<Value> {
         let from = self.line;
         self.position += 1;
-        let mut list = Vec::new();
+        // The map of an event then fits without growing.
+        let mut list = Vec::with_capacity(if close == b'}' { 16 } else { 0 });
         loop {
             self.skip()?;
             match self.peek() {
@@ -266,37 +275,31 @@ impl<'a> Reader<'a> {
     fn string(&mut self) -> ParseResult<Value> {
         let from = self.line;
         self.position += 1;
-        let mut bytes = Vec::new();
+        let mut text = String::new();
         loop {
+            text.push_str(self.take_until(|byte| matches!(byte, b'"' | b'\\' | b'\n')));
             match self.bump() {
-                Some(b'"') => break,
+                Some(b'"') => return Ok(Value::Text(text)),
                 Some(b'\\') => match self.bump() {
-                    Some(b'n') => bytes.push(b'\n'),
-                    Some(b't') => bytes.push(b'\t'),
-                    Some(b'r') => bytes.push(b'\r'),
-                    Some(byte @ (b'"' | b'\\')) => bytes.push(byte),
+                    Some(b'n') => text.push('\n'),
+                    Some(b't') => text.push('\t'),
+                    Some(b'r') => text.push('\r'),
+                    Some(byte @ (b'"' | b'\\')) => text.push(char::from(byte)),
                     _ => return self.fail("an escape in a string is none of \\n \\t \\r \\\" \\\\"),
                 },
-                Some(byte) => bytes.push(byte),
+                Some(newline) => text.push(char::from(newline)),
                 None => return self.fail(format!("the string of line {from} is not closed")),
             }
         }
-        // The text was valid UTF-8, and only ASCII bytes were removed.
-        String::from_utf8(bytes).map(Value::Text).or_else(|_| self.fail("a string is not UTF-8"))
     }
 
     fn token(&mut self) -> ParseResult<&'a str> {
-        let start = self.position;
-        while self.peek().is_some_and(|b| !b.is_ascii_whitespace() && !b",[](){}\";".contains(&b)) {
-            self.position += 1;
-        }
-        match std::str::from_utf8(&self.text[start..self.position]) {
-            Ok("") => self.fail(match self.peek() {
+        match self.take_until(|byte| byte.is_ascii_whitespace() || b",[](){}\";".contains(&byte)) {
+            "" => self.fail(match self.peek() {
                 Some(byte) => format!("'{}' was found where a value was expected", byte.escape_ascii()),
                 None => "the text ends where a value was expected".into(),
             }),
-            Ok(token) => Ok(token),
-            Err(_) => self.fail("a word is not UTF-8"),
+            token => Ok(token),
         }
     }
 

@@ -4,6 +4,7 @@
 
 pub mod checker; // properties of a run
 pub mod edn; // values in histories
+pub mod generator; // histories for measuring the linearizability checker
 pub mod history; // events of a run, and history files
 pub mod isolation; // periods with weaker guarantees for reads
 pub mod leaks; // search for plaintext keys

@@ -10,7 +10,9 @@ pub const EVENTS_MAX: usize = 2_000_000;
 pub const DEPTH_MAX: usize = 32;
 /// Steps of the search for a linearization, for all keys of a history. Beyond that the result is `unknown`.
 pub const STEPS_MAX: u64 = 50_000_000;
-/// Memory for the cache of the search for one key, bytes. Beyond that the result is `unknown`.
+/// Steps of the search for one key before the next key has its turn.
+pub const SLICE_STEPS: u64 = 1_000;
+/// Memory for the caches of the searches for all keys, bytes. Beyond that the result is `unknown`.
 pub const CACHE_MAX_BYTES: usize = 1024 * 1024 * 1024;
 
 /// Members of a simulated group.

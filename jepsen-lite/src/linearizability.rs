@@ -3,8 +3,8 @@
 use crate::history::{Event, Function, History, HistoryError, Operation, operations};
 use crate::isolation::IsolationPeriods;
 use crate::limits;
-use crate::model::{KeyStore, KeyStoreOp, Kv, KvOp, Model, Register, RegisterOp, Scope, infer_created_ids};
-use crate::wgl::{SearchResult, Timed, Verdict, check};
+use crate::model::{KeyStore, KeyStoreOp, Kv, KvOp, Register, RegisterOp, Scope, infer_created_ids};
+use crate::wgl::{Resumable, Search, SearchResult, Timed, Verdict, Violation, run_round_robin};
 use std::collections::BTreeMap;
 
 /// The type of object that a key in a history refers to.
@@ -18,17 +18,15 @@ enum ModelKind {
     Keys,
 }
 
-/// The shortest beginning of a key's history that is not linearizable, and the operations that do not fit.
+/// The operation that ends the shortest beginning of a key's history that is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counterexample {
     /// The key or label. None for a single register.
     pub key: Option<String>,
-    /// The first call of an operation that does not fit.
+    /// Its call.
     pub from: usize,
-    /// The first event that cannot be explained. Every shorter beginning is linearizable.
+    /// Its end, which is the first event of this key that no order explains.
     pub to: usize,
-    /// The calls that are missing in the longest possible order.
-    pub calls: Vec<usize>,
 }
 
 /// The result.
@@ -38,63 +36,67 @@ pub struct LinearizabilityResult {
     pub verdict: Verdict,
     /// Operations of clients.
     pub operations: usize,
-    /// The operations that were checked.
+    /// The operations that are relevant to the models.
     pub checked: usize,
     /// Keys or labels.
     pub keys: usize,
     /// The number of steps of all searches.
     pub steps: u64,
-    /// Where the first failing key fails.
+    /// Where the key fails whose search failed first. Other keys may fail too.
     pub counterexample: Option<Counterexample>,
 }
 
-/// Checks a history.
+/// Checks a history, until the search for one of its keys fails or all have ended.
 ///
 /// # Errors
 /// It contains no supported object, or is inconsistent.
 pub fn check_linearizability(history: &History, budget: u64) -> Result<LinearizabilityResult, HistoryError> {
     let all = operations(history)?;
-    let mut keys: BTreeMap<Option<String>, Vec<Operation>> = BTreeMap::new();
-    for operation in &all {
-        keys.entry(operation.key.clone()).or_default().push(operation.clone());
-    }
-    let isolation = IsolationPeriods::of(history);
-    let mut total = LinearizabilityResult {
-        verdict: Verdict::Linearizable,
-        operations: all.len(),
-        checked: 0,
-        keys: keys.len(),
-        steps: 0,
-        counterexample: None,
-    };
     if all.is_empty() {
         return Err(HistoryError::File("the history contains no operations of clients".into()));
     }
-    for (key, operations) in keys {
-        let Some(kind) = model_kind(history, &operations)? else { continue };
-        let remaining = budget.saturating_sub(total.steps);
-        let result = match kind {
-            ModelKind::Register => check_key(history, &Register, &operations, RegisterOp::of, remaining)?,
-            ModelKind::Kv => check_key(history, &Kv, &operations, KvOp::of, remaining)?,
+    let operations = all.len();
+    let mut keys: BTreeMap<Option<String>, Vec<Operation>> = BTreeMap::new();
+    for operation in all {
+        keys.entry(operation.key.clone()).or_default().push(operation);
+    }
+    let isolation = IsolationPeriods::of(history);
+    let mut searches: Vec<Box<dyn Resumable>> = Vec::new();
+    let mut checked = 0;
+    for operations in keys.values() {
+        let Some(kind) = model_kind(history, operations)? else { continue };
+        match kind {
+            ModelKind::Register => {
+                let ops = convert_operations(history, operations, RegisterOp::of)?;
+                checked += ops.len();
+                searches.push(Box::new(Search::new(Register, ops)));
+            }
+            ModelKind::Kv => {
+                let ops = convert_operations(history, operations, KvOp::of)?;
+                checked += ops.len();
+                searches.push(Box::new(Search::new(Kv::new(ops.iter().map(|timed| &timed.op)), ops)));
+            }
             ModelKind::Keys => {
-                let created_ids = infer_created_ids(&operations);
+                let created_ids = infer_created_ids(operations);
                 let scope = if isolation.fenced() { Scope::Everything } else { Scope::ReadIndex };
                 let convert = |operation: &Operation| match isolation.skips_check(operation) {
                     true => Ok(None),
                     false => KeyStoreOp::of(operation, scope, &created_ids),
                 };
-                check_key(history, &KeyStore, &operations, convert, remaining)?
+                let ops = convert_operations(history, operations, convert)?;
+                checked += ops.len();
+                searches.push(Box::new(Search::new(KeyStore, ops)));
             }
-        };
-        total.checked += result.checked;
-        total.steps += result.search.steps;
-        total.verdict = total.verdict.max(result.search.verdict);
-        if total.counterexample.is_none() {
-            total.counterexample =
-                result.counterexample.map(|counterexample| Counterexample { key, ..counterexample });
         }
     }
-    Ok(total)
+    let SearchResult { verdict, steps, violation } =
+        run_round_robin(searches, budget, limits::CACHE_MAX_BYTES);
+    let counterexample = violation.map(|Violation { called, returned }| Counterexample {
+        key: history.events[called].key.clone(),
+        from: called,
+        to: returned,
+    });
+    Ok(LinearizabilityResult { verdict, operations, checked, keys: keys.len(), steps, counterexample })
 }
 
 /// The type of object that matches all operations of a key. None if there are no operations.
@@ -128,19 +130,12 @@ fn model_kind(history: &History, all: &[Operation]) -> Result<Option<ModelKind>,
     Ok(found)
 }
 
-struct KeyResult {
-    search: SearchResult,
-    checked: usize,
-    counterexample: Option<Counterexample>,
-}
-
-fn check_key<M: Model>(
+/// The operations of a key as its model sees them, without those that provide no information.
+fn convert_operations<O>(
     history: &History,
-    model: &M,
     operations: &[Operation],
-    convert: impl Fn(&Operation) -> Result<Option<M::Op>, String>,
-    budget: u64,
-) -> Result<KeyResult, HistoryError> {
+    convert: impl Fn(&Operation) -> Result<Option<O>, String>,
+) -> Result<Vec<Timed<O>>, HistoryError> {
     let mut ops = Vec::new();
     for operation in operations {
         let op = convert(operation).map_err(|why| {
@@ -151,40 +146,7 @@ fn check_key<M: Model>(
         let is_known = operation.outcome != crate::history::OperationOutcome::Unknown;
         ops.push(Timed { op, called: operation.called, returned: operation.returned.filter(|_| is_known) });
     }
-    let result = check(model, &ops, budget);
-    let counterexample = (result.verdict == Verdict::NotLinearizable)
-        .then(|| find_counterexample(model, &ops, &result, budget));
-    Ok(KeyResult { search: result, checked: ops.len(), counterexample })
-}
-
-/// The beginning of a history. Operations that have not ended there may have been executed or not.
-fn prefix<O: Clone>(ops: &[Timed<O>], to: usize) -> Vec<Timed<O>> {
-    let started = ops.iter().filter(|timed| timed.called <= to);
-    let shorten =
-        |timed: &Timed<O>| Timed { returned: timed.returned.filter(|at| *at <= to), ..timed.clone() };
-    started.map(shorten).collect()
-}
-
-/// The shortest beginning that fails, found by bisection: every beginning of a linearizable history is
-/// linearizable.
-fn find_counterexample<M: Model>(
-    model: &M,
-    ops: &[Timed<M::Op>],
-    complete: &SearchResult,
-    budget: u64,
-) -> Counterexample {
-    let mut ends: Vec<usize> = ops.iter().filter_map(|timed| timed.returned).collect();
-    ends.sort_unstable();
-    let fails = |to: usize| check(model, &prefix(ops, to), budget).verdict == Verdict::NotLinearizable;
-    let first = ends.partition_point(|to| !fails(*to));
-    let to = ends.get(first).or(ends.last()).copied().unwrap_or_default();
-    let shortest = prefix(ops, to);
-    let result = check(model, &shortest, budget);
-    let unplaced = if result.unplaced.is_empty() { &complete.unplaced } else { &result.unplaced };
-    let mut calls: Vec<usize> =
-        unplaced.iter().filter_map(|op| shortest.get(*op)).map(|timed| timed.called).collect();
-    calls.sort_unstable();
-    Counterexample { key: None, from: calls.first().copied().unwrap_or(to), to, calls }
+    Ok(ops)
 }
 
 /// The limit of steps for `check` and `run`.

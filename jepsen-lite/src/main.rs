@@ -10,7 +10,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use keyraft_core::domain::ServiceMode;
 use keyraft_core::mutant::Mutant;
 use keyraft_jepsen_lite::checker::Findings;
-use keyraft_jepsen_lite::history::{HistoryError, read};
+use keyraft_jepsen_lite::generator::generate_history;
+use keyraft_jepsen_lite::history::{HistoryError, read, write_edn};
 use keyraft_jepsen_lite::isolation::Mode;
 use keyraft_jepsen_lite::linearizability::{
     BUDGET, LinearizabilityResult, check_linearizability, describe_event,
@@ -77,6 +78,15 @@ enum Command {
     Report {
         /// Directory of the run
         dir: PathBuf,
+    },
+    /// Internal: print the history that the benchmark of the checker uses.
+    #[command(hide = true)]
+    Generate {
+        #[arg(long)]
+        seed: u64,
+        /// Let some reads return an old value
+        #[arg(long)]
+        stale_reads: bool,
     },
     /// Internal: the clients of a run.
     #[command(hide = true)]
@@ -235,6 +245,11 @@ fn main() -> ExitCode {
             year::run(YearOptions { seed, months, service_mode, access })
         }
         Command::SimOne { run, keep } => simulated::run_seed(&run, keep),
+        Command::Generate { seed, stale_reads } => {
+            let stdout = std::io::BufWriter::new(std::io::stdout());
+            let written = write_edn(&generate_history(seed, stale_reads), stdout);
+            written.map(|()| 0).map_err(|error| format!("writing the history: {error}"))
+        }
         Command::Report { dir } => recreate_report(&dir),
         Command::Clients { module, socket, workload, clients, labels, members, seed, base } => {
             run_clients(&Job {
@@ -264,10 +279,12 @@ fn check(file: &Path, steps: u64) -> Result<u8, String> {
     if let Some(counterexample) = &found.counterexample {
         let key = counterexample.key.as_ref().map(|key| format!(" of '{key}'")).unwrap_or_default();
         let line = history.line(counterexample.to);
-        print_line(format_args!("no order{key} explains line {line}; operations without a valid position:"))?;
-        for event in counterexample.calls.iter().chain([&counterexample.to]) {
-            let what = history.events.get(*event).map(describe_event).unwrap_or_default();
-            print_line(format_args!("  line {}: {what}", history.line(*event)))?;
+        print_line(format_args!(
+            "no order{key} explains line {line}; the operation without a valid position:"
+        ))?;
+        for event in [counterexample.from, counterexample.to] {
+            let what = history.events.get(event).map(describe_event).unwrap_or_default();
+            print_line(format_args!("  line {}: {what}", history.line(event)))?;
         }
     }
     print_line(found.verdict)?;

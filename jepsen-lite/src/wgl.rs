@@ -8,11 +8,15 @@
 //! - An operation with an unknown result is optional, and is not taken if it would change nothing.
 //! - Of equal operations with unknown results, the one that was called first is taken first.
 //!
-//! The search is deterministic. It returns [`Verdict::Unknown`] when its limit is reached.
+//! A search that fails has visited every order of every beginning of the history. So the latest end at which
+//! it had to backtrack is the first event that no order explains, and finding it takes no further steps.
+//!
+//! The searches of several keys run round-robin on one thread. A time slice is a number of steps, so the
+//! result depends only on the history. It is [`Verdict::Unknown`] when a limit is reached.
 
 use crate::limits;
 use crate::model::{Model, Step};
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
@@ -48,16 +52,43 @@ pub struct Timed<O> {
     pub returned: Option<usize>,
 }
 
-/// The result of a search.
+/// The first operation that ends without a valid position. The history before its end is linearizable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Violation {
+    /// Its end.
+    pub returned: usize,
+    /// Its call.
+    pub called: usize,
+}
+
+/// The result of one or more searches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchResult {
-    /// The result.
+    /// The worst result.
     pub verdict: Verdict,
     /// The number of steps.
     pub steps: u64,
-    /// The required operations that are missing in the longest order that was found. Empty if there is a
-    /// linearization.
-    pub unplaced: Vec<usize>,
+    /// Where the search failed, if there is no linearization.
+    pub violation: Option<Violation>,
+}
+
+/// The state of a search at the end of a time slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It needs more steps.
+    Paused,
+    /// There is a linearization.
+    Succeeded,
+    /// There is no linearization.
+    Failed(Violation),
+}
+
+/// A search that can be paused, whatever its model is.
+pub trait Resumable {
+    /// Continues for about this number of steps, and adds those that it took to `total_steps`.
+    fn resume(&mut self, slice: u64, total_steps: &mut u64) -> Progress;
+    /// The approximate size of its cache, bytes.
+    fn cache_bytes(&self) -> usize;
 }
 
 type Hasher = BuildHasherDefault<DefaultHasher>;
@@ -117,9 +148,10 @@ struct Choice<S> {
     taken: usize,
 }
 
-struct Search<'a, M: Model> {
-    model: &'a M,
-    ops: &'a [Timed<M::Op>],
+/// The search for a linearization of the operations on one object.
+pub struct Search<M: Model> {
+    model: M,
+    ops: Vec<Timed<M::Op>>,
     list: List,
     /// The equal operation with an unknown result that was called before.
     earlier_equal: Vec<Option<usize>>,
@@ -128,10 +160,43 @@ struct Search<'a, M: Model> {
     taken: Vec<usize>,
     /// The number of required operations that are not taken yet.
     remaining: usize,
+    /// The state after the operations that are taken.
+    state: M::State,
+    /// The node to try next.
+    at: Node,
+    choices: Vec<Choice<M::State>>,
+    cache: HashSet<(Box<[u64]>, M::State), Hasher>,
+    cache_bytes: usize,
+    /// The latest end at which the search had to backtrack.
+    latest_end: Violation,
+    /// The steps that are not added to the total yet.
     steps: u64,
 }
 
-impl<M: Model> Search<'_, M> {
+impl<M: Model> Search<M> {
+    /// Prepares a search.
+    pub fn new(model: M, ops: Vec<Timed<M::Op>>) -> Self {
+        let mut search = Self {
+            list: List::new(&ops),
+            earlier_equal: earlier_equal_operations(&ops),
+            bits: vec![0; ops.len().div_ceil(64)],
+            taken: Vec::with_capacity(ops.len()),
+            remaining: ops.iter().filter(|timed| timed.returned.is_some()).count(),
+            state: model.initial_state(),
+            at: HEAD,
+            choices: Vec::new(),
+            cache: HashSet::default(),
+            cache_bytes: 0,
+            latest_end: Violation { returned: 0, called: 0 },
+            steps: 0,
+            model,
+            ops,
+        };
+        search.take_reads(&search.model.initial_state());
+        search.at = search.list.next[HEAD];
+        search
+    }
+
     fn is_taken(&self, op: usize) -> bool {
         self.bits[op / 64] >> (op % 64) & 1 == 1
     }
@@ -178,14 +243,61 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    fn found(&self, verdict: Verdict, best: &[u64]) -> SearchResult {
-        let is_unplaced =
-            |op: &usize| self.ops[*op].returned.is_some() && best[op / 64] >> (op % 64) & 1 == 0;
-        SearchResult {
-            verdict,
-            steps: self.steps,
-            unplaced: (0..self.ops.len()).filter(is_unplaced).collect(),
+    /// Takes this operation if it is possible and leads to something new. Returns the node to try next.
+    fn try_operation(&mut self, op: usize) -> Node {
+        let wait_for_equal = self.earlier_equal[op].is_some_and(|earlier| !self.is_taken(earlier));
+        self.steps += 1;
+        let next = match self.model.step(&self.state, &self.ops[op].op) {
+            Step::To(next) if !wait_for_equal => next,
+            Step::Same if self.ops[op].returned.is_some() => self.state.clone(),
+            _ => return self.list.next[call_of(op)],
+        };
+        let taken = self.taken.len();
+        self.take(op);
+        self.take_reads(&next);
+        if !self.cache.insert((self.bits.as_slice().into(), next.clone())) {
+            self.undo_to(taken);
+            return self.list.next[call_of(op)];
         }
+        self.cache_bytes += self.bits.len() * 8 + self.model.state_bytes(&next) + 48;
+        self.choices.push(Choice { op, state: std::mem::replace(&mut self.state, next), taken });
+        self.list.next[HEAD]
+    }
+
+    /// Undoes the last decision, because this operation ends without being taken. Returns the node to try
+    /// next, or None if no decision is left.
+    fn backtrack(&mut self, op: usize) -> Option<Node> {
+        let Timed { called, returned, .. } = self.ops[op];
+        let returned = returned.expect("the list has ends only of operations that returned");
+        self.latest_end = self.latest_end.max(Violation { returned, called });
+        let choice = self.choices.pop()?;
+        self.undo_to(choice.taken);
+        self.state = choice.state;
+        Some(self.list.next[call_of(choice.op)])
+    }
+}
+
+impl<M: Model> Resumable for Search<M> {
+    fn resume(&mut self, slice: u64, total_steps: &mut u64) -> Progress {
+        let progress = loop {
+            if self.remaining == 0 {
+                break Progress::Succeeded;
+            }
+            if self.steps >= slice {
+                break Progress::Paused;
+            }
+            // A required operation remains, so its end comes before the end of the list.
+            let op = (self.at - 1) / 2;
+            let next = if self.at == call_of(op) { Some(self.try_operation(op)) } else { self.backtrack(op) };
+            let Some(next) = next else { break Progress::Failed(self.latest_end) };
+            self.at = next;
+        };
+        *total_steps += std::mem::take(&mut self.steps);
+        progress
+    }
+
+    fn cache_bytes(&self) -> usize {
+        self.cache_bytes
     }
 }
 
@@ -202,63 +314,96 @@ fn earlier_equal_operations<O: Eq + std::hash::Hash>(ops: &[Timed<O>]) -> Vec<Op
 
 /// Searches for a linearization with a limited number of steps.
 pub fn check<M: Model>(model: &M, ops: &[Timed<M::Op>], budget: u64) -> SearchResult {
-    let mut search = Search {
-        model,
-        ops,
-        list: List::new(ops),
-        earlier_equal: earlier_equal_operations(ops),
-        bits: vec![0; ops.len().div_ceil(64)],
-        taken: Vec::with_capacity(ops.len()),
-        remaining: ops.iter().filter(|timed| timed.returned.is_some()).count(),
-        steps: 0,
-    };
-    let mut seen: HashSet<(Box<[u64]>, M::State), Hasher> = HashSet::default();
-    let mut seen_bytes = 0;
-    let mut choices: Vec<Choice<M::State>> = Vec::new();
-    let mut state = model.initial_state();
-    search.take_reads(&state);
-    let mut best = (search.remaining, search.bits.clone());
-    let mut at = search.list.next[HEAD];
-    while search.remaining > 0 {
-        if search.steps > budget || seen_bytes > limits::CACHE_MAX_BYTES {
-            return search.found(Verdict::Unknown, &best.1);
-        }
-        if at % 2 == 1 {
-            let op = at / 2;
-            let wait_for_equal = search.earlier_equal[op].is_some_and(|earlier| !search.is_taken(earlier));
-            search.steps += 1;
-            let next = match model.step(&state, &ops[op].op) {
-                Step::To(next) if !wait_for_equal => Some(next),
-                Step::Same if ops[op].returned.is_some() => Some(state.clone()),
-                _ => None,
-            };
-            if let Some(next) = next {
-                let taken = search.taken.len();
-                search.take(op);
-                search.take_reads(&next);
-                let entry = (search.bits.clone().into_boxed_slice(), next.clone());
-                let bytes = entry.0.len() * 8 + model.state_bytes(&next) + 48;
-                if seen.insert(entry) {
-                    seen_bytes += bytes;
-                    choices.push(Choice { op, state: std::mem::replace(&mut state, next), taken });
-                    if search.remaining < best.0 {
-                        best = (search.remaining, search.bits.clone());
-                    }
-                    at = search.list.next[HEAD];
-                    continue;
-                }
-                search.undo_to(taken);
+    let search = Search::new(model.clone(), ops.to_vec());
+    run_round_robin(vec![Box::new(search)], budget, limits::CACHE_MAX_BYTES)
+}
+
+/// Runs the searches until one fails or all have ended, so that a long search does not delay the failure of
+/// another one. The limits apply to all searches together. A search that exceeds the limit for the caches is
+/// given up, and the others continue.
+pub fn run_round_robin(
+    searches: Vec<Box<dyn Resumable + '_>>,
+    budget: u64,
+    cache_max_bytes: usize,
+) -> SearchResult {
+    let mut queue = VecDeque::from(searches);
+    let (mut verdict, mut steps, mut cache_bytes) = (Verdict::Linearizable, 0, 0);
+    while let Some(mut search) = queue.pop_front() {
+        cache_bytes -= search.cache_bytes();
+        match search.resume(limits::SLICE_STEPS.min(budget.saturating_sub(steps)), &mut steps) {
+            Progress::Succeeded => {}
+            Progress::Failed(violation) => {
+                return SearchResult { verdict: Verdict::NotLinearizable, steps, violation: Some(violation) };
             }
-            at = search.list.next[at];
-            continue;
+            Progress::Paused if steps >= budget || cache_bytes + search.cache_bytes() > cache_max_bytes => {
+                verdict = Verdict::Unknown;
+            }
+            Progress::Paused => {
+                cache_bytes += search.cache_bytes();
+                queue.push_back(search);
+            }
         }
-        // The end of an operation or of the list: an earlier decision was wrong.
-        let Some(choice) = choices.pop() else {
-            return search.found(Verdict::NotLinearizable, &best.1);
-        };
-        search.undo_to(choice.taken);
-        state = choice.state;
-        at = search.list.next[call_of(choice.op)];
     }
-    search.found(Verdict::Linearizable, &search.bits)
+    SearchResult { verdict, steps, violation: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Register, RegisterOp};
+
+    /// Concurrent writes of 0, 1, ..., and then a read. If the value was not written, the search has to try
+    /// every subset of the writes.
+    fn writes_and_read(writes: usize, read: i64) -> Box<dyn Resumable> {
+        let write = |at: usize| Timed {
+            op: RegisterOp::Write(Some(at as i64)),
+            called: at,
+            returned: Some(writes + at),
+        };
+        let mut ops: Vec<_> = (0..writes).map(write).collect();
+        ops.push(Timed { op: RegisterOp::Read(Some(read)), called: 100, returned: Some(101) });
+        Box::new(Search::new(Register, ops))
+    }
+
+    #[test]
+    fn long_searches_do_not_delay_a_failure() {
+        for position in 0..3 {
+            let mut searches = vec![writes_and_read(30, -1), writes_and_read(30, -1)];
+            searches.insert(position, writes_and_read(2, -1));
+            let result = run_round_robin(searches, 1_000_000, usize::MAX);
+            assert_eq!(result.violation, Some(Violation { called: 100, returned: 101 }));
+            assert!(result.steps < 3 * limits::SLICE_STEPS, "{result:?}");
+        }
+    }
+
+    #[test]
+    fn pauses_change_neither_the_result_nor_the_steps() {
+        for read in [0, -1] {
+            let run = |slice: u64| {
+                let (mut search, mut steps) = (writes_and_read(6, read), 0);
+                let progress = std::iter::repeat_with(|| search.resume(slice, &mut steps))
+                    .find(|progress| *progress != Progress::Paused);
+                (progress, steps)
+            };
+            assert_eq!(run(1), run(u64::MAX));
+        }
+    }
+
+    #[test]
+    fn budget_applies_to_all_searches_together() {
+        let searches = vec![writes_and_read(30, -1), writes_and_read(30, -1), writes_and_read(2, 0)];
+        let result = run_round_robin(searches, 10_000, usize::MAX);
+        assert_eq!(result.verdict, Verdict::Unknown);
+        assert!((10_000..10_010).contains(&result.steps), "{result:?}");
+    }
+
+    #[test]
+    fn cache_limit_applies_to_all_searches_together() {
+        let mut alone = writes_and_read(11, 0);
+        assert_eq!(alone.resume(u64::MAX, &mut 0), Progress::Succeeded);
+        let run = |searches| run_round_robin(searches, u64::MAX, alone.cache_bytes()).verdict;
+        assert_eq!(run(vec![writes_and_read(11, 0)]), Verdict::Linearizable);
+        assert_eq!(run(vec![writes_and_read(11, 0), writes_and_read(11, 0)]), Verdict::Unknown);
+        assert_eq!(run(vec![writes_and_read(30, -1), writes_and_read(30, -1)]), Verdict::Unknown);
+    }
 }

@@ -1,7 +1,7 @@
 //! Compares the search for a linearization with an exhaustive one.
 
-use keyraft_jepsen_lite::model::{KeyStore, KeyStoreOp, Model, Register, RegisterOp, Step};
-use keyraft_jepsen_lite::wgl::{Timed, Verdict, check};
+use keyraft_jepsen_lite::model::{KeyStore, KeyStoreOp, Kv, KvOp, Model, Register, RegisterOp, Step};
+use keyraft_jepsen_lite::wgl::{Timed, Verdict, Violation, check};
 use proptest::prelude::*;
 
 /// More steps than any of these histories needs.
@@ -26,12 +26,66 @@ fn any_order<M: Model>(model: &M, ops: &[Timed<M::Op>], state: &M::State, taken:
     })
 }
 
+/// The first operation at whose end the history has no order. Operations that have not ended there are
+/// optional.
+fn first_violation<M: Model>(model: &M, ops: &[Timed<M::Op>]) -> Option<Violation> {
+    let has_order_until = |to: usize| {
+        let shorten =
+            |timed: &Timed<M::Op>| Timed { returned: timed.returned.filter(|at| *at <= to), ..timed.clone() };
+        let beginning: Vec<_> = ops.iter().filter(|timed| timed.called <= to).map(shorten).collect();
+        any_order(model, &beginning, &model.initial_state(), 0)
+    };
+    let ends =
+        ops.iter().filter_map(|timed| Some(Violation { returned: timed.returned?, called: timed.called }));
+    ends.filter(|end| !has_order_until(end.returned)).min()
+}
+
 fn compare<M: Model>(model: &M, ops: &[Timed<M::Op>]) -> Result<Verdict, TestCaseError> {
-    let found = check(model, ops, BUDGET).verdict;
-    let is_linearizable = any_order(model, ops, &model.initial_state(), 0);
+    compare_with(model, model, ops)
+}
+
+/// Compares the search with `model` to the exhaustive one with `reference`.
+fn compare_with<M: Model, R: Model<Op = M::Op>>(
+    model: &M,
+    reference: &R,
+    ops: &[Timed<M::Op>],
+) -> Result<Verdict, TestCaseError> {
+    let found = check(model, ops, BUDGET);
+    let is_linearizable = any_order(reference, ops, &reference.initial_state(), 0);
     let expected = if is_linearizable { Verdict::Linearizable } else { Verdict::NotLinearizable };
-    prop_assert_eq!(found, expected, "{:?}", ops);
-    Ok(found)
+    prop_assert_eq!(found.verdict, expected, "{:?}", ops);
+    prop_assert_eq!(found.violation, first_violation(reference, ops), "{:?}", ops);
+    Ok(found.verdict)
+}
+
+/// The reference for [`Kv`]: its state is the text itself.
+#[derive(Clone)]
+struct PlainText;
+
+impl Model for PlainText {
+    type Op = KvOp;
+    type State = String;
+
+    fn initial_state(&self) -> String {
+        String::new()
+    }
+
+    fn step(&self, state: &String, op: &KvOp) -> Step<String> {
+        match op {
+            KvOp::Get(text) if text == state => Step::Same,
+            KvOp::Get(_) => Step::Impossible,
+            KvOp::Put(text) => Step::To(text.clone()),
+            KvOp::Append(text) => Step::To(format!("{state}{text}")),
+        }
+    }
+
+    fn is_read_only(&self, op: &KvOp) -> bool {
+        matches!(op, KvOp::Get(_))
+    }
+
+    fn state_bytes(&self, state: &String) -> usize {
+        state.len()
+    }
 }
 
 /// Up to seven operations of a few processes. Each starts some time after the previous one of its process has
@@ -63,6 +117,18 @@ fn register() -> impl Strategy<Value = RegisterOp> {
     ]
 }
 
+/// One of the letters has two bytes.
+fn texts() -> impl Strategy<Value = KvOp> {
+    let text = |most: usize| {
+        prop::collection::vec(prop::sample::select(&['a', 'é'][..]), 0..=most).prop_map(String::from_iter)
+    };
+    prop_oneof![
+        2 => text(3).prop_map(KvOp::Get),
+        1 => text(2).prop_map(KvOp::Put),
+        3 => text(2).prop_map(KvOp::Append),
+    ]
+}
+
 fn lives() -> impl Strategy<Value = KeyStoreOp> {
     let id = || 1_i64..4;
     let text = || "[xy]";
@@ -83,6 +149,11 @@ proptest! {
     #[test]
     fn register_check_matches_brute_force(ops in timed(register())) {
         compare(&Register, &ops)?;
+    }
+
+    #[test]
+    fn text_check_matches_brute_force(ops in timed(texts())) {
+        compare_with(&Kv::new(ops.iter().map(|timed| &timed.op)), &PlainText, &ops)?;
     }
 
     #[test]

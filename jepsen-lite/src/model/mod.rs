@@ -7,7 +7,7 @@ mod register; // a number
 
 pub use created_ids::infer_created_ids;
 pub use key_store::{KeyStore, KeyStoreOp, Scope};
-pub use kv::{Kv, KvOp};
+pub use kv::{Kv, KvOp, ReadPrefix};
 pub use register::{Register, RegisterOp};
 
 use std::fmt::Debug;
@@ -25,7 +25,7 @@ pub enum Step<S> {
 }
 
 /// A sequential object.
-pub trait Model {
+pub trait Model: Clone {
     /// Its operations.
     type Op: Clone + Debug + PartialEq + Eq + Hash;
     /// Its state.

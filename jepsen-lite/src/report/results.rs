@@ -12,8 +12,8 @@ pub fn results(history: &History, findings: &Findings) -> Json {
     let command = group.and_then(|group| group.get("command")).and_then(Value::text);
     let linearizability = &findings.linearizability;
     let counterexample = linearizability.counterexample.as_ref().map(|counterexample| {
-        let lines = counterexample.calls.iter().chain([&counterexample.to]);
-        let lines: Vec<String> = lines.filter_map(|at| history.events.get(*at)).map(describe_event).collect();
+        let lines = [counterexample.from, counterexample.to].into_iter();
+        let lines: Vec<String> = lines.filter_map(|at| history.events.get(at)).map(describe_event).collect();
         json!({
             "key": counterexample.key, "from-event": counterexample.from, "to-event": counterexample.to,
             "events": lines,

@@ -123,8 +123,7 @@ pub(super) fn page(history: &History, findings: &Findings) -> String {
     }
     let counterexample = findings.linearizability.counterexample.as_ref();
     for operation in all.iter().take(DRAWN_MAX) {
-        let bad = counterexample
-            .is_some_and(|w| w.calls.contains(&operation.called) || operation.returned == Some(w.to));
+        let bad = counterexample.is_some_and(|w| w.from == operation.called);
         draw_operation(&mut page, history, operation, layout.client(operation.process), bad);
     }
     if let Some(counterexample) = counterexample {
@@ -224,7 +223,7 @@ fn details(page: &mut String, history: &History, findings: &Findings) {
     page.push_str("<h2>Operations that are not linearizable</h2><table>\n");
     let events = history.events.iter().enumerate().take(counterexample.to + 1).skip(counterexample.from);
     for (at, event) in events.filter(|(_, event)| event.key == counterexample.key) {
-        let mark = if counterexample.calls.contains(&at) || at == counterexample.to { "&#9654;" } else { "" };
+        let mark = if at == counterexample.from || at == counterexample.to { "&#9654;" } else { "" };
         let time = history.time(at) as f64 / 1e9;
         let _ =
             writeln!(page, "<tr><td>{mark}<td>{at}<td>{time:.4} s<td>{}", escaped(&describe_event(event)));
