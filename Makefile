@@ -93,6 +93,8 @@ soak: deps-test
 bench: deps-bench bench-addresses
 	cargo build --release --package keyraft-node --bin keyraft
 	cargo build --release --package keyraft-pkcs11 --package keyraft-shim
+# Built alone, so that its test hooks do not get into the measured programs.
+	cargo build --release --package keyraft-jepsen-lite
 	cargo run --release --package keyraft-benches
 
 bench-addresses: deps-test

@@ -24,7 +24,7 @@ for group in "${@:-build}"; do
             packages+=(nginx apache2-bin haproxy knot knot-dnssecutils libfaketime)
             python=yes
             ;;
-        bench) packages+=(etcd-server softhsm2 opensc p11-kit) ;;
+        bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
         fresh) packages+=(mmdebstrap git) ;;
         *) echo "unknown group of packages: $group" >&2; exit 2 ;;
     esac

@@ -20,7 +20,7 @@ pub struct Goal {
     pub other_side: String,
     /// The goal in words.
     pub goal: &'static str,
-    /// Numbers and their limits. The goal is met if all are kept.
+    /// Numbers and their limits. The goal is met if all are kept. NaN is a number that was not measured.
     pub checks: Vec<(f64, Limit)>,
 }
 
@@ -30,6 +30,14 @@ impl Goal {
     /// Adds the goal to the table that [`print`] prints at the end of the run.
     pub fn record(self) {
         GOALS.lock().expect("nothing panics under this lock").push(self);
+    }
+
+    fn result(&self) -> &'static str {
+        match self.is_met() {
+            true => "met",
+            false if self.checks.iter().all(|(value, _)| value.is_nan()) => "**not measured**",
+            false => "**missed**",
+        }
     }
 
     fn is_met(&self) -> bool {
@@ -43,8 +51,7 @@ impl Goal {
 /// Prints the goals that this run has measured.
 pub fn print() {
     let row = |goal: &Goal| {
-        let result = if goal.is_met() { "met" } else { "**missed**" };
-        [&goal.what, &goal.measured, &goal.other_side, goal.goal, result].map(String::from).to_vec()
+        [&goal.what, &goal.measured, &goal.other_side, goal.goal, goal.result()].map(String::from).to_vec()
     };
     let rows: Vec<_> = GOALS.lock().expect("nothing panics under this lock").iter().map(row).collect();
     if !rows.is_empty() {

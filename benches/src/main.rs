@@ -7,6 +7,7 @@
 
 mod audit; // the cost of recorded uses
 mod bulk; // many keys
+mod checker; // the linearizability checker, and Porcupine
 mod commands; // complete commands of pkcs11-tool
 mod creates; // creating keys, and etcd's puts
 mod etcd; // a group of etcd members
@@ -79,6 +80,8 @@ enum Bench {
     Pauses,
     /// The time without a leader after a failure and during a transfer, compared with etcd
     Failover,
+    /// The linearizability checker of jepsen-lite, compared with Porcupine
+    Checker,
 }
 
 impl Options {
@@ -151,6 +154,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Pauses) {
         pauses::run(options).await?;
+    }
+    if options.is_selected(Bench::Checker) {
+        checker::run(options).await?;
     }
     if options.is_selected(Bench::Softhsm) {
         let module = options.softhsm.display().to_string();

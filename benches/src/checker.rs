@@ -1,0 +1,123 @@
+//! The linearizability checker of jepsen-lite and Porcupine, on the same histories. Each check is a process
+//! that reads the file and prints its verdict. jepsen-lite is not a dependency of this crate, because it would
+//! enable the test hooks in the measured members.
+
+use crate::Options;
+use crate::goals::{Goal, Limit};
+use crate::load::median;
+use crate::members::{TempDirectory, write_private};
+use crate::table::{self, print_progress};
+use keyraft_core::clock::Clock;
+use keyraft_node::exit::{CommandError, Exit};
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use tokio::process::Command;
+
+/// The Go program that calls Porcupine. Its go.mod pins the version.
+const PORCUPINE_FILES: [(&str, &str); 2] =
+    [("go.mod", include_str!("../porcupine/go.mod")), ("main.go", include_str!("../porcupine/main.go"))];
+const VERDICT: &str = "not-linearizable";
+
+/// Prints the table, and records the goal.
+pub async fn run(options: &Options) -> Result<(), CommandError> {
+    let jepsen_lite = find_jepsen_lite()?;
+    let dir = TempDirectory::new(&options.dir, "checker", options.log.is_some())?;
+    print_progress("checker: building Porcupine");
+    let porcupine = build_porcupine(dir.path()).await;
+    let (seeds, rounds) = if options.quick { (1, 1) } else { (5, 5) };
+    let mut medians = Vec::new();
+    for seed in 1..=seeds {
+        let history = generate_history(&jepsen_lite, dir.path(), seed).await?;
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for _ in 0..rounds {
+            ours.push(time_check(Command::new(&jepsen_lite).arg("check").arg(&history)).await?);
+            if let Ok(porcupine) = &porcupine {
+                theirs.push(time_check(Command::new(porcupine).arg(&history)).await?);
+            }
+        }
+        medians.push((median(ours), if theirs.is_empty() { f64::NAN } else { median(theirs) }));
+    }
+    let row = |(seed, (ours, theirs)): (u64, &(f64, f64))| {
+        vec![seed.to_string(), format_millis(*ours), format_millis(*theirs)]
+    };
+    let rows: Vec<_> = (1..).zip(&medians).map(row).collect();
+    let heading = format!("Verdict on a history of 50 clients that is not linearizable, median of {rounds}");
+    table::print(&heading, &["seed", "jepsen-lite", "Porcupine"], &rows);
+    let (ours, theirs) = medians.iter().copied().unzip();
+    let (ours, theirs) = (median(ours), median(theirs));
+    Goal {
+        what: "verdict on a history of 50 clients that has no order, median of the seeds".into(),
+        measured: format_millis(ours),
+        other_side: match porcupine {
+            Ok(_) => format!("Porcupine {}", format_millis(theirs)),
+            Err(why) => format!("Porcupine not measured: {why}"),
+        },
+        goal: "faster than Porcupine",
+        checks: vec![(ours / theirs, Limit::AtMost(1.0))],
+    }
+    .record();
+    Ok(())
+}
+
+fn format_millis(millis: f64) -> String {
+    if millis.is_nan() { "not measured".into() } else { format!("{millis:.1} ms") }
+}
+
+fn find_jepsen_lite() -> Result<PathBuf, CommandError> {
+    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
+    let path = program.with_file_name("jepsen-lite");
+    if path.is_file() {
+        return Ok(path);
+    }
+    let remedy = "build it: cargo build --release --package keyraft-jepsen-lite";
+    Err(CommandError::usage(format!("{} is missing", path.display()), remedy))
+}
+
+/// Downloads Porcupine and builds the program that calls it. The error is one line that says why that failed.
+async fn build_porcupine(dir: &Path) -> Result<PathBuf, String> {
+    for (name, text) in PORCUPINE_FILES {
+        write_private(&dir.join(name), text).map_err(|error| error.message)?;
+    }
+    let mut go = Command::new("go");
+    go.args(["build", "-mod=mod", "-buildvcs=false", "-o", "porcupine"]).current_dir(dir);
+    let output =
+        run_to_end(&mut go).await.map_err(|e| format!("{} (apt-get install golang-go)", e.message))?;
+    if output.status.success() {
+        return Ok(dir.join("porcupine"));
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(format!("go build failed: {}", stderr.split_whitespace().collect::<Vec<_>>().join(" ")))
+}
+
+async fn generate_history(jepsen_lite: &Path, dir: &Path, seed: u64) -> Result<PathBuf, CommandError> {
+    let mut command = Command::new(jepsen_lite);
+    let output = run_to_end(command.args(["generate", "--stale-reads", "--seed", &seed.to_string()])).await?;
+    if !output.status.success() {
+        return Err(unexpected_output(&command, "a history", &output));
+    }
+    let path = dir.join(format!("history-{seed}.edn"));
+    write_private(&path, &String::from_utf8_lossy(&output.stdout))?;
+    Ok(path)
+}
+
+/// The time of a check in milliseconds. A wrong verdict is an error.
+async fn time_check(command: &mut Command) -> Result<f64, CommandError> {
+    let start = Clock.now();
+    let output = run_to_end(command).await?;
+    let elapsed = Clock.now() - start;
+    if String::from_utf8_lossy(&output.stdout).lines().last() != Some(VERDICT) {
+        return Err(unexpected_output(command, VERDICT, &output));
+    }
+    Ok(elapsed.as_secs_f64() * 1000.0)
+}
+
+async fn run_to_end(command: &mut Command) -> Result<Output, CommandError> {
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+    output.map_err(|e| CommandError::io(format!("starting {}", command.as_std().get_program().display()), &e))
+}
+
+fn unexpected_output(command: &Command, expected: &str, output: &Output) -> CommandError {
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let what = format!("{:?} did not print {expected}: {stdout}{stderr}", command.as_std());
+    CommandError::new(Exit::Unexpected, what, "")
+}
