@@ -1,8 +1,9 @@
 //! Tells waiting applications that this member is alive, so that they can distinguish a long call from a dead
-//! member. One task checks all calls in progress, and the threads that answer them need no extra work.
+//! member. One task checks all calls in progress, and the threads that answer them need no extra work. Without
+//! calls, the task has no timer, so that an idle member does not wake up.
 
+use super::ConnectionId;
 use super::reply::encode;
-use super::{ConnectionId, Handler};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame::ResponseFrame;
@@ -14,17 +15,22 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::time::interval;
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
 /// The connections of all applications on this machine.
 #[derive(Default)]
-pub(super) struct ConnectionTable(Mutex<HashMap<ConnectionId, Arc<Keepalive>>>);
+pub(super) struct ConnectionTable {
+    connections: Mutex<HashMap<ConnectionId, Arc<Keepalive>>>,
+    call_started: Arc<Notify>,
+}
 
 /// The connection of one application.
 pub(super) struct Keepalive {
     /// The same socket that its thread uses for answers.
     stream: UnixStream,
     call: Mutex<Option<Call>>,
+    call_started: Arc<Notify>,
 }
 
 /// A call in progress.
@@ -39,25 +45,30 @@ pub(super) struct Call {
 impl ConnectionTable {
     /// Adds a connection, until [`ConnectionTable::remove`].
     pub fn add(&self, connection: ConnectionId, stream: UnixStream) -> Arc<Keepalive> {
-        let keepalive = Arc::new(Keepalive { stream, call: Mutex::new(None) });
-        self.0.lock().insert(connection, keepalive.clone());
+        let call_started = self.call_started.clone();
+        let keepalive = Arc::new(Keepalive { stream, call: Mutex::new(None), call_started });
+        self.connections.lock().insert(connection, keepalive.clone());
         keepalive
     }
 
     /// The connection has ended.
     pub fn remove(&self, connection: ConnectionId) {
-        self.0.lock().remove(&connection);
+        self.connections.lock().remove(&connection);
     }
 
-    /// Sends keepalives when they are due. Never returns.
-    pub async fn send_keepalives(&self, handler: &dyn Handler) {
-        let mut tick = interval(limits::WORKING_CHECK_INTERVAL);
+    /// Sends keepalives when they are due. Never returns. `is_hung` tells whether the token hangs.
+    pub async fn send_keepalives(&self, is_hung: impl Fn() -> bool) {
         loop {
-            tick.tick().await;
-            let connections: Vec<_> = self.0.lock().values().cloned().collect();
-            let now = Clock.now();
-            let hung = handler.is_hung();
+            sleep(limits::WORKING_CHECK_INTERVAL).await;
+            let connections: Vec<_> = self.connections.lock().values().cloned().collect();
+            let (now, hung) = (Clock.now(), is_hung());
             connections.iter().for_each(|keepalive| keepalive.send_if_due(now, hung));
+            // The sockets of connections that end must not stay open while this task waits.
+            if !connections.into_iter().any(|keepalive| keepalive.has_call()) {
+                // This returns at once if a call has started since the last check. So a busy application does not
+                // have to wake this task.
+                self.call_started.notified().await;
+            }
         }
     }
 }
@@ -67,7 +78,13 @@ impl Keepalive {
     pub fn begin(&self, id: u64) {
         let now = Clock.now();
         let hang_deadline = Some(now + limits::ATTEMPT + limits::TOKEN_HANG_CHECK_INTERVAL);
-        *self.call.lock() = Some(Call { id, next_at: now + limits::MEMBER_HEARTBEAT, hang_deadline });
+        *self.call.lock() = Some(Call { id, next_at: now + limits::WORKING_INTERVAL, hang_deadline });
+        self.call_started.notify_one();
+    }
+
+    /// True if a call is in progress. It may be one if the lock is held.
+    fn has_call(&self) -> bool {
+        self.call.try_lock().is_none_or(|call| call.is_some())
     }
 
     /// The current call is not processed by its own thread any more: it may take longer than one attempt.
@@ -95,7 +112,7 @@ impl Keepalive {
             return self.give_up(hung.id);
         }
         let Some(call) = current.as_mut().filter(|call| now >= call.next_at) else { return };
-        call.next_at = now + limits::MEMBER_HEARTBEAT;
+        call.next_at = now + limits::WORKING_INTERVAL;
         let frame = encode(call.id, ResponseFrame::<Response>::Working);
         match send(&self.stream, &frame, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
             Ok(sent) if sent < frame.len() => {
@@ -124,6 +141,7 @@ impl Keepalive {
 mod tests {
     use super::*;
     use keyraft_protocol::frames::blocking::FrameStream;
+    use std::cell::Cell;
 
     #[test]
     fn working_is_sent_only_during_long_calls() {
@@ -143,7 +161,7 @@ mod tests {
         assert!(receive().is_none(), "it has just begun");
         for round in 1..3 {
             keepalive
-                .send_if_due(now + limits::MEMBER_HEARTBEAT * round + limits::WORKING_CHECK_INTERVAL, true);
+                .send_if_due(now + limits::WORKING_INTERVAL * round + limits::WORKING_CHECK_INTERVAL, true);
             assert!(matches!(receive(), Some((7, ResponseFrame::Working))));
         }
         let writing = keepalive.end();
@@ -152,7 +170,35 @@ mod tests {
         keepalive.send_if_due(now + limits::OVERALL, true);
         assert!(receive().is_none(), "the call has ended");
         connections.remove(ConnectionId(1));
-        assert!(connections.0.lock().is_empty());
+        assert!(connections.connections.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn timer_runs_only_while_calls_are_in_progress() {
+        let (member, _application) = UnixStream::pair().expect("a pair");
+        let connections = ConnectionTable::default();
+        let keepalive = connections.add(ConnectionId(1), member);
+        let checks = Cell::new(0);
+        let count_check = || {
+            checks.set(checks.get() + 1);
+            false
+        };
+        let checks_in_100_intervals = async || {
+            sleep(limits::WORKING_CHECK_INTERVAL * 100).await;
+            checks.take()
+        };
+        let test = async {
+            assert_eq!(checks_in_100_intervals().await, 1);
+            keepalive.begin(7);
+            assert!(checks_in_100_intervals().await > 90);
+            drop(keepalive.end());
+            assert!(checks_in_100_intervals().await <= 2);
+            assert_eq!(checks_in_100_intervals().await, 0);
+        };
+        tokio::select! {
+            () = connections.send_keepalives(count_check) => {}
+            () = test => {}
+        }
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub async fn serve_unix(
     });
     tokio::select! {
         () = serving => {}
-        () = server.connection_table.send_keepalives(&*server.handler) => {}
+        () = server.connection_table.send_keepalives(|| server.handler.is_hung()) => {}
     }
 }
 
@@ -536,7 +536,7 @@ async fn answer_with_keepalives<T>(
     let (Caller::Application(_) | Caller::Operator(_)) = caller else { return answer.await };
     tokio::pin!(answer);
     loop {
-        match timeout(limits::MEMBER_HEARTBEAT, &mut answer).await {
+        match timeout(limits::WORKING_INTERVAL, &mut answer).await {
             Ok(answer) => return answer,
             // If the queue is full, the application already has something to read.
             Err(_) => drop(queue.try_send(encode(id, ResponseFrame::Working))),

@@ -90,8 +90,20 @@ pub const END_GRACE: Duration = Duration::from_secs(2);
 
 /// Missed heartbeats after which a member counts as dead.
 pub const HEARTBEATS_LOST: u32 = 3;
+/// How often a member tells the caller of a long call that it is still working.
+pub const WORKING_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the calls in progress are checked for callers that must be told that the member is alive.
-pub const WORKING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub const WORKING_CHECK_INTERVAL: Duration = Duration::from_millis(25);
+/// How long a thread polls a Unix socket before it sleeps. It is enough for the peer to wake up and answer.
+pub const SPIN_MAX: Duration = Duration::from_micros(100);
+/// It polls only after a wait that was shorter than this, which may have included its own wake-up.
+pub const SPIN_AFTER_WAIT_MAX: Duration = Duration::from_micros(150);
+/// The most waits that do not poll after polling was in vain.
+pub const SPIN_BACKOFF_MAX: u32 = 256;
+/// The shortest silence after which a use of a key is also sent to another member.
+pub const HEDGE_DELAY_MIN: Duration = Duration::from_millis(200);
+/// The silence also has to last this many times the member's response time.
+pub const HEDGE_DELAY_FACTOR: f64 = 2.0;
 /// A member that has calls in progress and is silent for this long is asked after the others.
 pub const SUSPECT_AFTER: Duration = Duration::from_millis(450);
 /// How long a member whose connections broke is not used. Doubles each time.

@@ -139,8 +139,8 @@ fn answer(behaviour: Behaviour, id: u64, request: Request, stream: &mut UnixStre
         }
         Behaviour::Works(time) => {
             let end = Clock.now() + time;
-            while Clock.now() + limits::MEMBER_HEARTBEAT < end {
-                std::thread::sleep(limits::MEMBER_HEARTBEAT);
+            while Clock.now() + limits::WORKING_INTERVAL < end {
+                std::thread::sleep(limits::WORKING_INTERVAL);
                 send(stream, id, &ResponseFrame::Working)?;
             }
             std::thread::sleep(end.saturating_duration_since(Clock.now()));
