@@ -91,14 +91,14 @@ async fn stop_each_member(config: &Path, group: &Group, transport: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopped_member_delays_calls_by_three_heartbeats() {
+async fn stopped_member_delays_calls_briefly() {
     let _permit = acquire_group_permit().await;
     let (group, config) = group_of(3).await;
     stop_each_member(&config, &group, "over sockets").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopped_member_delays_calls_by_three_heartbeats_over_tcp() {
+async fn stopped_member_delays_calls_briefly_over_tcp() {
     let _permit = acquire_group_permit().await;
     let (group, _) = group_of(3).await;
     let dir = group.path("web");

@@ -200,7 +200,8 @@ impl Balancer {
             };
             let is_serving = serving.is_some_and(|serving| serving.cluster == cluster);
             // Only an operation with a key shows that it serves again, and its cluster gets none otherwise.
-            if !is_serving && class != Class::Search && health.is_retry_due(member, now) {
+            let is_retry_due = !is_serving && class != Class::Search && health.is_retry_due(member, now);
+            if is_retry_due || health.is_suspect_probe_due(member, now) {
                 probes_due.push(member);
             }
             let is_preferred = self.clusters.is_preferred(member);
@@ -245,6 +246,14 @@ impl Balancer {
     pub fn are_alike(&self, one: usize, other: usize) -> bool {
         let preference = |member| (self.clusters.is_preferred(member), self.clusters.of_member(member));
         preference(one) == preference(other)
+    }
+
+    /// The estimated response time of a call's member, seconds. Before its first answer, the longest among the
+    /// members like it, or 0.
+    pub fn response_time(&self, call: &Call) -> f64 {
+        let estimate = |member: usize| self.loads[member][call.class.index()].estimate.map(PeakEwma::raw);
+        let alike = (0..self.loads.len()).filter(|member| self.are_alike(call.member, *member));
+        estimate(call.member).unwrap_or_else(|| alike.filter_map(estimate).fold(0.0, f64::max))
     }
 
     fn ranked(

@@ -102,7 +102,10 @@ impl Connection {
     /// # Errors
     /// No member listens there, or it refuses this process.
     pub fn open(path: &Path, limit: Duration) -> Result<Self, CallError> {
-        let deadlines = handshake_deadlines(limit);
+        Self::connect_local(path, handshake_deadlines(limit))
+    }
+
+    fn connect_local(path: &Path, deadlines: Deadlines) -> Result<Self, CallError> {
         let local = LocalStream::connect(path, deadlines).map_err(|error| not_connected(path, error))?;
         Self::new(Stream::Local(local)).handshake(deadlines)
     }
@@ -114,19 +117,15 @@ impl Connection {
     /// No member listens there, it is not a member of the group, or it refuses this application.
     pub fn open_remote(address: &str, credentials: &Credentials, limit: Duration) -> Result<Self, CallError> {
         let addresses = look_up(address).map_err(CallError::Unreachable)?;
-        Self::open_at(&addresses, credentials, limit)
+        Self::connect_remote(&addresses, credentials, handshake_deadlines(limit))
     }
 
     /// Connects to the first of these addresses at which a member listens.
-    ///
-    /// # Errors
-    /// Like [`Connection::open_remote`].
-    pub fn open_at(
+    fn connect_remote(
         addresses: &[SocketAddr],
         credentials: &Credentials,
-        limit: Duration,
+        deadlines: Deadlines,
     ) -> Result<Self, CallError> {
-        let deadlines = handshake_deadlines(limit);
         let remote = TlsStream::connect(addresses, credentials, deadlines).map_err(CallError::Unreachable)?;
         Self::new(Stream::Remote(Box::new(remote))).handshake(deadlines)
     }
@@ -224,9 +223,9 @@ impl Connection {
     }
 
     /// Waits until `deadline` for the answer or for a sign that the request is being processed, with at most
-    /// `byte_timeout` between two bytes. A member sends such a sign every [`limits::MEMBER_HEARTBEAT`], so a longer
+    /// `byte_timeout` between two bytes. A member sends such a sign every [`limits::WORKING_INTERVAL`], so a longer
     /// silence does not mean a long operation. After [`CallError::Lost`] the connection cannot be used any
-    /// more.
+    /// more, except to continue this wait after a timeout.
     ///
     /// # Errors
     /// See [`CallError`].

@@ -9,7 +9,8 @@ use crate::CallError;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, connect, recv, socket_with};
+use rustls::ClientConnection;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -28,6 +29,8 @@ enum Stage {
     Greeting(Box<Connection>),
     /// The machine has not answered yet.
     Connecting(Connecting),
+    /// The machine has answered, and the TLS handshake has begun. The process has not answered yet.
+    Handshaking(Connecting, Box<ClientConnection>),
     /// Finished.
     Finished,
 }
@@ -64,7 +67,7 @@ impl PendingConnect {
     }
 
     /// Continues, and returns the connection once it is established. Waits at most `limit`, and only for a
-    /// machine that has already answered.
+    /// member that has already answered, or if the last poll was long ago.
     ///
     /// # Errors
     /// Nobody serves there, or the member refuses this process.
@@ -85,7 +88,16 @@ impl PendingConnect {
                 }
             }
             Stage::Connecting(started) => match connect(&started.stream, &started.address) {
-                Ok(()) | Err(Errno::ISCONN) => started.finish(handshake_deadlines(limit)).map(Some),
+                Ok(()) | Err(Errno::ISCONN) if started.is_stale() => {
+                    started.reconnect(handshake_deadlines(limit)).map(Some)
+                }
+                Ok(()) | Err(Errno::ISCONN) => {
+                    let deadlines = handshake_deadlines(limit);
+                    let session =
+                        TlsStream::begin_handshake(&started.stream, &started.credentials, deadlines);
+                    self.0 = Stage::Handshaking(started, Box::new(session.map_err(CallError::Unreachable)?));
+                    Ok(None)
+                }
                 Err(Errno::ALREADY | Errno::INPROGRESS | Errno::INTR) => {
                     self.0 = Stage::Connecting(started);
                     Ok(None)
@@ -96,21 +108,36 @@ impl PendingConnect {
                 }
                 Err(errno) => Err(CallError::Unreachable(errno.into())),
             },
+            Stage::Handshaking(started, session) => {
+                match recv(&started.stream, &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
+                    Err(Errno::AGAIN | Errno::INTR) => {
+                        self.0 = Stage::Handshaking(started, session);
+                        Ok(None)
+                    }
+                    _ if started.is_stale() => started.reconnect(handshake_deadlines(limit)).map(Some),
+                    Ok(_) => started.finish(*session, handshake_deadlines(limit)).map(Some),
+                    Err(errno) => Err(CallError::Unreachable(errno.into())),
+                }
+            }
             Stage::Finished => Err(CallError::Unreachable(io::ErrorKind::NotConnected.into())),
         }
     }
 }
 
 impl Connecting {
-    /// The machine has answered.
-    fn finish(self, deadlines: Deadlines) -> Result<Connection, CallError> {
-        let stream = if Clock.now().saturating_duration_since(self.started) < STALE {
-            self.stream.set_nonblocking(false).map(|()| self.stream)
-        } else {
-            TcpStream::connect_timeout(&self.address, deadlines.byte_timeout)
-        };
-        let stream = stream.and_then(|stream| TlsStream::handshake(stream, &self.credentials, deadlines));
-        let remote = stream.map_err(CallError::Unreachable)?;
+    fn is_stale(&self) -> bool {
+        Clock.now().saturating_duration_since(self.started) >= STALE
+    }
+
+    fn reconnect(self, deadlines: Deadlines) -> Result<Connection, CallError> {
+        Connection::connect_remote(&[self.address], &self.credentials, deadlines)
+    }
+
+    /// The member has answered.
+    fn finish(self, session: ClientConnection, deadlines: Deadlines) -> Result<Connection, CallError> {
+        self.stream.set_nonblocking(false).map_err(CallError::Unreachable)?;
+        let remote = TlsStream::finish_handshake(self.stream, session, &self.credentials, deadlines)
+            .map_err(CallError::Unreachable)?;
         Connection::new(Stream::Remote(Box::new(remote))).handshake(deadlines)
     }
 }

@@ -3,11 +3,16 @@
 
 use super::dns_cache::DnsCache;
 use super::permits::Permits;
-use super::{Connection, MemberAddress, PendingConnect, Received, look_up};
+use super::wait::Deadlines;
+use super::{
+    Connection, MemberAddress, PendingConnect, PendingRequest, Received, handshake_deadlines, look_up,
+    run_blocking,
+};
 use crate::CallError;
 use crate::failover::{Attempt, AttemptEnd, AttemptResult};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::PoolSize;
+use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ClientRequest, FailureKind};
 use parking_lot::Mutex;
 use std::io;
@@ -19,6 +24,8 @@ pub(super) const UNLIMITED: PoolSize = PoolSize { max: u16::MAX, min: 0, step: 1
 const IDLE_MAX: usize = 64;
 /// A connection that was idle for this long is closed: it is not needed any more, and may be broken.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The shortest wait after a hedged request has failed. It reads what has arrived in the meantime.
+const WAIT_AFTER_HEDGE_MIN: Duration = Duration::from_millis(1);
 
 /// The connections to one member.
 pub(super) struct ConnectionPool {
@@ -48,19 +55,48 @@ impl ConnectionPool {
 
     /// Opens a new connection by `deadline`. `none_healthy` is true if no member is healthy.
     pub fn connect(&self, deadline: Instant, none_healthy: bool) -> Result<Connection, CallError> {
+        self.connect_within(deadline, limits::MEMBER_DEAD, none_healthy)
+    }
+
+    /// The same, with at most `byte_timeout` between two bytes.
+    fn connect_within(
+        &self,
+        deadline: Instant,
+        byte_timeout: Duration,
+        none_healthy: bool,
+    ) -> Result<Connection, CallError> {
         let time_left = || deadline.saturating_duration_since(Clock.now());
+        let deadlines = || Deadlines { byte_timeout, ..handshake_deadlines(time_left()) };
         match &self.address {
-            MemberAddress::Socket(path) => Connection::open(path, time_left()),
+            MemberAddress::Socket(path) => Connection::connect_local(path, deadlines()),
             MemberAddress::HostPort(address, credentials) => {
                 let addresses =
                     self.dns.addresses(none_healthy, || look_up(address)).map_err(CallError::Unreachable)?;
-                Connection::open_at(&addresses, credentials, time_left())
+                Connection::connect_remote(&addresses, credentials, deadlines())
             }
         }
     }
 
+    /// Opens a connection for an attempt. None if the member was silent, and another one has answered the call.
+    fn connect_or_hedge(&self, attempt: &mut Attempt<'_>) -> Result<Option<Connection>, CallError> {
+        let Some(hedge) = attempt.hedge.take_if(|hedge| hedge.delay < limits::MEMBER_DEAD) else {
+            return self.connect(attempt.deadline, false).map(Some);
+        };
+        match self.connect_within(attempt.deadline, hedge.delay, false) {
+            Err(error) if error.is_timeout() && Clock.now() < attempt.deadline => {}
+            result => {
+                attempt.hedge = Some(hedge);
+                return result.map(Some);
+            }
+        }
+        if run_blocking(hedge.attempt) {
+            return Ok(None);
+        }
+        self.connect_within(attempt.deadline, limits::MEMBER_DEAD - hedge.delay, false).map(Some)
+    }
+
     /// Continues or starts a connection attempt without waiting. None if it is not complete yet. Waits at
-    /// most `limit`, and only for a machine that has already answered.
+    /// most `limit`, as [`PendingConnect::poll`] does.
     pub fn poll_connect(&self, limit: Duration) -> Result<Option<Connection>, CallError> {
         let pending = self.pending_connect.lock().take();
         let start = || match &self.address {
@@ -109,16 +145,19 @@ impl ConnectionPool {
             // a new one is tried immediately.
             self.close_idle();
             member_was_lost = Some(result.member_lost);
+            // The failover has to count a loss before the request goes to another member.
+            attempt.hedge.take_if(|_| result.member_lost);
         }
-        let mut result = match self.connect(attempt.deadline, false) {
+        let mut result = match self.connect_or_hedge(attempt) {
+            Ok(None) => AttemptResult::superseded(false),
             // A load balancer or a virtual address leads to another member now. The call may have crashed the first
             // one, so the failover has to count that before it is sent again.
-            Ok(connection) if member_was_lost == Some(true) && connection.member != first_member => {
+            Ok(Some(connection)) if member_was_lost == Some(true) && connection.member != first_member => {
                 let text = "the member behind this address was lost during a call";
                 AttemptResult::done(Err(ApiError::new(FailureKind::MemberLost, text).into()))
             }
             // The member is alive. Only the connection was broken.
-            Ok(connection) => self.call_on(connection, attempt),
+            Ok(Some(connection)) => self.call_on(connection, attempt),
             Err(error) => AttemptResult {
                 member_lost: member_was_lost == Some(true),
                 ..AttemptResult::done(Err(error))
@@ -152,7 +191,10 @@ impl ConnectionPool {
             Err(error) => return AttemptResult::done(Err(error)),
         };
         loop {
-            match connection.receive(&mut pending, attempt.deadline, attempt.silence_max) {
+            let Some(received) = receive_or_hedge(&mut connection, &mut pending, attempt) else {
+                return AttemptResult::superseded(true);
+            };
+            match received {
                 Ok(Received::Working) if (attempt.keep_waiting)() => {}
                 // The answer may arrive later on this connection, so it cannot be reused.
                 Ok(Received::Working) => return AttemptResult::abandoned(),
@@ -233,6 +275,24 @@ impl ConnectionPool {
             *since = since.checked_sub(IDLE_TIMEOUT).expect("the machine runs for longer");
         }
     }
+}
+
+/// Waits for the answer or a sign of life. None if the member was silent, and another one has answered the call.
+fn receive_or_hedge(
+    connection: &mut Connection,
+    pending: &mut PendingRequest,
+    attempt: &mut Attempt<'_>,
+) -> Option<Result<Received, CallError>> {
+    let silence = attempt.hedge.as_ref().map_or(attempt.silence_max, |hedge| hedge.delay);
+    let received = connection.receive(pending, attempt.deadline, silence);
+    let is_silent = received.as_ref().is_err_and(CallError::is_timeout) && Clock.now() < attempt.deadline;
+    let Some(hedge) = attempt.hedge.take_if(|_| is_silent) else { return Some(received) };
+    let dead_at = Clock.now() + attempt.silence_max.saturating_sub(silence);
+    if run_blocking(hedge.attempt) {
+        return None;
+    }
+    let silence_left = dead_at.saturating_duration_since(Clock.now()).max(WAIT_AFTER_HEDGE_MIN);
+    Some(connection.receive(pending, attempt.deadline, silence_left))
 }
 
 /// True if the member at a client's only address can neither execute nor forward a repeated call. If the address is a

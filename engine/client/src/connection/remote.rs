@@ -136,10 +136,31 @@ impl TlsStream {
 
     /// Performs the TLS handshake over a connected stream.
     pub fn handshake(stream: TcpStream, credentials: &Credentials, deadlines: Deadlines) -> io::Result<Self> {
-        tcp::prepare(&stream)?;
-        let mut stream = DeadlineStream::new(stream, deadlines);
+        let session = Self::begin_handshake(&stream, credentials, deadlines)?;
+        Self::finish_handshake(stream, session, credentials, deadlines)
+    }
+
+    /// Sends the first message of the handshake, which fits into the buffer of a new socket.
+    pub fn begin_handshake(
+        stream: &TcpStream,
+        credentials: &Credentials,
+        deadlines: Deadlines,
+    ) -> io::Result<ClientConnection> {
+        tcp::prepare(stream)?;
         let mut session = ClientConnection::new(credentials.config.clone(), tls::server_name())
             .map_err(io::Error::other)?;
+        session.write_tls(&mut DeadlineStream::new(stream, deadlines))?;
+        Ok(session)
+    }
+
+    /// Performs the rest of the handshake.
+    pub fn finish_handshake(
+        stream: TcpStream,
+        mut session: ClientConnection,
+        credentials: &Credentials,
+        deadlines: Deadlines,
+    ) -> io::Result<Self> {
+        let mut stream = DeadlineStream::new(stream, deadlines);
         while session.is_handshaking() {
             if session.complete_io(&mut stream)? == (0, 0) {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -215,7 +236,7 @@ impl Read for DeadlineStream<TcpStream> {
     }
 }
 
-impl Write for DeadlineStream<TcpStream> {
+impl<S: Read + AsFd> Write for DeadlineStream<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.send(bytes).map_err(timeout_error)
     }

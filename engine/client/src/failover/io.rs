@@ -6,6 +6,7 @@ use crate::CallError;
 use crate::topology::ServerList;
 use keyraft_protocol::{Answer, ClientRequest};
 use std::fmt;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 /// The transport between a client and the members of its group. Members are identified by their index in the
@@ -66,6 +67,16 @@ pub struct Attempt<'a> {
     /// Called each time the member reports that it is still working on the request. If it returns false, the
     /// attempt ends with [`AttemptEnd::Abandoned`].
     pub keep_waiting: &'a mut (dyn FnMut() -> bool + Send),
+    /// Set if the request may be sent to a second member while this one is silent. A transport may ignore it.
+    pub hedge: Option<Hedge<'a>>,
+}
+
+/// A hedged request: a second attempt that is made while the first one is still open.
+pub struct Hedge<'a> {
+    /// The silence after which the transport awaits `attempt`.
+    pub delay: Duration,
+    /// If it returns true, the first attempt ends with [`AttemptEnd::Superseded`]. Otherwise it continues.
+    pub attempt: Pin<&'a mut (dyn Future<Output = bool> + Send)>,
 }
 
 /// The result of an attempt.
@@ -87,6 +98,8 @@ pub enum AttemptEnd {
     Done(Result<Answer, CallError>),
     /// The client stopped waiting for a member that is alive.
     Abandoned,
+    /// Another member has answered the hedged request.
+    Superseded,
 }
 
 impl AttemptResult {
@@ -98,5 +111,10 @@ impl AttemptResult {
     /// An attempt at a member that was still working when the client stopped waiting.
     pub fn abandoned() -> Self {
         Self { end: AttemptEnd::Abandoned, answer_lost: true, member_lost: false }
+    }
+
+    /// An attempt whose hedged request was answered. `was_sent` is true if this member may execute it as well.
+    pub fn superseded(was_sent: bool) -> Self {
+        Self { end: AttemptEnd::Superseded, answer_lost: was_sent, member_lost: false }
     }
 }

@@ -2,11 +2,11 @@
 //! it is held.
 
 use crate::balance::{Balancer, Clusters, MemberOrder, Ranking, RetryBudget};
-use crate::health::{Call, CallClass, CallOutcome, Class, HealthState, HealthTracker, Probe};
+use crate::health::{Call, CallClass, CallOutcome, Class, HealthState, HealthTracker, Probe, hedge_delay};
 use keyraft_core::clock::Clock;
 use keyraft_protocol::ListedState;
 use parking_lot::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The state of a group's members as observed by this process.
 pub(super) struct MemberSelector {
@@ -40,6 +40,15 @@ impl State {
         let call = self.health.begin(member, class.class(), now);
         self.balancer.begin(&call);
         call
+    }
+
+    /// The first of `others` that can take a hedged call. It is in the same cluster, because only an ejection leads
+    /// to another site, or to members that know this application by another name.
+    fn hedge_target(&self, call: &Call, others: &[usize], now: Instant) -> Option<usize> {
+        others.iter().copied().find(|other| {
+            self.balancer.are_alike(call.member, *other)
+                && matches!(self.health.health_states(now).nth(*other), Some(HealthState::Healthy(_)))
+        })
     }
 }
 
@@ -160,10 +169,31 @@ impl MemberSelector {
         self.state.lock().health.record_progress(call.member, Clock.now());
     }
 
-    /// A call to a member has ended.
-    pub fn end(&self, call: &Call, outcome: CallOutcome) {
+    /// The silence after which a call may be hedged. None if none of `others` could take it.
+    pub fn hedge_delay(&self, call: &Call, others: &[usize], silence_max: Duration) -> Option<Duration> {
+        let state = self.state.lock();
+        state.hedge_target(call, others, call.started)?;
+        hedge_delay(state.balancer.response_time(call), silence_max)
+    }
+
+    /// Registers the hedge of a call at one of `others`, if the retry budget allows.
+    pub fn begin_hedge(&self, call: &Call, class: CallClass, others: &[usize]) -> Option<Call> {
+        let now = Clock.now();
+        let mut state = self.state.lock();
+        let target = state.hedge_target(call, others, now)?;
+        state.budget.take(now).then(|| state.begin(target, class, now))
+    }
+
+    /// See [`HealthTracker::suspect`].
+    pub fn suspect(&self, member: usize, silence_left: Duration) -> bool {
+        self.state.lock().health.suspect(member, silence_left, Clock.now())
+    }
+
+    /// A call to a member has ended. True if its answer was so slow that the member is ejected.
+    pub fn end(&self, call: &Call, outcome: CallOutcome) -> bool {
         let (now, answered) = (Clock.now(), outcome == CallOutcome::Answered);
         let mut state = self.state.lock();
+        let was_outlier = state.health.is_outlier(call.member);
         if state.health.end(call, outcome, now) {
             state.balancer.reset_member(call.member);
         }
@@ -171,6 +201,7 @@ impl MemberSelector {
         if answered && call.class == Class::Search {
             state.search_member = Some(call.member);
         }
+        answered && !was_outlier && state.health.is_outlier(call.member)
     }
 
     /// True if a call may be moved from a member that is still processing it to another one.

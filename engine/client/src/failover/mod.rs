@@ -7,6 +7,7 @@
 //! of its own, so it learns about members only from its calls.
 
 mod error; // why a call has no answer
+mod hedge; // a second attempt while the first member is silent
 mod io; // how requests reach members
 mod member_selector; // selects members by load and health
 mod options; // the options of a client
@@ -17,7 +18,7 @@ mod servers; // one attempt at each server
 mod tests;
 
 pub use error::GroupCallError;
-pub use io::{Attempt, AttemptEnd, AttemptResult, Io};
+pub use io::{Attempt, AttemptEnd, AttemptResult, Hedge, Io};
 pub use options::ClientOptions;
 pub use pending_call::GroupCallResult;
 

@@ -16,6 +16,7 @@ pub struct GroupCallResult<A = Answer> {
 }
 
 /// A call in progress.
+#[derive(Clone)]
 pub(super) struct PendingCall {
     pub request: ClientRequest,
     pub class: CallClass,
@@ -87,6 +88,31 @@ impl PendingCall {
             call.tries = call.tries.saturating_add(1);
             call.members_lost = self.members_lost.count();
         }
+    }
+
+    /// See [`super::Attempt::may_resend`]. After a loss, the member must send a greeting first. It may be the lost
+    /// one, which must not be counted again.
+    pub fn may_resend(&self) -> bool {
+        self.repeatable && !self.members_lost.is_any()
+    }
+
+    /// True if it may be at two members at the same time. After a loss it may not, because it could crash both.
+    pub fn may_hedge(&self) -> bool {
+        let is_use = matches!(
+            &self.request,
+            ClientRequest::Slot(call) if matches!(call.request, SlotRequest::Use { .. })
+        );
+        is_use && self.repeatable && !self.is_relayed && !self.members_lost.is_any()
+    }
+
+    /// A copy for a hedged request. It counts as a first attempt, which a member that does not serve refuses.
+    /// Otherwise that member would forward it, probably to the silent one.
+    pub fn copy_for_hedge(&self) -> Self {
+        let mut copy = self.clone();
+        if let ClientRequest::Slot(call) = &mut copy.request {
+            call.tries = 0;
+        }
+        copy
     }
 
     /// True if the answer belongs to the kind of request that was sent.

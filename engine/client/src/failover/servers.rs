@@ -1,7 +1,7 @@
 //! One round of a call: an attempt at each server of a fixed list, in the order of the load balancing.
 
 use super::error::GroupCallError;
-use super::io::{Attempt, AttemptEnd, AttemptResult, Io};
+use super::io::{Attempt, AttemptEnd, AttemptResult, Hedge, Io};
 use super::member_selector::MemberSelector;
 use super::options::ClientOptions;
 use super::pending_call::PendingCall;
@@ -19,7 +19,8 @@ pub(super) struct Servers<I> {
     pub io: Arc<I>,
     /// The total timeout of a call.
     pub timeout: Duration,
-    request_timeout: Duration,
+    /// The silence after which a member counts as dead.
+    pub request_timeout: Duration,
     pub selector: MemberSelector,
     /// Identifies the servers when the list is replaced. Empty without a subscription.
     endpoints: Vec<Endpoint>,
@@ -73,7 +74,8 @@ impl<I: Io> Servers<I> {
 
     /// One attempt at one server. A problem is reported to the transport.
     pub async fn try_member(&self, member: usize, call: &mut PendingCall) -> Option<Answer> {
-        match self.attempt(self.selector.begin(member, call.class), call).await {
+        let sent = self.selector.begin(member, call.class);
+        match self.attempt_with_hedge(sent, call, &mut VecDeque::new()).await {
             NextStep::End(result) => result.inspect_err(|error| self.io.report_problem(member, error)).ok(),
             NextStep::Retry(_) | NextStep::RetryWithinBudget(_) => None,
         }
@@ -98,13 +100,15 @@ impl<I: Io> Servers<I> {
         let mut stale_answer = None;
         while let Some(member) = members.pop_front() {
             let sent = first_call.take().unwrap_or_else(|| self.selector.begin(member, call.class));
-            let (error, mut is_free) = match self.attempt(sent, call).await {
+            let (error, mut is_free) = match self.attempt_with_hedge(sent, call, &mut members).await {
                 NextStep::End(Ok(answer)) if is_stale_and_empty(&answer) => {
                     stale_answer = Some((member, answer));
                     members.retain(|other| !self.selector.is_same_cluster(member, *other));
                     continue;
                 }
-                NextStep::End(result) => return result.map(|answer| (member, answer)),
+                NextStep::End(result) => {
+                    return result.map(|answer| (call.last_member.unwrap_or(member), answer));
+                }
                 NextStep::Retry(error) => (error, true),
                 NextStep::RetryWithinBudget(error) => (error, false),
             };
@@ -180,15 +184,25 @@ impl<I: Io> Servers<I> {
         }
     }
 
-    /// One attempt at a member, which is already registered.
-    async fn attempt(&self, sent: Call, call: &mut PendingCall) -> NextStep {
+    /// Updates a call for its next attempt.
+    pub fn prepare_attempt(&self, sent: &Call, call: &mut PendingCall) {
         call.last_member = Some(sent.member);
         call.describe_attempt(self.count() > 1);
         call.attempt_timeout = call.attempt_timeout.max(self.request_timeout);
+    }
+
+    /// Sends a call to a member, and waits for the end of the attempt.
+    pub async fn send(
+        &self,
+        sent: &Call,
+        call: &PendingCall,
+        may_resend: bool,
+        hedge: Option<Hedge<'_>>,
+    ) -> AttemptResult {
         let mut abandon_at = sent.started + call.attempt_timeout;
         let (timeout, repeatable) = (call.attempt_timeout, call.repeatable);
         let mut keep_waiting = || {
-            self.selector.record_progress(&sent);
+            self.selector.record_progress(sent);
             if Clock.now() < abandon_at {
                 return true;
             }
@@ -200,24 +214,36 @@ impl<I: Io> Servers<I> {
             request: &call.request,
             deadline: call.deadline,
             silence_max: self.request_timeout,
-            // After a loss, the member must send a greeting first. It may be the lost one, which must not be
-            // counted again.
-            may_resend: call.repeatable && !call.members_lost.is_any(),
+            may_resend,
             keep_waiting: &mut keep_waiting,
+            // Built again, so that it has the shorter lifetime of the attempt.
+            hedge: hedge.map(|hedge| Hedge { delay: hedge.delay, attempt: hedge.attempt }),
         };
-        let AttemptResult { end, answer_lost, mut member_lost } = self.io.attempt(attempt).await;
+        self.io.attempt(attempt).await
+    }
+
+    /// Records the end of an attempt. Returns what it says about the member, and what to do next.
+    pub fn finish_attempt(
+        &self,
+        sent: &Call,
+        result: AttemptResult,
+        call: &mut PendingCall,
+    ) -> (CallOutcome, NextStep) {
+        let AttemptResult { end, answer_lost, mut member_lost } = result;
         call.answer_lost |= answer_lost;
         if let AttemptEnd::Done(Err(CallError::Failed(failure))) = &end {
             // The request was forwarded, and may still be executed.
             call.answer_lost |= failure.may_have_happened();
             member_lost = failure.kind == FailureKind::MemberLost;
         }
-        let (outcome, next) = self.evaluate(&sent, end, call);
-        self.selector.end(&sent, outcome);
+        let (outcome, next) = self.evaluate(sent, end, call);
+        if self.selector.end(sent, outcome) {
+            self.io.report_problem(sent.member, &"ejected: it is slower than the other members");
+        }
         if member_lost {
             call.members_lost.record();
         }
-        match next {
+        let next = match next {
             NextStep::Retry(_) | NextStep::RetryWithinBudget(_) if call.members_lost.is_exhausted() => {
                 NextStep::End(Err(GroupCallError::SuspectRequest(call.mechanism())))
             }
@@ -234,7 +260,8 @@ impl<I: Io> Servers<I> {
                 NextStep::End(Err(GroupCallError::Failed(failure)))
             }
             next => next,
-        }
+        };
+        (outcome, next)
     }
 
     /// What the end of an attempt says about the member, and what to do next.
@@ -266,6 +293,7 @@ impl<I: Io> Servers<I> {
                 self.io.report_problem(member, &error);
                 self.evaluate_silence(sent, &error, call)
             }
+            AttemptEnd::Superseded => (CallOutcome::Unknown, NextStep::Retry(GroupCallError::Unreachable)),
             AttemptEnd::Abandoned => {
                 self.io.report_problem(member, &"no answer yet: trying another member");
                 // The next attempt has more time, because an operation that takes long at every member has to

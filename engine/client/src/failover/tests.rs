@@ -1,6 +1,7 @@
 //! Tests of failover with simulated members: sockets that answer, fail, do not respond, or close the
 //! connection.
 
+mod hedges; // calls that are also sent to a second member
 mod host_configs; // clients that follow a host configuration
 mod lost_answers; // attempts without an answer
 #[expect(dead_code, reason = "the tests of the PKCS#11 module use the rest")]
@@ -116,7 +117,7 @@ fn every_ranking_uses_all_members() {
 }
 
 #[test]
-fn stopped_member_is_left_in_three_heartbeats_and_found_again() {
+fn stopped_member_is_left_and_found_again() {
     let _lock = TEST_LOCK.lock();
     let members = [IMMEDIATE; 3].map(SimulatedMember::new);
     let client = new_client(&members, ClientOptions { ranking: Ranking::RoundRobin, ..options(&members) });

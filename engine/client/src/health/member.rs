@@ -1,6 +1,7 @@
 //! The health of one member: healthy, ejected until some time, probed by one caller, or readmitted with a
 //! growing share.
 
+use super::hedge::Suspicion;
 use super::outlier_detection::ResponseTimes;
 use super::{CallOutcome, HealthState, Probe};
 use keyraft_core::limits;
@@ -67,6 +68,8 @@ pub(super) struct MemberHealth {
     pending: u32,
     /// The last sign of life while calls were in progress, or the start of the first of them.
     last_contact: Option<Instant>,
+    /// Set from a hedged call until the next sign of life or the ejection.
+    suspicion: Option<Suspicion>,
     /// Its response times.
     pub response_times: ResponseTimes,
 }
@@ -84,6 +87,7 @@ impl MemberHealth {
             not_serving: None,
             pending: 0,
             last_contact: None,
+            suspicion: None,
             response_times: ResponseTimes::default(),
         }
     }
@@ -120,6 +124,22 @@ impl MemberHealth {
             && self.not_serving.is_some_and(|(until, _)| now >= until)
     }
 
+    /// One of its calls is hedged. It is ejected if it stays silent for `silence_left`. True if it becomes
+    /// suspected, which it does not if it has just answered other calls.
+    pub fn suspect(&mut self, silence_left: Duration, now: Instant) -> bool {
+        let is_new =
+            self.is_admitted() && self.suspicion.is_none() && self.is_silent(limits::WORKING_INTERVAL, now);
+        if is_new {
+            self.suspicion = Some(Suspicion::new(silence_left, now));
+        }
+        is_new
+    }
+
+    /// True if it is suspected after a hedged call, and a caller may probe it now.
+    pub fn is_suspect_probe_due(&self, now: Instant) -> bool {
+        self.suspicion.is_some_and(|suspicion| suspicion.is_probe_due(now))
+    }
+
     /// Its cluster.
     pub fn cluster(&self) -> usize {
         self.cluster
@@ -143,7 +163,11 @@ impl MemberHealth {
                 HealthState::NotServing
             }
             State::Admitted { .. } if !self.is_expected_to_serve() => HealthState::NotServing,
-            State::Admitted { .. } if self.is_silent(now) => HealthState::Suspect,
+            State::Admitted { .. }
+                if self.suspicion.is_some() || self.is_silent(limits::SUSPECT_AFTER, now) =>
+            {
+                HealthState::Suspect
+            }
             State::Admitted { since } => HealthState::Healthy(since.map_or(1.0, |since| share(now, since))),
         }
     }
@@ -162,13 +186,16 @@ impl MemberHealth {
         )
     }
 
-    fn is_silent(&self, now: Instant) -> bool {
-        let is_too_long = |time| now.saturating_duration_since(time) >= limits::SUSPECT_AFTER;
+    fn is_silent(&self, limit: Duration, now: Instant) -> bool {
+        let is_too_long = |time| now.saturating_duration_since(time) >= limit;
         self.pending > 0 && self.last_contact.is_some_and(is_too_long)
     }
 
     /// Starts a probe by one caller. None if another caller is already probing.
     pub fn begin_probe(&mut self, now: Instant, none_healthy: bool) -> Option<Probe> {
+        if let Some(suspicion) = &mut self.suspicion {
+            return suspicion.is_probe_due(now).then(|| Probe::Greet(suspicion.begin_probe(now)));
+        }
         if self.is_retry_due(now) {
             self.not_serving =
                 self.not_serving.map(|(_, count)| (now + limits::NOT_SERVING_PAUSE_MAX, count));
@@ -195,6 +222,13 @@ impl MemberHealth {
 
     /// The probe has no result yet: the next caller continues it. True if it timed out.
     pub fn probe_pending(&mut self, now: Instant) -> bool {
+        if let Some(suspicion) = &mut self.suspicion {
+            let is_dead = suspicion.probe_pending(now);
+            if is_dead {
+                self.eject(EjectionCause::Silent, now);
+            }
+            return is_dead;
+        }
         match &mut self.state {
             State::Probing { since, next, .. } if now < *since + limits::CONNECT => {
                 *next = now + limits::PROBE_CHECK_INTERVAL;
@@ -217,7 +251,7 @@ impl MemberHealth {
 
     /// The member sent something.
     pub fn record_contact(&mut self, now: Instant) {
-        self.last_contact = Some(now);
+        (self.last_contact, self.suspicion) = (Some(now), None);
     }
 
     /// A call has ended. `is_slow` is true if the member is slow compared with the others. `may_eject` is true
@@ -229,7 +263,7 @@ impl MemberHealth {
             CallOutcome::Silent => return self.eject(EjectionCause::Silent, now),
             CallOutcome::Unknown => return,
             CallOutcome::Answered | CallOutcome::NotServing | CallOutcome::Failed | CallOutcome::Late => {
-                self.last_contact = Some(now);
+                self.record_contact(now);
             }
         }
         if matches!(self.state, State::Ejected { .. }) {
@@ -259,6 +293,7 @@ impl MemberHealth {
 
     /// It sent its greeting: it is readmitted.
     pub fn readmit(&mut self, now: Instant) {
+        self.record_contact(now);
         if !self.is_admitted() {
             self.state = State::Admitted { since: Some(now) };
             self.failures = 0;
@@ -287,7 +322,7 @@ impl MemberHealth {
         let (min, max) = cause.pauses();
         let until = now + doubled(min, max, self.ejections);
         self.ejections = self.ejections.saturating_add(1);
-        (self.failures, self.not_serving) = (0, None);
+        (self.failures, self.not_serving, self.suspicion) = (0, None, None);
         self.has_answered &= cause == EjectionCause::Outlier;
         self.state = State::Ejected { at: now, until, cause };
     }

@@ -2,6 +2,7 @@
 //! arguments.
 
 mod call_class; // the timeout of a call, depending on the operation
+mod hedge; // when a call is also sent to another member
 mod losses; // limits how many members one request can crash
 mod member; // the health of one member
 mod outlier_detection; // detects members that are slower than the others
@@ -9,6 +10,7 @@ mod retry_decision; // interprets errors
 mod tracker; // all members, and how many can be ejected at the same time
 
 pub use call_class::CallClass;
+pub use hedge::hedge_delay;
 pub use losses::LostMembers;
 pub use retry_decision::{RetryDecision, evaluate_error};
 pub use tracker::HealthTracker;
@@ -80,7 +82,7 @@ pub enum CallOutcome {
     Lost,
     /// Nothing was received for [`dead_after`]: the process is stopped, or the network is interrupted.
     Silent,
-    /// Unknown, because the caller's own timeout was too short.
+    /// Unknown, because the caller's own timeout was too short, or another member has answered first.
     Unknown,
 }
 
@@ -89,7 +91,7 @@ pub enum CallOutcome {
 pub enum HealthState {
     /// It serves. Its share of the calls is 1, or less for a while after it was readmitted.
     Healthy(f64),
-    /// It has not answered a call in progress: others are tried first.
+    /// It has not answered a call in progress, or one that was hedged: others are tried first.
     Suspect,
     /// It or the group reported that it does not serve: others are tried first.
     NotServing,

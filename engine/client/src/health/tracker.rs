@@ -4,7 +4,7 @@ use super::member::{EjectionCause, MemberHealth};
 use super::outlier_detection::Times;
 use super::{Call, CallOutcome, Class, HealthState, Probe};
 use keyraft_protocol::ListedState;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The health of each member, by its index in the caller's configuration.
 #[derive(Clone, Debug)]
@@ -39,6 +39,22 @@ impl HealthTracker {
     /// True if a member has refused its last call, and it is time to try again.
     pub fn is_retry_due(&self, member: usize, now: Instant) -> bool {
         self.0.get(member).is_some_and(|health| health.is_retry_due(now))
+    }
+
+    /// A call of a member is hedged: others are tried first until it is heard. It is ejected if a probe gets no
+    /// answer for `silence_left`. True if it was not suspected before.
+    pub fn suspect(&mut self, member: usize, silence_left: Duration, now: Instant) -> bool {
+        self.0.get_mut(member).is_some_and(|health| health.suspect(silence_left, now))
+    }
+
+    /// True if a member is suspected after a hedged call, and a caller may probe it now.
+    pub fn is_suspect_probe_due(&self, member: usize, now: Instant) -> bool {
+        self.0.get(member).is_some_and(|health| health.is_suspect_probe_due(now))
+    }
+
+    /// True if a member was ejected for errors or slow answers.
+    pub fn is_outlier(&self, member: usize) -> bool {
+        self.0.get(member).is_some_and(MemberHealth::is_outlier)
     }
 
     /// True if no member is healthy.
@@ -132,7 +148,6 @@ mod tests {
     use keyraft_core::clock::Clock;
     use keyraft_core::limits;
     use proptest::prelude::*;
-    use std::time::Duration;
 
     const QUICK: Duration = Duration::from_millis(1);
 
