@@ -9,6 +9,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::FrameStream;
 use keyraft_protocol::frames::frame::{RequestFrame, ResponseFrame};
+use keyraft_protocol::frames::spin::Spinning;
 use keyraft_protocol::{ApiError, FailureKind, Request, Response};
 use std::io;
 use std::os::unix::net::UnixStream as UnixSocket;
@@ -56,7 +57,7 @@ pub(super) async fn serve(
                 keepalive,
                 runtime,
             };
-            let why = application.run(FrameStream::new(stream));
+            let why = application.run(FrameStream::new(Spinning::new(stream)));
             debug!(?caller, %why, "an application's connection ended");
             let _ = done.send(());
         }
@@ -103,7 +104,7 @@ struct ApplicationConnection<'a> {
 
 impl ApplicationConnection<'_> {
     /// Answers requests until the connection ends, and returns the reason.
-    fn run(&self, mut frames: FrameStream<UnixSocket>) -> String {
+    fn run(&self, mut frames: FrameStream<Spinning<UnixSocket>>) -> String {
         loop {
             let (id, request) = match frames.read::<RequestFrame<Request>>(limits::FRAME_MAX_BYTES) {
                 Ok(Some((id, RequestFrame::Request(request)))) => (id, request),

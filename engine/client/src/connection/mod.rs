@@ -21,6 +21,7 @@ use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
+use keyraft_protocol::frames::spin::Spinning;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Hello, PROTOCOL, Request, Response};
 use local::LocalStream;
 use remote::TlsStream;
@@ -37,7 +38,7 @@ type FileId = (u64, u64);
 /// The two kinds of connection.
 #[derive(Debug)]
 enum Stream {
-    Local(LocalStream),
+    Local(Spinning<LocalStream>),
     Remote(Box<TlsStream>),
 }
 
@@ -45,7 +46,7 @@ impl Stream {
     /// The file that the descriptor refers to now. None if it is closed.
     fn file(&self) -> Option<FileId> {
         let stat = match self {
-            Self::Local(local) => fstat(local),
+            Self::Local(local) => fstat(&local.socket),
             Self::Remote(remote) => fstat(remote.as_ref()),
         };
         stat.ok().map(|file| (file.st_dev, file.st_ino))
@@ -54,7 +55,7 @@ impl Stream {
     /// Sets the timeouts.
     fn set_deadlines(&mut self, deadlines: Deadlines) {
         match self {
-            Self::Local(local) => local.deadlines = deadlines,
+            Self::Local(local) => local.socket.deadlines = deadlines,
             Self::Remote(remote) => remote.set_deadlines(deadlines),
         }
     }
@@ -62,7 +63,7 @@ impl Stream {
     /// Makes the stream blocking again if it was not.
     fn set_blocking(&self) -> io::Result<()> {
         match self {
-            Self::Local(local) => local.set_blocking(),
+            Self::Local(local) => local.socket.set_blocking(),
             Self::Remote(_) => Ok(()),
         }
     }
@@ -107,7 +108,7 @@ impl Connection {
 
     fn connect_local(path: &Path, deadlines: Deadlines) -> Result<Self, CallError> {
         let local = LocalStream::connect(path, deadlines).map_err(|error| not_connected(path, error))?;
-        Self::new(Stream::Local(local)).handshake(deadlines)
+        Self::new(Stream::Local(Spinning::new(local))).handshake(deadlines)
     }
 
     /// Connects to the member at `host:port` with an application's credentials, within the same limits.

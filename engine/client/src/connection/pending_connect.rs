@@ -8,6 +8,7 @@ use super::{Connection, Credentials, Stream, handshake_deadlines, not_connected}
 use crate::CallError;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
+use keyraft_protocol::frames::spin::Spinning;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, connect, recv, socket_with};
 use rustls::ClientConnection;
@@ -53,7 +54,7 @@ impl PendingConnect {
         let deadlines = handshake_deadlines(limits::CONNECT);
         let local =
             LocalStream::connect_nonblocking(path, deadlines).map_err(|error| not_connected(path, error))?;
-        let mut connection = Connection::new(Stream::Local(local));
+        let mut connection = Connection::new(Stream::Local(Spinning::new(local)));
         connection.send_hello(deadlines)?;
         Ok(Self(Stage::Greeting(Box::new(connection))))
     }

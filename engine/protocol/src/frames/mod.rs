@@ -2,3 +2,4 @@
 
 pub mod blocking; // reads and writes frames on a blocking stream
 pub mod frame; // the format
+pub mod spin; // waits for a fast peer without sleeping
