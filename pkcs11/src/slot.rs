@@ -48,6 +48,10 @@ pub(crate) struct Slot {
 #[derive(Default)]
 struct State {
     info: Option<Arc<GroupInfo>>,
+    /// Until when `info` counts as current.
+    info_expires: Option<Instant>,
+    /// The number of logins and changes that have ended. Each may have changed the states of the PINs.
+    info_invalidations: u64,
     /// When the last request for information about the group timed out.
     last_info_timeout: Option<Instant>,
     client_id: Option<ClientId>,
@@ -55,6 +59,17 @@ struct State {
     last_sequence: u64,
     /// The sequences of changes in progress.
     open_changes: BTreeSet<u64>,
+}
+
+impl State {
+    fn current_info(&self, now: Instant) -> Option<Arc<GroupInfo>> {
+        self.info.clone().filter(|_| self.info_expires.is_some_and(|expires| now < expires))
+    }
+
+    fn invalidate_info(&mut self) {
+        self.info_expires = None;
+        self.info_invalidations += 1;
+    }
 }
 
 /// Information about the group.
@@ -186,7 +201,10 @@ impl Slot {
         let change = self.open_change()?;
         let result = self.group.call_detailed(self.slot_call(request(change)), CallClass::Slow);
         self.attribute_cache.record_change(Clock.now());
-        self.state.lock().open_changes.remove(&change.request.sequence);
+        let mut state = self.state.lock();
+        state.open_changes.remove(&change.request.sequence);
+        state.invalidate_info();
+        drop(state);
         if let Ok(reply) = &result.answer {
             self.seen_index.fetch_max(reply.index.0, Ordering::Relaxed);
             self.session_objects.record_generation(reply.generation);
@@ -258,6 +276,9 @@ impl Slot {
     pub fn refresh_group_info(&self) -> Result<Arc<GroupInfo>> {
         let (info, last_timeout) = {
             let state = self.state.lock();
+            if let Some(info) = state.current_info(Clock.now()) {
+                return Ok(info);
+            }
             (state.info.clone(), state.last_info_timeout)
         };
         let timed_out_recently =
@@ -280,6 +301,12 @@ impl Slot {
         }
     }
 
+    /// For tests: moves the time at which the information about the group expires.
+    #[cfg(test)]
+    pub fn set_info_expiry(&self, expires: Instant) {
+        self.state.lock().info_expires.iter_mut().for_each(|old| *old = expires);
+    }
+
     /// True if members do not answer without a quorum. The timeout of the request is short, because this
     /// option may have changed. If no member answers, the last information is used.
     pub fn has_fencing(&self) -> bool {
@@ -289,6 +316,7 @@ impl Slot {
     }
 
     fn request_group_info(&self, limit: Duration) -> std::result::Result<Arc<GroupInfo>, GroupCallError> {
+        let (requested, invalidations) = (Clock.now(), self.state.lock().info_invalidations);
         let result = self.group.call_within(limit, self.slot_call(SlotRequest::Info), CallClass::Search);
         match self.update_seen_index(result.answer)? {
             SlotAnswer::Info(info) => {
@@ -296,6 +324,9 @@ impl Slot {
                 let info = Arc::new(GroupInfo { info: *info, mechanisms });
                 let mut state = self.state.lock();
                 (state.info, state.last_info_timeout) = (Some(info.clone()), None);
+                // Another thread may have logged in while this answer was on its way.
+                state.info_expires =
+                    (state.info_invalidations == invalidations).then(|| requested + limits::TOKEN_INFO_REUSE);
                 Ok(info)
             }
             _ => Err(unexpected_answer()),
@@ -307,7 +338,8 @@ impl Slot {
         if let Some(client) = self.state.lock().client_id {
             return Ok(client);
         }
-        let born = self.request_group_info(Duration::MAX)?.info.applied;
+        let current = self.state.lock().current_info(Clock.now());
+        let born = current.map_or_else(|| self.request_group_info(Duration::MAX), Ok)?.info.applied;
         let mut nonce = [0; 8];
         getrandom::fill(&mut nonce)
             .map_err(|error| GroupCallError::Failed(ApiError::pkcs11(CKR_RANDOM_NO_RNG, error)))?;

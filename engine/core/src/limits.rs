@@ -268,6 +268,9 @@ pub const MEMBERS_LOST_PER_REQUEST: u8 = 2;
 /// How long C_GetTokenInfo waits for a member. Programs query every token, including those that they do not
 /// use.
 pub const TOKEN_INFO: Duration = Duration::from_secs(2);
+/// How long the module reuses that information, unless the application logs in or changes something. Programs ask for
+/// it several times while they start.
+pub const TOKEN_INFO_REUSE: Duration = Duration::from_millis(50);
 /// How far a member's wall clock may differ from the others' before `status` and `check` report it.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(30);
 /// Timeout of a new connection, including the TLS handshake.
@@ -342,7 +345,7 @@ pub const HOST_CONFIGS_MAX: usize = 128;
 pub const HOST_CLUSTERS_MAX: usize = 32;
 /// Servers in all clusters of a host configuration together, and also its servers without a cluster.
 pub const HOST_SERVERS_MAX: usize = 32;
-/// The shortest request timeout of a host configuration. A working member is silent for [`MEMBER_HEARTBEAT`].
+/// The shortest request timeout of a host configuration. A working member is silent for [`WORKING_INTERVAL`].
 pub const HOST_REQUEST_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The longest deadline of a host configuration.
 pub const HOST_DEADLINE_MAX: Duration = CALLER_WAITS_MAX;

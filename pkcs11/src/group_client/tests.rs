@@ -5,6 +5,7 @@ mod renewal; // renewal of old tickets
 #[path = "../../../engine/client/src/failover/tests/simulated_member.rs"]
 #[expect(dead_code, reason = "the tests of the failover use the rest")]
 mod simulated_member;
+mod start; // number of calls until a new process is logged in
 
 use super::*;
 use keyraft_client::balance::{Clusters, Ranking};

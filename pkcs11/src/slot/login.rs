@@ -136,7 +136,9 @@ impl Slot {
             }
         };
         let request = SlotRequest::Login { role: login.role, pin: login.pin.clone(), attempt: attempt_id };
-        match self.call(self.slot_call(request), CallClass::Slow)? {
+        let answer = self.call(self.slot_call(request), CallClass::Slow);
+        self.state.lock().invalidate_info();
+        match answer? {
             SlotAnswer::Ticket(ticket) => Ok(ticket),
             _ => Err(unexpected_answer()),
         }

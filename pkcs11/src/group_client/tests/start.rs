@@ -1,0 +1,67 @@
+//! Programs ask for the token's information several times before they log in. The module asks a member once.
+
+use super::*;
+use crate::config::Config;
+use crate::info;
+use crate::module::Module;
+use cryptoki_sys::{CKF_SERIAL_SESSION, CKF_SIGN, CKM_ECDSA, CKU_USER};
+use keyraft_client::clock::Clock;
+use keyraft_client::domain::{GroupId, LoginMethod, MechanismInfo};
+use keyraft_client::protocol::{PinState, SlotInfo};
+
+fn answer(request: SlotRequest) -> SlotAnswer {
+    let pin = PinState { set: true, tries: 0, tries_max: 3 };
+    match request {
+        SlotRequest::Info => SlotAnswer::Info(Box::new(SlotInfo {
+            group: GroupId(Default::default()),
+            label: "test".into(),
+            applied: LogIndex(1),
+            mechanisms: vec![MechanismInfo {
+                number: CKM_ECDSA,
+                min_key: 256,
+                max_key: 521,
+                flags: CKF_SIGN,
+            }],
+            fences: false,
+            login: LoginMethod::Pin,
+            user_pin: pin,
+            so_pin: pin,
+            member: None,
+        })),
+        SlotRequest::Login { .. } => SlotAnswer::Ticket(renewal::ticket(1)),
+        request => panic!("{request:?}"),
+    }
+}
+
+/// A module that has read the token's information, which does not expire during the test.
+fn started_module(members: &[SimulatedMember]) -> Module {
+    let module = Module::new(&Config { groups: vec![group(members)], ..Config::default() });
+    assert_eq!(module.slots(true), [0]);
+    info::token(&module, 0).expect("is answered");
+    module.slot(0).expect("exists").set_info_expiry(Clock.now() + Duration::from_secs(3600));
+    module
+}
+
+#[test]
+fn new_process_needs_one_call_for_information_and_one_to_log_in() {
+    let members = [SimulatedMember::new(Behaviour::Answers(answer))];
+    let module = started_module(&members);
+    info::slot(module.slot(0).expect("exists"));
+    info::token(&module, 0).expect("is known");
+    info::mechanism(&module, 0, CKM_ECDSA).expect("is known");
+    let session = module.open_session(0, CKF_SERIAL_SESSION).expect("opens");
+    assert_eq!(members[0].calls(), 1);
+    module.login(session, CKU_USER, Some(b"1234")).expect("logs in");
+    assert_eq!(members[0].calls(), 2);
+    info::token(&module, 0).expect("is answered");
+    assert_eq!(members[0].calls(), 3, "a login changes the state of the PIN");
+}
+
+#[test]
+fn expired_information_is_requested_again() {
+    let members = [SimulatedMember::new(Behaviour::Answers(answer))];
+    let module = started_module(&members);
+    module.slot(0).expect("exists").set_info_expiry(Clock.now());
+    info::token(&module, 0).expect("is answered");
+    assert_eq!(members[0].calls(), 2);
+}
