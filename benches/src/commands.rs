@@ -3,6 +3,7 @@
 //! experience.
 
 use crate::Options;
+use crate::goals::{Goal, Limit};
 use crate::load::median;
 use crate::members::{Group, TempDirectory, softhsm_conf, write_private};
 use crate::slot::own_module;
@@ -72,6 +73,9 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
             }
         }
     }
+    for (_, [softhsm, keyraft]) in COMMANDS.iter().zip(&times).filter(|((name, ..), _)| *name == "sign") {
+        record_goal(median(softhsm.clone()), median(keyraft.clone()));
+    }
     let rows: Vec<Vec<String>> = COMMANDS
         .iter()
         .zip(times)
@@ -80,6 +84,17 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let heading = format!("Complete commands of pkcs11-tool, median of {rounds}");
     table::print(&heading, &["command", "SoftHSM", "keyraft", "keyraft / SoftHSM"], &rows);
     Ok(())
+}
+
+fn record_goal(softhsm_ms: f64, keyraft_ms: f64) {
+    Goal {
+        what: "first signature of a new process (`pkcs11-tool --login --sign`)".into(),
+        measured: format!("{keyraft_ms:.1} ms"),
+        other_side: format!("SoftHSM: {softhsm_ms:.1} ms"),
+        goal: "at most 40 ms",
+        checks: vec![(keyraft_ms, Limit::AtMost(40.0))],
+    }
+    .record();
 }
 
 fn row(name: &str, softhsm: Vec<f64>, keyraft: Vec<f64>) -> Vec<String> {

@@ -108,8 +108,8 @@ fn run(options: &Options) -> Result<(), CommandError> {
         println!("{}", pkcs11::unwraps_per_second(&options.softhsm, count)?);
         return Ok(());
     }
-    if std::env::var_os(slot::MODULES).is_some() {
-        return slot::measure(options);
+    if let Some(rates_file) = std::env::var_os(slot::MODULES) {
+        return slot::measure(options, rates_file.as_ref());
     }
     if let Ok(task) = std::env::var(shares::TASK) {
         return shares::measure(&task);

@@ -43,6 +43,9 @@ pub struct Measurement {
     seconds: Vec<Second>,
     /// The longest time between two successful operations of a thread, milliseconds.
     pub pause_ms: f64,
+    /// The module's debug messages: one whenever a member has a new problem.
+    #[serde(skip)]
+    pub messages: Vec<String>,
 }
 
 impl Measurement {
@@ -178,17 +181,20 @@ pub async fn run_measurement(
     let text = serde_json::to_string(task).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))?;
     let mut command = tokio::process::Command::new(program);
     command.env(TASK, text).env("KEYRAFT_CONFIG", &config).kill_on_drop(true).stdin(Stdio::null());
+    command.env("KEYRAFT_DEBUG", "1");
     let running = async { command.output().await.map_err(|e| CommandError::io("measuring shares", &e)) };
     let (output, ()) = futures::future::try_join(running, concurrent()).await?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(CommandError::new(
             Exit::Unexpected,
             format!("measuring shares failed: {}", stderr.trim_end()),
             "",
         ));
     }
-    serde_json::from_slice(&output.stdout).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))
+    let measurement =
+        serde_json::from_slice(&output.stdout).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))?;
+    Ok(Measurement { messages: stderr.lines().map(String::from).collect(), ..measurement })
 }
 
 /// The measuring process.
@@ -242,7 +248,7 @@ fn sign(task: &Task) -> Result<Measurement, cryptoki::error::Error> {
         Second { rate: round.rate(), p99_ms: round.quantile(0.99).as_secs_f64() * 1000.0 }
     };
     let seconds = latencies.into_iter().map(second).collect();
-    Ok(Measurement { seconds, pause_ms: pause.as_secs_f64() * 1000.0 })
+    Ok(Measurement { seconds, pause_ms: pause.as_secs_f64() * 1000.0, messages: Vec::new() })
 }
 
 /// For each signature, the second in which it was created, and its duration.

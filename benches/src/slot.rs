@@ -1,6 +1,7 @@
 //! The PKCS#11 module compared with SoftHSM in the application's process, and with SoftHSM through p11-kit
 //! remoting. All of them use the same token and the same client library in one run, in alternating rounds.
 
+use crate::goals::{Goal, Limit};
 use crate::members::{Group, Process, TempDirectory, check_time_limit, write_private};
 use crate::table::{self, print_progress};
 use crate::{Options, load};
@@ -24,7 +25,7 @@ const KEY_COUNT: usize = 1_000;
 /// The user's PIN of the token and of the group.
 const PIN: &str = "1234";
 
-/// The environment variable with the addresses of the alternatives, for the measuring process.
+/// The environment variable of the measuring process. It names the file for the rates of HMAC with one thread.
 pub const MODULES: &str = "KEYRAFT_BENCH_MODULES";
 
 /// Starts a group with one member, and p11-kit for the same token. A separate process measures.
@@ -40,7 +41,8 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let (_server, address) = p11_kit(&options.softhsm, &conf, dir.path())?;
     let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
     let mut command = tokio::process::Command::new(program);
-    command.env(MODULES, "1").env("SOFTHSM2_CONF", conf).env("KEYRAFT_CONFIG", config);
+    let rates_file = dir.path().join("hmac-rates.json");
+    command.env(MODULES, &rates_file).env("SOFTHSM2_CONF", conf).env("KEYRAFT_CONFIG", config);
     command.env("P11_KIT_SERVER_ADDRESS", address).kill_on_drop(true).stdin(Stdio::null());
     command.arg("--softhsm").arg(&options.softhsm);
     if options.quick {
@@ -55,6 +57,21 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
         ));
     }
     drop(group);
+    record_goal(&rates_file)
+}
+
+fn record_goal(rates_file: &Path) -> Result<(), CommandError> {
+    let rates = std::fs::read(rates_file).map_err(|e| CommandError::io("reading the rates of HMAC", &e))?;
+    let [softhsm, _, keyraft]: [f64; 3] =
+        serde_json::from_slice(&rates).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))?;
+    Goal {
+        what: "HMAC-SHA256 through the module, one thread".into(),
+        measured: format!("{} /s: {:.2}", table::rate(keyraft), keyraft / softhsm),
+        other_side: format!("SoftHSM in process: {} /s", table::rate(softhsm)),
+        goal: "at least 0.8 of SoftHSM",
+        checks: vec![(keyraft / softhsm, Limit::AtLeast(0.8))],
+    }
+    .record();
     Ok(())
 }
 
@@ -123,11 +140,13 @@ impl BenchOperation {
 }
 
 /// The measuring process.
-pub fn measure(options: &Options) -> Result<(), CommandError> {
-    compare_modules(options).map_err(|e| CommandError::new(Exit::Token, e, ""))
+pub fn measure(options: &Options, rates_file: &Path) -> Result<(), CommandError> {
+    let rates = compare_modules(options).map_err(|e| CommandError::new(Exit::Token, e, ""))?;
+    write_private(rates_file, &serde_json::json!(rates).to_string())
 }
 
-fn compare_modules(options: &Options) -> Result<(), cryptoki::error::Error> {
+/// Prints the tables. Returns the rate of each module for HMAC with one thread.
+fn compare_modules(options: &Options) -> Result<Vec<f64>, cryptoki::error::Error> {
     let own_module_path = own_module();
     let client = PathBuf::from("/usr/lib/x86_64-linux-gnu/pkcs11/p11-kit-client.so");
     print_progress(format!("the module: creating {KEY_COUNT} keys and more"));
@@ -137,6 +156,7 @@ fn compare_modules(options: &Options) -> Result<(), cryptoki::error::Error> {
     create_extra_keys(&keyraft)?;
     let modules = [direct, remote, keyraft];
     let (rounds, length) = if options.quick { (1, 200) } else { (3, 1_000) };
+    let mut hmac_rates = Vec::new();
     for threads in [1, 8] {
         let mut rows = Vec::new();
         for (operation, name) in BenchOperation::ALL {
@@ -151,6 +171,10 @@ fn compare_modules(options: &Options) -> Result<(), cryptoki::error::Error> {
                     runs.push(round(module, operation, threads, Duration::from_millis(length))?);
                 }
             }
+            if operation == BenchOperation::Hmac && threads == 1 {
+                let rates = results.iter().map(|runs| runs.iter().map(load::Round::rate).collect());
+                hmac_rates = rates.map(load::median).collect();
+            }
             rows.push(row(name, &mut results));
         }
         let names: Vec<&str> = modules.iter().map(|module| module.name).collect();
@@ -160,7 +184,7 @@ fn compare_modules(options: &Options) -> Result<(), cryptoki::error::Error> {
         let heading = format!("Through a PKCS#11 module, {threads} threads: calls per second (p50, p99)");
         table::print(&heading, &columns, &rows);
     }
-    Ok(())
+    Ok(hmac_rates)
 }
 
 fn row(name: &str, results: &mut [Vec<load::Round>]) -> Vec<String> {
