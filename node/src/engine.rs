@@ -29,7 +29,7 @@ use keyraft_engine::raft::{ConsensusError, Timings};
 use keyraft_engine::transport::Client;
 use keyraft_engine::{member, virtual_slot};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, SecretBytes};
-use keyraft_storage::{SledLog, Storage, StorageError};
+use keyraft_storage::{RaftLog, Storage, StorageError};
 use keyraft_token as token;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
 use std::path::{Path, PathBuf};
@@ -108,7 +108,7 @@ impl MemberClient for SocketClient {
 }
 
 /// A group that has lost all of its tokens, as stored by one of its members.
-pub type GroupRestore = Restore<SledLog>;
+pub type GroupRestore = Restore<RaftLog>;
 
 /// A member that was created or restored.
 pub struct CreatedMember {
@@ -248,14 +248,14 @@ pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
 }
 
 /// The store of a member that is not running, as the survivor of a lost majority.
-pub async fn examine_survivor(config: &Config) -> Result<RecoveryPlan<SledLog>, CommandError> {
+pub async fn examine_survivor(config: &Config) -> Result<RecoveryPlan<RaftLog>, CommandError> {
     let storage = open_member_storage(config).await?;
     RecoveryPlan::examine(&member_config(config)?, storage.log, storage.store).await.map_err(start_error)
 }
 
 /// Starts a new cluster epoch with the survivor.
 pub async fn force_new_cluster(
-    survivor: RecoveryPlan<SledLog>,
+    survivor: RecoveryPlan<RaftLog>,
     config: &Config,
 ) -> Result<RecoveryCheck, CommandError> {
     survivor.force_new_cluster(&member_config(config)?).await.map_err(start_error)

@@ -7,14 +7,16 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
-/// The data directory, locked by this process.
+/// The data directory, locked by this process. After a failed read or write, no call of its storage succeeds.
 pub struct DataDir {
     path: PathBuf,
     dir: File,
     disk_full: Arc<AtomicBool>,
+    /// The first failure.
+    poison: OnceLock<String>,
     _lock: File,
 }
 
@@ -49,7 +51,7 @@ impl DataDir {
             directory"))?;
         let path = path.canonicalize().map_err(io("find the directory"))?;
         let dir = File::open(&path).map_err(io("open the directory"))?;
-        let dir = Self { _lock: lock(&path)?, path, dir, disk_full: Arc::default() };
+        let dir = Self { _lock: lock(&path)?, path, dir, disk_full: Arc::default(), poison: OnceLock::new() };
         dir.prepare_free_space()?;
         Ok(dir)
     }
@@ -58,14 +60,43 @@ impl DataDir {
         &self.path
     }
 
+    /// The error for data that differ from what was acknowledged.
+    pub fn damaged(&self, what: impl Into<String>) -> StorageError {
+        StorageError::damaged(&self.path, what)
+    }
+
+    /// Returns an error if an earlier call has failed.
+    pub fn check(&self) -> Result<(), StorageError> {
+        let poisoned =
+            |reason: &String| StorageError::Poisoned { dir: self.path.clone(), reason: reason.clone() };
+        self.poison.get().map(poisoned).map_or(Ok(()), Err)
+    }
+
+    /// Accesses the disk, unless an earlier call has failed. A failure is logged, and fails all further calls.
+    pub fn guard<T>(&self, action: &str, access: impl FnOnce() -> io::Result<T>) -> Result<T, StorageError> {
+        self.check()?;
+        access().map_err(|error| {
+            self.note_failure(error.kind());
+            let reason = format!("{action}: {error}");
+            tracing::error!(
+                code = Event::StoreStopped.code(), dir = %self.path.display(), why = reason,
+                "the store stops"
+            );
+            StorageError::Poisoned {
+                dir: self.path.clone(),
+                reason: self.poison.get_or_init(|| reason).clone(),
+            }
+        })
+    }
+
     /// Makes the entries of the directory durable, and its own entry in its parent.
     pub fn sync(&self) -> io::Result<()> {
         self.dir.sync_all()?;
         self.path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
     }
 
-    /// An error unless there is space for `bytes` in addition to [`FREE_SPACE_MIN_BYTES`]. sled can be damaged by a
-    /// full disk, so writes are refused before that.
+    /// An error unless there is space for `bytes` in addition to [`FREE_SPACE_MIN_BYTES`]. A write that fails
+    /// halfway stops the store, so writes are refused before that.
     pub fn check_free_space(&self, bytes: usize) -> Result<(), StorageError> {
         let free = self.free_space().map_err(StorageError::io(&self.path, "read the free space"))?;
         let needed = FREE_SPACE_MIN_BYTES + bytes as u64;
@@ -82,8 +113,8 @@ impl DataDir {
 
     /// Records that a write failed because the disk is full, although [`DataDir::check_free_space`] had found enough
     /// space. Quotas and file systems without free inodes are only detected by the error.
-    pub fn note_failure(&self, error_kind: Option<io::ErrorKind>) {
-        if error_kind.is_some_and(is_disk_full) || check_minimum_space(&self.path).is_err() {
+    fn note_failure(&self, error_kind: io::ErrorKind) {
+        if is_disk_full(error_kind) || check_minimum_space(&self.path).is_err() {
             self.disk_full.store(true, Ordering::Relaxed);
         }
     }
@@ -222,7 +253,7 @@ mod tests {
         let dir = DataDir::open(temporary.path()).expect("opens");
         let is_noted = |errno: rustix::io::Errno| {
             dir.disk_full.store(false, Ordering::Relaxed);
-            dir.note_failure(Some(io::Error::from(errno).kind()));
+            dir.note_failure(io::Error::from(errno).kind());
             dir.disk_full.load(Ordering::Relaxed)
         };
         assert!(is_noted(rustix::io::Errno::DQUOT) && is_noted(rustix::io::Errno::NOSPC));

@@ -1,4 +1,4 @@
-use crate::table::FRAME_VERSION;
+use crate::record::FORMAT_VERSION;
 use keyraft_state::store::is_disk_full;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub enum StorageError {
         what: String,
     },
     /// The data was written by another version of keyraft.
-    #[error("the store in {} has format {found}, and this keyraft reads {FRAME_VERSION}: start the keyraft that wrote it; no record was changed", dir.display())]
+    #[error("the store in {} has format {found}, and this keyraft reads {FORMAT_VERSION}: start the keyraft that wrote it; no record was changed", dir.display())]
     Version {
         /// The data directory.
         dir: PathBuf,

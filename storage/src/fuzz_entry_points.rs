@@ -2,52 +2,34 @@
 //! of the file, and again as the body after a valid checksum, because random bytes never have one. Returns
 //! whether the body was accepted.
 
-use crate::limits::VALUE_MAX_BYTES;
-use crate::table::{Committed, Contents, Log, Table, Votes, framed, parse_key, value};
-use crate::{checkpoint, watermarks};
+use crate::log_files::StoredEntry;
+use crate::{checkpoint, envelope_files, record, vote_store, watermarks};
 use keyraft_state::domain::ContentKey;
 
-/// A log entry.
+/// A log entry, after the committed log id.
 pub fn entry(index: u64, bytes: &[u8]) -> bool {
-    is_accepted::<Log>(index, bytes)
+    is_accepted(bytes, |record| StoredEntry::parse(record, index).is_ok())
 }
 
-/// The vote, or the committed log id.
+/// The vote.
 pub fn vote(bytes: &[u8]) -> bool {
-    is_accepted::<Votes>((), bytes) | is_accepted::<Committed>((), bytes)
+    is_accepted(bytes, |record| vote_store::decode(record).is_ok())
 }
 
-/// An envelope.
+/// An envelope, with and without its key.
 pub fn content(key: ContentKey, bytes: &[u8]) -> bool {
-    is_accepted::<Contents>(key, bytes)
-}
-
-fn is_accepted<S: Table>(key: S::Key, bytes: &[u8]) -> bool {
-    let decodes = |framed: &[u8]| {
-        let parts: Vec<(u16, &[u8])> = (0..).zip(framed.chunks(VALUE_MAX_BYTES)).collect();
-        value::<S>(key, &parts).is_ok()
-    };
-    decodes(bytes);
-    framed::<S>(key, bytes).is_ok_and(|framed| decodes(&framed))
-}
-
-/// A key in sled.
-pub fn key(bytes: &[u8]) -> bool {
-    parse_key::<Log>(bytes).is_some()
-        | parse_key::<Contents>(bytes).is_some()
-        | parse_key::<Votes>(bytes).is_some()
+    let decodes = |record: &[u8]| envelope_files::decode(record, key).is_ok();
+    is_accepted(bytes, decodes) | is_accepted(&[&envelope_files::encode_key(key), bytes].concat(), decodes)
 }
 
 /// A slot of the file `marks`.
 pub fn marks(bytes: &[u8]) -> bool {
-    let decodes = |bytes: &[u8]| {
-        let mut slot = [0; watermarks::SLOT_BYTES];
-        let length = bytes.len().min(slot.len());
-        slot[..length].copy_from_slice(&bytes[..length]);
-        watermarks::decode_slot(&slot).is_some()
-    };
+    is_accepted(bytes, |slot| watermarks::decode_slot(slot).is_some())
+}
+
+fn is_accepted(bytes: &[u8], decodes: impl Fn(&[u8]) -> bool) -> bool {
     decodes(bytes);
-    watermarks::framed(bytes).is_ok_and(|framed| decodes(&framed))
+    record::with_header(bytes).is_some_and(|record| decodes(&record))
 }
 
 /// The file `checkpoint`.

@@ -1,35 +1,35 @@
 //! Stores a member's log, vote, envelopes and checkpoint.
 //!
-//! The log is in sled, which by itself does not survive a power cut on Linux. So this crate adds an fdatasync
-//! after each of sled's writes, and stores two small files itself: the watermarks and the checkpoint. See
+//! The data directory contains `log/` and `envelopes/` (files that records are appended to), `store/` (sled, with
+//! the vote), `marks` (up to where all this was acknowledged), `snapshots/checkpoint` (the replicated state),
+//! `reserve` (space that is released if the member has to start on a nearly full disk), and `storage.lock`. See
 //! docs/decisions/0002-sled.md.
-//!
-//! The data directory contains `store/` (sled), `marks` (up to where the log was acknowledged),
-//! `snapshots/checkpoint` (the replicated state), `reserve` (space that is released if the member has to
-//! start on a nearly full disk), and `storage.lock`.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod checkpoint; // the replicated state in one file
-mod data_dir; // the data directory: lock, free space
+mod data_dir; // the data directory: lock, free space, failures
 mod durable; // an fdatasync after each write of sled
+mod envelope_files; // the envelopes on disk
 mod error; // errors, and what to do
+mod file_store; // envelopes and checkpoints
 #[cfg(feature = "test-hooks")]
 pub mod fuzz_entry_points; // decoders, for fuzz targets only
 pub mod limits; // limits of this crate
 mod log; // openraft's log storage
+mod log_files; // the log on disk
 mod log_tail; // the latest log entries in memory
 mod log_writer; // the thread that writes the log
+mod record; // the format of records
 mod recover; // recovery after a restart
-mod sled_db; // access to sled
-mod sled_store; // envelopes and checkpoints
-mod table; // typed tables
+mod segment_dir; // a directory of numbered files
+mod vote_store; // the vote in sled
 mod watermarks; // up to where the log was acknowledged
 
 pub use error::StorageError;
-pub use log::SledLog;
-pub use sled_store::SledStore;
+pub use file_store::FileStore;
+pub use log::RaftLog;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,9 +38,9 @@ use std::sync::atomic::AtomicBool;
 /// The stored data of a member, except its identity and its token.
 pub struct Storage {
     /// The log and the vote.
-    pub log: SledLog,
+    pub log: RaftLog,
     /// Envelopes and the checkpoint.
-    pub store: Arc<SledStore>,
+    pub store: Arc<FileStore>,
     /// Becomes true when a write is refused for the first time because the disk is full.
     pub disk_full: Arc<AtomicBool>,
 }

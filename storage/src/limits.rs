@@ -2,22 +2,28 @@
 
 use std::time::Duration;
 
-/// Length of a value in sled. sled stores longer values (from about 128 KiB) in files that it never syncs.
-pub const VALUE_MAX_BYTES: usize = 4096;
-/// Length of a record (a log entry or an envelope), which is split into values.
+/// Length of a record (a log entry or an envelope).
 pub const RECORD_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Log entries that wait to be written.
 pub const QUEUE_MAX_BYTES: usize = 8 * 1024 * 1024;
 /// Log entries that are written with one sync.
 pub const BATCH_MAX_BYTES: usize = 1024 * 1024;
 /// Latest log entries that are kept in memory for replication.
-pub const TAIL_MAX_BYTES: usize = 4 * 1024 * 1024;
+pub const TAIL_MAX_BYTES: usize = 1024 * 1024;
 /// Log entries that one read returns at most, if it may return a part of the range.
 pub const READ_MAX_BYTES: usize = 1024 * 1024;
-/// Purged values that are removed between two writes.
-pub const PURGE_SLICE_VALUES: usize = 256;
+/// Size after which the log continues in a new file. A purge frees whole files.
+pub const LOG_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
+/// The last file of the log grows in steps of this size.
+pub const LOG_GROWTH_BYTES: u64 = 256 * 1024;
+/// Size after which envelopes are written to a new file.
+pub const ENVELOPE_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
+/// Envelopes that wait in memory to be written together. Until the next checkpoint, the log has them too.
+pub const ENVELOPE_BUFFER_BYTES: usize = 512 * 1024;
+/// Keys that are read from the index of envelopes under one lock.
+pub const INDEX_SLICE_KEYS: usize = 1024;
 /// sled's page cache.
-pub const CACHE_BYTES: u64 = 16 * 1024 * 1024;
+pub const CACHE_BYTES: u64 = 1024 * 1024;
 /// Disk space that must remain free. Writes are refused below this.
 pub const FREE_SPACE_MIN_BYTES: u64 = 16 * 1024 * 1024;
 /// Disk space that is needed to open the store, including the reserve file. More than [`FREE_SPACE_MIN_BYTES`], so

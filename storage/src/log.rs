@@ -1,9 +1,10 @@
-use crate::error::StorageError;
+//! openraft's log storage.
+
+use crate::data_dir::DataDir;
 use crate::limits::{QUEUE_MAX_BYTES, READ_MAX_BYTES};
+use crate::log_files::{EncodedEntries, LogFiles};
 use crate::log_tail::LogTail;
 use crate::log_writer::{LogWriter, Operation};
-use crate::sled_db::SledDb;
-use crate::table::{Log, record};
 use futures::channel::oneshot;
 use futures::stream::{self, Stream};
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
@@ -12,29 +13,25 @@ use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, ControlFlow, RangeBounds};
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 /// openraft's log and vote on disk. Clones share the log. Only one of them may write.
 #[derive(Clone)]
-pub struct SledLog(Arc<SharedStorage>);
+pub struct RaftLog(Arc<SharedStorage>);
 
 /// The common part of the log and the envelope store.
 pub(crate) struct SharedStorage {
-    // Dropped first, because the writer uses sled.
     pub(crate) writer: LogWriter,
-    pub(crate) db: Arc<SledDb>,
-    tail: Arc<Mutex<LogTail>>,
+    pub(crate) data_dir: Arc<DataDir>,
+    pub(crate) files: Arc<LogFiles>,
+    pub(crate) tail: Arc<Mutex<LogTail>>,
 }
 
 impl SharedStorage {
-    pub(crate) fn new(writer: LogWriter, db: Arc<SledDb>, tail: Arc<Mutex<LogTail>>) -> Self {
-        Self { writer, db, tail }
-    }
-
     /// Queues an operation, and waits until it is durable.
     async fn execute(&self, operation: Operation) -> io::Result<()> {
-        self.db.check()?;
+        self.data_dir.check()?;
         let (tx, rx) = oneshot::channel();
         let permit = self.writer.reserve_queue_space(0).await;
         self.writer.queue(
@@ -50,7 +47,7 @@ impl SharedStorage {
     }
 }
 
-impl SledLog {
+impl RaftLog {
     pub(crate) fn new(shared: Arc<SharedStorage>) -> Self {
         Self(shared)
     }
@@ -58,7 +55,7 @@ impl SledLog {
     /// The entries from `start` to `end` (exclusive), as far as they exist. Fewer if `budget` bytes are
     /// exceeded, but at least one.
     fn read(&self, start: u64, end: u64, budget: usize) -> io::Result<Vec<Entry>> {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         loop {
             if let Some(entries) = self.read_once(start, end, budget)? {
                 return Ok(entries);
@@ -76,7 +73,7 @@ impl SledLog {
         let mut remaining_bytes = budget;
         loop {
             let next = start + entries.len() as u64;
-            let last = {
+            let disk_end = {
                 let tail = self.0.tail.lock();
                 if tail.truncations != truncations || (tail.first > start && start < end) {
                     return Ok(None);
@@ -91,54 +88,26 @@ impl SledLog {
                     }
                     return Ok(Some(entries));
                 }
-                tail.recent_start().min(end) - 1
+                tail.recent_start().min(end)
             };
-            match self.read_disk(next..=last, &mut remaining_bytes, &mut entries)? {
-                ReadEnd::Complete => {}
-                ReadEnd::OverBudget => return Ok(Some(entries)),
-                ReadEnd::Missing(what) => {
-                    let tail = self.0.tail.lock();
-                    if tail.truncations == truncations && tail.first <= start {
-                        let index = start + entries.len() as u64;
-                        return Err(self.0.db.damaged(format!("log entry {index}: {what}")).into());
-                    }
-                    return Ok(None);
+            let read = || self.0.files.read(next..disk_end, remaining_bytes);
+            let found = self.0.data_dir.guard("read the log", read)?;
+            let tail = self.0.tail.lock();
+            if tail.truncations != truncations || tail.first > start {
+                return Ok(None);
+            }
+            drop(tail);
+            for stored in
+                found.map_err(|what| self.0.data_dir.damaged(format!("log entry {next}: {what}")))?
+            {
+                if !entries.is_empty() && stored.bytes > remaining_bytes {
+                    return Ok(Some(entries));
                 }
+                remaining_bytes = remaining_bytes.saturating_sub(stored.bytes);
+                entries.push(stored.entry);
             }
         }
     }
-
-    /// Reads entries that are not in memory any more.
-    fn read_disk(
-        &self,
-        range: std::ops::RangeInclusive<u64>,
-        remaining_bytes: &mut usize,
-        entries: &mut Vec<Entry>,
-    ) -> io::Result<ReadEnd> {
-        let mut next = *range.start();
-        let last = *range.end();
-        let mut end = None;
-        self.0.db.scan::<Log>(range, |found| {
-            match found.value {
-                _ if !entries.is_empty() && found.bytes > *remaining_bytes => end = Some(ReadEnd::OverBudget),
-                Ok(entry) if found.key == next && entry.log_id.index == next => entries.push(entry),
-                Ok(_) => end = Some(ReadEnd::Missing("it is missing".into())),
-                Err(what) => end = Some(ReadEnd::Missing(what)),
-            }
-            *remaining_bytes = remaining_bytes.saturating_sub(found.bytes);
-            next += 1;
-            if end.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        let missing = next <= last;
-        Ok(end.unwrap_or(if missing { ReadEnd::Missing("it is missing".into()) } else { ReadEnd::Complete }))
-    }
-}
-
-/// The result of a read from disk.
-enum ReadEnd {
-    Complete,
-    OverBudget,
-    Missing(String),
 }
 
 fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -155,7 +124,7 @@ fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (start, end)
 }
 
-impl RaftLogReader<TypeConfig> for SledLog {
+impl RaftLogReader<TypeConfig> for RaftLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -192,16 +161,16 @@ impl RaftLogReader<TypeConfig> for SledLog {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         Ok(self.0.tail.lock().vote)
     }
 }
 
-impl RaftLogStorage<TypeConfig> for SledLog {
+impl RaftLogStorage<TypeConfig> for RaftLog {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         let tail = self.0.tail.lock();
         Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last })
     }
@@ -211,22 +180,22 @@ impl RaftLogStorage<TypeConfig> for SledLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.0.db.dir().check_free_space(0)?;
+        self.0.data_dir.check_free_space(0)?;
         self.0.execute(Operation::Vote(*vote)).await?;
         self.0.tail.lock().vote = Some(*vote);
         Ok(())
     }
 
-    /// Written together with the next sync. After a power cut the value may be older, so that some entries
+    /// Written together with the next entry. After a power cut the value may be older, so that some entries
     /// are applied again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         self.0.tail.lock().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         Ok(self.0.tail.lock().committed)
     }
 
@@ -235,28 +204,28 @@ impl RaftLogStorage<TypeConfig> for SledLog {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let encode = |entry: &Entry| record::<Log>(entry.log_id.index, entry).map_err(StorageError::TooLong);
-        let records = entries.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
-        let bytes: usize = records.iter().map(|r| r.bytes).sum();
-        self.0.db.dir().check_free_space(bytes + self.0.writer.queued_bytes().min(QUEUE_MAX_BYTES))?;
+        let committed = self.0.tail.lock().committed;
+        let encoded = EncodedEntries::new(&entries, committed)?;
+        let bytes = encoded.total_bytes();
+        self.0.data_dir.check_free_space(bytes + self.0.writer.queued_bytes().min(QUEUE_MAX_BYTES))?;
         let permit = self.0.writer.reserve_queue_space(bytes).await;
         let (log_first, end) = {
             let mut tail = self.0.tail.lock();
             check_contiguous(tail.next_index(), &entries)?;
-            for (entry, record) in entries.into_iter().zip(&records) {
-                tail.push(entry, record.bytes);
+            for (entry, length) in entries.into_iter().zip(encoded.lengths()) {
+                tail.push(entry, *length);
             }
             (tail.first, tail.end())
         };
         let done = Box::new(move |result| callback.io_completed(result));
-        self.0.writer.queue(Operation::Append { records, log_first, end }, bytes, permit, done);
+        self.0.writer.queue(Operation::Append { entries: encoded, log_first, end }, bytes, permit, done);
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         // The entries are removed from memory first, so that nobody reads them. No append can happen in
         // between, because there is only one writer.
         let end = {
@@ -268,7 +237,7 @@ impl RaftLogStorage<TypeConfig> for SledLog {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.0.db.check()?;
+        self.0.data_dir.check()?;
         if !self.0.tail.lock().purge(log_id) {
             return Ok(());
         }

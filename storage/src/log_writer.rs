@@ -1,8 +1,11 @@
+//! The thread that writes the log and the vote. Appends that wait at the same time share one sync.
+
+use crate::data_dir::DataDir;
 use crate::error::StorageError;
-use crate::limits::{BATCH_MAX_BYTES, PURGE_SLICE_VALUES, QUEUE_MAX_BYTES};
+use crate::limits::{BATCH_MAX_BYTES, QUEUE_MAX_BYTES};
+use crate::log_files::{EncodedEntries, LogAppender};
 use crate::log_tail::LogTail;
-use crate::sled_db::SledDb;
-use crate::table::{Committed, Log, Record, Votes, record};
+use crate::vote_store::VoteStore;
 use crate::watermarks::{Watermarks, WatermarksFile};
 use keyraft_state::events::Event;
 use keyraft_state::mutant;
@@ -11,7 +14,7 @@ use keyraft_state::raft::{LogId, Vote};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -21,22 +24,22 @@ pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 /// An operation of the writer.
 pub enum Operation {
     /// Appends entries. `log_first` is the first index of the log.
-    Append { records: Vec<Record>, log_first: u64, end: u64 },
+    Append { entries: EncodedEntries, log_first: u64, end: u64 },
     /// Writes the vote.
     Vote(Vote),
     /// Removes all entries from `end`.
     Truncate { end: u64 },
     /// Removes all entries up to this one.
     Purge { upto: LogId },
-    /// Makes all earlier writes durable.
-    Sync,
+    /// Records up to which position the envelopes are synced.
+    EnvelopesSynced { end: u64 },
 }
 
 impl Operation {
-    /// Several appends and syncs can share one sync. All other operations are executed separately, because a
+    /// Several appends can share one sync. All other operations are executed separately, because a
     /// power cut must never keep a later write and lose an earlier one of another kind.
     fn needs_own_sync(&self) -> bool {
-        !matches!(self, Self::Append { .. } | Self::Sync)
+        !matches!(self, Self::Append { .. })
     }
 }
 
@@ -60,14 +63,8 @@ const PERMITS: usize = QUEUE_MAX_BYTES / PERMIT_BYTES;
 
 impl LogWriter {
     /// Starts the thread.
-    pub fn start(
-        disk: Arc<SledDb>,
-        tail: Arc<Mutex<LogTail>>,
-        marks_file: WatermarksFile,
-        marks: Watermarks,
-    ) -> io::Result<Self> {
+    pub fn start(worker: Worker) -> io::Result<Self> {
         let (jobs, queue) = channel();
-        let worker = Worker { db: disk, tail, marks_file, marks, purging: None, committed: None };
         let thread =
             std::thread::Builder::new().name("log-writer".into()).spawn(move || worker.run(&queue))?;
         Ok(Self { jobs: Some(jobs), queue_permits: Arc::new(Semaphore::new(PERMITS)), thread: Some(thread) })
@@ -115,21 +112,20 @@ impl Drop for LogWriter {
     }
 }
 
-struct Worker {
-    db: Arc<SledDb>,
-    tail: Arc<Mutex<LogTail>>,
-    marks_file: WatermarksFile,
-    marks: Watermarks,
-    /// Purged entries that are still on disk: from the start of the range to its last index.
-    purging: Option<std::ops::RangeInclusive<u64>>,
-    /// The last stored committed log id.
-    committed: Option<LogId>,
+/// What the thread owns.
+pub struct Worker {
+    pub appender: LogAppender,
+    pub votes: VoteStore,
+    pub tail: Arc<Mutex<LogTail>>,
+    pub marks_file: WatermarksFile,
+    pub marks: Watermarks,
+    pub data_dir: Arc<DataDir>,
 }
 
 impl Worker {
     fn run(mut self, queue: &Receiver<QueuedOperation>) {
         let mut next_job = None;
-        while let Some(first) = next_job.take().or_else(|| self.next(queue)) {
+        while let Some(first) = next_job.take().or_else(|| queue.recv().ok()) {
             let mut bytes = first.bytes;
             let mut accepts_more = !first.operation.needs_own_sync();
             let mut batch = vec![first];
@@ -148,25 +144,11 @@ impl Worker {
             self.execute(batch);
         }
         // These are only written during a normal shutdown, and nothing depends on them.
-        if self.store_committed().and_then(|()| self.db.sync()).is_ok()
+        self.marks.committed = self.tail.lock().committed;
+        if self.data_dir.check().is_ok()
             && let Err(error) = self.marks_file.write_durable(&self.marks)
         {
             tracing::warn!(code = Event::MarksNotWritten.code(), %error, "the marks could not be written on closing");
-        }
-    }
-
-    /// The next operation. While the queue is empty, purged entries are removed in small steps.
-    fn next(&mut self, queue: &Receiver<QueuedOperation>) -> Option<QueuedOperation> {
-        loop {
-            let Some(range) = self.purging.clone() else { return queue.recv().ok() };
-            if !self.db.remove_batch::<Log>(range, PURGE_SLICE_VALUES).unwrap_or(false) {
-                self.purging = None;
-            }
-            match queue.try_recv() {
-                Ok(job) => return Some(job),
-                Err(TryRecvError::Empty) => {}
-                Err(TryRecvError::Disconnected) => return None,
-            }
         }
     }
 
@@ -190,70 +172,54 @@ impl Worker {
 
     fn write(&mut self, operation: Operation, durable_end: &mut Option<u64>) -> Result<(), StorageError> {
         match operation {
-            Operation::Append { records, log_first, end } => {
+            Operation::Append { entries, log_first, end } => {
                 if self.marks.first != log_first {
                     let first = Watermarks { first: log_first, end: log_first, ..self.marks.clone() };
                     self.write_watermarks(first)?;
                 }
                 *durable_end = Some(end);
-                self.db.write(records)
+                self.data_dir.guard("write the log", || self.appender.append(entries))
             }
             Operation::Vote(_) if mutant::is_on(Mutant::ForgetTheVote) => Ok(()),
             Operation::Vote(vote) => {
-                self.marks.vote = Some(vote); // stored in the watermarks after the sync
-                self.db.write([encoded::<Votes>((), &vote)?])
+                self.votes.save(&vote)?;
+                self.marks.vote = Some(vote);
+                Ok(())
             }
             Operation::Truncate { end } => {
                 self.write_watermarks(Watermarks { end: self.marks.end.min(end), ..self.marks.clone() })?;
-                self.db.remove_backwards::<Log>(end..=u64::MAX)?;
-                *durable_end = Some(end);
-                Ok(())
+                self.data_dir.guard("truncate the log", || self.appender.truncate(end))
             }
             Operation::Purge { upto } => {
                 let first = self.marks.first.max(upto.index + 1);
                 let end = self.marks.end.max(first);
-                let start = self.purging.as_ref().map_or(self.marks.first, |range| *range.start());
                 let purged = (!mutant::is_on(Mutant::ForgetLastPurged)).then_some(upto);
                 self.write_watermarks(Watermarks { purged, first, end, ..self.marks.clone() })?;
-                self.purging = Some(start..=upto.index);
-                Ok(())
+                self.data_dir.guard("purge the log", || self.appender.purge(first))
             }
-            Operation::Sync => Ok(()),
+            Operation::EnvelopesSynced { end } => {
+                let envelopes_end = self.marks.envelopes_end.max(end);
+                self.write_watermarks(Watermarks { envelopes_end, ..self.marks.clone() })
+            }
         }
     }
 
-    /// Syncs, then updates the watermarks and the state in memory.
+    /// Syncs the appended entries, then updates the watermarks and the state in memory.
     fn finish(&mut self, durable_end: Option<u64>) -> Result<(), StorageError> {
-        self.store_committed()?;
-        if !mutant::is_on(Mutant::AcknowledgeBeforeFsync) {
-            self.db.sync()?;
-        }
         if let Some(end) = durable_end {
+            if !mutant::is_on(Mutant::AcknowledgeBeforeFsync) {
+                self.data_dir.guard("sync the log", || self.appender.sync())?;
+            }
             self.marks.end = end;
             self.tail.lock().mark_durable(end);
         }
-        self.marks_file.write_unsynced(&self.marks).map_err(|e| self.db.poison_io("write marks", &e))
+        self.marks.committed = self.tail.lock().committed;
+        self.data_dir.guard("write marks", || self.marks_file.write_unsynced(&self.marks))
     }
 
     fn write_watermarks(&mut self, marks: Watermarks) -> Result<(), StorageError> {
-        self.db.check()?;
-        self.marks_file.write_durable(&marks).map_err(|e| self.db.poison_io("write marks", &e))?;
+        self.data_dir.guard("write marks", || self.marks_file.write_durable(&marks))?;
         self.marks = marks;
         Ok(())
     }
-
-    fn store_committed(&mut self) -> Result<(), StorageError> {
-        let committed = self.tail.lock().committed;
-        if committed != self.committed
-            && let Some(id) = committed
-        {
-            self.db.write([encoded::<Committed>((), &id)?])?;
-            self.committed = committed;
-        }
-        Ok(())
-    }
-}
-
-fn encoded<S: crate::table::Table>(key: S::Key, value: &S::Value) -> Result<Record, StorageError> {
-    record::<S>(key, value).map_err(StorageError::TooLong)
 }

@@ -1,23 +1,25 @@
+//! Opens the storage, and decides which data is valid after a crash.
+
 use crate::data_dir::{self, DataDir};
+use crate::envelope_files::EnvelopeFiles;
 use crate::error::StorageError;
-use crate::log::{SharedStorage, SledLog};
+use crate::file_store::FileStore;
+use crate::log::{RaftLog, SharedStorage};
+use crate::log_files::{LogAppender, LogScan};
 use crate::log_tail::LogTail;
-use crate::log_writer::LogWriter;
-use crate::sled_db::SledDb;
-use crate::sled_store::SledStore;
-use crate::table::{Committed, Log, Votes};
+use crate::log_writer::{LogWriter, Worker};
+use crate::vote_store::VoteStore;
 use crate::watermarks::{Watermarks, WatermarksFile};
 use crate::{Storage, checkpoint};
 use keyraft_state::events::Event;
-use keyraft_state::raft::LogId;
+use keyraft_state::raft::Vote;
 use parking_lot::Mutex;
 use std::cmp::Ordering;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The parts of a storage, without its lock and its reserve.
-pub const PARTS: [&str; 3] = ["store", "marks", "snapshots"];
+pub const PARTS: [&str; 5] = ["log", "envelopes", "store", "marks", "snapshots"];
 
 /// Deletes all parts while the directory is locked.
 pub fn remove(dir: &Path) -> Result<(), StorageError> {
@@ -46,43 +48,48 @@ pub fn open(dir: &Path) -> Result<Storage, StorageError> {
 }
 
 fn open_all(dir: &Path) -> Result<Storage, StorageError> {
-    let dir = DataDir::open(dir)?;
-    checkpoint::prepare(dir.path())?;
-    let disk = Arc::new(SledDb::open(dir)?);
-    disk.check_version().map_err(|e| disk.map_open_error(e))?;
-    let empty = disk.is_empty().map_err(|e| disk.map_open_error(e))?;
-    let (marks_file, mut marks) = WatermarksFile::open(disk.dir(), empty)?;
-    let tail = recover_log(&disk, &mut marks).map_err(|e| disk.map_open_error(e))?;
-    let tail = Arc::new(Mutex::new(tail));
-    let writer = LogWriter::start(disk.clone(), tail.clone(), marks_file, marks)
-        .map_err(StorageError::io(disk.dir().path(), "start the writer"))?;
-    let disk_full = disk.dir().refused();
-    let shared = Arc::new(SharedStorage::new(writer, disk, tail));
-    Ok(Storage { log: SledLog::new(shared.clone()), store: Arc::new(SledStore::new(shared)), disk_full })
+    let data_dir = Arc::new(DataDir::open(dir)?);
+    let io = |doing| StorageError::io(dir, doing);
+    checkpoint::prepare(data_dir.path())?;
+    let (votes, vote) = VoteStore::open(data_dir.clone())?;
+    // The directory of the log is created after the marks.
+    let is_new = vote.is_none() && !data_dir.path().join("log").exists();
+    let (marks_file, mut marks) = WatermarksFile::open(&data_dir, is_new)?;
+    let (appender, tail) = recover_log(&data_dir, &mut marks, vote)?;
+    let envelopes = EnvelopeFiles::open(data_dir.clone(), marks.envelopes_end)?;
+    data_dir.sync().map_err(io("sync the directory"))?;
+    let (files, tail) = (appender.files().clone(), Arc::new(Mutex::new(tail)));
+    let worker =
+        Worker { appender, votes, tail: tail.clone(), marks_file, marks, data_dir: data_dir.clone() };
+    let writer = LogWriter::start(worker).map_err(io("start the writer"))?;
+    let disk_full = data_dir.refused();
+    let shared = Arc::new(SharedStorage { writer, data_dir, files, tail });
+    let store = Arc::new(FileStore::new(shared.clone(), envelopes));
+    Ok(Storage { log: RaftLog::new(shared), store, disk_full })
 }
 
 /// Reads the complete log. Acknowledged entries must be valid. After them, the log is truncated at the first
 /// invalid entry.
-fn recover_log(disk: &SledDb, marks: &mut Watermarks) -> Result<LogTail, StorageError> {
-    let vote = disk.get::<Votes>(())?;
+fn recover_log(
+    data_dir: &DataDir,
+    marks: &mut Watermarks,
+    vote: Option<Vote>,
+) -> Result<(LogAppender, LogTail), StorageError> {
     // Two votes in the same term have no order.
     if marks.vote.partial_cmp(&vote).is_none_or(Ordering::is_gt) {
-        return Err(disk.damaged(format!(
+        return Err(data_dir.damaged(format!(
             "the vote {:?} was acknowledged, but the store contains {vote:?}",
             marks.vote
         )));
     }
-    let log = read_log(disk, marks.first)?;
+    let io = |doing| StorageError::io(data_dir.path(), doing);
+    let log = LogScan::read(data_dir.path().join("log"), marks.first).map_err(io("read log/"))?;
     if log.end < marks.end {
         let (end, acknowledged_end) = (log.end, marks.end);
         let what = log.damage.unwrap_or_else(|| "it is missing".into());
-        return Err(disk.damaged(format!(
+        return Err(data_dir.damaged(format!(
             "log entry {end}: {what}; all entries below {acknowledged_end} were acknowledged"
         )));
-    }
-    let mut was_truncated = disk.remove_backwards::<Log>(log.end..=u64::MAX)?;
-    if let Some(before) = marks.first.checked_sub(1) {
-        was_truncated |= disk.remove_backwards::<Log>(0..=before)?;
     }
     if let Some(what) = &log.damage {
         tracing::warn!(
@@ -92,45 +99,14 @@ fn recover_log(disk: &SledDb, marks: &mut Watermarks) -> Result<LogTail, Storage
             "an entry that was never acknowledged is removed"
         );
     }
-    if was_truncated {
-        disk.sync()?;
-    }
     let mut tail = LogTail::new(marks.purged, marks.first, log.end, log.last);
     tail.vote = vote;
-    tail.committed = committed(disk, &tail)?;
-    marks.vote = vote;
-    marks.end = log.end;
-    Ok(tail)
-}
-
-/// The stored log id may refer to an entry that was lost. All remaining entries before it are committed.
-fn committed(disk: &SledDb, tail: &LogTail) -> Result<Option<LogId>, StorageError> {
-    let stored = disk.get::<Committed>(())?;
-    Ok(match stored {
+    // The stored log id may refer to an entry that was lost. All remaining entries before it are committed.
+    tail.committed = match log.committed.max(marks.committed) {
         Some(id) if id.index >= tail.end() => tail.last,
         Some(id) if id.index < tail.first => tail.purged,
         other => other,
-    })
-}
-
-struct LogScan {
-    end: u64,
-    last: Option<LogId>,
-    damage: Option<String>,
-}
-
-fn read_log(disk: &SledDb, first: u64) -> Result<LogScan, StorageError> {
-    let mut log = LogScan { end: first, last: None, damage: None };
-    disk.scan::<Log>(first..=u64::MAX, |found| {
-        match found.value {
-            Ok(entry) if found.key == log.end && entry.log_id.index == found.key => {
-                log.end += 1;
-                log.last = Some(entry.log_id);
-            }
-            Ok(_) => log.damage = Some(format!("entry {} is in its place", found.key)),
-            Err(what) => log.damage = Some(what),
-        }
-        if log.damage.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    Ok(log)
+    };
+    (marks.vote, marks.end) = (vote, log.end);
+    Ok((log.repair().map_err(io("repair log/"))?, tail))
 }

@@ -1,14 +1,14 @@
 use crate::data_dir::DataDir;
 use crate::error::StorageError;
-use keyraft_state::codec;
+use crate::record::{self, Record};
 use keyraft_state::raft::{LogId, Vote};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-/// Up to where the log was acknowledged. This is a lower bound, stored outside of sled, so that the loss of
-/// sled's latest pages is detected. It is updated before the log is purged or truncated.
+/// Up to where the log was acknowledged. This is a lower bound, stored in a separate file, so that damage to the
+/// last entries is not mistaken for an interrupted write. It is updated before the log is purged or truncated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Watermarks {
     /// The last purged entry.
@@ -19,6 +19,10 @@ pub struct Watermarks {
     pub end: u64,
     /// A vote that was granted.
     pub vote: Option<Vote>,
+    /// An entry that is committed.
+    pub committed: Option<LogId>,
+    /// The position up to which the envelopes were synced.
+    pub envelopes_end: u64,
 }
 
 /// The file `marks` has three slots. The first two are written alternately and synced, so that one of them is
@@ -31,11 +35,9 @@ pub struct WatermarksFile {
 }
 
 /// Bytes of a slot.
-pub const SLOT_BYTES: usize = 4096;
+const SLOT_BYTES: usize = 4096;
 const LAZY_SLOT: u64 = 2;
 const SLOTS: u64 = 3;
-/// CRC32 and length, before the content of a slot.
-const HEADER_BYTES: usize = 8;
 
 impl WatermarksFile {
     /// Opens the file. `is_new` is true if it may not exist yet.
@@ -104,13 +106,9 @@ impl WatermarksFile {
 }
 
 fn slot_bytes(sequence: u64, marks: &Watermarks) -> io::Result<Vec<u8>> {
-    framed(&codec::encode(&(sequence, marks)).map_err(io::Error::other)?)
-}
-
-/// CRC32, length, body.
-pub fn framed(body: &[u8]) -> io::Result<Vec<u8>> {
-    let length = u32::try_from(body.len()).map_err(io::Error::other)?;
-    Ok([&crc32fast::hash(body).to_be_bytes()[..], &length.to_be_bytes(), body].concat())
+    let mut bytes = Vec::new();
+    record::encode(&mut bytes, &[], &(sequence, marks))?;
+    Ok(bytes)
 }
 
 fn read_slot(file: &File, slot: u64) -> io::Result<Option<(u64, Watermarks)>> {
@@ -123,12 +121,8 @@ fn read_slot(file: &File, slot: u64) -> io::Result<Option<(u64, Watermarks)>> {
 }
 
 /// The content of a slot. None if it was only partly written.
-pub fn decode_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Watermarks)> {
-    let [c0, c1, c2, c3, l0, l1, l2, l3, rest @ ..] = slot;
-    let length = u32::from_be_bytes([*l0, *l1, *l2, *l3]) as usize;
-    let body = rest.get(..length)?;
-    let is_valid = crc32fast::hash(body) == u32::from_be_bytes([*c0, *c1, *c2, *c3]);
-    codec::decode(body, SLOT_BYTES - HEADER_BYTES).ok().filter(|_| is_valid)
+pub fn decode_slot(slot: &[u8]) -> Option<(u64, Watermarks)> {
+    record::decode(Record::parse(slot).ok()?.body()).ok()
 }
 
 #[cfg(test)]
@@ -143,14 +137,15 @@ mod tests {
             first: 10,
             end,
             vote: Some(Vote::new_committed(6, 1)),
+            committed: Some(log_id::<TypeConfig>(5, 2, 11)),
+            envelopes_end: 99,
         }
     }
 
     #[test]
     fn golden_bytes() {
         let bytes = slot_bytes(7, &marks(12)).expect("encodes");
-        let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-        assert_eq!(hex, "d73628600000000c01070105090a0c0106010101");
+        assert_eq!(record::hex(&bytes), "0000001034afa5e201070105090a0c010601010101050b63");
     }
 
     #[test]

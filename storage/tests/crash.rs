@@ -101,7 +101,7 @@ impl Step {
     }
 }
 
-/// 16 bytes to 4 KiB, and sometimes longer, so that it needs several parts.
+/// 16 bytes to 4 KiB, and sometimes longer, so that it needs several pages.
 fn size(tag: u64) -> usize {
     let mut random = Random(tag);
     let size = if random.below(12) == 0 { 16 + random.below(30_000) } else { 16 + random.below(4096) };
@@ -263,7 +263,7 @@ fn opener() {
 /// The number of envelopes that the following child process writes.
 const REPLACED: u64 = 2000;
 
-/// Replaces every second envelope again and again, without a sync.
+/// Stores and deletes other envelopes again and again, so that the first ones are copied to new files.
 #[test]
 #[ignore = "killed by its parent, a test below"]
 fn replacer() {
@@ -273,9 +273,9 @@ fn replacer() {
     (0..REPLACED).for_each(put);
     exit_on_error(storage.store.sync());
     print_line("\n@ready");
-    for new in REPLACED.. {
-        put(new);
-        (0..10).for_each(|_| put(2 * random.below(REPLACED / 2)));
+    loop {
+        (0..=random.below(100)).for_each(|other| put(REPLACED + other));
+        exit_on_error(storage.store.retain_contents(&|key| key.object.0 < REPLACED));
     }
 }
 
@@ -405,7 +405,6 @@ fn check_recovery(dir: &Path, before: &Model, started: &[Step], acknowledged: us
         .extend(started.iter().filter_map(|s| if let Step::Content { tag } = s { Some(*tag) } else { None }));
     let mut storage = Storage::open(dir).unwrap_or_else(|e| panic!("{what}: {e}"));
     let found = read_model(&mut storage, &known);
-    assert_eq!(std::fs::read_dir(dir.join("store/blobs")).expect("lists").count(), 0, "{what}: a blob");
     let mut state = before.clone();
     started[..acknowledged].iter().for_each(|step| state.apply(step));
     let mut is_allowed = state.allows(&found);
@@ -477,8 +476,7 @@ fn power_cut_at_any_instant_loses_nothing() {
     rounds(&drive.path(), 50, "power cut", |pid| cut(&drive, pid), || drive.restore());
 }
 
-/// sled reuses the space of replaced data. After a power cut, that space must not be overwritten while the
-/// new copy of the data is lost.
+/// After a power cut, an old file must not be gone while the copies of its envelopes are lost.
 #[test]
 fn power_cut_during_replacements_loses_nothing() {
     let Some(drive) = Drive::new(256) else { return };
@@ -565,19 +563,17 @@ fn a_failed_write_stops_the_store() {
     assert!(found.len() >= 10 && found[..10] == (0..10).map(|i| one(1, i, i)).collect::<Vec<_>>());
 }
 
-/// If the disk fails during a background write of sled, no thread may wait forever.
+/// If the disk fails during a write of sled, no thread may wait forever.
 #[test]
 fn failed_write_wakes_all_waiting_threads() {
     let Some(drive) = Drive::new(256) else { return };
     for round in 0..10 {
         let dir = drive.path().join("data");
-        let storage = Storage::open(&dir).expect("opens");
-        let put = |tag| storage.store.put_contents(&[(content(tag % 1000), envelope(tag, 1000))]);
-        (0..2000 + 997 * round).for_each(|tag| put(tag).expect("puts"));
+        let mut storage = Storage::open(&dir).expect("opens");
+        let mut vote = |term| block_on(storage.log.save_vote(&Vote::new(term, 1)));
+        (0..=7 * round).for_each(|term| vote(term).expect("votes"));
         drive.cut();
-        // sled may or may not have noticed the failure.
-        let _ = put(0);
-        storage.store.sync().expect_err("the disk has failed");
+        vote(100).expect_err("the disk has failed");
         drop(storage);
         drive.restore();
         std::fs::remove_dir_all(&dir).expect("removes");

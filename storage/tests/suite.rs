@@ -7,14 +7,12 @@ use futures::{Stream, StreamExt};
 use keyraft_engine::raft::read_surviving_log;
 use keyraft_state::raft::{LogId, Membership, TypeConfig, Vote};
 use keyraft_state::store::{Checkpoint, Store};
-use keyraft_storage::{SledLog, Storage, StorageError, limits};
+use keyraft_storage::{FileStore, RaftLog, Storage, StorageError, limits};
 use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder};
-use std::collections::BTreeSet;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use support::{append, append_later, content, entry, envelope, id};
@@ -89,10 +87,10 @@ impl RaftStateMachine<TypeConfig> for Shared {
 
 struct NewStores;
 
-impl StoreBuilder<TypeConfig, SledLog, Shared, tempfile::TempDir> for NewStores {
+impl StoreBuilder<TypeConfig, RaftLog, Shared, tempfile::TempDir> for NewStores {
     async fn build(
         &self,
-    ) -> Result<(tempfile::TempDir, SledLog, Shared), openraft::StorageError<TypeConfig>> {
+    ) -> Result<(tempfile::TempDir, RaftLog, Shared), openraft::StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().expect("a folder");
         let storage = open(dir.path());
         Ok((dir, storage.log, Shared::default()))
@@ -107,14 +105,9 @@ fn refusal(dir: &Path) -> StorageError {
     Storage::open(dir).err().expect("must be refused")
 }
 
-fn tags(log: &mut SledLog) -> Vec<u64> {
+fn tags(log: &mut RaftLog) -> Vec<u64> {
     let entries = block_on(log.try_get_log_entries(..)).expect("reads");
     entries.iter().map(|e| e.log_id.index).collect()
-}
-
-fn assert_no_blobs(dir: &Path) {
-    let blobs = std::fs::read_dir(dir.join("store/blobs")).expect("sled creates it").count();
-    assert_eq!(blobs, 0, "a value was stored in a file that sled never syncs");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -190,7 +183,7 @@ fn second_process_is_refused() {
 }
 
 #[test]
-fn records_of_all_sizes_are_stored_without_blob_files() {
+fn records_of_all_sizes_are_stored() {
     let dir = tempfile::tempdir().expect("a folder");
     let sizes: Vec<usize> = (3900..4200).step_by(7).chain([0, 1, 40_000, 200_000, 600_000]).collect();
     {
@@ -202,7 +195,6 @@ fn records_of_all_sizes_are_stored_without_blob_files() {
         }
         storage.store.sync().expect("syncs");
     }
-    assert_no_blobs(dir.path());
     let mut storage = open(dir.path());
     let entries = block_on(storage.log.try_get_log_entries(..)).expect("reads");
     for (index, size) in sizes.iter().enumerate() {
@@ -221,7 +213,8 @@ fn records_of_all_sizes_are_stored_without_blob_files() {
 fn reads_combine_entries_from_disk_and_memory() {
     let dir = tempfile::tempdir().expect("a folder");
     let mut storage = open(dir.path());
-    let size = limits::TAIL_MAX_BYTES / 16;
+    // The entries fill more than one file.
+    let size = limits::LOG_SEGMENT_BYTES as usize / 16;
     for index in 0..40 {
         append(&mut storage.log, vec![entry(1, index, index, size)]).expect("appends");
     }
@@ -267,8 +260,8 @@ fn purged_log_stays_small() {
             }
         }
     }
-    let size = std::fs::metadata(dir.path().join("store/db")).expect("exists").len();
-    assert!(size < 48 * 1024 * 1024, "{size} bytes for a log of 1,024 entries");
+    let size = size_of_files(&dir.path().join("log"));
+    assert!(size < 2 * limits::LOG_SEGMENT_BYTES, "{size} bytes for a log of 1,024 entries");
     let (written, reopen_start) = (start.elapsed(), now());
     let mut storage = open(dir.path());
     let reopened = reopen_start.elapsed();
@@ -277,77 +270,161 @@ fn purged_log_stays_small() {
     assert!(reopened.as_secs() < 5, "reopening took {reopened:?}");
     let indexes = tags(&mut storage.log);
     assert_eq!((indexes.first(), indexes.last()), (Some(&(rounds * 512 - 1023)), Some(&(rounds * 512 - 1))));
-    assert_no_blobs(dir.path());
 }
 
-fn with_sled<T>(dir: &Path, operation: impl FnOnce(&sled::Db) -> T) -> T {
-    let db = sled::Config::new().path(dir.join("store")).flush_every_ms(None).open().expect("opens");
-    let result = operation(&db);
-    db.flush().expect("flushes");
-    result
-}
-
-fn part(index: u64, part: u16) -> Vec<u8> {
-    [&[1][..], &index.to_be_bytes(), &part.to_be_bytes()].concat()
-}
-
-fn ten_entries(dir: &Path) {
-    let mut storage = open(dir);
-    append(&mut storage.log, (0..10).map(|i| entry(1, i, i, 9000)).collect()).expect("appends");
-}
-
-/// A partly written batch: entry 11 is valid, 12 lacks a part, 13 is valid again. None was acknowledged.
+/// Truncations and purges at, before and after the beginning of a file.
 #[test]
-fn partly_written_log_tail_is_truncated() {
-    let dir = tempfile::tempdir().expect("a folder");
-    ten_entries(dir.path());
-    // The encoding of an entry depends on its key, so valid entries are copied from another log.
-    let other = tempfile::tempdir().expect("a folder");
-    {
-        let mut storage = open(other.path());
-        append(&mut storage.log, (0..14).map(|i| entry(1, i, i, 9000)).collect()).expect("appends");
-    }
-    let parts: Vec<(Vec<u8>, Vec<u8>)> = with_sled(other.path(), |db| {
-        db.range(part(10, 0)..part(14, 0))
-            .map(|kv| kv.map(|(k, v)| (k.to_vec(), v.to_vec())).expect("reads"))
-            .collect()
-    });
-    with_sled(dir.path(), |db| {
-        for (key, value) in parts.into_iter().filter(|(key, _)| *key != part(11, 1)) {
-            db.insert(key, value).expect("inserts");
-        }
-    });
-    for _ in 0..2 {
+fn log_is_truncated_and_purged_across_files() {
+    let size = limits::LOG_SEGMENT_BYTES as usize / 4;
+    for (purged, kept) in [(0, 3), (2, 4), (3, 7), (4, 8), (7, 7), (3, 3)] {
+        let dir = tempfile::tempdir().expect("a folder");
         let mut storage = open(dir.path());
-        assert_eq!(tags(&mut storage.log), (0..=10).collect::<Vec<_>>());
+        (0..10).for_each(|i| append(&mut storage.log, vec![entry(1, i, i, size)]).expect("appends"));
+        assert_eq!(files(&dir.path().join("log")).len(), 3);
+        block_on(storage.log.purge(id(1, purged))).expect("purges");
+        block_on(storage.log.truncate_after(Some(id(1, kept)))).expect("truncates");
+        append(&mut storage.log, vec![entry(2, kept + 1, 99, 10)]).expect("appends");
+        drop(storage);
+        let mut expected: Vec<_> = (purged + 1..=kept).map(|i| entry(1, i, i, size)).collect();
+        expected.push(entry(2, kept + 1, 99, 10));
+        let found = block_on(open(dir.path()).log.try_get_log_entries(..)).expect("reads");
+        assert!(found == expected, "purged {purged}, kept {kept}");
     }
+}
+
+#[test]
+fn deleted_envelopes_leave_the_disk_and_the_others_stay() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (size, count) = (limits::ENVELOPE_SEGMENT_BYTES as usize / 64, 160);
+    let stored = |tag| (content(tag), envelope(tag, size));
+    let used = || size_of_files(&dir.path().join("envelopes")) / size as u64;
+    let check = |store: &FileStore| {
+        for tag in 0..count {
+            let expected = (tag % 4 == 0).then(|| envelope(tag, size));
+            assert!(store.content(content(tag)).expect("reads") == expected, "envelope {tag}");
+        }
+    };
+    let storage = open(dir.path());
+    for _replay in 0..2 {
+        (0..count).for_each(|tag| storage.store.put_contents(&[stored(tag)]).expect("puts"));
+        assert_eq!(used(), count, "an envelope is stored once");
+    }
+    assert_eq!(storage.store.retain_contents(&|key| key.object.0 % 4 == 0).expect("retains"), count / 4 * 3);
+    assert_eq!(used(), count / 4);
+    check(&storage.store);
+    drop(storage);
+    check(&open(dir.path()).store);
+}
+
+#[test]
+fn envelopes_are_buffered_up_to_a_limit_and_written_by_a_sync() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let stored = |tag| (content(tag), envelope(tag, limits::ENVELOPE_BUFFER_BYTES * 2 / 5));
+    let storage = open(dir.path());
+    let accepted = [1, 2, 3].map(|tag| storage.store.try_put_contents(&[stored(tag)]).expect("works"));
+    assert_eq!((accepted, size_of_files(&dir.path().join("envelopes"))), ([true, true, false], 0));
+    let check = |store: &FileStore| {
+        let found = [1, 2, 3].map(|tag| store.content(content(tag)).expect("reads"));
+        assert!(found == [Some(stored(1).1), Some(stored(2).1), None]);
+    };
+    check(&storage.store);
+    storage.store.sync().expect("syncs");
+    drop(storage);
+    check(&open(dir.path()).store);
+}
+
+fn size_of_files(dir: &Path) -> u64 {
+    files(dir).iter().map(|(_, bytes)| bytes.len() as u64).sum()
+}
+
+/// Appends and stores records of about this length.
+const RECORD_BYTES: usize = 9000;
+
+fn write_records(dir: &Path, count: u64) {
+    let mut storage = open(dir);
+    append(&mut storage.log, (0..count).map(|i| entry(1, i, i, RECORD_BYTES)).collect()).expect("appends");
+    let contents: Vec<_> = (0..count).map(|i| (content(i), envelope(i, RECORD_BYTES))).collect();
+    storage.store.put_contents(&contents).and_then(|()| storage.store.sync()).expect("stores");
+}
+
+const LOG_FILE: &str = "log/00000000000000000000";
+const ENVELOPE_FILE: &str = "envelopes/00000000000000000000";
+
+/// An offset within the record with this number.
+fn middle_of(record: usize) -> usize {
+    record * RECORD_BYTES + RECORD_BYTES / 2
+}
+
+/// A partly written batch: record 10 is valid, 11 lacks a sector, 12 and 13 are valid again. None was acknowledged.
+#[test]
+fn partly_written_tail_is_truncated() {
+    let (dir, other) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+    write_records(dir.path(), 10);
+    write_records(other.path(), 14);
+    for file in [LOG_FILE, ENVELOPE_FILE] {
+        let mut bytes = std::fs::read(other.path().join(file)).expect("reads");
+        bytes[middle_of(11)..][..512].fill(0);
+        std::fs::write(dir.path().join(file), bytes).expect("writes");
+    }
+    for _ in 0..2 {
+        assert_eq!(tags(&mut open(dir.path()).log), (0..=10).collect::<Vec<_>>());
+    }
+    // The new records end where 12 began, which must not come back.
+    write_one_more(dir.path(), 11);
     let mut storage = open(dir.path());
-    append(&mut storage.log, vec![entry(2, 11, 99, 9000)]).expect("appends");
+    assert_eq!(tags(&mut storage.log), (0..=11).collect::<Vec<_>>());
+    let is_stored = [10, 11, 12].map(|tag| storage.store.content(content(tag)).expect("reads").is_some());
+    assert_eq!(is_stored, [true, true, false]);
+}
+
+fn write_one_more(dir: &Path, tag: u64) {
+    let mut storage = open(dir);
+    append(&mut storage.log, vec![entry(2, tag, tag, RECORD_BYTES)]).expect("appends");
+    storage.store.put_contents(&[(content(tag), envelope(tag, RECORD_BYTES))]).expect("puts");
 }
 
 #[test]
 fn damage_to_acknowledged_data_is_refused() {
-    type Act = fn(&sled::Db);
-    let damage: [(&str, Act); 4] = [
-        ("entry 4", |db| drop(db.remove(part(4, 1)))),
-        ("entry 9", |db| (0..3).for_each(|p| drop(db.remove(part(9, p))))),
-        ("entry 0", |db| drop(db.clear())),
-        ("entry 5: its checksum differs", |db| {
-            let mut value = db.get(part(5, 0)).expect("reads").expect("is there").to_vec();
-            value[100] ^= 4;
-            drop(db.insert(part(5, 0), value));
-        }),
+    type Damage = fn(&mut Vec<u8>);
+    let damage: [(&str, &str, Damage); 7] = [
+        (LOG_FILE, "entry 4", |bytes| bytes[middle_of(4)..][..512].fill(0)),
+        (LOG_FILE, "entry 9", |bytes| bytes.truncate(middle_of(9))),
+        (LOG_FILE, "entry 0: it is missing", Vec::clear),
+        (LOG_FILE, "entry 5: its checksum differs", |bytes| bytes[middle_of(5)] ^= 4),
+        (ENVELOPE_FILE, "its checksum differs", |bytes| bytes[middle_of(9)] ^= 4),
+        (ENVELOPE_FILE, "it has", |bytes| bytes.truncate(middle_of(9))),
+        (ENVELOPE_FILE, "ends at byte 0", Vec::clear),
     ];
-    for (expected, operation) in damage {
+    for (file, expected, damage) in damage {
         let dir = tempfile::tempdir().expect("a folder");
-        ten_entries(dir.path());
-        with_sled(dir.path(), operation);
+        write_records(dir.path(), 10);
+        let mut bytes = std::fs::read(dir.path().join(file)).expect("reads");
+        damage(&mut bytes);
+        std::fs::write(dir.path().join(file), &bytes).expect("writes");
         let error = refusal(dir.path());
         let text = error.to_string();
         assert!(matches!(error, StorageError::Damaged { .. }), "{text}");
         let path = dir.path().display().to_string();
         assert!(text.contains(expected) && text.contains(&path) && text.contains("keyraft join"), "{text}");
+        assert!(
+            std::fs::read(dir.path().join(file)).expect("reads") == bytes,
+            "{text}: the file was changed"
+        );
     }
+}
+
+fn with_sled(dir: &Path, operation: impl FnOnce(&sled::Db)) {
+    let db = sled::Config::new().path(dir.join("store")).flush_every_ms(None).open().expect("opens");
+    operation(&db);
+    db.flush().expect("flushes");
+}
+
+#[test]
+fn lost_vote_is_refused() {
+    let dir = tempfile::tempdir().expect("a folder");
+    block_on(open(dir.path()).log.save_vote(&Vote::new(3, 1))).expect("votes");
+    std::fs::remove_dir_all(dir.path().join("store")).expect("removes");
+    assert!(refusal(dir.path()).to_string().contains("was acknowledged"));
 }
 
 #[test]
@@ -367,36 +444,43 @@ fn data_of_another_version_is_refused_and_unchanged() {
     assert!(error.to_string().contains("start the keyraft that wrote it"), "{error}");
 }
 
-/// A flipped bit in sled's file is either reported with advice, or has no effect. It never causes a panic or
-/// a shorter log.
+/// A flipped bit in any file is either reported with advice, or has no effect. It never causes a panic or a loss.
 #[test]
 fn flipped_bit_never_causes_silent_data_loss() {
     let dir = tempfile::tempdir().expect("a folder");
-    ten_entries(dir.path());
-    let db = dir.path().join("store/db");
-    let snapshots: Vec<_> = files(&dir.path().join("store"));
-    let mut outcomes = BTreeSet::new();
-    let used =
-        snapshots.iter().find(|(p, _)| *p == db).map_or(0, |(_, bytes)| bytes.len().min(110_000)) as u64;
-    for at in (0..used).step_by(1499) {
-        for (path, bytes) in &snapshots {
-            std::fs::write(path, bytes).expect("restores");
-        }
-        let file = std::fs::OpenOptions::new().read(true).write(true).open(&db).expect("opens");
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, at).expect("reads");
-        file.write_all_at(&[byte[0] ^ 0x20], at).expect("writes");
-        match Storage::open(dir.path()) {
-            Ok(mut storage) => {
-                let entries = block_on(storage.log.try_get_log_entries(..)).expect("reads");
-                assert!(entries == (0..10).map(|i| entry(1, i, i, 9000)).collect::<Vec<_>>(), "byte {at}");
-                outcomes.insert("harmless");
+    write_records(dir.path(), 3);
+    block_on(open(dir.path()).log.save_vote(&Vote::new(3, 1))).expect("votes");
+    let saved = ["store", "log", "envelopes"].map(|part| files(&dir.path().join(part))).concat();
+    let marks = (dir.path().join("marks"), std::fs::read(dir.path().join("marks")).expect("reads"));
+    for (name, used, step) in [(LOG_FILE, 30_000, 1499), (ENVELOPE_FILE, 27_000, 1499), ("store/db", 300, 7)]
+    {
+        let mut refusals = 0;
+        for at in (0..used).step_by(step) {
+            for (path, _) in files(&dir.path().join("store")) {
+                std::fs::remove_file(path).expect("removes");
             }
-            Err(StorageError::Damaged { .. }) => drop(outcomes.insert("refused")),
-            Err(other) => panic!("byte {at}: {other}"),
+            for (path, bytes) in saved.iter().chain([&marks]) {
+                std::fs::write(path, bytes).expect("restores");
+            }
+            let mut bytes = std::fs::read(dir.path().join(name)).expect("reads");
+            bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 0x20);
+            std::fs::write(dir.path().join(name), bytes).expect("writes");
+            match Storage::open(dir.path()) {
+                Ok(mut storage) => {
+                    let entries = block_on(storage.log.try_get_log_entries(..)).expect("reads");
+                    for i in 0..3 {
+                        let stored = storage.store.content(content(i)).expect("reads");
+                        assert!(entries[i as usize] == entry(1, i, i, RECORD_BYTES), "{name}, byte {at}");
+                        assert!(stored == Some(envelope(i, RECORD_BYTES)), "{name}, byte {at}");
+                    }
+                    assert_eq!(block_on(storage.log.read_vote()).expect("reads"), Some(Vote::new(3, 1)));
+                }
+                Err(StorageError::Damaged { .. }) => refusals += 1,
+                Err(other) => panic!("{name}, byte {at}: {other}"),
+            }
         }
+        assert!(refusals > 0, "no flipped bit was detected in {name}");
     }
-    assert!(outcomes.contains("refused"), "no flipped bit was detected: {outcomes:?}");
 }
 
 fn files(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {

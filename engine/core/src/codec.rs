@@ -42,10 +42,16 @@ fn config() -> impl bincode::config::Config {
 
 /// Encodes a value, preceded by the format version.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = vec![FORMAT_VERSION];
-    bincode::serde::encode_into_std_write(value, &mut bytes, config())
-        .map_err(|e| CodecError::Encode(e.to_string()))?;
+    let mut bytes = Vec::new();
+    encode_into(value, &mut bytes)?;
     Ok(bytes)
+}
+
+/// Like [`encode`], but appends to a buffer.
+pub fn encode_into<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
+    bytes.push(FORMAT_VERSION);
+    let encoded = bincode::serde::encode_into_std_write(value, bytes, config());
+    encoded.map(drop).map_err(|e| CodecError::Encode(e.to_string()))
 }
 
 /// Encodes a secret. The buffer is allocated once with its final length, because growing it would leave

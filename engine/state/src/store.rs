@@ -30,6 +30,11 @@ pub trait Store: Send + Sync + 'static {
     /// Stores envelopes. They are durable after the next [`Store::sync`] or [`Store::save_checkpoint`].
     fn put_contents(&self, contents: &[(ContentKey, Envelope)]) -> io::Result<()>;
 
+    /// Like [`Store::put_contents`], but never waits for the disk. False if it would have to: then nothing is stored.
+    fn try_put_contents(&self, _contents: &[(ContentKey, Envelope)]) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Reads one envelope.
     fn content(&self, key: ContentKey) -> io::Result<Option<Envelope>>;
 

@@ -6,7 +6,7 @@ use keyraft_state::domain::{
 };
 use keyraft_state::raft::{Entry, LogId, TypeConfig};
 use keyraft_state::{Command, NewObject, RequestContext};
-use keyraft_storage::SledLog;
+use keyraft_storage::RaftLog;
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
 use openraft::type_config::TypeConfigExt;
@@ -55,12 +55,12 @@ pub fn envelope(tag: u64, bytes: usize) -> Envelope {
 }
 
 /// Appends entries, and waits until they are durable.
-pub fn append(log: &mut SledLog, entries: Vec<Entry>) -> io::Result<()> {
+pub fn append(log: &mut RaftLog, entries: Vec<Entry>) -> io::Result<()> {
     block_on(log.blocking_append(entries)).map_err(io::Error::other)
 }
 
 /// Appends entries. The result is sent to the receiver.
-pub fn append_later(log: &mut SledLog, entries: Vec<Entry>) -> io::Result<Later> {
+pub fn append_later(log: &mut RaftLog, entries: Vec<Entry>) -> io::Result<Later> {
     let (tx, rx) = TypeConfig::oneshot();
     block_on(log.append(entries, IOFlushed::signal(tx)))?;
     Ok(rx)

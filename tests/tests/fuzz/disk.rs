@@ -17,7 +17,9 @@ const CONTENT: ContentKey =
 
 #[test]
 fn log_records() {
-    let seeds = golden("commands.txt").iter().map(|command| entry(9, command)).collect();
+    // Entry 8 of term 5 is committed.
+    let record = |command: &Vec<u8>| [bytes(&Some((5u64, 8u64))), entry(9, command)[1..].to_vec()].concat();
+    let seeds = golden("commands.txt").iter().map(record).collect();
     fuzz(seeds, |bytes| fuzz_entry_points::entry(9, bytes));
 }
 
@@ -28,12 +30,9 @@ fn content_records() {
 
 #[test]
 fn vote_and_marks() {
-    // Term 5 of member 2, committed. Entry 9 of that term. Purged up to this entry, from 10 to 12.
-    let seeds = vec![
-        bytes(&(5u64, Some(2u64), true)),
-        bytes(&(5u64, 9u64)),
-        bytes(&(7u64, Some((5u64, 9u64)), 10u64, 12u64, Some((6u64, Some(1u64), true)))),
-    ];
+    // Term 5 of member 2, committed. Purged up to entry 9 of that term, entries from 10 to 12.
+    let (vote, log_id) = ((5u64, Some(2u64), true), Some((5u64, 9u64)));
+    let seeds = vec![bytes(&vote), bytes(&(7u64, log_id, 10u64, 12u64, Some(vote), log_id, 99u64))];
     fuzz(seeds, |bytes| fuzz_entry_points::vote(bytes) | fuzz_entry_points::marks(bytes));
 }
 
@@ -44,13 +43,6 @@ fn audit_records() {
         let line = Record::parse(bytes).map(|record| keyraft_node::output::syslog_line(&record));
         line.inspect(|line| assert_eq!(line.lines().count(), 1)).is_some()
     });
-}
-
-#[test]
-fn store_keys() {
-    let log = [&[1][..], &9u64.to_be_bytes(), &[0, 0]].concat();
-    let content = [&[4][..], &[0; 16], &[0, 1]].concat();
-    fuzz(vec![log, content, vec![2, 0, 0]], fuzz_entry_points::key);
 }
 
 /// The records after the header contain a checkpoint and envelopes, which have their own targets.

@@ -1,0 +1,383 @@
+//! The envelopes on disk. They are appended to files, and found by an index in memory.
+//!
+//! The position of a record counts all bytes that were ever appended, and a file is named after the position of its
+//! first record. If a key has several records, the last one is valid. A deletion only changes the index. The space
+//! is freed by copying the remaining records of a file to the end, and deleting the file.
+
+use crate::data_dir::DataDir;
+use crate::error::StorageError;
+use crate::limits::{ENVELOPE_BUFFER_BYTES, ENVELOPE_SEGMENT_BYTES, INDEX_SLICE_KEYS};
+use crate::record::{self, Record};
+use crate::segment_dir::{SegmentDir, file_name};
+use keyraft_state::domain::{ContentKey, Envelope, Generation, ObjectId, Version};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::ops::Bound;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+/// The key at the beginning of a record's body.
+const KEY_BYTES: usize = 16;
+
+/// The envelopes of a member.
+pub struct EnvelopeFiles {
+    data_dir: Arc<DataDir>,
+    dir: SegmentDir,
+    /// Held while files are changed. It is locked before `index`.
+    writing: Mutex<()>,
+    /// Never held while waiting for the disk.
+    index: Mutex<Index>,
+}
+
+/// Permission to change the files.
+type Writing<'a> = MutexGuard<'a, ()>;
+
+#[derive(Default)]
+struct Index {
+    locations: BTreeMap<ContentKey, Location>,
+    /// The files by their first position. There is at least one.
+    segments: BTreeMap<u64, Arc<File>>,
+    /// The position up to which the files are written.
+    written: u64,
+    /// The records after that.
+    buffer: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+struct Location {
+    position: u64,
+    bytes: u32,
+    checksum: u32,
+}
+
+impl Location {
+    fn new(position: u64, bytes: usize, checksum: u32) -> Self {
+        Self { position, bytes: u32::try_from(bytes).expect("RECORD_MAX_BYTES fits 32 bits"), checksum }
+    }
+}
+
+impl Index {
+    fn push(&mut self, key: ContentKey, envelope: &Envelope) -> Result<(), StorageError> {
+        let start = self.buffer.len();
+        let checksum = record::encode(&mut self.buffer, &encode_key(key), envelope)?;
+        // Replaying the log at a start stores the same envelopes again.
+        if self.locations.get(&key).is_some_and(|stored| stored.checksum == checksum) {
+            self.buffer.truncate(start);
+        } else {
+            let location = Location::new(self.written + start as u64, self.buffer.len() - start, checksum);
+            self.locations.insert(key, location);
+        }
+        Ok(())
+    }
+
+    /// The file that contains a position, or that is written next, and its first position.
+    fn segment_at(&self, position: u64) -> (u64, Arc<File>) {
+        let (start, file) =
+            self.segments.range(..=position).next_back().expect("files begin before their records");
+        (*start, file.clone())
+    }
+}
+
+impl EnvelopeFiles {
+    /// Reads and checks all files. `synced` is the position up to which they were synced: invalid records before it
+    /// are an error, and those after it are removed.
+    pub fn open(data_dir: Arc<DataDir>, synced: u64) -> Result<Self, StorageError> {
+        let io = || StorageError::io(data_dir.path(), "open envelopes/");
+        let (dir, numbers) = SegmentDir::open(data_dir.path().join("envelopes")).map_err(io())?;
+        let (mut index, mut locations) = (Index::default(), Vec::new());
+        for &start in &numbers {
+            let bytes = dir.read(start).map_err(io())?;
+            index.written = start;
+            for found in records(&bytes) {
+                let (key, record) = match found {
+                    Ok(found) => found,
+                    Err(_) if Some(&start) == numbers.last() && index.written >= synced => break,
+                    Err(what) => return Err(damaged(&data_dir, start, index.written, &what)),
+                };
+                locations.push((key, Location::new(index.written, record.bytes.len(), record.checksum)));
+                index.written += record.bytes.len() as u64;
+            }
+            index.segments.insert(start, Arc::new(dir.open_file(start).map_err(io())?));
+        }
+        if index.written < synced {
+            let what = format!("envelopes/ ends at byte {}, but {synced} bytes were synced", index.written);
+            return Err(data_dir.damaged(what));
+        }
+        // Of equal keys the last one is kept. This also fills the nodes of the tree completely.
+        index.locations = locations.into_iter().collect();
+        // A killed process may not have synced the last file.
+        let (start, last) = match numbers.last() {
+            Some(&start) => (start, dir.truncate(start, index.written - start)),
+            None => (0, dir.create(0)),
+        };
+        index.segments.insert(start, Arc::new(last.map_err(io())?));
+        dir.sync().map_err(io())?;
+        Ok(Self { data_dir, dir, writing: Mutex::new(()), index: Mutex::new(index) })
+    }
+
+    /// Stores envelopes in memory. False if the buffer is full: then nothing is stored.
+    pub fn try_put(&self, contents: &[(ContentKey, Envelope)]) -> Result<bool, StorageError> {
+        self.data_dir.check()?;
+        let mut index = self.index.lock();
+        if index.buffer.len() + sealed_bytes(contents) > ENVELOPE_BUFFER_BYTES {
+            return Ok(false);
+        }
+        contents.iter().try_for_each(|(key, envelope)| index.push(*key, envelope))?;
+        Ok(true)
+    }
+
+    /// Stores envelopes, and writes the buffer to the last file.
+    pub fn put(&self, contents: &[(ContentKey, Envelope)]) -> Result<(), StorageError> {
+        let writing = self.writing.lock();
+        self.data_dir.check()?;
+        self.data_dir.check_free_space(sealed_bytes(contents))?;
+        contents.iter().try_for_each(|(key, envelope)| self.index.lock().push(*key, envelope))?;
+        self.flush(&writing)
+    }
+
+    /// Reads an envelope. An error if its record is damaged.
+    pub fn get(&self, key: ContentKey) -> Result<Option<Envelope>, StorageError> {
+        self.data_dir.check()?;
+        let index = self.index.lock();
+        let Some(&Location { position, bytes, .. }) = index.locations.get(&key) else { return Ok(None) };
+        let decoded = match position.checked_sub(index.written) {
+            Some(offset) => decode(&index.buffer[offset as usize..], key),
+            None => {
+                let (start, file) = index.segment_at(position);
+                drop(index);
+                let mut record = vec![0; bytes as usize];
+                self.data_dir
+                    .guard("read an envelope", || file.read_exact_at(&mut record, position - start))?;
+                decode(&record, key)
+            }
+        };
+        decoded
+            .map(Some)
+            .map_err(|what| self.data_dir.damaged(format!("the envelope of object {key}: {what}")))
+    }
+
+    /// Makes all envelopes durable, and returns the position after them.
+    pub fn sync(&self) -> Result<u64, StorageError> {
+        self.sync_locked(&self.writing.lock())
+    }
+
+    /// Deletes the envelopes for which `keep` returns false, and returns their number.
+    pub fn retain(&self, keep: &dyn Fn(ContentKey) -> bool) -> Result<u64, StorageError> {
+        self.data_dir.check()?;
+        let mut deleted = 0;
+        self.for_each_location(|key, _| {
+            if !keep(key) {
+                self.index.lock().locations.remove(&key);
+                deleted += 1;
+            }
+        });
+        if deleted > 0 {
+            match self.compact() {
+                // The next deletion tries again.
+                Err(StorageError::Full { .. }) => {}
+                other => other?,
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Locks the index for a few keys at a time, so that readers and writers do not wait for all of them.
+    fn for_each_location(&self, mut each: impl FnMut(ContentKey, Location)) {
+        let mut after = Bound::Unbounded;
+        loop {
+            let index = self.index.lock();
+            let slice = index.locations.range((after, Bound::Unbounded)).take(INDEX_SLICE_KEYS);
+            let slice: Vec<_> = slice.map(|(key, location)| (*key, *location)).collect();
+            MutexGuard::unlock_fair(index);
+            let Some((last, _)) = slice.last() else { return };
+            after = Bound::Excluded(*last);
+            slice.into_iter().for_each(|(key, location)| each(key, location));
+        }
+    }
+
+    fn compact(&self) -> Result<(), StorageError> {
+        self.flush(&self.writing.lock())?;
+        let index = self.index.lock();
+        let (segments, written) = (index.segments.clone(), index.written);
+        drop(index);
+        let mut usage = BTreeMap::new();
+        for (start, file) in segments {
+            let length = self.data_dir.guard("read the size of envelopes", || file.metadata())?.len();
+            usage.insert(start, Usage { total: length.min(written - start), live: 0 });
+        }
+        self.for_each_location(|_, Location { position, bytes, .. }| {
+            if let Some((_, usage)) = usage.range_mut(..=position).next_back().filter(|_| position < written)
+            {
+                usage.live += u64::from(bytes);
+            }
+        });
+        segments_to_rewrite(&usage).into_iter().try_for_each(|start| self.rewrite(start, usage[&start].live))
+    }
+
+    /// Copies the records that are in use from a file to the end, and deletes the file.
+    fn rewrite(&self, start: u64, live_bytes: u64) -> Result<(), StorageError> {
+        let writing = self.writing.lock();
+        if !self.index.lock().segments.contains_key(&start) {
+            return Ok(());
+        }
+        self.data_dir.check_free_space(live_bytes as usize)?;
+        if self.last_segment().0 == start {
+            self.begin_segment(&writing)?;
+        }
+        let bytes = self.data_dir.guard("read envelopes", || self.dir.read(start))?;
+        let mut position = start;
+        for found in records(&bytes) {
+            let (key, record) = found.map_err(|what| damaged(&self.data_dir, start, position, &what))?;
+            let mut index = self.index.lock();
+            let end = index.written + index.buffer.len() as u64;
+            if let Some(location) = index.locations.get_mut(&key).filter(|at| at.position == position) {
+                location.position = end;
+                index.buffer.extend(record.bytes);
+            }
+            position += record.bytes.len() as u64;
+            if index.buffer.len() >= ENVELOPE_BUFFER_BYTES {
+                drop(index);
+                self.flush(&writing)?;
+            }
+        }
+        self.sync_locked(&writing)?;
+        self.index.lock().segments.remove(&start);
+        self.data_dir.guard("delete envelopes", || self.dir.remove(start))
+    }
+
+    fn sync_locked(&self, writing: &Writing<'_>) -> Result<u64, StorageError> {
+        self.flush(writing)?;
+        let (_, file) = self.last_segment();
+        self.data_dir.guard("sync envelopes", || file.sync_data())?;
+        Ok(self.index.lock().written)
+    }
+
+    /// Writes the buffer. Its records stay readable, and others may be added meanwhile.
+    fn flush(&self, writing: &Writing<'_>) -> Result<(), StorageError> {
+        let index = self.index.lock();
+        let (position, bytes) = (index.written, index.buffer.clone());
+        drop(index);
+        if bytes.is_empty() {
+            return self.data_dir.check();
+        }
+        self.data_dir.check_free_space(bytes.len())?;
+        if position - self.last_segment().0 >= ENVELOPE_SEGMENT_BYTES {
+            self.begin_segment(writing)?;
+        }
+        let (start, file) = self.last_segment();
+        self.data_dir.guard("write envelopes", || file.write_all_at(&bytes, position - start))?;
+        let mut index = self.index.lock();
+        index.written += bytes.len() as u64;
+        index.buffer.drain(..bytes.len());
+        index.buffer.shrink_to(ENVELOPE_BUFFER_BYTES);
+        Ok(())
+    }
+
+    /// The last file is synced first, so that a power cut can only damage the end of the new one.
+    fn begin_segment(&self, _: &Writing<'_>) -> Result<(), StorageError> {
+        let (_, last) = self.last_segment();
+        let start = self.index.lock().written;
+        let create = || last.sync_data().and_then(|()| self.dir.create(start));
+        let file = self.data_dir.guard("begin a file of envelopes", create)?;
+        self.index.lock().segments.insert(start, Arc::new(file));
+        Ok(())
+    }
+
+    fn last_segment(&self) -> (u64, Arc<File>) {
+        self.index.lock().segment_at(u64::MAX)
+    }
+}
+
+/// The bytes of a file, and how many of them are in use.
+#[derive(Clone, Copy)]
+struct Usage {
+    total: u64,
+    live: u64,
+}
+
+/// The files that are at most half used, which limits the wasted space. In addition the oldest other file with
+/// unused records, so that every deleted envelope leaves the disk at some time.
+fn segments_to_rewrite(usage: &BTreeMap<u64, Usage>) -> Vec<u64> {
+    let with_garbage = usage.iter().filter(|(_, usage)| usage.live < usage.total);
+    let (sparse, dense): (Vec<_>, Vec<_>) =
+        with_garbage.partition(|(_, usage)| usage.live <= usage.total / 2);
+    sparse.into_iter().chain(dense.into_iter().take(1)).map(|(start, _)| *start).collect()
+}
+
+/// The records of a file with their keys, up to the first damaged one.
+fn records(mut bytes: &[u8]) -> impl Iterator<Item = Result<(ContentKey, Record<'_>), String>> {
+    std::iter::from_fn(move || {
+        let rest = Some(std::mem::take(&mut bytes)).filter(|rest| !rest.is_empty())?;
+        Some(parse(rest).inspect(|(_, record)| bytes = &rest[record.bytes.len()..]))
+    })
+}
+
+fn parse(bytes: &[u8]) -> Result<(ContentKey, Record<'_>), String> {
+    let record = Record::parse(bytes)?;
+    let key = u128::from_be_bytes(*record.body().first_chunk::<KEY_BYTES>().ok_or("it has no key")?);
+    let (object, version, generation) = ((key >> 64) as u64, (key >> 32) as u32, key as u32);
+    Ok((
+        ContentKey {
+            object: ObjectId(object),
+            version: Version(version),
+            generation: Generation(generation),
+        },
+        record,
+    ))
+}
+
+/// Decodes the record at the beginning of `bytes`, which must have this key. The error describes the damage.
+pub fn decode(bytes: &[u8], key: ContentKey) -> Result<Envelope, String> {
+    match parse(bytes)? {
+        (found, record) if found == key => record::decode(&record.body()[KEY_BYTES..]),
+        (found, _) => Err(format!("that of object {found} is in its place")),
+    }
+}
+
+/// Object id, version and generation, in big-endian order.
+pub fn encode_key(key: ContentKey) -> [u8; KEY_BYTES] {
+    let ContentKey { object, version, generation } = key;
+    (u128::from(object.0) << 64 | u128::from(version.0) << 32 | u128::from(generation.0)).to_be_bytes()
+}
+
+fn sealed_bytes(contents: &[(ContentKey, Envelope)]) -> usize {
+    contents.iter().map(|(_, envelope)| envelope.sealed.len()).sum()
+}
+
+fn damaged(data_dir: &DataDir, start: u64, position: u64, what: &str) -> StorageError {
+    data_dir.damaged(format!(
+        "the record at byte {} of envelopes/{}: {what}",
+        position - start,
+        file_name(start)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: ContentKey =
+        ContentKey { object: ObjectId(0x0102), version: Version(3), generation: Generation(4) };
+
+    /// The format of existing stores. If it changes, the format needs a new version.
+    #[test]
+    fn golden_bytes() {
+        let (mut index, envelope) = (Index::default(), Envelope { nonce: [7; 12], sealed: vec![0, 1, 2] });
+        index.push(KEY, &envelope).expect("encodes");
+        assert_eq!(
+            record::hex(&index.buffer),
+            "0000002194732e51000000000000010200000003000000040107070707070707070707070703000102"
+        );
+        assert_eq!(decode(&index.buffer, KEY), Ok(envelope));
+        let other = ContentKey { object: ObjectId(1), ..KEY };
+        assert!(decode(&index.buffer, other).expect_err("moved").contains("is in its place"));
+    }
+
+    #[test]
+    fn sparse_files_and_the_oldest_other_one_with_garbage_are_rewritten() {
+        let live = [(0, 100), (1, 99), (2, 0), (3, 51), (4, 50)];
+        let usage = live.map(|(start, live)| (start, Usage { total: 100, live })).into();
+        assert_eq!(segments_to_rewrite(&usage), [2, 4, 1]);
+    }
+}

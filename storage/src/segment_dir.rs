@@ -1,0 +1,72 @@
+//! A directory of numbered files, each a sequence of records.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::PathBuf;
+
+/// The directory of the log or of the envelopes.
+pub struct SegmentDir(PathBuf);
+
+impl SegmentDir {
+    /// Creates the directory if necessary. Also returns the numbers of its files, in order.
+    pub fn open(path: PathBuf) -> io::Result<(Self, Vec<u64>)> {
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        let mut numbers = Vec::new();
+        for file in std::fs::read_dir(&path)? {
+            let name = file?.file_name();
+            let name = name.to_string_lossy();
+            numbers.extend(name.parse().ok().filter(|number| file_name(*number) == name));
+        }
+        numbers.sort_unstable();
+        Ok((Self(path), numbers))
+    }
+
+    /// Creates an empty file. Its name is durable when this returns.
+    pub fn create(&self, number: u64) -> io::Result<File> {
+        let file = read_write().create(true).truncate(true).mode(0o600).open(self.path(number))?;
+        file.sync_all()?;
+        self.sync()?;
+        Ok(file)
+    }
+
+    pub fn open_file(&self, number: u64) -> io::Result<File> {
+        read_write().open(self.path(number))
+    }
+
+    pub fn read(&self, number: u64) -> io::Result<Vec<u8>> {
+        std::fs::read(self.path(number))
+    }
+
+    /// Cuts a file to this length, and makes it durable.
+    pub fn truncate(&self, number: u64, length: u64) -> io::Result<File> {
+        let file = self.open_file(number)?;
+        file.set_len(length)?;
+        file.sync_all()?;
+        Ok(file)
+    }
+
+    /// Deletes a file. After a power cut it may exist again, until [`SegmentDir::sync`] was called.
+    pub fn remove(&self, number: u64) -> io::Result<()> {
+        std::fs::remove_file(self.path(number))
+    }
+
+    pub fn sync(&self) -> io::Result<()> {
+        File::open(&self.0)?.sync_all()
+    }
+
+    fn path(&self, number: u64) -> PathBuf {
+        self.0.join(file_name(number))
+    }
+}
+
+fn read_write() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true);
+    options
+}
+
+/// Names have the same order as their numbers.
+pub fn file_name(number: u64) -> String {
+    format!("{number:020}")
+}
