@@ -75,7 +75,7 @@ pub const ATTRIBUTE_MAX_BYTES: usize = 64 * 1024;
 /// Attributes of one object.
 pub const ATTRIBUTES_MAX: usize = 128;
 /// Objects in a group.
-pub const OBJECTS_MAX: usize = 250_000;
+pub const OBJECTS_MAX: usize = 2_500_000;
 /// Total length of all attribute values of all objects in a group, bytes.
 pub const OBJECTS_MAX_BYTES: usize = 1024 * 1024 * 1024;
 /// The initial quota of objects. One client cannot fill the group.
@@ -233,8 +233,19 @@ pub const TERMS_BEHIND_MAX: u64 = 1 << 32;
 /// Calls that wait for the Raft core.
 pub const RAFT_QUEUE_MAX: u64 = 4096;
 
-/// Applied entries between two snapshots.
+/// How long a proposal waits for the commit of earlier ones, to be written together with those that arrive meanwhile.
+pub const PROPOSAL_DELAY_MAX: Duration = Duration::from_millis(2);
+/// How long it then waits for keys that are being generated.
+pub const EXPECTED_PROPOSAL_WAIT: Duration = Duration::from_millis(1);
+/// How long the leader waits for further entries that can tell the followers of a commit.
+pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
+/// Objects that a member imports before their entries are committed.
+pub const UNCOMMITTED_OBJECTS_MAX: usize = 256;
+/// Applied entries between two snapshots, at least.
 pub const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
+/// A snapshot contains all objects. So a large group waits for one entry per this number of objects, which keeps the cost
+/// per entry constant.
+pub const SNAPSHOT_OBJECTS_PER_ENTRY: u64 = 16;
 /// Applied entries that stay in the log after a snapshot, for members that lag slightly.
 pub const LOG_KEPT_ENTRIES: u64 = 5_000;
 
@@ -321,6 +332,12 @@ pub const MEMBER_HEARTBEAT: Duration = Duration::from_millis(300);
 pub const MEMBER_DEAD: Duration = Duration::from_millis(900);
 /// Objects that one task of the token's worker threads imports.
 pub const IMPORT_BATCH: usize = 64;
+/// Objects that the reconciler compares without a separate thread.
+pub const COMPARE_INLINE_MAX: usize = 256;
+/// Objects that the reconciler adds to the index under one lock.
+pub const INDEX_BATCH: usize = 256;
+/// From this number of objects on, it reads their envelopes on all processors.
+pub const INDEX_PARALLEL_MIN: usize = 4096;
 /// Entries that a member may lag behind and still be asked to enter the in-sync set.
 pub const ENTER_LAG_ENTRIES: u64 = 1_000;
 /// How long an operation that names a member waits for a token that was just opened. Shorter than any

@@ -71,7 +71,7 @@ struct AddressTask {
 
 impl AddressTask {
     async fn run(&self, mut stop: watch::Receiver<bool>) -> io::Result<()> {
-        let mut applied = self.core.state.applied();
+        let mut applied = self.core.state.last_non_routine();
         let mut leadership = self.core.consensus.leadership();
         while !*stop.borrow() {
             applied.mark_unchanged();

@@ -60,8 +60,8 @@ impl Core {
                     weight: state.access().weight(member),
                 })
                 .collect();
-            let active = state.objects().filter(|(_, row)| row.phase == Phase::Active).count();
-            let all = state.objects().count();
+            let active = state.active_count();
+            let all = state.object_count();
             GroupStatus {
                 answered_by: self.me,
                 group: self.group,
@@ -113,7 +113,7 @@ impl Core {
                 Some(CoverageRow {
                     object,
                     class: entry.class,
-                    label: entry.label.clone(),
+                    label: entry.label.to_string(),
                     members: cells.collect(),
                 })
             };

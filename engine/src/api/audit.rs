@@ -10,7 +10,8 @@ use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::{limits, simulation};
 use keyraft_protocol::{
-    Answer, ApiError, AuditHead, ClientRequest, FailureKind, JoinAnswer, JoinRequest, SlotCall,
+    Answer, ApiError, AuditHead, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, SlotCall,
+    SlotRequest,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,8 @@ pub struct AuditLog {
     /// The clients and actions whose refusal was recorded recently.
     forbidden: LogThrottle<(Principal, String)>,
     requests: AtomicU64,
+    /// The position of the last record whose request did not wait for it yet, or 0.
+    deferred_intent: AtomicU64,
 }
 
 /// How far the audit log is on disk.
@@ -69,6 +72,7 @@ impl AuditLog {
             certificate_logins: Mutex::default(),
             forbidden: LogThrottle::default(),
             requests: AtomicU64::new(1),
+            deferred_intent: AtomicU64::new(0),
         }
     }
 }
@@ -92,7 +96,13 @@ impl Core {
             if *class == Class::Change {
                 let until = self.clock.now() + request.time_left();
                 step_ended("receive");
-                self.record_intent(record, is_exempt).await?;
+                let position = self.enqueue_intent(record);
+                if generates_key(&request) && !self.stops_without_audit() {
+                    self.audit.deferred_intent.fetch_max(position.unwrap_or(0), Ordering::Relaxed);
+                    self.audit.awaited.notify_one();
+                } else {
+                    self.wait_for_intent(position, record, is_exempt).await?;
+                }
                 step_ended("audit-request");
                 request.set_time_left(until.saturating_duration_since(self.clock.now()));
             }
@@ -268,12 +278,28 @@ impl Core {
         finding.map_or(Ok(()), |finding| Err(ApiError::new(FailureKind::NotInSync, finding)))
     }
 
-    /// Writes the first record of a change, so that a crash cannot leave a change without one.
-    async fn record_intent(&self, record: &mut Record, is_exempt: bool) -> Result<(), ApiError> {
+    /// A key is generated while the first record of its request is written. This waits for such records, and must be
+    /// called before the key is proposed, or the request is passed to the primary.
+    pub(super) async fn wait_for_deferred_intents(&self) {
+        let position = self.audit.deferred_intent.load(Ordering::Relaxed);
+        if position > self.audit.status.borrow().synced {
+            self.wait_until_synced(Some(position)).await;
+        }
+    }
+
+    /// Queues the first record of a change. It is written before the change, so that a crash cannot leave one without it.
+    fn enqueue_intent(&self, record: &mut Record) -> Option<u64> {
         record.request = Some(self.audit.requests.fetch_add(1, Ordering::Relaxed));
         self.add_label(record);
-        let position =
-            self.enqueue_record(Class::Change, Record { outcome: Outcome::Requested, ..record.clone() });
+        self.enqueue_record(Class::Change, Record { outcome: Outcome::Requested, ..record.clone() })
+    }
+
+    async fn wait_for_intent(
+        &self,
+        position: Option<u64>,
+        record: &Record,
+        is_exempt: bool,
+    ) -> Result<(), ApiError> {
         if self.wait_until_synced(position).await || is_exempt || !self.stops_without_audit() {
             return Ok(());
         }
@@ -328,6 +354,19 @@ impl Core {
         let ended = tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, ended).await;
         matches!(ended, Ok(Ok(status)) if status.synced >= position)
     }
+}
+
+/// True for a request that has no effect before its key is proposed to the log.
+fn generates_key(request: &ClientRequest) -> bool {
+    let request = match request {
+        ClientRequest::Slot(call) if !call.to_member_slot => &call.request,
+        ClientRequest::Operator(call) => &call.request,
+        _ => return false,
+    };
+    matches!(
+        request,
+        SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. })
+    )
 }
 
 fn member_principal(member: MemberId) -> String {

@@ -76,7 +76,8 @@ impl Core {
             self.audit.queued.notified().await;
         }
         tokio::select! {
-            () = self.audit.awaited.notified() => {}
+            // Requests that were woken together add their records first.
+            () = self.audit.awaited.notified() => tokio::task::yield_now().await,
             () = sleep(limits::AUDIT_BATCH_DELAY) => {}
         }
     }

@@ -11,7 +11,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest, FailureKind,
 };
-use keyraft_state::{Phase, State};
+use keyraft_state::State;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl Core {
             member: self.me,
             created: self.clock.unix(),
             index: state.applied(),
-            objects: state.objects().filter(|(_, row)| row.phase == Phase::Active).count() as u64,
+            objects: state.active_count() as u64,
         };
         let file_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
         let encrypted = self.local.token.encrypt_to(&recipient, file_key.expose()).await;

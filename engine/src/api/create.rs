@@ -50,7 +50,9 @@ impl Core {
                 return self.created(self.wait_finished(context.id, state).await?);
             }
             self.check_object_quota(owner, source.count())?;
+            let expected = self.consensus.expect_proposal();
             let mut objects = self.run_until(until, Box::pin(self.new_objects(source))).await?;
+            drop(expected);
             self.assign_owner(&mut objects, owner)?;
             step_ended("generate");
             let put = Command::CreateObjects { request: context, objects };
@@ -87,6 +89,7 @@ impl Core {
         failpoints::point("create.checked").await;
         let ids = self.take_ids(source.count()).await?;
         let mut created = self.create_on_token(source, generation).await?;
+        self.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
         // The type of an unwrapped or derived key is only known now.
         let excluded = self.check_key_type(key_algorithm(&created))?;

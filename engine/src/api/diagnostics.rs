@@ -11,7 +11,7 @@ use keyraft_protocol::{
     Answer, FailureKind, MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest, Operation,
     RemovedMember, TokenHealth,
 };
-use keyraft_state::{Member, Phase, State, SyncState};
+use keyraft_state::{Member, State, SyncState};
 use std::collections::BTreeMap;
 
 impl Core {
@@ -27,8 +27,8 @@ impl Core {
         let leadership = self.consensus.current_leadership();
         let (waiting, calls) = self.local.token.load();
         self.state.read(|state| {
-            let all = state.objects().count();
-            let active = state.objects().filter(|(_, row)| row.phase == Phase::Active).count();
+            let all = state.object_count();
+            let active = state.active_count();
             GaugeValues {
                 members: state.members().count() as u64,
                 in_sync: state.in_sync().len() as u64,

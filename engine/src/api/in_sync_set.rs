@@ -74,25 +74,16 @@ fn leave_reason(state: &State, reports: &MemberReports, now: Instant, id: Member
         return Some(LeaveReason::Unreachable);
     }
     // It sends reports, but an object has been waiting for it longer than an import may take.
-    state.pending_objects().find_map(|(object, row)| {
-        let request = waiting_request(row)?;
-        let since = reports.waiting.get(&request)?;
-        if now.saturating_duration_since(*since) < limits::IMPORT || !needs_object(row, id) {
-            return None;
-        }
+    let is_overdue = |since: &Instant| now.saturating_duration_since(*since) >= limits::IMPORT;
+    let overdue = reports.waiting.iter().filter(|(_, since)| is_overdue(since));
+    let objects = overdue.flat_map(|(request, _)| state.objects_of(*request));
+    objects.filter(|(_, row)| needs_object(row, id)).find_map(|(object, _)| {
         match report.and_then(|report| report.objects.get(&object)) {
             Some(ObjectStatus::Failing(reason)) => Some(LeaveReason::TokenFailed(truncated(reason))),
             Some(_) => None,
             None => Some(LeaveReason::Unreachable),
         }
     })
-}
-
-fn waiting_request(row: &Object) -> Option<RequestId> {
-    match row.phase {
-        Phase::Creating(request) | Phase::Deleting(request) => Some(request),
-        Phase::Active => None,
-    }
 }
 
 fn needs_object(row: &Object, member: MemberId) -> bool {

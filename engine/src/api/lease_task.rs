@@ -150,7 +150,7 @@ impl Core {
 
 /// Requests leases while fencing is enabled. Runs on every member, including the primary.
 pub(super) async fn lease_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let mut applied = core.state.applied();
+    let mut applied = core.state.last_non_routine();
     let mut leadership = core.consensus.leadership();
     while !*stop.borrow() {
         applied.borrow_and_update();
@@ -173,7 +173,7 @@ pub(super) async fn lease_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>)
 
 /// Stores on this member's disk that fencing is enabled, so that it is still known after a restart.
 pub(super) async fn persist_fence_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let mut applied = core.state.applied();
+    let mut applied = core.state.last_non_routine();
     while !*stop.borrow() {
         applied.borrow_and_update();
         let since = core.state.read(|state| state.fence().map(|fence| fence.since));

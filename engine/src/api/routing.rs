@@ -363,6 +363,7 @@ impl Core {
             let text = format!("the primary {primary} does not answer, and no other was elected yet");
             return Err(ApiError::new(FailureKind::NoQuorum, text));
         }
+        self.wait_for_deferred_intents().await;
         let forward = MemberRequest::Forward(Box::new(request));
         match self.call_primary(primary, forward, remaining).await? {
             MemberAnswer::Forwarded(answer) => Ok(*answer),

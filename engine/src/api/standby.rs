@@ -101,6 +101,7 @@ pub async fn run_standby(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
     let mut answers = FuturesUnordered::new();
     let mut takeover: Option<Takeover> = None;
     let mut was_primary = false;
+    let mut applied = core.state.last_non_routine();
     while !*stop.borrow() {
         tokio::select! {
             _ = tick.tick() => {}
@@ -120,6 +121,13 @@ pub async fn run_standby(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
             core.readiness.standby_serves.store(was_primary, Ordering::Relaxed);
             (tracker, takeover) = (ActiveMemberTracker::default(), None);
             answers.clear();
+            // Only an entry of the log can make this member a standby.
+            if !is_active_passive {
+                tokio::select! {
+                    _ = applied.changed() => {}
+                    _ = stop.changed() => return,
+                }
+            }
             continue;
         };
         let now = core.clock.now();

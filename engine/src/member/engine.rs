@@ -16,7 +16,7 @@ use crate::api::{AuditLog, write_audit_log};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
 use crate::raft::{AppliedState, Consensus, LinkFailure, RaftTransport};
-use crate::reconciler::{Reconciler, watch_token};
+use crate::reconciler::{Reconciler, Replica, watch_token};
 use crate::transport;
 use crate::transport::{Directory, Handler, LinkError, Links, Peers, TcpListeners, VirtualListeners, pki};
 use futures::future::BoxFuture;
@@ -29,6 +29,7 @@ use keyraft_protocol::{
     Answer, ApiError, Channel, ClientRequest, Comparison, Hello, MemberAnswer, MemberRequest, PROTOCOL,
     RaftCall, Request, Response, Roster,
 };
+use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_token::{SmkPresence, Token};
@@ -225,10 +226,9 @@ impl Engine {
         let raft_links = Arc::new(PeerRaftTransport(links.clone()));
         let consensus = Consensus::start(identity.member, log, store, raft_links, config.timings).await?;
         let state = consensus.state().clone();
-        let checked = state.read(|state| {
-            check_same_epoch(&identity, state)
-                .and_then(|()| check_member_name(&config, identity.member, state))
-        });
+        let state_at_start = state.read(State::clone);
+        let checked = check_same_epoch(&identity, &state_at_start)
+            .and_then(|()| check_member_name(&config, identity.member, &state_at_start));
         // Token, identity and store belong together, so there is no interrupted `recover` that the same
         // command would have to finish.
         let checked = checked.and_then(|()| Ok(setup_attempt::remove(&config.dir)?));
@@ -291,7 +291,7 @@ impl Engine {
         });
         let address_host = config.address_host.unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn(hold_addresses(core.clone(), address_host, virtual_listeners, stopped.clone()));
-        tasks.spawn(reconciler(&core, comparison_requests).run(stopped.clone()));
+        tasks.spawn(reconciler(&core, state_at_start, comparison_requests).run(stopped.clone()));
         tasks.spawn(watch_token(
             core.local.token.clone(),
             core.local.progress.clone(),
@@ -403,8 +403,12 @@ async fn wait_for_tasks(tasks: &mut JoinSet<()>) {
     }
 }
 
-fn reconciler(core: &Arc<Core>, comparisons: mpsc::Receiver<oneshot::Sender<Comparison>>) -> Reconciler {
-    Reconciler {
+fn reconciler(
+    core: &Arc<Core>,
+    state_at_start: State,
+    comparisons: mpsc::Receiver<oneshot::Sender<Comparison>>,
+) -> Reconciler {
+    let replica = Replica {
         me: core.me,
         group: core.group,
         state: core.state.clone(),
@@ -412,6 +416,10 @@ fn reconciler(core: &Arc<Core>, comparisons: mpsc::Receiver<oneshot::Sender<Comp
         keys: core.local.keys.clone(),
         local_changes: core.local_changes.clone(),
         index: core.local.index.clone(),
+    };
+    Reconciler {
+        replica: Arc::new(replica),
+        state_at_start: Some(state_at_start),
         progress: core.local.progress.clone(),
         confirmed: core.readiness.confirmed.subscribe(),
         comparisons,

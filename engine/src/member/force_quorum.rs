@@ -227,7 +227,7 @@ pub(super) fn check_recovery(
         member: me,
         epoch,
         next: ClusterEpoch(epoch.0 + 1),
-        objects: state.objects().filter(|(_, row)| row.phase == Phase::Active).count(),
+        objects: state.active_count(),
         lost,
         warnings,
     }

@@ -95,7 +95,7 @@ impl VerifiedBackup {
         token.set_group(restored.group.id);
         // The member would destroy them when it starts, and they may be the last copies.
         let has_other_keys = token.stored_smks().iter().any(|generation| !self.keys.contains_key(generation))
-            || token.imported_versions().keys().any(|object| state.object(*object).is_none());
+            || token.imported_objects().iter().any(|object| state.object(*object).is_none());
         let replaced = match has_other_keys {
             true => Err(StartError::TokenHasOtherKeys),
             false => restored.replace_identity(config, &token).await,

@@ -1,7 +1,11 @@
+//! The state that is applied, and what the reconciler has yet to look at.
+
+use super::uncommitted::{Uncommitted, UncommittedObject};
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId};
 use keyraft_core::limits::DIRTY_MAX;
-use keyraft_state::State;
+use keyraft_state::raft::LogId;
 use keyraft_state::store::{Checkpoint, Store};
+use keyraft_state::{NewObject, State};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeSet;
 use std::io;
@@ -13,6 +17,7 @@ use tokio::sync::{Notify, watch};
 pub struct AppliedState {
     live: RwLock<Arc<Checkpoint>>,
     applied: watch::Sender<LogIndex>,
+    last_non_routine: watch::Sender<LogIndex>,
     changes: Mutex<PendingChanges>,
     changes_added: Notify,
     store: Arc<dyn Store>,
@@ -59,6 +64,46 @@ struct PendingChanges {
     complete_up_to: LogIndex,
     /// The last index that changed an object.
     objects_changed: LogIndex,
+    /// None unless the reconciler wants them.
+    uncommitted: Option<Uncommitted>,
+    /// True if they have changed since they were taken.
+    has_new_uncommitted: bool,
+}
+
+/// Objects that were announced to the reconciler. Dropping this withdraws those whose entry is neither stored nor applied.
+pub(super) struct Announcement<'a> {
+    state: &'a AppliedState,
+    /// With their entry, if it is known.
+    objects: Vec<(ObjectId, Option<LogId>)>,
+}
+
+impl Announcement<'_> {
+    /// The entries are on this member's disk.
+    pub(super) fn set_stored(mut self) {
+        let mut changes = self.state.changes.lock();
+        let PendingChanges { uncommitted: Some(uncommitted), dirty, has_new_uncommitted, .. } = &mut *changes
+        else {
+            return;
+        };
+        for (id, entry) in self.objects.drain(..) {
+            uncommitted.set_stored(id, entry);
+            *has_new_uncommitted = true;
+            self.state.changes_added.notify_one();
+        }
+        // The entries may have been applied or replaced in the meantime.
+        uncommitted.remove_decided(self.state.live().last, &mut dirty.objects);
+    }
+}
+
+impl Drop for Announcement<'_> {
+    fn drop(&mut self) {
+        let mut changes = self.state.changes.lock();
+        let PendingChanges { uncommitted: Some(uncommitted), dirty, .. } = &mut *changes else { return };
+        for (id, _) in self.objects.drain(..).filter(|(id, _)| uncommitted.withdraw(*id)) {
+            dirty.objects.insert(id);
+            self.state.changes_added.notify_one();
+        }
+    }
 }
 
 impl PendingChanges {
@@ -81,6 +126,7 @@ impl AppliedState {
         Self {
             live: RwLock::new(live),
             applied,
+            last_non_routine: watch::Sender::new(index),
             changes: Mutex::new(changes),
             changes_added: Notify::new(),
             store,
@@ -98,6 +144,44 @@ impl AppliedState {
         self.applied.subscribe()
     }
 
+    /// The index of the last applied entry that is not [routine](keyraft_state::Command::is_routine).
+    pub fn last_non_routine(&self) -> watch::Receiver<LogIndex> {
+        self.last_non_routine.subscribe()
+    }
+
+    /// From now on, [`Self::take_uncommitted`] returns objects.
+    pub fn track_uncommitted(&self) {
+        self.changes.lock().uncommitted.get_or_insert_default();
+    }
+
+    /// The new objects whose entries are being committed. An object that leaves this list is part of the next changes, so
+    /// call this after [`Self::take_changes`]. Only the reconciler may call this.
+    pub fn take_uncommitted(&self) -> Vec<UncommittedObject> {
+        let mut changes = self.changes.lock();
+        changes.has_new_uncommitted = false;
+        changes.uncommitted.as_mut().map(Uncommitted::take).unwrap_or_default()
+    }
+
+    /// Tells the reconciler about the objects of entries that are being stored, or of a proposal, which has no log id.
+    pub(super) fn announce<'a>(
+        &self,
+        objects: impl Iterator<Item = (&'a NewObject, Option<LogId>)>,
+    ) -> Announcement<'_> {
+        let mut changes = self.changes.lock();
+        let applied = changes.complete_up_to;
+        let mut added = Vec::new();
+        if let Some(uncommitted) = &mut changes.uncommitted {
+            let is_new = |entry: &Option<LogId>| entry.is_none_or(|entry| entry.index > applied.0);
+            let objects = objects.filter(|(object, entry)| is_new(entry) && uncommitted.add(object));
+            added.extend(objects.map(|(object, entry)| (object.content.object, entry)));
+        }
+        if !added.is_empty() {
+            changes.has_new_uncommitted = true;
+            self.changes_added.notify_one();
+        }
+        Announcement { state: self, objects: added }
+    }
+
     /// The changes since the last call, and the index up to which they are complete. The state that is read
     /// afterwards may be newer. Only the reconciler may call this.
     pub fn take_changes(&self) -> (ChangeSet, LogIndex) {
@@ -113,7 +197,8 @@ impl AppliedState {
 
     /// Waits until there are changes to take. Only the reconciler may call this.
     pub async fn changed(&self) {
-        while self.changes.lock().dirty.is_empty() {
+        let has_none = |changes: &PendingChanges| changes.dirty.is_empty() && !changes.has_new_uncommitted;
+        while has_none(&self.changes.lock()) {
             self.changes_added.notified().await;
         }
     }
@@ -127,13 +212,21 @@ impl AppliedState {
         self.live.read().clone()
     }
 
-    /// Publishes a newer state.
-    pub(super) fn publish(&self, live: Arc<Checkpoint>, dirty: ChangeSet) {
-        let index = index_of(&live);
+    /// Publishes a newer state. `is_routine` is true if all entries since the last one are.
+    pub(super) fn publish(&self, live: Arc<Checkpoint>, mut dirty: ChangeSet, is_routine: bool) {
+        let (index, last) = (index_of(&live), live.last);
         let old = std::mem::replace(&mut *self.live.write(), live);
         // The changes are added after the state is published, so that the reconciler finds them there. They
         // are added before `applied` is updated, so that a read that waited for an index finds its objects.
-        self.changes.lock().add(index, dirty);
+        let mut changes = self.changes.lock();
+        if let Some(uncommitted) = &mut changes.uncommitted {
+            uncommitted.remove_decided(last, &mut dirty.objects);
+        }
+        changes.add(index, dirty);
+        drop(changes);
+        if !is_routine {
+            self.last_non_routine.send_replace(index);
+        }
         self.applied.send_replace(index);
         self.changes_added.notify_one();
         // Freeing memory that only the old state used may take a while, so it happens outside of the lock.

@@ -9,12 +9,14 @@ mod applied_state; // the applied state
 mod error; // errors, and whether a retry helps
 mod fast_election; // faster elections after a crash
 mod force_new_cluster; // a new cluster epoch after a lost majority
+mod idle_follower; // stops the timers of a follower that hears its leader
 mod leader_transfers; // announced leadership transfers
 mod membership; // voters and leadership
 mod message; // Raft messages
 #[cfg(feature = "test-hooks")]
 pub mod model_disk; // a simulated disk
 mod node; // the Raft node of a member
+mod proposals; // group commit
 mod rollback_detector; // detects members with outdated data
 mod rpc_client; // sends Raft requests
 mod rpc_server; // handles Raft requests
@@ -23,6 +25,7 @@ mod snapshot_store; // checkpoints and envelopes on disk
 mod state_machine; // openraft's state machine
 #[cfg(test)]
 mod tests;
+mod uncommitted; // objects whose entries are being committed
 
 pub use applied_state::{AppliedState, ChangeSet};
 pub use error::ConsensusError;
@@ -32,3 +35,4 @@ pub(crate) use message::accepts;
 pub use node::{Consensus, Leadership};
 pub use rpc_client::{LinkFailure, RaftTransport};
 pub use settings::Timings;
+pub use uncommitted::UncommittedObject;

@@ -1,19 +1,22 @@
+use super::ConsensusError;
 use super::applied_state::AppliedState;
 use super::force_new_cluster::check_no_gap;
+use super::idle_follower::stop_timers_during_lease;
 use super::leader_transfers::LeaderTransfers;
+use super::proposals::{ExpectedProposal, Proposal, Proposals};
 use super::rollback_detector::RollbackDetector;
 use super::rpc_client::{NetworkFactory, RaftTransport};
 use super::rpc_server::RpcServer;
 use super::settings::{Timings, config};
 use super::snapshot_store::{SnapshotStore, blocking};
 use super::state_machine::StateMachine;
-use super::{ConsensusError, message};
 use crate::leadership::LeaderTransfer;
+use keyraft_core::codec;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits::{APPEND_MAX_BYTES, OVERALL};
 use keyraft_protocol::RaftCall;
-use keyraft_state::raft::{LeaderId, TypeConfig};
+use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_state::{Bootstrap, Command, CommandResult, Rejection};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -27,7 +30,7 @@ use openraft::{EmptyNode, Instant, Raft, RaftMetrics, ReadPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// The leader, as this member knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +55,7 @@ pub struct Consensus {
 pub(super) struct Inner {
     pub(super) me: MemberId,
     pub(super) raft: Raft<TypeConfig, StateMachine>,
+    proposals: Proposals,
     snapshot_store: Arc<SnapshotStore>,
     pub(super) rpc_server: RpcServer,
     rollback_detector: Arc<RollbackDetector>,
@@ -99,8 +103,9 @@ impl Consensus {
             lease,
         );
         let changing = tokio::sync::Mutex::new(());
-        let inner = Inner {
+        let inner = Arc::new(Inner {
             me,
+            proposals: Proposals::start(raft.clone()),
             raft,
             snapshot_store,
             rpc_server,
@@ -110,8 +115,9 @@ impl Consensus {
             leadership,
             fatal,
             changing,
-        };
-        Ok(Self { inner: Arc::new(inner) })
+        });
+        tokio::spawn(stop_timers_during_lease(Arc::downgrade(&inner)));
+        Ok(Self { inner })
     }
 
     /// Creates a group with this member as its only voter. After a crash, the same call completes the
@@ -153,12 +159,7 @@ impl Consensus {
     /// Proposes a command at the leader, and returns its result once it is applied here. There is no timeout:
     /// the caller sets one. A proposal that the caller stops waiting for may still be applied.
     pub async fn propose(&self, command: Command) -> Result<(LogIndex, CommandResult), ConsensusError> {
-        let bytes = message::encode(&command)?.len();
-        if bytes > APPEND_MAX_BYTES {
-            return Err(ConsensusError::TooLarge { bytes, limit: APPEND_MAX_BYTES });
-        }
-        let written = self.inner.raft.client_write(command).await.map_err(write_error)?;
-        Ok((LogIndex(written.log_id.index), written.data))
+        self.submit(None, command).await
     }
 
     /// Like [`Consensus::propose`], but only if this member is the leader in this term: what it knew about
@@ -168,11 +169,33 @@ impl Consensus {
         term: u64,
         command: Command,
     ) -> Result<(LogIndex, CommandResult), ConsensusError> {
-        let leader = LeaderId { term };
-        let (responder, written) = ProgressResponder::complete_only();
-        let proposed = self.inner.raft.write(command).with_leader(leader).responder(responder).await;
-        proposed.map_err(ConsensusError::stopped)?;
-        let written = written.await.map_err(|_| ConsensusError::Unknown)?;
+        self.submit(Some(term), command).await
+    }
+
+    /// Lets other proposals wait briefly for one that is about to be made.
+    pub fn expect_proposal(&self) -> ExpectedProposal {
+        self.inner.proposals.expect()
+    }
+
+    async fn submit(
+        &self,
+        term: Option<u64>,
+        command: Command,
+    ) -> Result<(LogIndex, CommandResult), ConsensusError> {
+        let bytes = codec::encoded_len(&command)?;
+        if bytes > APPEND_MAX_BYTES {
+            return Err(ConsensusError::TooLarge { bytes, limit: APPEND_MAX_BYTES });
+        }
+        let _announcement = self.state().announce(command.new_objects().iter().map(|object| (object, None)));
+        let ((responder, written), (_waiting, answered)) =
+            (ProgressResponder::complete_only(), oneshot::channel());
+        let queued = self.inner.proposals.queue.send(Proposal { command, term, responder, answered }).await;
+        queued.map_err(|_| ConsensusError::stopped("Raft stopped"))?;
+        let written =
+            written.await.map_err(|_| match &self.inner.raft.metrics().borrow_watched().running_state {
+                Ok(()) => ConsensusError::Unknown,
+                Err(fatal) => ConsensusError::stopped(fatal),
+            })?;
         let written = written.map_err(|error| write_error(RaftError::APIError(error)))?;
         Ok((LogIndex(written.log_id.index), written.data))
     }
@@ -190,6 +213,7 @@ impl Consensus {
         let is_persisted =
             |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|last| last.index >= index.0);
         if !is_persisted(&self.metrics()) {
+            self.inner.snapshot_store.request(index);
             self.inner.raft.trigger().snapshot().await.map_err(ConsensusError::stopped)?;
         }
         let result =

@@ -9,17 +9,20 @@ use super::rollback_detector::{RequiredLog, RollbackDetector};
 use super::state_machine::Snapshot;
 use crate::blocking;
 use futures::future::BoxFuture;
+use futures::stream::{BoxStream, Stream, StreamExt};
 use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId};
-use keyraft_core::limits::{APPEND, APPEND_MAX_BYTES, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES};
+use keyraft_core::limits::{
+    APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES,
+};
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
 use keyraft_protocol::{Channel, RaftCall};
-use keyraft_state::raft::{LogId, TypeConfig, Vote};
+use keyraft_state::raft::{LogId, TypeConfig, Vote, is_routine};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
@@ -256,6 +259,29 @@ fn next_batch(
     Ok((encoded, last))
 }
 
+/// A request without entries only tells a follower of a commit. After routine entries, it waits briefly for the next
+/// request, which says the same and replaces it.
+fn merge_commit_notices<S>(requests: S) -> impl Stream<Item = S::Item>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+{
+    futures::stream::unfold((requests.fuse(), false), async |(mut requests, mut was_routine)| {
+        let mut request = requests.next().await?;
+        if was_routine
+            && request.entries.is_empty()
+            && let Ok(Some(next)) = tokio::time::timeout(COMMIT_NOTICE_DELAY, requests.next()).await
+        {
+            request = next;
+        }
+        if !request.entries.is_empty() {
+            was_routine = request.entries.iter().all(is_routine);
+        }
+        Some((request, (requests, was_routine)))
+    })
+}
+
+type AppendResults<'a> = BoxStream<'a, Rpc<StreamAppendResult<TypeConfig>>>;
+
 impl RaftNetworkV2<TypeConfig> for Network {
     type SnapshotData = Snapshot;
 
@@ -273,6 +299,17 @@ impl RaftNetworkV2<TypeConfig> for Network {
             }
         };
         self.append_in_parts(request, deadline).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Rpc<AppendResults<'s>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        stream_append_sequential(self, Box::pin(merge_commit_notices(input)), option)
     }
 
     async fn vote(
@@ -395,10 +432,12 @@ impl SnapshotSender<'_> {
         let mut offset = 0;
         for bytes in state.chunks(SNAPSHOT_CHUNK_MAX_BYTES) {
             let part = Part::State { total, offset, bytes: EncodedEntry(bytes.to_vec()) };
-            if let Some(ended) = self.send_part(part, SNAPSHOT_CHUNK).await? {
+            offset += bytes.len() as u64;
+            // The receiver decodes the complete state before it answers the last part.
+            let deadline = if offset == total { self.install } else { SNAPSHOT_CHUNK };
+            if let Some(ended) = self.send_part(part, deadline).await? {
                 return Ok(Some(ended));
             }
-            offset += bytes.len() as u64;
         }
         Ok(None)
     }
@@ -436,4 +475,46 @@ impl SnapshotSender<'_> {
 
 fn refused(why: &str) -> StreamingError<TypeConfig> {
     StreamingError::Unreachable(Unreachable::from_string(why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_state::Command;
+    use keyraft_state::raft::Entry;
+    use openraft::EntryPayload;
+    use openraft::testing::common::log_id;
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_notice_after_routine_entries_is_replaced_or_sent_after_a_delay() {
+        let (sender, requests) = futures::channel::mpsc::unbounded();
+        let send = |committed, command: Option<Command>| {
+            let id = log_id::<TypeConfig>(1, 1, committed);
+            let entries = Vec::from_iter(
+                command.map(|command| Entry { log_id: id, payload: EntryPayload::Normal(command) }),
+            );
+            let request = AppendEntriesRequest {
+                vote: Vote::new(1, 1),
+                prev_log_id: None,
+                entries,
+                leader_commit: Some(id),
+            };
+            sender.unbounded_send(request).expect("is open");
+        };
+        let mut merged = Box::pin(merge_commit_notices(requests));
+        let mut next = async || {
+            let start = tokio::time::Instant::now();
+            let request = merged.next().await.expect("a request");
+            (request.leader_commit.expect("is set").index, start.elapsed())
+        };
+        let routine = || Some(Command::Finalize { finalizations: Vec::new() });
+        [(1, routine()), (2, None), (3, routine()), (4, None)]
+            .into_iter()
+            .for_each(|(at, command)| send(at, command));
+        assert_eq!([next().await, next().await], [(1, Duration::ZERO), (3, Duration::ZERO)]);
+        assert_eq!(next().await, (4, COMMIT_NOTICE_DELAY));
+        send(5, Some(Command::RemoveMember { member: MemberId(2) }));
+        send(6, None);
+        assert_eq!([next().await, next().await], [(5, Duration::ZERO), (6, Duration::ZERO)]);
+    }
 }

@@ -14,8 +14,9 @@ use keyraft_core::domain::{ContentKey, Envelope, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits::{ENVELOPE_MAX_BYTES, SNAPSHOT_IDLE, SNAPSHOT_STATE_MAX_BYTES, TERMS_BEHIND_MAX};
 use keyraft_protocol::RaftCall;
-use keyraft_state::raft::{TypeConfig, Vote};
+use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote, command_of};
 use keyraft_state::store::{Checkpoint, is_disk_full};
+use keyraft_state::{Command, NewObject};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest};
 use openraft::{Instant as _, Raft};
@@ -56,6 +57,10 @@ struct IncomingSnapshot {
 
 fn bad_message(from: MemberId, why: impl ToString) -> ConsensusError {
     ConsensusError::BadMessage { from, why: why.to_string() }
+}
+
+fn new_objects(entry: &Entry) -> impl Iterator<Item = (&NewObject, Option<LogId>)> {
+    command_of(entry).into_iter().flat_map(Command::new_objects).map(|object| (object, Some(entry.log_id)))
 }
 
 fn check_vote_sender(from: MemberId, vote: &Vote) -> Result<(), ConsensusError> {
@@ -143,6 +148,9 @@ impl RpcServer {
         let append: AppendRequest = decode(body).map_err(|e| bad_message(from, e))?;
         self.check_sender(from, &append.vote)?;
         let entries = append.decode_entries().map_err(|e| bad_message(from, e))?;
+        // Entries that are already committed are applied at once.
+        let uncommitted = entries.iter().filter(|entry| Some(entry.log_id) > append.committed);
+        let announcement = self.snapshot_store.state().announce(uncommitted.flat_map(new_objects));
         let request = AppendEntriesRequest {
             vote: append.vote,
             prev_log_id: append.previous,
@@ -151,6 +159,9 @@ impl RpcServer {
         };
         let answer =
             AppendResponse::from(self.raft.append_entries(request).await.map_err(ConsensusError::stopped)?);
+        if let AppendResponse::Success = answer {
+            announcement.set_stored();
+        }
         if !matches!(answer, AppendResponse::HigherVote(_)) {
             *self.last_contact.lock() = Some((from, Instant::now()));
         }
@@ -392,7 +403,7 @@ impl IncomingSnapshot {
         let Some(checkpoint) = self.checkpoint.clone() else {
             return Err(invalid_snapshot("an end before the state"));
         };
-        let referenced = checkpoint.state.contents().count() as u64;
+        let referenced = checkpoint.state.object_count() as u64;
         if contents != self.contents || referenced != contents {
             return Err(invalid_snapshot(format!(
                 "{referenced} contents are referenced and {} arrived",

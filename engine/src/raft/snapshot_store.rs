@@ -7,7 +7,7 @@
 
 use super::applied_state::{AppliedState, ChangeSet};
 use crate::blocking;
-use keyraft_core::domain::{ContentKey, Envelope};
+use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_state::store::{Checkpoint, Store};
 use parking_lot::Mutex;
 use std::cell::RefCell;
@@ -21,6 +21,8 @@ pub(super) struct SnapshotStore {
     store: Arc<dyn Store>,
     /// The checkpoint on disk.
     current: Mutex<Option<Arc<Checkpoint>>>,
+    /// The index up to which somebody waits for a checkpoint.
+    requested: Mutex<LogIndex>,
     /// Checkpoints are written one at a time, and an older one never replaces a newer one.
     saving: tokio::sync::Mutex<()>,
     /// Snapshots in use. The envelopes that they refer to are not deleted.
@@ -83,6 +85,7 @@ impl SnapshotStore {
             state: Arc::new(AppliedState::new(live, store.clone())),
             store,
             current: Mutex::new(current),
+            requested: Mutex::default(),
             saving: tokio::sync::Mutex::new(()),
             used: Mutex::new(Vec::new()),
             collecting: Mutex::new(()),
@@ -108,6 +111,21 @@ impl SnapshotStore {
         current.clone()
     }
 
+    /// The last entry in the checkpoint on disk.
+    pub(super) fn saved_index(&self) -> LogIndex {
+        self.current.lock().as_ref().map(|checkpoint| checkpoint.state.applied()).unwrap_or_default()
+    }
+
+    /// Checkpoints are not postponed until one contains this entry.
+    pub(super) fn request(&self, index: LogIndex) {
+        let mut requested = self.requested.lock();
+        *requested = index.max(*requested);
+    }
+
+    pub(super) fn requested_index(&self) -> LogIndex {
+        *self.requested.lock()
+    }
+
     /// Protects the envelopes of this checkpoint until its last handle is dropped.
     pub(super) fn use_snapshot(&self, checkpoint: &Arc<Checkpoint>) {
         let mut used = self.used.lock();
@@ -128,7 +146,7 @@ impl SnapshotStore {
     /// exist before it is dropped.
     pub(super) async fn put(&self, contents: Vec<(ContentKey, Envelope)>) -> io::Result<ContentPin<'_>> {
         let pin = self.pin(contents.iter().map(|(key, _)| *key).collect()).await;
-        if !contents.is_empty() {
+        if !contents.is_empty() && !self.store.try_put_contents(&contents)? {
             let store = self.store.clone();
             blocking(move || store.put_contents(&contents)).await?;
         }
@@ -160,9 +178,10 @@ impl SnapshotStore {
         live: Checkpoint,
         contents: Vec<(ContentKey, Envelope)>,
         dirty: ChangeSet,
+        is_routine: bool,
     ) -> io::Result<()> {
         let _pin = self.put(contents).await?;
-        self.state.publish(Arc::new(live), dirty);
+        self.state.publish(Arc::new(live), dirty, is_routine);
         Ok(())
     }
 
@@ -184,7 +203,7 @@ impl SnapshotStore {
     pub(super) async fn install(&self, checkpoint: Arc<Checkpoint>) -> io::Result<()> {
         self.save(checkpoint.clone()).await?;
         if checkpoint.last > self.state.live().last {
-            self.state.publish(checkpoint, ChangeSet::everything());
+            self.state.publish(checkpoint, ChangeSet::everything(), false);
         }
         Ok(())
     }

@@ -6,9 +6,11 @@ use crate::blocking;
 use futures::{Stream, StreamExt};
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_core::events::Event;
-use keyraft_core::limits::{APPLY_CONTENTS_MAX_BYTES, APPLY_ENTRIES_MAX};
+use keyraft_core::limits::{
+    APPLY_CONTENTS_MAX_BYTES, APPLY_ENTRIES_MAX, SNAPSHOT_EVERY_ENTRIES, SNAPSHOT_OBJECTS_PER_ENTRY,
+};
 use keyraft_state::CommandResult;
-use keyraft_state::raft::{LogId, Membership, TypeConfig};
+use keyraft_state::raft::{LogId, Membership, TypeConfig, is_routine};
 use keyraft_state::store::Checkpoint;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -55,7 +57,7 @@ impl StateMachine {
     }
 
     async fn publish(&self, batch: Batch) -> io::Result<()> {
-        self.snapshot_store.publish(batch.live, batch.contents, batch.dirty).await?;
+        self.snapshot_store.publish(batch.live, batch.contents, batch.dirty, batch.is_routine).await?;
         for (responder, outcome) in batch.responses {
             responder.send(outcome);
         }
@@ -72,6 +74,8 @@ struct Batch {
     dirty: ChangeSet,
     responses: Vec<(ApplyResponder<TypeConfig>, CommandResult)>,
     entries: usize,
+    /// True if all entries are routine.
+    is_routine: bool,
 }
 
 impl Batch {
@@ -83,6 +87,7 @@ impl Batch {
             dirty: ChangeSet::default(),
             responses: Vec::new(),
             entries: 0,
+            is_routine: true,
         }
     }
 
@@ -94,6 +99,7 @@ impl Batch {
         let index = LogIndex(entry.log_id.index);
         self.live.last = Some(entry.log_id);
         self.entries += 1;
+        self.is_routine &= is_routine(&entry);
         let outcome = match entry.payload {
             EntryPayload::Blank => CommandResult::Applied,
             EntryPayload::Membership(membership) => {
@@ -141,6 +147,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.publish(batch).await
     }
 
+    /// openraft asks every [`SNAPSHOT_EVERY_ENTRIES`], and again after that number if the answer is None.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<CheckpointWriter> {
+        let (live, saved) = (self.snapshot_store.state().live(), self.snapshot_store.saved_index());
+        let entries = live.state.applied().0.saturating_sub(saved.0);
+        let is_wanted = force || saved < self.snapshot_store.requested_index();
+        match is_wanted || is_checkpoint_due(entries, live.state.object_count() as u64) {
+            true => Some(self.get_snapshot_builder().await),
+            false => None,
+        }
+    }
+
     /// The builder works on its own copy of the state, so entries are applied while it writes.
     async fn get_snapshot_builder(&mut self) -> CheckpointWriter {
         CheckpointWriter {
@@ -176,6 +193,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
+/// False if a group with so many objects should wait for more entries since its last checkpoint.
+fn is_checkpoint_due(entries: u64, objects: u64) -> bool {
+    entries.max(SNAPSHOT_EVERY_ENTRIES) >= objects / SNAPSHOT_OBJECTS_PER_ENTRY
+}
+
 /// Writes one checkpoint, then deletes envelopes that are not needed any more.
 pub(super) struct CheckpointWriter {
     snapshot_store: Arc<SnapshotStore>,
@@ -192,5 +214,17 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointWriter {
         let dropped = blocking(move || snapshot_store.collect_garbage()).await?;
         tracing::debug!(last = ?saved.last, dropped, "checkpoint written");
         Ok(Snapshot::new(saved, self.snapshot_store.clone()).with_metadata())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_groups_postpone_checkpoints() {
+        assert!(is_checkpoint_due(1, 320_000));
+        assert!(!is_checkpoint_due(120_000, 2_000_000));
+        assert!(is_checkpoint_due(140_000, 2_000_000));
     }
 }

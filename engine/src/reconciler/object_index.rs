@@ -1,7 +1,7 @@
 //! An index of all objects, so that lists, searches and operations do not have to decrypt envelopes again.
 
 use crate::virtual_slot::Entry;
-use crate::virtual_slot::index::{Index, Page};
+use crate::virtual_slot::index::{EntryHasher, Index, Page};
 use keyraft_core::domain::{AttributeRecord, Attributes, ObjectId, Version};
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -14,6 +14,17 @@ impl ObjectIndex {
     /// Adds an object, or replaces an older version.
     pub fn enter(&self, object: ObjectId, version: Version, record: &AttributeRecord) {
         self.0.write().enter(object, version, record);
+    }
+
+    /// See [`Index::hasher`].
+    pub fn hasher(&self) -> EntryHasher {
+        self.0.read().hasher()
+    }
+
+    /// See [`Index::insert`].
+    pub fn insert(&self, entries: Vec<(ObjectId, Entry)>) {
+        let mut index = self.0.write();
+        entries.into_iter().for_each(|(object, entry)| index.insert(object, entry));
     }
 
     /// Removes an object.

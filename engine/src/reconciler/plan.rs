@@ -1,9 +1,9 @@
 //! Compares the replicated state with the token's content, and lists what to do. Pure.
 
-use keyraft_core::domain::{ContentKey, MemberId, ObjectId, Version};
+use keyraft_core::domain::{ContentKey, MemberId, ObjectId, Residency, TokenCapabilities, Version};
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
-use keyraft_state::State;
+use keyraft_state::{Phase, State, SyncState};
 use std::collections::BTreeSet;
 
 /// One action for one object.
@@ -40,6 +40,25 @@ pub fn plan(
         }
     };
     scope.iter().filter_map(step).collect()
+}
+
+/// Says which keys a token has accepted before a restart and has lost only because they were session objects. `before` is
+/// the state at the start. It shows this only if the member was in sync, with the same token.
+pub fn held_before_restart<'a>(
+    before: &'a State,
+    me: MemberId,
+    token: &TokenCapabilities,
+) -> impl Fn(ContentKey) -> bool + use<'a> {
+    let was_in_sync = token.residency == Residency::Session
+        && before
+            .member(me)
+            .is_some_and(|row| row.sync_state == SyncState::InSync && row.info.profile == *token);
+    move |name| {
+        was_in_sync
+            && before.object(name.object).is_some_and(|object| {
+                object.phase == Phase::Active && object.content == name && object.is_held_by(me)
+            })
+    }
 }
 
 #[cfg(test)]

@@ -1,27 +1,25 @@
 //! The reconciler's loop: waits for changes of the replicated state, applies them to the token, and reports
 //! to the primary.
 
+use super::compare::{Differences, NotIndexed, Replica, Scope};
 use super::import_progress::{Progress, ReconcileFailure, retry_pause};
-use super::object_index::ObjectIndex;
-use super::plan::{Step, plan};
-use super::stored_keys::{StoredKeys, open_stored};
+use super::plan::{Step, held_before_restart};
+use super::stored_keys::StoredKeys;
 use super::sync_report::comparison;
-use crate::envelope::EnvelopeKeys;
-use crate::local_changes::LocalChanges;
-use crate::raft::AppliedState;
+use crate::blocking::spawn_blocking;
+use crate::envelope;
+use crate::raft::UncommittedObject;
 use crate::telemetry::{LogThrottle, Metrics};
-use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{ContentKey, EnvelopeContent, GroupId, MemberId, ObjectId, Residency};
+use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, Residency};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Comparison, ObjectReport, ObjectStatus, Report, TokenHealth};
+use keyraft_protocol::{Comparison, ObjectReport, ObjectStatus, Report};
 use keyraft_state::{Phase, State};
-use keyraft_token::{Token, TokenError, TokenErrorCause};
+use keyraft_token::{TokenError, TokenErrorCause};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
@@ -34,20 +32,10 @@ pub trait Reporter: Send + Sync + 'static {
 
 /// Makes one member's token match the replicated state.
 pub struct Reconciler {
-    /// This member.
-    pub me: MemberId,
-    /// Its group.
-    pub group: GroupId,
-    /// The replicated state.
-    pub state: Arc<AppliedState>,
-    /// The member's token.
-    pub token: Token,
-    /// Decrypts envelopes.
-    pub keys: Arc<EnvelopeKeys>,
-    /// Objects that were deleted on this member only.
-    pub local_changes: Arc<LocalChanges>,
-    /// The index of objects, updated by the reconciler.
-    pub index: Arc<ObjectIndex>,
+    /// What it compares.
+    pub replica: Arc<Replica>,
+    /// The state at this member's start, before it has received any entry.
+    pub state_at_start: Option<State>,
     /// Its progress, updated by the reconciler.
     pub progress: Arc<Progress>,
     /// True once a quorum has confirmed the state since this start.
@@ -62,11 +50,15 @@ pub struct Reconciler {
     pub clock: MemberClock,
 }
 
+type ImportResult = (ObjectId, Result<(), TokenError>);
+
 /// What one round leaves for the next.
 #[derive(Default)]
 struct Backlog {
     /// Objects to compare in the next round.
-    scope: BTreeSet<ObjectId>,
+    scope: Scope,
+    /// Keys that are only listed in the token so far. One batch of them is imported after each round.
+    listed: Vec<ContentKey>,
     /// Objects that failed, until they succeed.
     reconcile_failures: BTreeMap<ObjectId, ReconcileFailure>,
     /// The objects that failed in this round.
@@ -76,105 +68,191 @@ struct Backlog {
 impl Reconciler {
     /// Runs until `stop`.
     pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
-        if let Residency::OnDemand { .. } = self.token.profile().residency {
-            self.token.import_on_demand_from(Arc::new(StoredKeys {
-                group: self.group,
-                state: Arc::downgrade(&self.state),
-                keys: self.keys.clone(),
-                clock: self.clock,
-                warnings: LogThrottle::default(),
-            }));
+        let Replica { group, state, token, keys, .. } = &*self.replica.clone();
+        token.import_on_demand_from(Arc::new(StoredKeys {
+            group: *group,
+            state: Arc::downgrade(state),
+            keys: keys.clone(),
+            clock: self.clock,
+            warnings: LogThrottle::default(),
+        }));
+        // Other imports write to the token, or are only a test. Their time is not that of the commit.
+        if token.profile().residency == Residency::Session {
+            state.track_uncommitted();
         }
-        let mut backlog = Backlog { scope: self.all_objects(), ..Backlog::default() };
+        let (mut backlog, mut reported) = (Backlog::default(), None);
+        let last_non_routine = state.last_non_routine();
         let mut tick = tokio::time::interval(limits::MEMBER_HEARTBEAT);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let state = self.state.clone();
-        let mut new_generations = self.keys.changes();
+        let mut new_generations = keys.changes();
         // The caller that requested the comparison of the next round.
         let mut requester: Option<oneshot::Sender<Comparison>> = None;
         while !*stop.borrow() {
-            let (scope, steps) = self.round(&mut backlog).await;
-            self.reporter.report(self.progress.report());
-            if let Some(requester) = requester.take() {
-                let is_imported = |id| self.token.imported_version(id).is_some();
-                let report = self.state.read(|state| {
-                    comparison(state, self.me, &scope, &steps, &backlog.reconcile_failures, is_imported)
-                });
-                // The caller may have stopped waiting.
-                let _ = requester.send(report);
+            let differences = self.round(&mut backlog).await;
+            let (report, awaited) = (self.progress.report(), *last_non_routine.borrow());
+            if reported.as_ref().is_none_or(|before| is_awaited(before, &report, awaited)) {
+                self.reporter.report(report.clone());
+                reported = Some(report);
             }
+            if let Some(requester) = requester.take() {
+                // The caller may have stopped waiting.
+                let _ = requester.send(self.describe(&differences, &backlog));
+            }
+            drop(differences);
+            self.import_listed(&mut backlog).await;
             tokio::select! {
                 () = state.changed() => {}
                 Ok(()) = new_generations.changed() => {}
                 _ = tick.tick() => {}
+                () = std::future::ready(()), if !backlog.listed.is_empty() => {}
                 Some(sender) = self.comparisons.recv() => {
-                    backlog.scope = self.all_objects();
+                    backlog.scope.all = true;
                     backlog.reconcile_failures.clear();
                     requester = Some(sender);
                 }
-                Ok(()) = self.confirmed.changed() => backlog.scope = self.all_objects(),
+                Ok(()) = self.confirmed.changed() => backlog.scope.all = true,
                 _ = stop.changed() => {}
             }
         }
     }
 
-    /// All objects in the replicated state, in the index or in the token.
-    fn all_objects(&self) -> BTreeSet<ObjectId> {
-        let mut all: BTreeSet<ObjectId> =
-            self.state.read(|state| state.objects().map(|(id, _)| id).collect());
-        all.extend(self.index.ids());
-        all.extend(self.token.imported_versions().into_keys());
-        all
+    fn describe(&self, differences: &Differences, backlog: &Backlog) -> Comparison {
+        let Replica { me, state, token, .. } = &*self.replica;
+        let is_imported = |id| token.imported_version(id).is_some();
+        let Differences { compared, steps, .. } = differences;
+        state.read(|state| comparison(state, *me, compared, steps, &backlog.reconcile_failures, is_imported))
     }
 
-    /// Compares once. Returns the compared objects and the planned steps.
-    async fn round(&mut self, backlog: &mut Backlog) -> (BTreeSet<ObjectId>, Vec<Step>) {
+    /// Compares once, and executes the steps.
+    async fn round(&mut self, backlog: &mut Backlog) -> Differences {
         // Changes after this index belong to the next round, even if the state that is read below already
         // contains them.
-        let (dirty, scanned) = self.state.take_changes();
-        if dirty.all {
-            backlog.scope = self.all_objects();
-        }
-        backlog.scope.extend(dirty.objects);
+        let (dirty, scanned) = self.replica.state.take_changes();
+        let mut uncommitted = self.replica.state.take_uncommitted();
+        let mut scope = std::mem::take(&mut backlog.scope);
+        scope.uncommitted = uncommitted.iter().map(|object| object.content.object).collect();
+        scope.all |= dirty.all;
+        scope.objects.extend(dirty.objects);
         let now = self.clock.now();
         let due = backlog.reconcile_failures.iter().filter(|(_, t)| t.next <= now).map(|(id, _)| *id);
-        backlog.scope.extend(due);
-        let scope = std::mem::take(&mut backlog.scope);
-        let confirmed = *self.confirmed.borrow();
-        let steps = self.state.read(|state| {
-            let imported_version = |id| self.token.imported_version(id);
-            plan(state, self.me, imported_version, |id| self.local_changes.is_deleted(id), &scope, confirmed)
-        });
+        scope.objects.extend(due);
+        let mut differences = self.compare(scope).await;
         backlog.failed.clear();
-        self.update_index(&scope, backlog);
-        // Objects that are already in the next scope wait for their generation.
-        if backlog.scope.is_empty() {
-            self.progress.note_scanned(scanned);
-        }
-        self.run_steps(&steps, backlog).await;
-        let failed = std::mem::take(&mut backlog.failed);
-        backlog.reconcile_failures.retain(|id, _| failed.contains(id) || !scope.contains(id));
-        let pending = self.state.read(|state| self.pending(state, &backlog.reconcile_failures));
-        let is_complete = backlog.scope.is_empty()
-            && backlog.reconcile_failures.keys().all(|id| pending.iter().any(|row| row.object == *id));
-        self.progress.note_round(scanned, pending, backlog.reconcile_failures.clone(), is_complete);
-        (scope, steps)
-    }
-
-    /// Updates the index of objects for these objects.
-    fn update_index(&self, scope: &BTreeSet<ObjectId>, backlog: &mut Backlog) {
-        for &id in scope {
-            let content = self.state.read(|state| state.object(id).map(|object| object.content));
-            match content {
-                None => self.index.remove(id),
-                Some(name) if self.index.version(id) == Some(name.version) => {}
-                Some(name) if self.defer_without_key(name, backlog) => {}
-                Some(name) => match self.open(name) {
-                    Ok(content) => self.index.enter(id, name.version, &content.record),
-                    Err(reason) => self.record_failure(backlog, id, reason, false),
-                },
+        for (object, cause) in std::mem::take(&mut differences.not_indexed) {
+            match cause {
+                NotIndexed::Waiting => _ = backlog.scope.objects.insert(object),
+                NotIndexed::Unreadable(reason) => self.record_failure(backlog, object, reason, false),
             }
         }
+        if backlog.scope.objects.is_empty() {
+            self.progress.note_scanned(scanned);
+        }
+        if let Some(before) = self.state_at_start.take() {
+            self.list_known_keys(before, &mut differences.steps, backlog).await;
+        }
+        self.run_steps(&differences.steps, backlog).await;
+        self.import_uncommitted(&mut uncommitted).await;
+        let failed = std::mem::take(&mut backlog.failed);
+        backlog.reconcile_failures.retain(|id, _| failed.contains(id) || !differences.compared.contains(id));
+        let pending = self.replica.state.read(|state| {
+            let mut pending = self.pending(state, &backlog.reconcile_failures);
+            pending.extend(uncommitted.iter().filter_map(|object| self.report_uncommitted(state, object)));
+            pending
+        });
+        let is_complete = backlog.scope.objects.is_empty()
+            && backlog.reconcile_failures.keys().all(|id| pending.iter().any(|row| row.object == *id));
+        self.progress.note_round(scanned, pending, backlog.reconcile_failures.clone(), is_complete);
+        differences
+    }
+
+    /// Imports and indexes new objects while their entries are being committed. Failures are ignored: the import is repeated
+    /// after the commit, and reported then.
+    async fn import_uncommitted(&self, objects: &mut [UncommittedObject]) {
+        let Replica { group, state, keys, index, .. } = &*self.replica;
+        let open = |object: &mut UncommittedObject| {
+            let (name, envelope) = (object.content, object.envelope.take()?);
+            let is_new = state.read(|state| state.object(name.object).is_none());
+            let key = keys.get(name.generation).filter(|_| is_new && self.replica.can_import(name))?;
+            Some((name, envelope::open(&key, *group, name, &envelope).ok()?))
+        };
+        let opened: Vec<_> = objects.iter_mut().filter_map(open).collect();
+        let resident: Vec<_> =
+            opened.iter().filter(|(_, content)| content.record.class.is_resident()).cloned().collect();
+        let enter = || {
+            opened.iter().for_each(|(name, content)| index.enter(name.object, name.version, &content.record))
+        };
+        // The token's thread begins first.
+        let (results, ()) = tokio::join!(biased; self.import_opened(resident), async { enter() });
+        results.iter().filter(|(_, result)| result.is_ok()).for_each(|_| self.metrics.imported(true));
+    }
+
+    /// An object counts as held only once its entry is on disk, so that a member whose disk hangs leaves the in-sync set.
+    fn report_uncommitted(&self, state: &State, object: &UncommittedObject) -> Option<ObjectReport> {
+        let ContentKey { object: id, version, .. } = object.content;
+        let entry = object.stored_in.and_then(|_| self.replica.index.entry(id))?;
+        let is_held = !entry.class.is_resident() || self.replica.token.imported_version(id) == Some(version);
+        (is_held && state.object(id).is_none()).then_some(ObjectReport {
+            object: id,
+            version,
+            status: ObjectStatus::Held,
+        })
+    }
+
+    async fn compare(&self, scope: Scope) -> Differences {
+        let confirmed = *self.confirmed.borrow();
+        if !scope.all && scope.objects.len() <= limits::COMPARE_INLINE_MAX {
+            return self.replica.compare(scope, confirmed);
+        }
+        self.on_thread(move |replica| replica.compare(scope, confirmed)).await
+    }
+
+    /// Runs work whose duration grows with the number of objects.
+    async fn on_thread<T: Send + 'static>(&self, work: impl FnOnce(&Replica) -> T + Send + 'static) -> T {
+        let replica = self.replica.clone();
+        let result = spawn_blocking(move || work(&replica)).await;
+        result.expect("comparisons do not panic, and a runtime that has stopped does not poll this task")
+    }
+
+    /// After a restart, only lists the keys that the token has held before, so that the member is in sync without waiting
+    /// for their import. A listed key is imported when it is first used, or in the background.
+    async fn list_known_keys(&self, before: State, steps: &mut Vec<Step>, backlog: &mut Backlog) {
+        let mut remaining = std::mem::take(steps);
+        (*steps, backlog.listed) = self
+            .on_thread(move |replica| {
+                let was_held = held_before_restart(&before, replica.me, replica.token.profile());
+                let is_readable = |name: ContentKey| replica.index.version(name.object) == Some(name.version);
+                let mut listed = Vec::new();
+                remaining.retain(|step| match *step {
+                    Step::Import(name)
+                        if was_held(name)
+                            && is_readable(name)
+                            && replica.can_import(name)
+                            && replica.token.list_key(name) =>
+                    {
+                        listed.push(name);
+                        false
+                    }
+                    Step::Import(_) | Step::Drop(_) => true,
+                });
+                (remaining, listed)
+            })
+            .await;
+    }
+
+    /// Imports the newest of the listed keys, unless they were deleted or replaced in the meantime.
+    async fn import_listed(&self, backlog: &mut Backlog) {
+        let Replica { me, state, token, .. } = &*self.replica;
+        let mut batch = backlog.listed.split_off(backlog.listed.len().saturating_sub(limits::IMPORT_BATCH));
+        backlog.listed.shrink_to(2 * backlog.listed.len());
+        batch.retain(|name| {
+            token.imported_version(name.object) == Some(name.version)
+                && state.read(|state| state.object(name.object).is_some_and(|object| object.is_held_by(*me)))
+        });
+        self.import(&batch, backlog).await;
+        // A key that stayed listed would count as imported. Without it, the next rounds try again.
+        let is_left = |id: &ObjectId| backlog.failed.contains(id) || backlog.scope.objects.contains(id);
+        let left: Vec<Step> = batch.iter().map(|name| name.object).filter(is_left).map(Step::Drop).collect();
+        self.run_steps(&left, backlog).await;
     }
 
     async fn run_steps(&self, steps: &[Step], backlog: &mut Backlog) {
@@ -183,7 +261,7 @@ impl Reconciler {
             match *step {
                 Step::Import(name) => imports.push(name),
                 Step::Drop(object) => {
-                    if let Err(error) = self.token.drop_object(object).await {
+                    if let Err(error) = self.replica.token.drop_object(object).await {
                         self.record_failure(backlog, object, error.to_string(), false);
                     }
                 }
@@ -197,9 +275,7 @@ impl Reconciler {
                 "catching up: importing keys into the token"
             );
         }
-        for batch in imports.chunks(limits::IMPORT_BATCH) {
-            self.import(batch, backlog).await;
-        }
+        self.import(&imports, backlog).await;
         if is_long {
             info!(
                 code = Event::CaughtUp.code(),
@@ -210,23 +286,43 @@ impl Reconciler {
         }
     }
 
-    async fn import(&self, batch: &[ContentKey], backlog: &mut Backlog) {
+    async fn import(&self, keys: &[ContentKey], backlog: &mut Backlog) {
+        let mut opened = Vec::new();
+        for batch in keys.chunks(limits::IMPORT_BATCH).chain([[].as_slice()]) {
+            // The token imports one batch while the next one is decrypted.
+            let importing = self.import_opened(std::mem::take(&mut opened));
+            let (results, ()) =
+                tokio::join!(biased; importing, async { opened = self.open_batch(batch, backlog) });
+            self.record_results(results, backlog);
+        }
+    }
+
+    fn open_batch(&self, batch: &[ContentKey], backlog: &mut Backlog) -> Vec<(ContentKey, EnvelopeContent)> {
         let mut opened = Vec::with_capacity(batch.len());
         for &name in batch {
-            // During a long round, the object may have been rewrapped, and its old envelope deleted.
-            let name =
-                self.state.read(|state| state.object(name.object).map_or(name, |object| object.content));
-            if self.defer_without_key(name, backlog) || self.defer_without_clone(name, backlog) {
+            let name = self.replica.current_content(name.object).unwrap_or(name);
+            if !self.replica.can_import(name) {
+                backlog.scope.objects.insert(name.object);
                 continue;
             }
-            match self.open(name) {
+            match self.replica.open(name) {
                 Ok(content) => opened.push((name, content)),
                 Err(reason) => self.record_failure(backlog, name.object, reason, false),
             }
         }
-        let names: Vec<ObjectId> = opened.iter().map(|(name, _)| name.object).collect();
-        let results = self.token.import_many(opened).await;
-        for (object, result) in names.into_iter().zip(results) {
+        opened
+    }
+
+    async fn import_opened(&self, opened: Vec<(ContentKey, EnvelopeContent)>) -> Vec<ImportResult> {
+        if opened.is_empty() {
+            return Vec::new();
+        }
+        let objects: Vec<ObjectId> = opened.iter().map(|(name, _)| name.object).collect();
+        objects.into_iter().zip(self.replica.token.import_many(opened).await).collect()
+    }
+
+    fn record_results(&self, results: Vec<ImportResult>, backlog: &mut Backlog) {
+        for (object, result) in results {
             self.metrics.imported(result.is_ok());
             if let Err(error) = result {
                 let tries = backlog.reconcile_failures.get(&object).map_or(0, |failure| failure.tries) + 1;
@@ -237,33 +333,6 @@ impl Reconciler {
                 self.record_failure(backlog, object, error.to_string(), refused);
             }
         }
-    }
-
-    /// Leaves a key to the next round if the group replicates by cloning, and has yet to clone it for this token.
-    fn defer_without_clone(&self, name: ContentKey, backlog: &mut Backlog) -> bool {
-        let cloned_for = self
-            .state
-            .read(|state| state.smks().find(|smk| smk.generation == name.generation)?.cloning.clone());
-        let is_missing =
-            cloned_for.is_some_and(|list| !self.token.can_unwrap_clones(name.generation, &list.tokens));
-        if is_missing {
-            backlog.scope.insert(name.object);
-        }
-        is_missing
-    }
-
-    /// Leaves an object to the next round if this member lacks its generation: it is about to import that one, or it
-    /// has joined after its retirement and is still applying old entries.
-    fn defer_without_key(&self, name: ContentKey, backlog: &mut Backlog) -> bool {
-        let is_missing = self.keys.get_even_if_retired(name.generation).is_none();
-        if is_missing {
-            backlog.scope.insert(name.object);
-        }
-        is_missing
-    }
-
-    fn open(&self, name: ContentKey) -> Result<EnvelopeContent, String> {
-        open_stored(&self.state, &self.keys, self.group, name)
     }
 
     fn record_failure(&self, backlog: &mut Backlog, object: ObjectId, reason: String, refused: bool) {
@@ -288,15 +357,15 @@ impl Reconciler {
         state
             .pending_objects()
             .filter_map(|(id, object)| {
-                let is_imported = self.token.imported_version(id) == Some(object.content.version);
+                let is_imported = self.replica.token.imported_version(id) == Some(object.content.version);
                 let status = match (&object.phase, reconcile_failures.get(&id)) {
                     (_, Some(t)) if t.refused => ObjectStatus::Refused(t.reason.clone()),
                     (_, Some(t)) => ObjectStatus::Failing(t.reason.clone()),
-                    (Phase::Creating(_), None) if is_imported || !object.is_held_by(self.me) => {
+                    (Phase::Creating(_), None) if is_imported || !object.is_held_by(self.replica.me) => {
                         ObjectStatus::Held
                     }
                     (Phase::Deleting(_), None)
-                        if self.token.imported_version(id).is_none()
+                        if self.replica.token.imported_version(id).is_none()
                             || mutant::is_on(Mutant::KeepStaleCopy) =>
                     {
                         ObjectStatus::Dropped
@@ -310,129 +379,41 @@ impl Reconciler {
     }
 }
 
-/// What was last observed about a token.
-struct TokenMonitor {
-    /// The time of the last check.
-    last_check: Instant,
-    /// The time of the next health check.
-    next_check: Instant,
-    /// Since when the token has answered as if this process were not logged in.
-    login_lost_since: Option<Instant>,
+/// True if the primary may be waiting for what a report says in addition to the previous one. All other progress is sent
+/// with the next heartbeat. `awaited` is the last entry of which the primary may want to know that it was reached.
+fn is_awaited(before: &Report, now: &Report, awaited: LogIndex) -> bool {
+    let known: BTreeMap<_, _> = before.objects.iter().map(|row| (row.object, &row.status)).collect();
+    (before.reached < awaited && now.reached > before.reached)
+        || (&before.token, before.stuck) != (&now.token, now.stuck)
+        || now.objects.iter().any(|row| known.get(&row.object) != Some(&&row.status))
 }
 
-/// Monitors the token until `stop`. Marks it as failed when a call hangs or the health check fails, and as
-/// healthy again once neither is true. The health check runs regularly, and soon after an error that may
-/// indicate a broken token. If only a new process can use the token again, this process is told to exit.
-pub async fn watch_token(
-    token: Token,
-    progress: Arc<Progress>,
-    comparisons: mpsc::Sender<oneshot::Sender<Comparison>>,
-    clock: MemberClock,
-    mut stop: watch::Receiver<bool>,
-) {
-    let mut tick = tokio::time::interval(limits::TOKEN_HANG_CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut monitor =
-        TokenMonitor { last_check: clock.now(), next_check: clock.now(), login_lost_since: None };
-    let mut running_check = None;
-    loop {
-        let health = tokio::select! {
-            _ = tick.tick() => None,
-            () = token.failure_suspected() => {
-                monitor.next_check = clock.now();
-                None
-            }
-            health = wait_for_health_check(&mut running_check) => Some(health),
-            _ = stop.changed() => return,
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::domain::Version;
+
+    fn report(reached: u64, objects: &[(u64, ObjectStatus)]) -> Report {
+        let row = |(id, status): &(u64, ObjectStatus)| ObjectReport {
+            object: ObjectId(*id),
+            version: Version(1),
+            status: status.clone(),
         };
-        if health.is_some() {
-            running_check = None;
-        }
-        let now = clock.now();
-        let slept = now.saturating_duration_since(std::mem::replace(&mut monitor.last_check, now));
-        if slept >= limits::ATTEMPT / 2 {
-            // If the whole process was suspended, every call seems to hang. Check once more before deciding.
-            tick.reset();
-            continue;
-        }
-        if let Some(time) = token.check_for_hung_call() {
-            // Abandon the running health check: it is queued behind the hung call, or is the hung call
-            // itself.
-            running_check = None;
-            monitor.next_check = now;
-            report_token_failure(
-                &progress,
-                format!("a call of its library has not returned for {} s", time.as_secs()),
-            );
-            if time >= limits::TOKEN_HANG_MAX {
-                progress.give_up(format!(
-                    "a call of the token's library has not returned for {} s",
-                    time.as_secs()
-                ));
-            }
-            continue;
-        }
-        if let Some(health) = health {
-            monitor.next_check = now + limits::HEALTH_CHECK_INTERVAL;
-            process_health_check(health, &progress, &comparisons, &mut monitor, now);
-        }
-        if running_check.is_none() && now >= monitor.next_check {
-            // The health check has its own timeout, which takes into account that the token may be generating
-            // a key.
-            let token = token.clone();
-            running_check = Some(Box::pin(async move { token.check_health().await }));
+        Report {
+            reached: LogIndex(reached),
+            objects: objects.iter().map(row).collect(),
+            ..Progress::default().report()
         }
     }
-}
 
-type HealthCheck = BoxFuture<'static, Result<(), TokenError>>;
-
-/// Waits for the end of the health check. Never returns if none is running.
-async fn wait_for_health_check(running_check: &mut Option<HealthCheck>) -> Result<(), TokenError> {
-    match running_check {
-        Some(running_check) => running_check.await,
-        None => std::future::pending().await,
-    }
-}
-
-fn process_health_check(
-    health: Result<(), TokenError>,
-    progress: &Progress,
-    comparisons: &mpsc::Sender<oneshot::Sender<Comparison>>,
-    monitor: &mut TokenMonitor,
-    now: Instant,
-) {
-    let error = match health {
-        Ok(()) => {
-            monitor.login_lost_since = None;
-            if progress.note_token(TokenHealth::Healthy) {
-                info!(
-                    code = Event::TokenRecovered.code(),
-                    "the token works again: this member imports what it missed and serves again"
-                );
-                // Failed objects are retried at once. Nobody waits for the result, and a comparison that is
-                // already requested has the same effect.
-                let _ = comparisons.try_send(oneshot::channel().0);
-            }
-            return;
-        }
-        Err(error) => error,
-    };
-    let since = error.is_login_lost().then(|| monitor.login_lost_since.unwrap_or(now));
-    monitor.login_lost_since = since;
-    if since.is_some_and(|since| now.saturating_duration_since(since) >= limits::LOGIN_LOST_MAX) {
-        progress.give_up(format!("the token no longer recognizes this process: {error}"));
-    }
-    report_token_failure(progress, error.to_string());
-}
-
-fn report_token_failure(progress: &Progress, reason: String) {
-    if progress.set_token_failed(&reason) {
-        tracing::error!(
-            code = Event::TokenFailed.code(),
-            reason,
-            "the token failed: this member serves no keys until it works again. If it does not recover by \
-             itself, repair or replace it, then run 'keyraft recover' and start the member again"
-        );
+    #[test]
+    fn only_reports_that_the_primary_waits_for_are_sent_at_once() {
+        let before = report(10, &[(1, ObjectStatus::Held)]);
+        let is_sent = |now: Report, awaited| is_awaited(&before, &now, LogIndex(awaited));
+        assert!(!is_sent(report(12, &[]), 10), "the object was finalized");
+        assert!(is_sent(report(12, &[]), 11) && !is_sent(before.clone(), 11));
+        assert!(is_sent(report(10, &[(2, ObjectStatus::Held)]), 10));
+        assert!(is_sent(report(10, &[(1, ObjectStatus::Dropped)]), 10));
+        assert!(is_sent(Report { stuck: true, ..before.clone() }, 10));
     }
 }

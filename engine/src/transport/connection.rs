@@ -247,6 +247,10 @@ async fn watch_peer(activity: ActivityMonitor, monitor: PeerMonitor, queue: mpsc
         if silence > limits::SILENCE_MAX {
             return format!("it was silent for {} ms", silence.as_millis());
         }
+        // Answers show as much as a ping would.
+        if silence < limits::PING_EVERY / 2 {
+            continue;
+        }
         let ping =
             frame::encode(NO_REQUEST, &RequestFrame::<&Request>::Ping, limits::FRAME_UNPROVEN_MAX_BYTES);
         if let Ok(ping) = ping {

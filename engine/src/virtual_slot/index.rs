@@ -21,13 +21,24 @@ pub struct Entry {
     /// The properties that operations need.
     pub traits: ObjectFlags,
     /// CKA_LABEL.
-    pub label: String,
-    /// For a public key: the attributes that a token needs to use it.
-    pub public: Option<Arc<AttributeRecord>>,
+    pub label: Box<str>,
+    /// For a public key: CKA_PUBLIC_KEY_INFO.
+    public_key_info: Box<[u8]>,
     /// A sorted list with a hash for each readable attribute that is not boolean.
     hashes: Box<[u64]>,
     /// The length of its attribute values.
-    bytes: usize,
+    bytes: u32,
+}
+
+impl Entry {
+    /// For a public key: the part of its record that a token needs to use it.
+    pub fn public_key(&self) -> Option<AttributeRecord> {
+        (self.class == ObjectClass::PublicKey).then(|| {
+            let usages = self.class.usages().iter().map(|usage| (*usage, V::Bool(self.flags.is_set(*usage))));
+            let attributes = usages.chain([(A::PUBLIC_KEY_INFO, V::Bytes(self.public_key_info.to_vec()))]);
+            AttributeRecord { class: self.class, algorithm: self.algorithm, attributes: attributes.collect() }
+        })
+    }
 }
 
 impl Deref for Entry {
@@ -38,33 +49,46 @@ impl Deref for Entry {
     }
 }
 
-/// The objects with a certain value. Most values occur only once.
+/// The objects with a certain value. Most values occur only in one key or key pair.
 enum Posting {
     One(ObjectId),
-    Many(BTreeSet<ObjectId>),
+    /// In ascending order.
+    Two([ObjectId; 2]),
+    #[expect(
+        clippy::box_collection,
+        reason = "the other variants are smaller, and there are millions of them"
+    )]
+    Many(Box<BTreeSet<ObjectId>>),
 }
 
 impl Posting {
     fn len(&self) -> usize {
         match self {
             Self::One(_) => 1,
+            Self::Two(_) => 2,
             Self::Many(ids) => ids.len(),
         }
     }
 
+    /// Adds an id that it does not contain.
     fn insert(&mut self, id: ObjectId) {
         match self {
-            Self::One(one) => *self = Self::Many([*one, id].into()),
+            Self::One(one) => *self = Self::Two([id.min(*one), id.max(*one)]),
+            Self::Two([first, second]) => *self = Self::Many(Box::new([*first, *second, id].into())),
             Self::Many(ids) => {
                 ids.insert(id);
             }
         }
     }
 
-    /// Removes an id. True if none is left.
+    /// Removes an id that it contains. True if none is left.
     fn remove(&mut self, id: ObjectId) -> bool {
         match self {
-            Self::One(one) => *one == id,
+            Self::One(_) => true,
+            Self::Two([first, second]) => {
+                *self = Self::One(if *first == id { *second } else { *first });
+                false
+            }
             Self::Many(ids) => {
                 ids.remove(&id);
                 ids.is_empty()
@@ -73,9 +97,38 @@ impl Posting {
     }
 
     fn from(&self, from: ObjectId) -> Box<dyn Iterator<Item = ObjectId> + '_> {
-        match self {
-            Self::One(one) => Box::new(Some(*one).filter(|id| *id >= from).into_iter()),
-            Self::Many(ids) => Box::new(ids.range(from..).copied()),
+        let few = match self {
+            Self::One(one) => std::slice::from_ref(one),
+            Self::Two(two) => two,
+            Self::Many(ids) => return Box::new(ids.range(from..).copied()),
+        };
+        Box::new(few.iter().copied().filter(move |id| *id >= from))
+    }
+}
+
+/// The postings by hash. A table that grows is copied at once, which blocks all operations. So there are many small ones.
+struct Postings([HashMap<u64, Posting>; 256]);
+
+impl Default for Postings {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| HashMap::new()))
+    }
+}
+
+impl Postings {
+    fn get(&self, hash: u64) -> Option<&Posting> {
+        self.0[usize::from(hash as u8)].get(&hash)
+    }
+
+    fn insert(&mut self, hash: u64, id: ObjectId) {
+        let posting = self.0[usize::from(hash as u8)].entry(hash);
+        posting.and_modify(|posting| posting.insert(id)).or_insert(Posting::One(id));
+    }
+
+    fn remove(&mut self, hash: u64, id: ObjectId) {
+        let table = &mut self.0[usize::from(hash as u8)];
+        if table.get_mut(&hash).is_some_and(|posting| posting.remove(id)) {
+            table.remove(&hash);
         }
     }
 }
@@ -93,8 +146,8 @@ pub struct Page {
 #[derive(Default)]
 pub struct Index {
     entries: BTreeMap<ObjectId, Arc<Entry>>,
-    postings: HashMap<u64, Posting>,
-    key: RandomState,
+    postings: Box<Postings>,
+    hasher: EntryHasher,
     /// The length of all attribute values.
     bytes: usize,
 }
@@ -102,27 +155,31 @@ pub struct Index {
 impl Index {
     /// Adds an object, or replaces an older version.
     pub fn enter(&mut self, object: ObjectId, version: Version, record: &AttributeRecord) {
+        self.insert(object, self.hasher.entry_of(version, record));
+    }
+
+    /// Makes the entries of this index. That takes longer than adding them, and needs no access to the index.
+    pub fn hasher(&self) -> EntryHasher {
+        self.hasher.clone()
+    }
+
+    /// Like [`Index::enter`], with an entry from [`Index::hasher`].
+    pub fn insert(&mut self, object: ObjectId, entry: Entry) {
         self.remove(object);
-        let entry = self.entry_of(version, record);
-        for hash in &entry.hashes {
-            self.postings
-                .entry(*hash)
-                .and_modify(|posting| posting.insert(object))
-                .or_insert(Posting::One(object));
-        }
-        self.bytes += entry.bytes;
+        entry
+            .hashes
+            .iter()
+            .filter(|hash| has_posting(**hash))
+            .for_each(|hash| self.postings.insert(*hash, object));
+        self.bytes += entry.bytes as usize;
         self.entries.insert(object, Arc::new(entry));
     }
 
     /// Removes an object.
     pub fn remove(&mut self, object: ObjectId) {
         let Some(old) = self.entries.remove(&object) else { return };
-        self.bytes -= old.bytes;
-        for hash in &old.hashes {
-            if self.postings.get_mut(hash).is_some_and(|posting| posting.remove(object)) {
-                self.postings.remove(hash);
-            }
-        }
+        self.bytes -= old.bytes as usize;
+        old.hashes.iter().for_each(|hash| self.postings.remove(*hash, object));
     }
 
     /// The number of objects, and the length of all their attribute values.
@@ -159,7 +216,7 @@ impl Index {
         let from = after.map_or(ObjectId(0), ObjectId::next);
         let flags = Flags::of(template);
         let hashes: Vec<u64> =
-            template.iter().filter(|(a, v)| !is_flag(**a, v)).map(|(a, v)| self.hash(*a, v)).collect();
+            template.iter().filter(|(a, v)| !is_flag(**a, v)).map(|(a, v)| self.hasher.hash(*a, v)).collect();
         let is_match = |id: &ObjectId| {
             self.entries.get(id).is_some_and(|entry| {
                 (private || !entry.flags.is_set(A::PRIVATE))
@@ -168,8 +225,8 @@ impl Index {
             }) && accept(*id)
         };
         let mut postings = Vec::with_capacity(hashes.len());
-        for hash in &hashes {
-            match self.postings.get(hash) {
+        for hash in hashes.iter().filter(|hash| has_posting(**hash)) {
+            match self.postings.get(*hash) {
                 Some(posting) => postings.push(posting),
                 None => return Page::default(),
             }
@@ -182,51 +239,64 @@ impl Index {
         objects.truncate(count);
         Page { objects, more }
     }
+}
 
-    fn entry_of(&self, version: Version, record: &AttributeRecord) -> Entry {
-        let readable = visible(record);
-        let mut hashes: Vec<u64> = readable
-            .attributes
-            .iter()
-            .filter(|(a, v)| !is_flag(**a, v))
-            .map(|(a, v)| self.hash(*a, v))
-            .collect();
+/// The key of an index's hashes.
+#[derive(Clone, Default)]
+pub struct EntryHasher(RandomState);
+
+impl EntryHasher {
+    /// The entry of a record.
+    pub fn entry_of(&self, version: Version, record: &AttributeRecord) -> Entry {
+        // Without a value, the record is visible as it is, and need not be copied.
+        let with_value = record.attributes.contains_key(&A::VALUE).then(|| visible(record));
+        let readable = with_value.as_ref().unwrap_or(record).attributes.iter();
+        let others =
+            readable.filter(|(a, v)| **a != A::CLASS && !is_flag(**a, v)).map(|(a, v)| self.hash(*a, v));
+        let mut hashes: Vec<u64> =
+            others.chain([self.hash(A::CLASS, &V::Number(record.class.number()))]).collect();
         hashes.sort_unstable();
         hashes.dedup();
         Entry {
             version,
             traits: ObjectFlags::of(record),
-            label: record.label(),
-            public: (record.class == ObjectClass::PublicKey).then(|| Arc::new(usable_part(record))),
-            hashes: hashes.into(),
-            bytes: record.value_bytes(),
+            label: record.label().into(),
+            public_key_info: match record.class {
+                ObjectClass::PublicKey => record.bytes(A::PUBLIC_KEY_INFO).into(),
+                _ => Box::default(),
+            },
+            // A copy has the exact size. Shrinking would leave the rest of the vector as a gap.
+            hashes: hashes.as_slice().into(),
+            bytes: u32::try_from(record.value_bytes()).unwrap_or(u32::MAX),
         }
     }
 
     fn hash(&self, attribute: A, value: &V) -> u64 {
-        match value {
-            V::Bool(value) => self.key.hash_one((attribute, 0u8, value)),
-            V::Number(value) => self.key.hash_one((attribute, 1u8, value)),
-            V::Bytes(value) => self.key.hash_one((attribute, 2u8, value)),
+        let hash = match value {
+            V::Bool(value) => self.0.hash_one((attribute, 0u8, value)),
+            V::Number(value) => self.0.hash_one((attribute, 1u8, value)),
+            V::Bytes(value) => self.0.hash_one((attribute, 2u8, value)),
             V::Template(inner) => {
                 let inner: Vec<u64> = inner.iter().map(|(a, v)| self.hash(*a, v)).collect();
-                self.key.hash_one((attribute, 3u8, inner))
+                self.0.hash_one((attribute, 3u8, inner))
             }
-        }
+        };
+        let is_empty = matches!(value, V::Bytes(bytes) if bytes.is_empty())
+            || matches!(value, V::Template(inner) if inner.is_empty());
+        if is_empty { hash & !POSTING_BIT } else { hash | POSTING_BIT }
     }
+}
+
+/// Set in the hashes that have a posting. Empty values have none, because nearly all objects have them.
+const POSTING_BIT: u64 = 1 << 63;
+
+fn has_posting(hash: u64) -> bool {
+    hash & POSTING_BIT != 0
 }
 
 /// True for attributes in the bit masks.
 fn is_flag(attribute: A, value: &V) -> bool {
     matches!(value, V::Bool(_)) && FLAGS.contains(&attribute)
-}
-
-/// The part of a public key's record that a token needs to use it.
-fn usable_part(record: &AttributeRecord) -> AttributeRecord {
-    let needed = |a: &A| *a == A::PUBLIC_KEY_INFO || FLAGS.contains(a);
-    let attributes =
-        record.attributes.iter().filter(|(a, _)| needed(a)).map(|(a, v)| (*a, v.clone())).collect();
-    AttributeRecord { class: record.class, algorithm: record.algorithm, attributes }
 }
 
 #[cfg(test)]

@@ -257,6 +257,22 @@ pub enum Command {
     },
 }
 
+impl Command {
+    /// True for the frequent commands that only create objects or finalize changes. Nothing but their own requests waits
+    /// for them, so members can save work.
+    pub fn is_routine(&self) -> bool {
+        matches!(self, Self::ReserveIds { .. } | Self::CreateObjects { .. } | Self::Finalize { .. })
+    }
+
+    /// The objects that this command creates.
+    pub fn new_objects(&self) -> &[NewObject] {
+        match self {
+            Self::CreateObjects { objects, .. } => objects,
+            _ => &[],
+        }
+    }
+}
+
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -326,6 +326,16 @@ impl State {
         self.objects.iter().map(|(id, object)| (*id, object))
     }
 
+    /// The number of objects in any phase.
+    pub fn object_count(&self) -> usize {
+        self.objects.len()
+    }
+
+    /// The number of finalized objects.
+    pub fn active_count(&self) -> usize {
+        self.objects.len().saturating_sub(self.pending_objects().count())
+    }
+
     /// An object in any phase.
     pub fn object(&self, id: ObjectId) -> Option<&Object> {
         self.objects.get(&id)

@@ -38,3 +38,16 @@ impl<L: RaftLogStorage<TypeConfig>> LogStorage for L {}
 
 /// The identity of a leader in log ids.
 pub type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
+
+/// The command of an entry. Raft's own entries have none.
+pub fn command_of(entry: &Entry) -> Option<&Command> {
+    match &entry.payload {
+        openraft::EntryPayload::Normal(command) => Some(command),
+        _ => None,
+    }
+}
+
+/// See [`Command::is_routine`].
+pub fn is_routine(entry: &Entry) -> bool {
+    command_of(entry).is_some_and(Command::is_routine)
+}

@@ -167,7 +167,10 @@ impl TokenInner {
         let key = ImportedKey::new(self, name, record, wrapped)?;
         let before = {
             let mut index = self.state.index.lock();
-            if index.keys.get(&name.object).is_some_and(|copies| copies.verified == Some(name)) {
+            let is_complete = |copies: &Copies| {
+                copies.verified == Some(name) && (copies.usable().is_some() || self.is_on_demand())
+            };
+            if index.keys.get(&name.object).is_some_and(is_complete) {
                 return Ok(());
             }
             index.take_copies(name.object).unwrap_or_default()
@@ -210,6 +213,10 @@ impl TokenInner {
         import_result.and(cleanup_result)
     }
 
+    fn is_on_demand(&self) -> bool {
+        matches!(self.state.profile.residency, Residency::OnDemand { .. })
+    }
+
     /// Finds or creates the copies of a content.
     fn create_copies(
         &self,
@@ -218,7 +225,7 @@ impl TokenInner {
         after: &mut Copies,
     ) -> Result<(), TokenError> {
         let source = self.state.index.lock().key_source.clone();
-        if let Some(source) = source {
+        if let Some(source) = source.filter(|_| self.is_on_demand()) {
             // The token has to show that it accepts a key before a creation is acknowledged, and before it loses a stored
             // copy. Testing every key at each start would take a small HSM too long.
             if source.is_being_created(key.name.object) || !before.tagged.is_empty() {
@@ -243,7 +250,7 @@ impl TokenInner {
             .collect();
         if self.state.profile.residency != Residency::Token && candidates.is_empty() {
             let handle = key.make(self, false, true)?;
-            after.tagged.push((key.name, handle));
+            after.tagged = vec![(key.name, handle)];
             return Ok(());
         }
         let session_copy = key.make(self, false, false)?;
@@ -255,7 +262,7 @@ impl TokenInner {
         match handle {
             Ok(handle) => {
                 after.session_copy = Some(session_copy);
-                after.tagged.push((key.name, handle));
+                after.tagged = vec![(key.name, handle)];
                 Ok(())
             }
             Err(error) => {

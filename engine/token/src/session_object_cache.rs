@@ -27,7 +27,7 @@ pub enum UsedKey {
     Public(Arc<AttributeRecord>),
 }
 
-/// Where a token with `residency = on-demand` finds the keys of the group.
+/// Where a token finds the keys of the group that are only listed.
 pub trait KeySource: Send + Sync {
     /// True while the group can still refuse the key.
     fn is_being_created(&self, object: ObjectId) -> bool;

@@ -55,13 +55,14 @@ impl WorkerSession {
 #[derive(Default)]
 pub(super) struct Queue {
     inner: Mutex<QueueState>,
-    filled: Condvar,
 }
 
 #[derive(Default)]
 struct QueueState {
     jobs: VecDeque<Box<dyn TokenJob>>,
     closed: bool,
+    /// The threads that wait for a task. The last one has worked most recently, so its memory is still in the caches.
+    idle: Vec<Arc<Condvar>>,
 }
 
 impl Queue {
@@ -82,13 +83,14 @@ impl Queue {
         } else {
             return Err(TokenError::Busy(state.jobs.len()));
         }
+        let thread = state.idle.pop();
         drop(state);
-        self.filled.notify_one();
+        thread.inspect(|thread| _ = thread.notify_one());
         Ok(())
     }
 
-    /// Waits for the next task. None once the queue is closed.
-    pub fn pop(&self) -> Option<Box<dyn TokenJob>> {
+    /// Waits for the next task. None once the queue is closed. Each thread has its own `wakeup`.
+    pub fn pop(&self, wakeup: &Arc<Condvar>) -> Option<Box<dyn TokenJob>> {
         let mut state = self.inner.lock();
         loop {
             if state.closed {
@@ -97,7 +99,9 @@ impl Queue {
             if let Some(job) = state.jobs.pop_front() {
                 return Some(job);
             }
-            self.filled.wait(&mut state);
+            // The condition variables of parking_lot do not wake without a notification.
+            state.idle.push(wakeup.clone());
+            wakeup.wait(&mut state);
         }
     }
 
@@ -112,8 +116,7 @@ impl Queue {
         state.closed = true;
         // Dropping the tasks tells their callers that the token was closed.
         state.jobs.clear();
-        drop(state);
-        self.filled.notify_all();
+        state.idle.drain(..).for_each(|thread| _ = thread.notify_one());
     }
 }
 

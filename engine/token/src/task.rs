@@ -5,21 +5,20 @@ use super::key_import::IncomingKey;
 use super::recovery_key::encrypt;
 use super::session_pool::WorkerSession;
 use super::smk::Purpose;
-use super::token_state::{Index, TokenInner};
+use super::token_state::TokenInner;
 use super::watchdog::Work;
 use super::worker_pool::{Task, WorkerPool};
 use super::{
-    Inventory, KeySource, MemberKeys, NewSmk, RecoveryKey, SmkPresence, TokenConfig, TokenError,
-    TokenErrorCause, TransferMode, UsedKey, WrappedNewKey,
+    Inventory, MemberKeys, NewSmk, RecoveryKey, SmkPresence, TokenConfig, TokenError, TokenErrorCause,
+    TransferMode, UsedKey, WrappedNewKey,
 };
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    AttributeRecord, Attributes, ContentKey, EnvelopeContent, Generation, GroupId, KeyAlgorithm, Mechanism,
-    ObjectClass, ObjectId, SessionObjectId, TokenCapabilities, UseKind, Version, WrappedKey,
+    AttributeRecord, Attributes, ContentKey, EnvelopeContent, Generation, KeyAlgorithm, Mechanism,
+    ObjectClass, ObjectId, SessionObjectId, TokenCapabilities, UseKind, WrappedKey,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -103,29 +102,6 @@ impl Token {
     /// The tested capabilities of the token.
     pub fn profile(&self) -> &TokenCapabilities {
         &self.workers.state.profile
-    }
-
-    /// Sets the group whose keys these are, once it is known. Copies in the token have version 0 until they
-    /// are imported again, which verifies them.
-    pub fn set_group(&self, group: GroupId) {
-        self.workers.state.index.lock().set_group(group);
-    }
-
-    /// From now on, keys are only listed when they are imported, and enter the token when they are used.
-    pub fn import_on_demand_from(&self, source: Arc<dyn KeySource>) {
-        self.workers.state.index.lock().key_source = Some(source);
-    }
-
-    /// The objects in the token, from memory. Version 0 means that a copy was found at the start and is not
-    /// verified yet.
-    pub fn imported_versions(&self) -> BTreeMap<ObjectId, Version> {
-        let index = self.workers.state.index.lock();
-        index.keys.iter().map(|(id, copies)| (*id, Index::version(copies))).collect()
-    }
-
-    /// The same for one object. None if it is not in the token.
-    pub fn imported_version(&self, object: ObjectId) -> Option<Version> {
-        self.workers.state.index.lock().keys.get(&object).map(Index::version)
     }
 
     /// The member's RSA public keys. Creates the key pairs if the token does not have them.

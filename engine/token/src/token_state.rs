@@ -76,7 +76,7 @@ pub(super) struct Index {
     /// The private and the public cloning key, once they are verified.
     pub cloning_key: Option<(Handle, CloningKey)>,
     pub cached_objects: SessionObjectCache,
-    /// Set if keys are imported on demand. A verified key then has no copy, except in `cached_objects`.
+    /// For keys that are only listed: they count as verified and have no copy, except in `cached_objects`.
     pub key_source: Option<Arc<dyn KeySource>>,
 }
 
@@ -96,6 +96,15 @@ impl Index {
             copies.tagged.extend(handles.iter().map(|handle| (name, *handle)));
         }
         self.found.retain(|tag, _| !matches!(tag, Tag::Key(g, _) if *g == group));
+    }
+
+    /// See [`Token::list_key`](super::Token::list_key).
+    pub fn list_key(&mut self, name: ContentKey) -> bool {
+        let is_new = !self.keys.contains_key(&name.object);
+        if is_new {
+            self.keys.insert(name.object, Copies { verified: Some(name), ..Copies::default() });
+        }
+        is_new
     }
 
     /// Removes all copies of an object from the index, including one that was imported on demand.

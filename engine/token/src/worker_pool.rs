@@ -77,8 +77,8 @@ impl WorkerPool {
         for number in 0..limits::TOKEN_THREADS {
             let (inner, queue, alive_sender) = (inner.clone(), queue.clone(), alive_sender.clone());
             let run = move || {
-                let mut worker = WorkerSession::default();
-                while let Some(job) = queue.pop() {
+                let (mut worker, wakeup) = (WorkerSession::default(), Arc::default());
+                while let Some(job) = queue.pop(&wakeup) {
                     // After a panic the session and the result are lost, but the thread continues.
                     if catch_unwind(AssertUnwindSafe(|| run(job, &inner, &mut worker))).is_err() {
                         worker = WorkerSession::default();

@@ -8,10 +8,11 @@ use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
 use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use aws_lc_rs::{hmac, rsa::KeySize};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ContentKey, Curve, KeyAlgorithm, Mechanism, ObjectId,
-    Parameters, Residency, UseKind, Version,
+    AttributeType as A, AttributeValue as V, ContentKey, Curve, EnvelopeContent, Generation, KeyAlgorithm,
+    Mechanism, ObjectId, Parameters, Residency, UseKind, Version,
 };
-use keyraft_token::{SmkPresence, Token, TokenErrorCause, WrappedNewKey};
+use keyraft_token::{KeySource, SmkPresence, Token, TokenErrorCause, WrappedNewKey};
+use std::sync::Arc;
 
 const DATA: &[u8; 32] = b"thirty-two bytes to be signed...";
 
@@ -249,6 +250,43 @@ case!(readable_keys_are_exported_by_value, |bench: Bench| async move {
     }
 });
 
+/// One key for every object id.
+struct OneKey(EnvelopeContent);
+
+impl KeySource for OneKey {
+    fn is_being_created(&self, _: ObjectId) -> bool {
+        false
+    }
+
+    fn load(&self, _: ObjectId) -> Option<(Generation, EnvelopeContent)> {
+        Some((G1, self.0.clone()))
+    }
+}
+
+case!(listed_key_is_imported_by_its_first_use_and_never_after_its_deletion, |bench: Bench| async move {
+    let Group { tokens, .. } = group(vec![bench.embedded("embedded", Residency::Session)]).await;
+    let (token, kind) = (&tokens[0], KeyAlgorithm::Ec(Curve::P256));
+    let ecdsa = signing(kind).expect("signs");
+    let new_key = token.generate_and_wrap(G1, kind, &key_attributes(kind)).await.expect("a key");
+    let record = record(kind, &key_attributes(kind), &new_key);
+    token.import_on_demand_from(Arc::new(OneKey(EnvelopeContent {
+        record,
+        wrapped: new_key.wrapped.clone(),
+    })));
+    assert!(token.list_key(name(7)) && token.list_key(name(8)) && !token.list_key(name(8)));
+    assert_eq!(token.inventory().await.expect("an inventory").ours, []);
+    for object in [7, 8] {
+        sign(token, object, &ecdsa, DATA).await.expect("a listed key signs");
+    }
+    import(token, 7, kind, &new_key).await;
+    assert_eq!(token.inventory().await.expect("an inventory").ours, [name(7)]);
+    sign(token, 7, &ecdsa, DATA).await.expect("the imported key signs");
+    for object in [7, 8, 9] {
+        token.drop_object(ObjectId(object)).await.expect("is deleted");
+        assert_eq!(error_cause(sign(token, object, &ecdsa, DATA).await), TokenErrorCause::Missing);
+    }
+});
+
 case!(imports_are_idempotent_and_versions_replace_each_other, |bench: Bench| async move {
     for config in bench.all() {
         let Group { tokens, .. } = group(vec![config]).await;
@@ -261,7 +299,8 @@ case!(imports_are_idempotent_and_versions_replace_each_other, |bench: Bench| asy
         let second = ContentKey { version: Version(2), ..name(7) };
         let record = record(kind, &key_attributes(kind), &new_key);
         token.import(second, &record, new_key.wrapped.as_ref()).await.expect("a second version");
-        assert_eq!(token.imported_versions().into_iter().collect::<Vec<_>>(), [(ObjectId(7), Version(2))]);
+        assert_eq!(token.imported_objects(), [ObjectId(7)]);
+        assert_eq!(token.imported_version(ObjectId(7)), Some(Version(2)));
         assert_eq!(token.inventory().await.expect("an inventory").ours, [second]);
         // A damaged wrapped key is refused, and nothing changes.
         let mut invalid = new_key.wrapped.clone().expect("a blob");
@@ -354,7 +393,7 @@ case!(token_objects_survive_a_restart, |bench: Bench| async move {
         let stored_keys: StoredKeys = serde_json::from_slice(&stored_keys).expect("JSON");
         let are_token_objects = config.residency == Some(Residency::Token);
         let token = Token::open(config).expect("the token opens again");
-        assert!(token.imported_versions().is_empty(), "no objects are known before the group is bound");
+        assert!(token.imported_objects().is_empty(), "no objects are known before the group is bound");
         token.set_group(GROUP);
         // Token objects are found, but not verified. Session objects have disappeared with their process.
         let found = if are_token_objects { Some(Version(0)) } else { None };

@@ -92,7 +92,7 @@ case!(session_objects_are_cached_evicted_and_created_again, |bench: Bench| async
         assert!(encrypt(token, by_name(2)).await.is_err());
         assert_eq!(encrypt(token, second).await.expect("created again"), first);
         assert!(!token.has_session_object(session(3)) && token.has_session_object(session(1)));
-        assert!(token.imported_versions().is_empty(), "session objects do not belong to the group");
+        assert!(token.imported_objects().is_empty(), "session objects do not belong to the group");
         let found = token.inventory().await.expect("an inventory");
         assert_eq!((found.ours.len(), found.foreign, found.partial_objects), (0, 0, 0));
         for token in tokens {

@@ -19,7 +19,7 @@ pub enum AttributeValue {
     /// CK_ULONG
     Number(u64),
     /// Byte array, string, big integer or date.
-    Bytes(Vec<u8>),
+    Bytes(#[serde(with = "crate::codec::bytes")] Vec<u8>),
     /// CKA_WRAP_TEMPLATE and similar.
     Template(#[serde(deserialize_with = "flat")] BTreeMap<AttributeType, AttributeValue>),
 }

@@ -529,3 +529,23 @@ mod deliberate_defects {
         assert_eq!(group.results().len(), 1, "later requests are finalized");
     }
 }
+
+#[test]
+fn only_keys_that_the_same_token_has_held_are_listed_after_a_restart() {
+    let mut group = TestGroup::new();
+    group.create_object(1, 1);
+    group.create_object(2, 2);
+    let result = FinalizationResult::Done { holders: group.state.required(), excluded: BTreeMap::new() };
+    group.apply(Command::Finalize { finalizations: vec![Finalization { request: request(1), result }] });
+    let is_listed = |member, object, version, token: &TokenCapabilities| {
+        let name =
+            ContentKey { object: ObjectId(object), version: Version(version), generation: Generation(1) };
+        crate::reconciler::held_before_restart(&group.state, MemberId(member), token)(name)
+    };
+    let token = info("bb").profile;
+    assert!(is_listed(2, 1, 1, &token));
+    assert!(!is_listed(2, 2, 1, &token), "its creation waits for the import");
+    assert!(!is_listed(2, 1, 2, &token), "a new version");
+    assert!(!is_listed(3, 1, 1, &token), "the member was not in sync");
+    assert!(!is_listed(2, 1, 1, &TokenCapabilities { fips: true, ..token }), "another token");
+}

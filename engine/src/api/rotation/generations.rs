@@ -99,9 +99,13 @@ impl Core {
 /// The generations for `status`.
 pub(in crate::api) fn smk_status(state: &State) -> SmkStatus {
     let rotation = state.rotation();
+    let objects_of = |generation| match state.smks().count() {
+        1 => state.object_count(),
+        _ => state.contents().filter(|content| content.generation == generation).count(),
+    };
     let generations = state.smks().map(|smk| smk.generation).map(|generation| GenerationStatus {
         generation,
-        objects: state.contents().filter(|content| content.generation == generation).count() as u64,
+        objects: objects_of(generation) as u64,
         members: rotation
             .confirmed
             .iter()

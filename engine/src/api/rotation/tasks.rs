@@ -43,7 +43,12 @@ async fn run_once(core: &Core, dir: &Path, task: Task) -> Result<(), ApiError> {
 }
 
 async fn repeat(core: &Core, dir: &Path, task: Task) {
-    let (mut applied, mut imported) = (core.state.applied(), core.local.keys.changes());
+    let mut applied = match task {
+        Task::Install | Task::Import => core.state.last_non_routine(),
+        // A generation is in use until its last object is gone.
+        Task::Rewrap | Task::CleanUp => core.state.applied(),
+    };
+    let mut imported = core.local.keys.changes();
     let mut leadership = core.consensus.leadership();
     let warnings = LogThrottle::default();
     let mut last_success = core.clock.now();

@@ -130,7 +130,7 @@ impl Core {
     ) -> Result<(ObjectFlags, UsedKey), ApiError> {
         let entry = self.local.index.entry(object).filter(|entry| entry.version == name.version);
         let (traits, public) = match entry {
-            Some(entry) => (entry.traits.clone(), entry.public.clone()),
+            Some(entry) => (entry.traits.clone(), entry.public_key().map(Arc::new)),
             None => {
                 let record = self.record(name)?;
                 let traits = ObjectFlags::of(&record);

@@ -27,7 +27,10 @@ impl Fixture {
         let index = live.last.map_or(1, |last| last.index + 1);
         let effects = live.state.apply(LogIndex(index), command);
         live.last = Some(samples::log_id(1, index));
-        self.snapshot_store.publish(live, effects.contents, ChangeSet::default()).await.expect("publishes");
+        self.snapshot_store
+            .publish(live, effects.contents, ChangeSet::default(), false)
+            .await
+            .expect("publishes");
     }
 
     async fn bootstrap(&self, ids: u64) {

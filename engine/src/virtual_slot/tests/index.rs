@@ -9,7 +9,7 @@ fn record(number: u8, label: u8, flags: u8) -> AttributeRecord {
         algorithm: Some(KeyAlgorithm::Aes { bits: 256 }),
         attributes: [
             (A::LABEL, V::Bytes(vec![b'a' + label % 4])),
-            (A::ID, V::Bytes(vec![number % 3])),
+            (A::ID, V::Bytes(vec![7; usize::from(number % 3)])),
             (A::VALUE_LEN, V::Number(u64::from(number % 2))),
             (A::PRIVATE, V::Bool(flags & 1 == 1)),
             (A::SIGN, V::Bool(flags & 2 == 2)),
@@ -24,7 +24,7 @@ fn template_of(template: u8) -> Attributes {
     let all = [
         (A::CLASS, V::Number(4)),
         (A::LABEL, V::Bytes(vec![b'a' + template % 5])),
-        (A::ID, V::Bytes(vec![template % 3])),
+        (A::ID, V::Bytes(vec![7; usize::from(template % 3)])),
         (A::SIGN, V::Bool(template & 4 == 4)),
         (A::VALUE_LEN, V::Number(1)),
     ];
@@ -70,7 +70,7 @@ proptest! {
         for id in index.ids().collect::<Vec<_>>() {
             index.remove(id);
         }
-        prop_assert!(index.postings.is_empty());
+        prop_assert!(index.postings.0.iter().all(HashMap::is_empty));
         prop_assert_eq!(index.size(), (0, 0));
     }
 }

@@ -1,0 +1,140 @@
+//! The first half of a round: updates the index of objects, and plans the steps for the token. It reads the store, so
+//! a large comparison runs on a separate thread.
+
+use super::object_index::ObjectIndex;
+use super::plan::{Step, plan};
+use super::stored_keys::open_stored;
+use crate::envelope::EnvelopeKeys;
+use crate::local_changes::LocalChanges;
+use crate::raft::AppliedState;
+use keyraft_core::domain::{ContentKey, EnvelopeContent, GroupId, MemberId, ObjectId};
+use keyraft_core::limits;
+use keyraft_state::State;
+use keyraft_token::Token;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What is compared: the replicated state, and this member's copies of it.
+pub struct Replica {
+    /// This member.
+    pub me: MemberId,
+    /// Its group.
+    pub group: GroupId,
+    /// The replicated state.
+    pub state: Arc<AppliedState>,
+    /// The member's token.
+    pub token: Token,
+    /// Decrypts envelopes.
+    pub keys: Arc<EnvelopeKeys>,
+    /// Objects that were deleted on this member only.
+    pub local_changes: Arc<LocalChanges>,
+    /// The index of objects.
+    pub index: Arc<ObjectIndex>,
+}
+
+/// The objects to compare.
+#[derive(Default)]
+pub(super) struct Scope {
+    /// True for all objects in the replicated state, in the index or in the token.
+    pub all: bool,
+    pub objects: BTreeSet<ObjectId>,
+    /// Objects that stay in the index and the token although they are not in the state yet.
+    pub uncommitted: BTreeSet<ObjectId>,
+}
+
+/// The result of a comparison.
+pub(super) struct Differences {
+    /// The objects that were compared.
+    pub compared: BTreeSet<ObjectId>,
+    pub steps: Vec<Step>,
+    pub not_indexed: Vec<(ObjectId, NotIndexed)>,
+}
+
+/// Why the index does not have the current version of an object.
+pub(super) enum NotIndexed {
+    /// This member lacks its generation.
+    Waiting,
+    /// Its envelope cannot be read, for this reason.
+    Unreadable(String),
+}
+
+impl Replica {
+    /// See [`plan`] for `confirmed`.
+    pub(super) fn compare(&self, scope: Scope, confirmed: bool) -> Differences {
+        self.state.read(|state| {
+            let mut compared = scope.objects;
+            if scope.all {
+                let (indexed, imported) = (self.index.ids(), self.token.imported_objects());
+                let strays = indexed.into_iter().chain(imported).filter(|id| state.object(*id).is_none());
+                compared = state.objects().map(|(id, _)| id).chain(strays).chain(compared).collect();
+            }
+            compared.retain(|id| !scope.uncommitted.contains(id) || state.object(*id).is_some());
+            let imported_version = |id| self.token.imported_version(id);
+            let is_deleted_here = |id| self.local_changes.is_deleted(id);
+            let steps = plan(state, self.me, imported_version, is_deleted_here, &compared, confirmed);
+            let is_current = |id: ObjectId| {
+                state.object(id).is_some_and(|object| self.index.version(id) == Some(object.content.version))
+            };
+            let outdated: Vec<ObjectId> = compared.iter().copied().filter(|id| !is_current(*id)).collect();
+            Differences { compared, steps, not_indexed: self.update_index(&outdated) }
+        })
+    }
+
+    /// Returns the objects that are still outdated.
+    fn update_index(&self, objects: &[ObjectId]) -> Vec<(ObjectId, NotIndexed)> {
+        let (batches, failures) = (Mutex::new(objects.chunks(limits::INDEX_BATCH)), Mutex::new(Vec::new()));
+        let next_batch = || batches.lock().next();
+        let work = || std::iter::from_fn(next_batch).for_each(|batch| self.index_batch(batch, &failures));
+        std::thread::scope(|threads| {
+            if objects.len() >= limits::INDEX_PARALLEL_MIN {
+                for _ in 1..std::thread::available_parallelism().map_or(1, usize::from) {
+                    // If a thread cannot be started, the others do its work.
+                    let _ = std::thread::Builder::new().name("index".into()).spawn_scoped(threads, work);
+                }
+            }
+            work();
+        });
+        failures.into_inner()
+    }
+
+    fn index_batch(&self, batch: &[ObjectId], failures: &Mutex<Vec<(ObjectId, NotIndexed)>>) {
+        let (hasher, mut entries) = (self.index.hasher(), Vec::with_capacity(batch.len()));
+        for &id in batch {
+            match self.current_content(id) {
+                None => self.index.remove(id),
+                Some(name) if !self.has_envelope_key(name) => failures.lock().push((id, NotIndexed::Waiting)),
+                Some(name) => match self.open(name) {
+                    Ok(content) => entries.push((id, hasher.entry_of(name.version, &content.record))),
+                    Err(reason) => failures.lock().push((id, NotIndexed::Unreadable(reason))),
+                },
+            }
+        }
+        self.index.insert(entries);
+    }
+
+    /// During a long round, an object may have been rewrapped, and its old envelope deleted.
+    pub(super) fn current_content(&self, id: ObjectId) -> Option<ContentKey> {
+        self.state.read(|state| state.object(id).map(|object| object.content))
+    }
+
+    /// False if this member is about to import the generation, or has joined after its retirement and is still applying
+    /// old entries.
+    fn has_envelope_key(&self, name: ContentKey) -> bool {
+        self.keys.get_even_if_retired(name.generation).is_some()
+    }
+
+    /// False while the key of an object cannot be imported yet. In a group without an SMK, it also has to be cloned for
+    /// this token.
+    pub(super) fn can_import(&self, name: ContentKey) -> bool {
+        let is_cloned_for_others = |state: &State| {
+            let cloning = state.smks().find(|smk| smk.generation == name.generation)?.cloning.as_ref()?;
+            Some(!self.token.can_unwrap_clones(name.generation, &cloning.tokens))
+        };
+        self.has_envelope_key(name) && self.state.read(is_cloned_for_others) != Some(true)
+    }
+
+    pub(super) fn open(&self, name: ContentKey) -> Result<EnvelopeContent, String> {
+        open_stored(&self.state, &self.keys, self.group, name)
+    }
+}
