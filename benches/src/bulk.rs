@@ -1,40 +1,41 @@
 //! Many keys: creating and listing them, importing all of them into a new member, finding them after a
 //! restart, and the memory that they need.
 
+use crate::embedded_token::{self, TokenCost};
+use crate::goals::{Goal, Limit};
+use crate::load::Round;
 use crate::members::{Group, KeyCreator, P256, STEP_LIMIT, count_keys};
 use crate::table::{self, print_progress};
 use crate::{Options, load, pkcs11};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::Attributes;
+use keyraft_core::domain::{Attributes, ObjectId};
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::objects;
+use std::cell::RefCell;
 use std::time::Duration;
 
 /// Concurrent callers that create keys, each with its own connection.
-const CALLERS: usize = 64;
+pub const CALLERS: usize = 64;
 
 /// Prints the table.
 pub async fn run(options: &Options, module: &str, count: usize) -> Result<(), CommandError> {
     let token = if module == "embedded" { "embedded" } else { "SoftHSM" };
+    // First, because memory that this process has freed would hide what the token takes.
+    let cost = match module {
+        "embedded" => Some(embedded_token::measure(&options.dir, count).await?),
+        _ => None,
+    };
     print_progress(format!("{count} keys, {token}: starting three members"));
     let mut group = Group::form(&options.dir, module, 3, options.log.as_deref()).await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let empty = memory(&group)?;
 
-    print_progress(format!("creating {count} keys"));
-    let primary = group.primary().await?;
-    let sockets: Vec<SocketClient> = (0..CALLERS).map(|_| group.connect(primary)).collect();
-    let mut creators = Vec::new();
-    for (index, socket) in sockets.iter().enumerate() {
-        creators.push(KeyCreator::new(socket, P256, format!("k{index}"))?);
-    }
-    let created =
-        load::for_count(count, creators.iter_mut().map(|c| async || c.create().await).collect()).await?;
+    let (created, _) = create_keys(&group, count).await?;
     let with_keys = memory(&group)?;
 
     print_progress("listing");
-    let socket = group.connect(primary);
+    let socket = group.connect(group.primary().await?);
     let begin = Clock.now();
     let (rows, _) = objects(&socket, STEP_LIMIT)?.list(&Attributes::new(), usize::MAX).await?;
     let listed = Clock.now() - begin;
@@ -43,22 +44,10 @@ pub async fn run(options: &Options, module: &str, count: usize) -> Result<(), Co
         return Err(CommandError::new(Exit::CheckFailed, what, ""));
     }
 
-    print_progress("a fourth member, from empty");
-    let fourth = group.add().await?;
-    let begin = Clock.now();
-    let first_answer = group.start(fourth).await?;
-    group.wait_in_sync(fourth).await?;
-    let caught_up = Clock.now() - begin;
-    let fourth_memory = group.resident(fourth)?;
-
-    print_progress("a restart");
-    let other = (0..3).find(|index| *index != primary).unwrap_or_default();
-    group.kill(other).await?;
-    let begin = Clock.now();
-    let restart_answered = group.start(other).await?;
-    group.wait_in_sync(other).await?;
-    let restarted = Clock.now() - begin;
-    let restarted_memory = group.resident(other)?;
+    let (caught_up, first_answer) = catch_up(&mut group).await?;
+    let fourth_memory = group.resident(group.len() - 1)?;
+    let (restarted, restart_answered) = restart(&mut group).await?;
+    let kib_per_key = (with_keys.iter().sum::<u64>() - empty.iter().sum::<u64>()) as f64 / (3 * count) as f64;
 
     let per_second = |time: Duration| table::rate(count as f64 / time.as_secs_f64());
     let row = |what: &str, value: String, remark: String| vec![what.into(), value, remark];
@@ -93,13 +82,14 @@ pub async fn run(options: &Options, module: &str, count: usize) -> Result<(), Co
         row(
             &format!("memory of each member, {count} keys"),
             megabytes(&with_keys),
-            per_key(&empty, &with_keys, count),
+            format!("{kib_per_key:.1} KiB more per key, on average"),
         ),
         row("memory of the fourth member", megabytes(&[fourth_memory]), "after it has caught up".into()),
-        row("memory of the restarted member", megabytes(&[restarted_memory]), "after it is in sync".into()),
     ];
     drop(group);
-    if module != "embedded" {
+    if let Some(cost) = cost {
+        record_goals(count, &cost, kib_per_key, caught_up, restarted);
+    } else {
         print_progress("the token's own limit");
         let limit = pkcs11::imports_per_second(&options.dir, &options.softhsm, count)?;
         let remark = "one process, one session: C_UnwrapKey of token objects and nothing else".into();
@@ -110,6 +100,73 @@ pub async fn run(options: &Options, module: &str, count: usize) -> Result<(), Co
     Ok(())
 }
 
+fn record_goals(count: usize, token: &TokenCost, kib_per_key: f64, caught_up: Duration, restarted: Duration) {
+    let rate = count as f64 / caught_up.as_secs_f64();
+    let (share, beyond) = (rate / token.imports_per_second, kib_per_key - token.kib_per_key);
+    Goal {
+        what: "catching up from empty".into(),
+        measured: format!("{} keys/s: {share:.2}", table::rate(rate)),
+        other_side: format!("the token alone: {} imports/s", table::rate(token.imports_per_second)),
+        goal: "at least 0.8",
+        checks: vec![(share, Limit::AtLeast(0.8))],
+    }
+    .record();
+    Goal {
+        what: "memory of a key pair".into(),
+        measured: format!("{kib_per_key:.2} KiB: {beyond:.2} KiB more"),
+        other_side: format!("the token alone: {:.2} KiB", token.kib_per_key),
+        goal: "at most 2 KiB more",
+        checks: vec![(beyond, Limit::AtMost(2.0))],
+    }
+    .record();
+    Goal {
+        what: format!("restart until in sync, {count} key pairs"),
+        measured: table::seconds(restarted),
+        other_side: format!("the token's imports: {:.2} s", count as f64 / token.imports_per_second),
+        goal: "at most 2 s",
+        checks: vec![(restarted.as_secs_f64(), Limit::AtMost(2.0))],
+    }
+    .record();
+}
+
+/// Creates key pairs, and returns their private keys. Their labels are `k0-1`, `k1-1` and so on, by caller and number.
+pub async fn create_keys(group: &Group, count: usize) -> Result<(Round, Vec<ObjectId>), CommandError> {
+    print_progress(format!("creating {count} keys"));
+    let primary = group.primary().await?;
+    let sockets: Vec<SocketClient> = (0..CALLERS).map(|_| group.connect(primary)).collect();
+    let mut creators = Vec::new();
+    for (index, socket) in sockets.iter().enumerate() {
+        creators.push(KeyCreator::new(socket, P256, format!("k{index}"))?);
+    }
+    let keys = RefCell::new(Vec::new());
+    let callers =
+        creators.iter_mut().map(|c| async || c.create().await.map(|key| keys.borrow_mut().push(key)));
+    let round = load::for_count(count, callers.collect()).await?;
+    Ok((round, keys.take()))
+}
+
+/// Adds a member. Returns the times from the start of its process until it is in sync, and until its first answer.
+pub async fn catch_up(group: &mut Group) -> Result<(Duration, Duration), CommandError> {
+    print_progress("a new member, from empty");
+    let index = group.add().await?;
+    start_until_in_sync(group, index).await
+}
+
+/// Kills a follower, and starts it again. Returns the same times.
+pub async fn restart(group: &mut Group) -> Result<(Duration, Duration), CommandError> {
+    print_progress("a restart");
+    let index = usize::from(group.primary().await? == 0);
+    group.kill(index).await?;
+    start_until_in_sync(group, index).await
+}
+
+async fn start_until_in_sync(group: &mut Group, index: usize) -> Result<(Duration, Duration), CommandError> {
+    let begin = Clock.now();
+    let first_answer = group.start(index).await?;
+    group.wait_in_sync(index).await?;
+    Ok((Clock.now() - begin, first_answer))
+}
+
 fn memory(group: &Group) -> Result<Vec<u64>, CommandError> {
     (0..group.len()).map(|index| group.resident(index)).collect()
 }
@@ -117,9 +174,4 @@ fn memory(group: &Group) -> Result<Vec<u64>, CommandError> {
 fn megabytes(kib: &[u64]) -> String {
     let each: Vec<String> = kib.iter().map(|kib| format!("{:.0}", *kib as f64 / 1024.0)).collect();
     format!("{} MiB", each.join(", "))
-}
-
-fn per_key(before: &[u64], after: &[u64], count: usize) -> String {
-    let sum = |all: &[u64]| all.iter().sum::<u64>() as f64 / all.len().max(1) as f64;
-    format!("{:.1} KiB more per key, on average", (sum(after) - sum(before)) / count.max(1) as f64)
 }

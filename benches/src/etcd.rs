@@ -182,6 +182,12 @@ impl Etcd {
         }
     }
 
+    /// The processor time that each member has used.
+    pub fn processor_times(&self) -> Result<Vec<Duration>, CommandError> {
+        let running = self.members.iter().filter_map(|member| member.process.as_ref());
+        running.map(|process| crate::members::processor_time(process.0.id())).collect()
+    }
+
     /// A client of the leader.
     pub async fn client(&self) -> Result<Client, CommandError> {
         Client::connect(&self.members[self.leader(Clock.now()).await?].url).await

@@ -1,4 +1,4 @@
-//! Benchmarks: creating keys compared with etcd's puts, ten thousand keys on embedded tokens, two thousand on
+//! Benchmarks: creating keys compared with etcd's puts, many keys on embedded tokens, two thousand on
 //! SoftHSM, and others. All sides are measured in one run on the same machine. The result is Markdown on
 //! standard output, the progress is printed to standard error.
 //!
@@ -10,9 +10,11 @@ mod bulk; // many keys
 mod checker; // the linearizability checker, and Porcupine
 mod commands; // complete commands of pkcs11-tool
 mod creates; // creating keys, and etcd's puts
+mod embedded_token; // what keys cost in the embedded token alone
 mod etcd; // a group of etcd members
 mod failover; // the time without a leader
 mod goals; // the goals, and whether they are met
+mod large; // a million keys
 mod load; // callers and their latencies
 mod members; // a group of members
 mod on_demand; // the cost of a hot key in a small token
@@ -44,7 +46,7 @@ struct Options {
     /// Path of SoftHSM's library
     #[arg(long, default_value = "/usr/lib/softhsm/libsofthsm2.so")]
     softhsm: PathBuf,
-    /// Number of keys in the benchmark with embedded tokens
+    /// Number of keys in the benchmarks embedded and large
     #[arg(long)]
     keys: Option<usize>,
     /// Directory for the data of the run. Its file system determines the cost of a sync
@@ -62,8 +64,10 @@ struct Options {
 enum Bench {
     /// EC P-256 creates compared with etcd's puts
     Creates,
-    /// Ten thousand keys on embedded tokens
+    /// 57,000 key pairs on embedded tokens
     Embedded,
+    /// A million key pairs compared with a thousand. Needs 20 GiB of memory, and runs only if it is named
+    Large,
     /// Two thousand keys on SoftHSM
     Softhsm,
     /// The PKCS#11 module compared with SoftHSM in the same process, and with p11-kit remoting
@@ -134,8 +138,11 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
         failover::run(options).await?;
     }
     if options.is_selected(Bench::Embedded) {
-        let count = options.keys.unwrap_or(if options.quick { 500 } else { 10_000 });
+        let count = options.keys.unwrap_or(if options.quick { 500 } else { 57_000 });
         bulk::run(options, "embedded", count).await?;
+    }
+    if options.only.contains(&Bench::Large) {
+        large::run(options, options.keys.unwrap_or(1_000_000)).await?;
     }
     if options.is_selected(Bench::Module) {
         slot::run(options).await?;

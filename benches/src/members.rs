@@ -4,7 +4,9 @@ use crate::table::print_progress;
 use aws_lc_rs::rand;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AttributeType, AttributeValue, Curve, KeyAlgorithm, MemberId, ObjectClass};
+use keyraft_core::domain::{
+    AttributeType, AttributeValue, Curve, KeyAlgorithm, MemberId, ObjectClass, ObjectId,
+};
 use keyraft_node::config::Config;
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::{CommandError, Exit};
@@ -423,6 +425,13 @@ impl Group {
         children(process.0.id()).into_iter().map(resident).sum()
     }
 
+    /// The processor time that each member has used.
+    pub fn processor_times(&self) -> Result<Vec<Duration>, CommandError> {
+        let supervisors = self.members.iter().filter_map(|member| member.process.as_ref());
+        let with_child = |id| children(id).into_iter().chain([id]).map(processor_time).sum();
+        supervisors.map(|supervisor| with_child(supervisor.0.id())).collect()
+    }
+
     /// The number of members.
     pub fn len(&self) -> usize {
         self.members.len()
@@ -435,6 +444,15 @@ pub fn resident(process: u32) -> Result<u64, CommandError> {
     let text = fs::read_to_string(&path).map_err(|e| CommandError::io(format!("reading {path}"), &e))?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     Ok(line.and_then(|l| l.split_whitespace().next()).and_then(|n| n.parse().ok()).unwrap_or(0))
+}
+
+/// The processor time that a process has used, in the kernel and outside, to 10 ms.
+pub fn processor_time(process: u32) -> Result<Duration, CommandError> {
+    let path = format!("/proc/{process}/stat");
+    let text = fs::read_to_string(&path).map_err(|e| CommandError::io(format!("reading {path}"), &e))?;
+    // The fields utime and stime of proc_pid_stat(5), counted from the end of the name.
+    let fields = text.rsplit(") ").next().unwrap_or_default().split(' ').skip(11).take(2);
+    Ok(Duration::from_millis(10 * fields.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>()))
 }
 
 /// A SoftHSM configuration, with its tokens in the same directory.
@@ -477,12 +495,15 @@ impl<'a> KeyCreator<'a> {
         Ok(Self { objects, key: NewObject::Generated(algorithm), name, count: 0 })
     }
 
-    /// Creates a key.
-    pub async fn create(&mut self) -> Result<(), CommandError> {
+    /// Creates a key, and returns its private or secret object.
+    pub async fn create(&mut self) -> Result<ObjectId, CommandError> {
         self.count += 1;
         let label = AttributeValue::Bytes(format!("{}-{}", self.name, self.count).into_bytes());
-        self.objects.create(&self.key, &[(AttributeType::LABEL, label)].into()).await?;
-        Ok(())
+        let rows = self.objects.create(&self.key, &[(AttributeType::LABEL, label)].into()).await?;
+        let key = rows.iter().find(|row| row.class != ObjectClass::PublicKey).map(|row| row.object);
+        key.ok_or_else(|| {
+            CommandError::new(Exit::Unexpected, "the member answered a creation without a key", "")
+        })
     }
 }
 
