@@ -157,6 +157,10 @@ impl EnvelopeFiles {
             .map_err(|what| self.data_dir.damaged(format!("the envelope of object {key}: {what}")))
     }
 
+    pub fn contains(&self, key: ContentKey) -> bool {
+        self.index.lock().locations.contains_key(&key)
+    }
+
     /// Makes all envelopes durable, and returns the position after them.
     pub fn sync(&self) -> Result<u64, StorageError> {
         self.sync_locked(&self.writing.lock())
@@ -172,13 +176,6 @@ impl EnvelopeFiles {
                 deleted += 1;
             }
         });
-        if deleted > 0 {
-            match self.compact() {
-                // The next deletion tries again.
-                Err(StorageError::Full { .. }) => {}
-                other => other?,
-            }
-        }
         Ok(deleted)
     }
 
@@ -196,7 +193,8 @@ impl EnvelopeFiles {
         }
     }
 
-    fn compact(&self) -> Result<(), StorageError> {
+    /// Frees the space of deleted envelopes.
+    pub fn compact(&self) -> Result<(), StorageError> {
         self.flush(&self.writing.lock())?;
         let index = self.index.lock();
         let (segments, written) = (index.segments.clone(), index.written);
@@ -221,7 +219,9 @@ impl EnvelopeFiles {
         if !self.index.lock().segments.contains_key(&start) {
             return Ok(());
         }
-        self.data_dir.check_free_space(live_bytes as usize)?;
+        if live_bytes > 0 {
+            self.data_dir.check_free_space(live_bytes as usize)?;
+        }
         if self.last_segment().0 == start {
             self.begin_segment(&writing)?;
         }
@@ -300,8 +300,10 @@ struct Usage {
 /// unused records, so that every deleted envelope leaves the disk at some time.
 fn segments_to_rewrite(usage: &BTreeMap<u64, Usage>) -> Vec<u64> {
     let with_garbage = usage.iter().filter(|(_, usage)| usage.live < usage.total);
-    let (sparse, dense): (Vec<_>, Vec<_>) =
+    let (mut sparse, dense): (Vec<_>, Vec<_>) =
         with_garbage.partition(|(_, usage)| usage.live <= usage.total / 2);
+    // On a nearly full disk, the emptiest files free the space for copying the others.
+    sparse.sort_by_key(|(_, usage)| usage.live);
     sparse.into_iter().chain(dense.into_iter().take(1)).map(|(start, _)| *start).collect()
 }
 
@@ -376,8 +378,8 @@ mod tests {
 
     #[test]
     fn sparse_files_and_the_oldest_other_one_with_garbage_are_rewritten() {
-        let live = [(0, 100), (1, 99), (2, 0), (3, 51), (4, 50)];
+        let live = [(0, 100), (1, 99), (2, 50), (3, 51), (4, 0)];
         let usage = live.map(|(start, live)| (start, Usage { total: 100, live })).into();
-        assert_eq!(segments_to_rewrite(&usage), [2, 4, 1]);
+        assert_eq!(segments_to_rewrite(&usage), [4, 2, 1]);
     }
 }

@@ -5,7 +5,7 @@ use crate::envelope_files::EnvelopeFiles;
 use crate::log::SharedStorage;
 use crate::log_writer::Operation;
 use keyraft_state::domain::{ContentKey, Envelope};
-use keyraft_state::store::{Checkpoint, Store};
+use keyraft_state::store::{Checkpoint, Store, is_disk_full};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -40,7 +40,16 @@ impl Store for FileStore {
 
     /// After a restart, deleted envelopes may exist again until the next call.
     fn retain_contents(&self, keep: &dyn Fn(ContentKey) -> bool) -> io::Result<u64> {
-        Ok(self.envelopes.retain(keep)?)
+        let deleted = self.envelopes.retain(keep)?;
+        if deleted > 0 {
+            // The sync moves the watermark after the copies, so that damage to them is not taken for a torn write.
+            match self.envelopes.compact().map_err(io::Error::from).and_then(|()| self.sync()) {
+                // The next deletion tries again. If a write has failed, all further calls report it.
+                Err(error) if is_disk_full(error.kind()) => {}
+                other => other?,
+            }
+        }
+        Ok(deleted)
     }
 
     /// Also waits for the log entries that are queued, so that a checkpoint is never ahead of the log on disk.
@@ -64,7 +73,15 @@ impl Store for FileStore {
     }
 
     fn load_checkpoint(&self) -> io::Result<Option<Checkpoint>> {
-        self.shared.data_dir.check()?;
-        Ok(checkpoint::load(self.shared.data_dir.path())?)
+        let data_dir = &self.shared.data_dir;
+        data_dir.check()?;
+        let checkpoint = checkpoint::load(data_dir.path())?;
+        let mut contents = checkpoint.iter().flat_map(|checkpoint| checkpoint.state.contents());
+        // A lost file of envelopes looks like one that was rewritten.
+        if let Some(missing) = contents.find(|key| !self.envelopes.contains(*key)) {
+            return Err(data_dir.damaged(format!("the envelope of object {missing} is missing")).into());
+        }
+        drop(contents);
+        Ok(checkpoint)
     }
 }

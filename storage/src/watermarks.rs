@@ -54,6 +54,8 @@ impl WatermarksFile {
             }
             Err(e) => return Err(io("open marks")(e)),
         };
+        // A killed process may not have synced them, and files are deleted because of what they say.
+        file.sync_data().map_err(io("sync marks"))?;
         let slots =
             (0..SLOTS).map(|slot| Ok((slot, read_slot(&file, slot)?))).collect::<io::Result<Vec<_>>>();
         let slots: Vec<(u64, u64, Watermarks)> = slots

@@ -413,6 +413,17 @@ fn damage_to_acknowledged_data_is_refused() {
     }
 }
 
+#[test]
+fn damage_to_copied_envelopes_is_refused() {
+    let dir = tempfile::tempdir().expect("a folder");
+    write_records(dir.path(), 10);
+    assert_eq!(open(dir.path()).store.retain_contents(&|key| key != content(3)).expect("retains"), 1);
+    let [(path, mut bytes)] = files(&dir.path().join("envelopes")).try_into().expect("one file");
+    bytes[middle_of(1)] ^= 4;
+    std::fs::write(path, bytes).expect("writes");
+    assert!(matches!(refusal(dir.path()), StorageError::Damaged { .. }));
+}
+
 fn with_sled(dir: &Path, operation: impl FnOnce(&sled::Db)) {
     let db = sled::Config::new().path(dir.join("store")).flush_every_ms(None).open().expect("opens");
     operation(&db);

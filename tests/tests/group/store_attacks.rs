@@ -75,6 +75,22 @@ async fn altered_and_swapped_records_are_never_used() {
 }
 
 #[tokio::test]
+async fn store_that_lacks_an_envelope_of_its_checkpoint_is_refused() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded]).await;
+    let lost = create(&group, "lost").await.token_object();
+    write_checkpoints(&group).await;
+    group.stop(0).await;
+    let Storage { store, .. } = Storage::open(&group.members[0].data()).expect("opens");
+    assert_eq!(store.retain_contents(&|key| key.object != lost).expect("deletes"), 1);
+    let error = store.load_checkpoint().expect_err("is refused").to_string();
+    assert!(
+        error.contains(&format!("the envelope of object {lost} ")) && error.contains("keyraft join"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
 async fn rolled_back_store_is_expelled_and_brings_no_key_back() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
