@@ -25,11 +25,13 @@ pub struct UncommittedObject {
 pub(super) struct Uncommitted(BTreeMap<ObjectId, UncommittedObject>);
 
 impl Uncommitted {
-    /// False if the object is known or there are too many: then it is imported after its entry is applied.
+    /// False if the object is known, is not for all members, or there are too many. It is then imported after its entry
+    /// is applied.
     pub(super) fn add(&mut self, object: &NewObject) -> bool {
         let id = object.content.object;
-        let is_added =
-            self.0.len() < UNCOMMITTED_OBJECTS_MAX && object.excluded.is_empty() && !self.0.contains_key(&id);
+        // Which members may have such a key is only decided when its entry is applied.
+        let is_for_all = object.excluded.is_empty() && object.not_approved.is_none();
+        let is_added = self.0.len() < UNCOMMITTED_OBJECTS_MAX && is_for_all && !self.0.contains_key(&id);
         if is_added {
             let envelope = Some(object.envelope.clone());
             self.0.insert(id, UncommittedObject { content: object.content, envelope, stored_in: None });
@@ -102,6 +104,12 @@ mod tests {
         assert_eq!(decided(entry(2, 10), &[]), (vec![1], 3), "the entry was rejected");
         assert_eq!(decided(entry(2, 11), &[3]), (vec![3], 2), "the leader's own proposal was applied");
         assert_eq!(decided(entry(3, 12), &[]), (vec![2], 1), "a new leader has replaced the entry");
+    }
+
+    #[test]
+    fn key_that_is_not_approved_waits_for_its_commit() {
+        let not_approved = Some(keyraft_core::domain::KeyAlgorithm::Rsa { bits: 1024 });
+        assert!(!Uncommitted::default().add(&NewObject { not_approved, ..object(1) }));
     }
 
     #[test]

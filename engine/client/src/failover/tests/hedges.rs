@@ -122,7 +122,7 @@ fn hedged_requests_use_the_retry_budget() {
     let selector = &scripted(&[Answers; 2], Clusters::single(2)).servers.get().selector;
     let first = selector.begin(0, CallClass::Quick);
     let hedges = (0..10_000).map_while(|_| selector.begin_hedge(&first, CallClass::Quick, &[1]));
-    let count = hedges.map(|hedge| selector.end(&hedge, CallOutcome::Unknown)).count();
+    let count = hedges.inspect(|hedge| _ = selector.end(hedge, CallOutcome::Unknown)).count();
     assert!((100..10_000).contains(&count), "{count}");
 }
 
