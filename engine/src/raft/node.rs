@@ -191,11 +191,11 @@ impl Consensus {
             (ProgressResponder::complete_only(), oneshot::channel());
         let queued = self.inner.proposals.queue.send(Proposal { command, term, responder, answered }).await;
         queued.map_err(|_| ConsensusError::stopped("Raft stopped"))?;
-        let written =
-            written.await.map_err(|_| match &self.inner.raft.metrics().borrow_watched().running_state {
-                Ok(()) => ConsensusError::Unknown,
-                Err(fatal) => ConsensusError::stopped(fatal),
-            })?;
+        let Ok(written) = written.await else {
+            // Any call shows whether Raft has stopped, and why. Its metrics may not say so yet.
+            self.inner.raft.is_initialized().await.map_err(ConsensusError::stopped)?;
+            return Err(ConsensusError::Unknown);
+        };
         let written = written.map_err(|error| write_error(RaftError::APIError(error)))?;
         Ok((LogIndex(written.log_id.index), written.data))
     }
