@@ -326,11 +326,10 @@ impl crate::KeySource for StaleStore {
 
 #[tokio::test(start_paused = true)]
 async fn deleted_key_leaves_the_token_and_is_not_imported_on_demand() {
-    let (model, token, _) = with_key(0).await;
-    token.close().await;
-    let residency = Some(keyraft_core::domain::Residency::OnDemand { keys: 4 });
+    let (model, residency) = (new_model(0), Some(keyraft_core::domain::Residency::OnDemand { keys: 4 }));
     let token = Token::open(TokenConfig { residency, ..config(&model) }).unwrap();
     token.set_group(GROUP);
+    token.create_smk(GENERATION, None).await.unwrap();
     let count = || model.state.lock().objects.find(&crate::template::Template::default()).len();
     let key = create_key(&token, 2, KeyAlgorithm::Aes { bits: 256 }).await;
     token.import_on_demand_from(Arc::new(StaleStore(key.clone())));
