@@ -13,7 +13,7 @@ help:
 	@echo "make test    format, lints, and the tests that every change needs (8 minutes)"
 	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, documentation (40 minutes)"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
-	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing (hours)"
+	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, a million keys (hours; 20 GiB of memory)"
 	@echo "make bench   the measurements in docs/BENCHMARKS.md"
 	@echo "make fix     format, and apply clippy's automatic fixes"
 
@@ -89,6 +89,7 @@ soak: deps-test
 	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
 	KEYRAFT_PIN_STORM_GUESSES=30 cargo test --package keyraft-tests --test group pin_storm -- --nocapture
 	KEYRAFT_MEMBERS=32 cargo test --package keyraft-tests --test engine of_nine_members -- --nocapture
+	cargo run --release --package keyraft-benches -- --only large
 
 bench: deps-bench bench-addresses
 	cargo build --release --package keyraft-node --bin keyraft

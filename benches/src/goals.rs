@@ -27,7 +27,7 @@ pub struct Goal {
 static GOALS: Mutex<Vec<Goal>> = Mutex::new(Vec::new());
 
 impl Goal {
-    /// Adds the goal to the table that [`print`] prints at the end of the run.
+    /// Adds the goal to the table that [`print()`] prints at the end of the run.
     pub fn record(self) {
         GOALS.lock().expect("nothing panics under this lock").push(self);
     }
