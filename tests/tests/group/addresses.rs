@@ -330,8 +330,11 @@ async fn interface_of_an_address_counts_when_the_primary_is_selected() {
     network.in_member(follower, "ip link set cable up");
     group.json(0, &["address", "add", "10.78.0.100/24", "--interface", "eth1"]).await;
     eventually(async || {
-        let primary = group.primary(0).await;
-        (primary == follower).then_some(()).ok_or(format!("member {primary} leads without a link"))
+        // During the transfer there is none.
+        let primary = group.status(0).await.primary;
+        (primary == Some(group.members[follower].id))
+            .then_some(())
+            .ok_or(format!("{primary:?} is the primary"))
     })
     .await;
 }
