@@ -452,6 +452,7 @@ fn data_dir_error(error: DataDirError) -> CommandError {
         DataDirError::Empty(_)
         | DataDirError::Occupied(_)
         | DataDirError::Open { .. }
+        | DataDirError::Release { .. }
         | DataDirError::Damaged { .. } => Exit::Refused,
         DataDirError::Io { .. } => Exit::Unexpected,
     };

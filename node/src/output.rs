@@ -354,6 +354,7 @@ mod tests {
             awaits_operator: false,
             priority: PRIORITY_DEFAULT,
             weight: 1,
+            release: keyraft_core::domain::Release::BUILT,
         };
         GroupStatus {
             answered_by: MemberId(1),
@@ -378,6 +379,7 @@ mod tests {
             )],
             smk: keyraft_protocol::SmkStatus { current: Generation(1), ..Default::default() },
             leader_changes: 0,
+            feature_level: Default::default(),
             removed: vec![],
         }
     }

@@ -113,7 +113,8 @@ impl Member {
 
 /// All members. Their processes end and the directory is deleted when this is dropped.
 pub struct Group {
-    program: PathBuf,
+    /// The program for commands, and for members from their next start.
+    pub program: PathBuf,
     dir: TempDir,
     /// Additional environment variables for the members.
     pub environment: Vec<(String, String)>,

@@ -9,6 +9,7 @@ pub mod haproxy; // a load balancer
 pub mod keys; // creates, uses and deletes keys over a member's socket
 pub mod network; // network namespaces
 pub mod packet_capture; // captures network traffic
+pub mod releases; // what earlier releases wrote
 pub mod replication; // runs tests with an SMK or with cloning
 mod root; // tests that require root
 pub mod search; // searches files for a secret

@@ -15,6 +15,8 @@ mod log; // replicated data
 mod meter; // measures heap memory
 #[path = "fuzz/numbers.rs"]
 mod numbers; // mechanisms, parameters and lengths from applications
+#[path = "fuzz/released.rs"]
+mod released; // the messages of earlier releases
 #[path = "fuzz/run.rs"]
 mod run; // runs a target
 #[path = "fuzz/samples.rs"]

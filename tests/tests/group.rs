@@ -72,3 +72,5 @@ mod topology; // applications with host configurations
 mod under_load; // all faults under load
 #[path = "group/unresponsive.rs"]
 mod unresponsive; // members that do not respond
+#[path = "group/upgrade.rs"]
+mod upgrade; // members and modules of different releases

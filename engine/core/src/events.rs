@@ -87,6 +87,10 @@ events! {
     FencingEnabled = "1117";
     /// This member could not store on disk that fencing is enabled.
     FencingNotSaved = "1118";
+    /// The group has a higher feature level.
+    FeatureLevelRaised = "1119";
+    /// This member could not store the feature level on disk.
+    FeatureLevelNotSaved = "1120";
 
     // 12: tokens
     /// This member's token failed.

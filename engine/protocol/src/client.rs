@@ -15,9 +15,9 @@ use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation, Remo
 use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
     AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ClusterEpoch, ContentKey,
-    Envelope, Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason, LogIndex, MemberId,
-    Name, ObjectClass, ObjectId, Options, RecoveryCopy, RequestId, Role, ServingRole, UnsupportedReason,
-    VirtualAddress,
+    Envelope, FeatureLevel, Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason,
+    LogIndex, MemberId, Name, ObjectClass, ObjectId, Options, RecoveryCopy, Release, RequestId, Role,
+    ServingRole, UnsupportedReason, VirtualAddress,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -414,6 +414,8 @@ pub struct GroupStatus {
     pub leader_changes: u32,
     /// The members that were removed last, oldest first, as far as this member has seen it since its start.
     pub removed: Vec<RemovedMember>,
+    /// The group's feature level.
+    pub feature_level: FeatureLevel,
 }
 
 /// A member in `status`.
@@ -447,6 +449,8 @@ pub struct MemberStatus {
     pub priority: u8,
     /// Its weight in service mode `distributed`.
     pub weight: u32,
+    /// The release that it ran at its last start. It is displayed as the version.
+    pub release: Release,
 }
 
 /// An object with its readable attributes.

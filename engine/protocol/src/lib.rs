@@ -53,14 +53,14 @@ pub use telemetry::{
 };
 pub use topology::{ListedState, SignedTopology, Topology, TopologyHint, TopologyMember, TopologyVersion};
 
-use keyraft_core::domain::{ClusterEpoch, GroupId, MemberId};
+use keyraft_core::domain::{ClusterEpoch, GroupId, MemberId, Release};
 use serde::{Deserialize, Serialize};
 
-/// The first frame in both directions on every connection between members.
+/// The first frame in both directions on every connection. Its encoding must never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The protocol version. Other versions are refused.
-    pub protocol: u16,
+    /// The sender's release. It is refused if the receiver has no feature level in common with it.
+    pub release: Release,
     /// The group. Other groups are refused. None for joining members and local clients.
     pub group: Option<GroupId>,
     /// The group's cluster epoch. An older one is refused.
@@ -75,7 +75,7 @@ impl Hello {
     /// The hello of a joining member or a client.
     pub fn anonymous() -> Self {
         Self {
-            protocol: PROTOCOL,
+            release: Release::current(),
             group: None,
             epoch: ClusterEpoch(0),
             member: None,
@@ -88,9 +88,6 @@ impl Hello {
         Self { channel: Channel::Slot, ..Self::anonymous() }
     }
 }
-
-/// Version of the protocol between processes.
-pub const PROTOCOL: u16 = 6;
 
 /// The purpose of a connection. Members use separate connections, so that large transfers never delay a
 /// heartbeat.

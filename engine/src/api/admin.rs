@@ -58,6 +58,7 @@ impl Core {
                     awaits_operator: row.awaits_operator(&state.options()),
                     priority: row.priority,
                     weight: state.access().weight(member),
+                    release: row.info.release,
                 })
                 .collect();
             let active = state.active_count();
@@ -83,6 +84,7 @@ impl Core {
                 smk: super::rotation::smk_status(state),
                 leader_changes,
                 removed,
+                feature_level: state.feature_level(),
             }
         })))
     }

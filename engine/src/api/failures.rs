@@ -19,6 +19,7 @@ pub fn consensus_failure(error: &ConsensusError) -> ApiError {
         | ConsensusError::TooManyVoters
         | ConsensusError::LastVoter(_)
         | ConsensusError::OtherGroup
+        | ConsensusError::FeatureLevel { .. }
         | ConsensusError::Gap { .. }
         | ConsensusError::TooLarge { .. } => FailureKind::Refused,
         ConsensusError::RolledBack(_) => FailureKind::Forbidden,

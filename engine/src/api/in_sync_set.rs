@@ -20,6 +20,7 @@ pub fn decide(state: &State, reports: &MemberReports, now: Instant) -> Vec<Comma
         .members()
         .filter_map(|(id, member)| sync_state_change(state, reports, now, id, member))
         .collect();
+    commands.extend(state.next_feature_level().map(Command::RaiseFeatureLevel));
     commands.extend(lease::fence_confirmations(state, &reports.grants));
     let finalizations: Vec<Finalization> = state
         .pending()

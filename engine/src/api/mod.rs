@@ -22,7 +22,8 @@ mod exclusions; // the members that do not get a new key (pure)
 mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
 mod fallback; // the result of a request that is tried at several members (pure)
-pub mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
+pub mod feature_level; // follows the group's feature level
+mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
 mod key_adoption; // takes the keys of this member's token into the group
 mod key_copy; // copies between groups
 mod leader_monitor; // metrics and log messages about the primary
@@ -59,6 +60,7 @@ pub use distributor::Distributor;
 pub use domain_store::{DomainStore, DomainStoreError};
 pub use evict::evict_rolled_back_members;
 pub use failures::{consensus_failure, token_failure};
+pub use feature_level::store_feature_level;
 pub use leader_monitor::monitor_leader;
 pub use lease_task::FencingState;
 pub use node_health::NodeHealth;
@@ -83,7 +85,7 @@ use crate::virtual_slot::sealed::DecryptedSessionObjects;
 use authorization::{authorize_application, local_user, without_operator_data};
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, MemberId, Principal};
+use keyraft_core::domain::{ClusterEpoch, FeatureLevel, Generation, GroupId, LogIndex, MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -359,6 +361,10 @@ impl Handler for Service {
 
     fn oldest_proof(&self, member: MemberId) -> Generation {
         self.0.state.read(|state| state.oldest_proof_between(self.0.me, member))
+    }
+
+    fn feature_level(&self) -> FeatureLevel {
+        self.0.feature_level()
     }
 
     fn removed(&self, member: MemberId) -> Option<String> {

@@ -5,7 +5,9 @@
 use keyraft_core::atomic_file;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::codec::CodecError;
-use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, MemberId};
+use keyraft_core::domain::{
+    ClusterEpoch, FeatureLevel, Generation, GroupId, MemberId, Release, UnsupportedLevel,
+};
 use keyraft_protocol::Roster;
 use serde::{Deserialize, Serialize};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -31,6 +33,8 @@ pub struct LockedGeneration {
 /// The identity of a member.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
+    /// The highest feature level of the group that this member has seen.
+    pub feature_level: FeatureLevel,
     /// Its group.
     pub group: GroupId,
     /// Its group's cluster epoch.
@@ -72,6 +76,14 @@ pub enum DataDirError {
         path: PathBuf,
         /// What is wrong.
         source: CodecError,
+    },
+    /// This release cannot read the store.
+    #[error("{} cannot be used: {source}. Nothing was changed", dir.display())]
+    Release {
+        /// The data directory.
+        dir: PathBuf,
+        /// The release and the level.
+        source: UnsupportedLevel,
     },
     /// Other users may read it.
     #[error("{} can be read by others (mode {mode:o}): run chmod 600 on it", path.display())]
@@ -119,10 +131,13 @@ pub fn check_vacant(dir: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// Reads the identity in a data directory.
+/// Reads the identity in a data directory. Refuses one whose feature level this release does not support.
 pub fn load(dir: &Path) -> Result<Identity, DataDirError> {
-    atomic_file::read(&dir.join(IDENTITY_FILE), FILE_MAX_BYTES)?
-        .ok_or_else(|| DataDirError::Empty(dir.to_path_buf()))
+    let identity: Identity = atomic_file::read(&dir.join(IDENTITY_FILE), FILE_MAX_BYTES)?
+        .ok_or_else(|| DataDirError::Empty(dir.to_path_buf()))?;
+    let supported = Release::current().check_level(identity.feature_level);
+    supported.map_err(|source| DataDirError::Release { dir: dir.to_path_buf(), source })?;
+    Ok(identity)
 }
 
 /// The user id of the member in a data directory. None if there is no member.
@@ -168,6 +183,7 @@ mod tests {
 
     fn identity() -> Identity {
         Identity {
+            feature_level: FeatureLevel::FIRST,
             group: GroupId([7; 8]),
             epoch: ClusterEpoch(1),
             member: MemberId(3),

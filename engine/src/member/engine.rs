@@ -10,7 +10,7 @@ use crate::api::{
     Addresses, Admission, ClientLimiter, Core, Distributor, DomainStore, Joins, LocalObjects, Logins,
     NodeHealth, OperationLog, PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members,
     hold_addresses, maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby,
-    update_peer_rosters,
+    store_feature_level, update_peer_rosters,
 };
 use crate::api::{AuditLog, write_audit_log};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
@@ -22,12 +22,12 @@ use crate::transport::{Directory, Handler, LinkError, Links, Peers, TcpListeners
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{Fingerprint, Generation, MemberId};
+use keyraft_core::domain::{FeatureLevel, Fingerprint, Generation, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, Comparison, Hello, MemberAnswer, MemberRequest, PROTOCOL,
-    RaftCall, Request, Response, Roster,
+    Answer, ApiError, Channel, ClientRequest, Comparison, Hello, MemberAnswer, MemberRequest, RaftCall,
+    Request, Response, Roster,
 };
 use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
@@ -141,6 +141,10 @@ impl Directory for RosterDirectory {
             .get()
             .map(|state| state.read(|state| state.oldest_proof_between(me, member)))
             .unwrap_or_default()
+    }
+
+    fn feature_level(&self) -> FeatureLevel {
+        self.state.get().map(|state| state.read(State::feature_level)).unwrap_or_default()
     }
 }
 
@@ -301,6 +305,12 @@ impl Engine {
         ));
         tasks.spawn(run_primary(core.clone(), stopped.clone()));
         tasks.spawn(run_rotation(core.clone(), config.dir.clone(), stopped.clone()));
+        tasks.spawn(store_feature_level(
+            core.clone(),
+            config.dir.clone(),
+            identity.feature_level,
+            stopped.clone(),
+        ));
         tasks.spawn(evict_rolled_back_members(core.clone(), stopped.clone()));
         tasks.spawn(maintain_process_tables(core.clone(), stopped.clone()));
         tasks.spawn(write_audit_log(core.clone(), stopped.clone()));
@@ -354,6 +364,7 @@ impl Engine {
                 Ok(reason) => reason.clone().unwrap_or_default(),
                 Err(_) => "Raft has stopped".to_string(),
             },
+            unsupported = self.service.0.unsupported_level() => unsupported.to_string(),
             Ok(reason) = given_up.wait_for(Option::is_some) => {
                 return FatalError { reason: reason.clone().unwrap_or_default(), restart_helps: true };
             }
@@ -453,7 +464,7 @@ pub(super) async fn unlock(token: &Token, identity: &Identity) -> Result<Envelop
 /// The hello that a member sends to the others.
 pub(super) fn transport_hello(identity: &Identity) -> Hello {
     Hello {
-        protocol: PROTOCOL,
+        release: Release::current(),
         group: Some(identity.group),
         epoch: identity.epoch,
         member: Some(identity.member),

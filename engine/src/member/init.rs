@@ -9,7 +9,7 @@ use crate::transport::pki;
 use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{
-    ClusterEpoch, Generation, GroupId, MemberId, Options, RecoveryCopy, Replication, Role,
+    ClusterEpoch, Generation, GroupId, MemberId, Options, RecoveryCopy, Release, Replication, Role,
 };
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
@@ -163,6 +163,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     result?;
     let address = config.advertise.clone();
     let identity = Identity {
+        feature_level: Release::current().newest_level,
         group: id,
         epoch: ClusterEpoch(1),
         member: FIRST_MEMBER,

@@ -10,7 +10,7 @@ use crate::admission::{
 use crate::api::roster_of;
 use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
-use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, MemberId};
+use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -264,6 +264,7 @@ async fn install_secrets(
         (None, None) => return Err(unexpected_answer().into()),
     };
     Ok(Identity {
+        feature_level: old.map_or(Release::current().oldest_level, |old| old.feature_level),
         group: delivery.group,
         epoch,
         member: delivery.member,

@@ -30,7 +30,7 @@ use crate::admission::Domain;
 use crate::blocking;
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::pki;
-use keyraft_core::domain::{Generation, MemberId, MemberInfo};
+use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release};
 use keyraft_state::State;
 use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError};
 use std::net::SocketAddr;
@@ -289,6 +289,7 @@ fn member_info(
         tls,
         transport_key: keys.transport_key.clone(),
         profile: token.profile().clone(),
+        release: Release::current(),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
 use crate::raft;
 use crate::transport::{JoinConnector, Pinned, pki};
 use futures::future::join_all;
-use keyraft_core::domain::{MemberId, MemberInfo};
+use keyraft_core::domain::{MemberId, MemberInfo, Release};
 use keyraft_core::limits;
 use keyraft_protocol::Roster;
 use keyraft_state::raft::LogStorage;
@@ -125,6 +125,7 @@ impl RestoredMember<'_> {
         let certificate = pki::sign(&authority.certificate, &authority_key, &request, member, *id)?;
         let info = member_info(config, pki::fingerprint(&certificate)?, &member_keys, token);
         let identity = Identity {
+            feature_level: Release::current().oldest_level,
             group: *id,
             epoch: *epoch,
             member,

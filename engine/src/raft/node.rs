@@ -186,6 +186,10 @@ impl Consensus {
         if bytes > APPEND_MAX_BYTES {
             return Err(ConsensusError::TooLarge { bytes, limit: APPEND_MAX_BYTES });
         }
+        let (needed, level) = (command.feature_level(), self.state().read(|state| state.feature_level()));
+        if needed > level {
+            return Err(ConsensusError::FeatureLevel { needed, level });
+        }
         let _announcement = self.state().announce(command.new_objects().iter().map(|object| (object, None)));
         let ((responder, written), (_waiting, answered)) =
             (ProgressResponder::complete_only(), oneshot::channel());

@@ -3,7 +3,7 @@
 
 use super::Caller;
 use super::pki::CertSubject;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{FeatureLevel, MemberId, UnsupportedLevel};
 use keyraft_protocol::{ApiError, Channel, FailureKind, Hello};
 
 /// Checks the hello and the certificate of a TCP caller at the accepting side.
@@ -13,7 +13,7 @@ pub(super) fn check_caller(
     certificate: Option<&CertSubject>,
     admits: impl Fn(&CertSubject) -> bool,
 ) -> Result<Caller, ApiError> {
-    check_protocol(ours, theirs).map_err(forbidden)?;
+    check_release(ours, theirs).map_err(forbidden)?;
     if theirs.group.is_some() && theirs.group != ours.group {
         return Err(forbidden("the caller belongs to another group: check the address".into()));
     }
@@ -96,15 +96,15 @@ pub(super) fn not_proved(member: MemberId) -> ApiError {
     ))
 }
 
-/// Checks the hello of a local client: the protocol version must be equal.
+/// Checks the hello of a local client: its release must work with this one.
 pub(super) fn check_local(theirs: &Hello) -> Result<(), ApiError> {
-    check_protocol(&Hello::anonymous(), theirs).map_err(forbidden)
+    check_release(&Hello::anonymous(), theirs).map_err(forbidden)
 }
 
 /// Checks the answer at the connecting side: it must come from the intended member, of the same group and
 /// cluster epoch.
 pub(super) fn check_member(ours: &Hello, theirs: &Hello, expected: MemberId) -> Result<(), String> {
-    check_protocol(ours, theirs)?;
+    check_release(ours, theirs)?;
     if theirs.group != ours.group {
         return Err("it belongs to another group".into());
     }
@@ -116,17 +116,20 @@ pub(super) fn check_member(ours: &Hello, theirs: &Hello, expected: MemberId) -> 
 
 /// Checks the answer at a joining member or local client.
 pub(super) fn check_anonymous(theirs: &Hello) -> Result<(), String> {
-    check_protocol(&Hello::anonymous(), theirs)
+    check_release(&Hello::anonymous(), theirs)
 }
 
-fn check_protocol(ours: &Hello, theirs: &Hello) -> Result<(), String> {
-    if ours.protocol == theirs.protocol {
-        return Ok(());
+/// Refuses a member that could not decode the log. A member that needs a higher level is accepted, because this
+/// one may not have applied the latest entries yet.
+pub(super) fn check_feature_level(theirs: &Hello, level: FeatureLevel) -> Result<(), String> {
+    if level > theirs.release.newest_level {
+        return Err(UnsupportedLevel { release: theirs.release, level }.to_string());
     }
-    Err(format!(
-        "one side speaks protocol version {}, the other {}: use the same keyraft version on both",
-        ours.protocol, theirs.protocol
-    ))
+    Ok(())
+}
+
+fn check_release(ours: &Hello, theirs: &Hello) -> Result<(), String> {
+    ours.release.common_level(theirs.release).map(drop)
 }
 
 fn check_epoch(ours: &Hello, theirs: &Hello) -> Result<(), String> {
@@ -153,8 +156,7 @@ fn forbidden(message: String) -> ApiError {
 mod tests {
     use super::*;
     use crate::transport::pki::{ApplicationSubject, MemberSubject};
-    use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId};
-    use keyraft_protocol::PROTOCOL;
+    use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, Release};
 
     const GROUP: GroupId = GroupId([1; 8]);
     const TLS: Fingerprint = Fingerprint([2; 32]);
@@ -162,7 +164,7 @@ mod tests {
     fn hello(member: u64) -> Hello {
         let member = Some(MemberId(member));
         Hello {
-            protocol: PROTOCOL,
+            release: Release::BUILT,
             group: Some(GROUP),
             epoch: ClusterEpoch(2),
             member,
@@ -215,7 +217,7 @@ mod tests {
     fn wrong_hello_is_refused_with_the_reason() {
         type Change = fn(&mut Hello, &mut Option<MemberSubject>);
         let cases: [(Change, &str); 10] = [
-            (|hello, _| hello.protocol += 1, "same keyraft version"),
+            (|hello, _| hello.release.newest_level = FeatureLevel(0), "is too old"),
             (|hello, _| hello.group = Some(GroupId([9; 8])), "another group"),
             (|hello, _| hello.group = None, "must name its group"),
             (|_, identity| identity.as_mut().expect("an identity").group = GroupId([9; 8]), "another group"),
@@ -244,7 +246,8 @@ mod tests {
             check_member(&hello(2), &theirs, MemberId(1))
         };
         assert_eq!(check(|_| ()), Ok(()));
-        assert!(check(|hello| hello.protocol = 9).is_err());
+        assert_eq!(check(|hello| hello.release = Release::BUILT.next()), Ok(()));
+        assert!(check(|hello| hello.release.newest_level = FeatureLevel(0)).is_err());
         assert!(check(|hello| hello.group = None).is_err());
         assert!(check(|hello| hello.member = Some(MemberId(3))).is_err());
         assert!(check(|hello| hello.epoch = ClusterEpoch(1)).is_err());

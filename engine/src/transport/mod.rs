@@ -44,7 +44,7 @@ pub use unix::{bind_unix, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ApplicationName, Fingerprint, Generation, MemberId};
+use keyraft_core::domain::{ApplicationName, FeatureLevel, Fingerprint, Generation, MemberId};
 use keyraft_protocol::{
     ApiError, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
@@ -160,6 +160,11 @@ pub trait Handler: Send + Sync + 'static {
         Generation::default()
     }
 
+    /// The group's feature level. Members that are too old for it are refused.
+    fn feature_level(&self) -> FeatureLevel {
+        FeatureLevel::FIRST
+    }
+
     /// When a member was removed, for messages, such as "12 min ago". None if it was not.
     fn removed(&self, _member: MemberId) -> Option<String> {
         None
@@ -174,6 +179,11 @@ pub trait Directory: Send + Sync + 'static {
     /// The oldest generation with which a member may prove its token to this one.
     fn oldest_proof(&self, _me: MemberId, _member: MemberId) -> Generation {
         Generation::default()
+    }
+
+    /// The group's feature level. Members that are too old for it are not called.
+    fn feature_level(&self) -> FeatureLevel {
+        FeatureLevel::FIRST
     }
 }
 

@@ -306,6 +306,8 @@ impl Inner {
         }
         let (connection, theirs) = opened?;
         handshake::check_member(&ours, &theirs, to).map_err(LinkError::Refused)?;
+        handshake::check_feature_level(&theirs, self.directory.feature_level())
+            .map_err(LinkError::Refused)?;
         Ok(connection)
     }
 }

@@ -223,6 +223,12 @@ impl Server {
         let admits = |subject: &CertSubject| self.handler.admits(subject);
         let mut checked = handshake::check_caller(&self.hello, &theirs, subject.as_ref(), admits);
         let (mut ours, mut event) = (None, None);
+        if let Ok(Caller::Member(_) | Caller::Recovering(_)) = checked
+            && let Err(why) = handshake::check_feature_level(&theirs, self.handler.feature_level())
+        {
+            (checked, event) =
+                (Err(ApiError::new(FailureKind::Forbidden, why)), Some(Event::ConnectionRefused));
+        }
         if let Ok(Caller::Member(member)) = checked {
             let proofs = proofs.map(|proofs| proofs.not_older_than(self.handler.oldest_proof(member)));
             ours = check_proof(&mut reader, proofs.as_ref()).await;

@@ -11,7 +11,7 @@ use keyraft_core::domain::{
     InviteId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal,
     RequestId, Role, Version,
 };
-use keyraft_core::domain::{GroupOption, ManagementChange, Name, Options};
+use keyraft_core::domain::{FeatureLevel, GroupOption, ManagementChange, Name, Options};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -255,6 +255,8 @@ pub enum Command {
         /// The same hash, encrypted again.
         hash: PinHash,
     },
+    /// Lets members use the commands and requests of this level. Refused unless all of them support it.
+    RaiseFeatureLevel(FeatureLevel),
 }
 
 impl Command {
@@ -317,6 +319,7 @@ impl fmt::Display for Command {
             }
             Self::ChangeAddress(change) => write!(f, "ChangeAddress {change:?}"),
             Self::Rotation(change) => write!(f, "Rotation {change}"),
+            Self::RaiseFeatureLevel(level) => write!(f, "RaiseFeatureLevel {level}"),
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
             Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),

@@ -15,6 +15,7 @@ mod cloning; // groups without an SMK
 pub mod command; // commands and their results
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
+mod feature_level; // which commands the members may use
 mod fencing; // members without a quorum
 mod fips; // keys that members in FIPS mode may not hold
 mod management; // host configurations, bindings and operators
@@ -56,8 +57,9 @@ pub use keyraft_core::{clock, codec, domain, events, limits, mutant, simulation}
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ClusterEpoch, ContentKey, Envelope, Generation, GroupId, InviteId, KeyAlgorithm, LeaveReason, LogIndex,
-    MemberId, MemberInfo, ObjectClass, ObjectId, Options, RejoinAttempts, RequestId, ServingRole,
+    ClusterEpoch, ContentKey, Envelope, FeatureLevel, Generation, GroupId, InviteId, KeyAlgorithm,
+    LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, RejoinAttempts, RequestId,
+    ServingRole,
 };
 use keyraft_core::limits::PRIORITY_DEFAULT;
 use serde::{Deserialize, Serialize};
@@ -179,6 +181,7 @@ pub struct Group {
 /// from a clone while further entries are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
+    feature_level: FeatureLevel,
     applied: LogIndex,
     group: Option<Group>,
     options: Options,

@@ -32,6 +32,7 @@ impl State {
             return Err(malformed("the label is empty or too long"));
         }
         check_smk(&smk)?;
+        self.feature_level = info.release.newest_level;
         self.group = Some(Group { id: group, epoch, label, authority });
         self.options = options;
         self.set_isolated_service(index, options.isolated_service);
@@ -76,6 +77,7 @@ impl State {
             return Err(Rejection::TooManyMembers);
         }
         check_member_info(&info)?;
+        self.check_release(info.release)?;
         self.check_unique(&info, None)?;
         self.invites.remove(&invite);
         let id = MemberId(self.next_member);
@@ -99,6 +101,7 @@ impl State {
 
     pub(super) fn announce(&mut self, index: LogIndex, id: MemberId, info: MemberInfo) -> Applied {
         check_member_info(&info)?;
+        self.check_release(info.release)?;
         self.check_unique(&info, Some(id))?;
         let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
         if member.info.transport_key != info.transport_key {

@@ -3,8 +3,8 @@
 use super::*;
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    ClientId, Fingerprint, GroupOption, InviteId, MemberInfo, PartialKeys, Principal, Residency, Role,
-    TokenCapabilities, TokenIdentity, Version,
+    ClientId, Fingerprint, GroupOption, InviteId, MemberInfo, PartialKeys, Principal, Release, Residency,
+    Role, TokenCapabilities, TokenIdentity, Version,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -130,8 +130,13 @@ fn initial_state() -> State {
     state
 }
 
+/// Fixed, so that the golden scripts do not change with the package's version.
+pub(super) const RELEASE: Release =
+    Release { version: [0, 1, 0], oldest_level: FeatureLevel::FIRST, newest_level: FeatureLevel::FIRST };
+
 pub(super) fn info(name: &str) -> MemberInfo {
     MemberInfo {
+        release: RELEASE,
         name: name.into(),
         domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: format!("{name}:7100"),

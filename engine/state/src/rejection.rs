@@ -2,7 +2,9 @@
 
 use super::management_rejection::ManagementRejection;
 use super::quotas::QuotaExceeded;
-use keyraft_core::domain::{ApplicationName, Generation, MemberId, ObjectId, Role, Version};
+use keyraft_core::domain::{
+    ApplicationName, Generation, MemberId, ObjectId, Role, UnsupportedLevel, Version,
+};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -119,4 +121,7 @@ pub enum Rejection {
     /// A client would own too much.
     #[error(transparent)]
     Quota(QuotaExceeded),
+    /// A member's release does not support the feature level.
+    #[error(transparent)]
+    UnsupportedLevel(UnsupportedLevel),
 }

@@ -3,7 +3,7 @@
 //! them. Check the difference before you commit it. Once a version is released, the files in `format` must
 //! not change.
 
-use super::properties::{bootstrap, envelope, info, pin_hash};
+use super::properties::{RELEASE, bootstrap, envelope, info, pin_hash};
 use super::*;
 use data_encoding::HEXLOWER;
 use keyraft_core::codec;
@@ -11,7 +11,7 @@ use keyraft_core::domain::{
     AddressChange, AutoRecovery, ClientId, DirectChanges, Distribution, Fingerprint, GroupOption, InviteId,
     IsolatedService, PartialKeys, Principal, RecoveryCopy, Role, ServiceMode, Version, WeakKeys,
 };
-use keyraft_core::domain::{AuditFull, AuditKeep};
+use keyraft_core::domain::{AuditFull, AuditKeep, UnsupportedLevel};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -418,6 +418,7 @@ fn every_command() -> Vec<Command> {
         .extend([AddressChange::Remove(address.ip), AddressChange::Add(address)].map(Command::ChangeAddress));
     commands.extend(crate::rotation::tests::samples().map(Command::Rotation));
     commands.push(crate::authority::tests::replace(2, 1));
+    commands.push(Command::RaiseFeatureLevel(FeatureLevel(2)));
     commands
 }
 
@@ -450,6 +451,7 @@ fn every_outcome() -> Vec<CommandResult> {
         Rejection::LastActive(MemberId(2)),
         Rejection::NoSuchAddress([192, 0, 2, 10].into()),
         Rejection::TooManyAddresses,
+        Rejection::UnsupportedLevel(UnsupportedLevel { release: RELEASE, level: FeatureLevel(2) }),
     ];
     let requests = [
         RequestState::Creating(vec![id]),

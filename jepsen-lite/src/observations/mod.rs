@@ -282,6 +282,7 @@ mod tests {
             awaits_operator: false,
             priority: 0,
             weight: 1,
+            release: keyraft_core::domain::Release::BUILT,
         };
         GroupStatus {
             answered_by: MemberId(1),
@@ -300,6 +301,7 @@ mod tests {
             recovery: Vec::new(),
             smk: Default::default(),
             leader_changes: 0,
+            feature_level: Default::default(),
             removed: Vec::new(),
         }
     }

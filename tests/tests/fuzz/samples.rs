@@ -4,8 +4,8 @@ use keyraft_core::codec;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ClientId, ClusterEpoch, Curve,
     Envelope, EnvelopeContent, Fingerprint, Generation, KeyAlgorithm, LogIndex, Mechanism, MechanismInfo,
-    MemberId, MemberInfo, ObjectClass, ObjectId, Parameters, RequestId, Residency, TokenCapabilities,
-    TokenIdentity, WrapAlgorithm, WrappedKey,
+    MemberId, MemberInfo, ObjectClass, ObjectId, Parameters, Release, RequestId, Residency,
+    TokenCapabilities, TokenIdentity, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_protocol::{PinMark, PinProof, Principal, Role, SecretBytes, Ticket};
@@ -67,6 +67,7 @@ pub fn envelope() -> Envelope {
 
 pub fn info() -> MemberInfo {
     MemberInfo {
+        release: Release::BUILT,
         name: "one".into(),
         domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: "one:7400".into(),

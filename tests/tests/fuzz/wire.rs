@@ -263,7 +263,7 @@ fn management_answers() -> [Answer; 4] {
     ]
 }
 
-fn requests() -> Vec<Request> {
+pub fn requests() -> Vec<Request> {
     let report = ObjectReport {
         object: OBJECT,
         version: Version(1),
@@ -378,7 +378,7 @@ fn operation() -> Operation {
     }
 }
 
-fn responses() -> Vec<Response> {
+pub fn responses() -> Vec<Response> {
     let row = ObjectRow {
         object: OBJECT,
         class: ObjectClass::PrivateKey,
@@ -448,7 +448,7 @@ fn responses() -> Vec<Response> {
     responses
 }
 
-fn hellos() -> Vec<Hello> {
+pub fn hellos() -> Vec<Hello> {
     let member = Hello { member: Some(MEMBER), channel: Channel::Bulk, ..Hello::anonymous() };
     vec![Hello::anonymous(), Hello::application(), member]
 }

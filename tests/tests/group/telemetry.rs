@@ -122,6 +122,7 @@ pub(super) fn unauthenticated_join(invite: InviteId) -> JoinRequest {
         tls: Fingerprint([1; 32]),
         transport_key: vec![2; 422],
         profile,
+        release: keyraft_core::domain::Release::BUILT,
     };
     let (proof, signing_request, hello) = (Vec::new(), Vec::new(), Vec::new());
     JoinRequest::Open { invite: Some(invite), proof, info: Box::new(info), signing_request, hello }

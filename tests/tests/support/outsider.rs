@@ -1,7 +1,7 @@
 //! A caller that is not a member, or not any more, with the data that it may have copied.
 
 use super::Group;
-use keyraft_core::domain::{Fingerprint, Generation, MemberId};
+use keyraft_core::domain::{Fingerprint, Generation, MemberId, Release};
 use keyraft_core::limits::ATTEMPT;
 use keyraft_engine::api::authority_context;
 use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
@@ -9,7 +9,7 @@ use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::raft::read_surviving_log;
 use keyraft_engine::transport::{Directory, LinkError, Links, Peers, pki};
 use keyraft_engine::{member, transport};
-use keyraft_protocol::{Channel, Hello, MemberRequest, PROTOCOL, Request, Response, Roster};
+use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Response, Roster};
 use keyraft_state::store::Store;
 use keyraft_storage::Storage;
 use keyraft_token::Token;
@@ -32,7 +32,7 @@ impl Outsider {
     /// Uses a member's identity file, with or without envelope keys.
     pub fn new(identity: &Identity, envelope_keys: Option<EnvelopeKeys>) -> Self {
         let hello = Hello {
-            protocol: PROTOCOL,
+            release: Release::current(),
             group: Some(identity.group),
             epoch: identity.epoch,
             member: Some(identity.member),

@@ -17,12 +17,13 @@ pub use sockets::{MemberAddress, Sockets, run_blocking};
 use crate::CallError;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
+use keyraft_core::domain::Release;
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::frames::spin::Spinning;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Hello, PROTOCOL, Request, Response};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Hello, Request, Response};
 use local::LocalStream;
 use remote::TlsStream;
 use rustix::fs::fstat;
@@ -172,16 +173,11 @@ impl Connection {
 
     fn receive_welcome(&mut self) -> Result<(), CallError> {
         match self.read().map_err(CallError::Unreachable)? {
-            (_, ResponseFrame::Welcome(hello)) if hello.protocol == PROTOCOL => {
+            (_, ResponseFrame::Welcome(hello)) => {
+                let level = Release::current().common_level(hello.release);
+                level.map_err(|why| ApiError::new(FailureKind::Forbidden, why))?;
                 self.member = hello.member;
                 Ok(())
-            }
-            (_, ResponseFrame::Welcome(hello)) => {
-                let text = format!(
-                    "the member speaks protocol version {} and this module version {PROTOCOL}",
-                    hello.protocol
-                );
-                Err(ApiError::new(FailureKind::Forbidden, text).into())
             }
             (_, ResponseFrame::Refused(failure)) => Err(failure.into()),
             _ => Err(CallError::Unreachable(io::Error::other("the member did not answer the hello"))),

@@ -6,6 +6,7 @@ use super::ids::Fingerprint;
 use super::key_types::KeyAlgorithm;
 use super::mechanism::MechanismInfo;
 use super::object::WrapAlgorithm;
+use super::release::Release;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -152,6 +153,8 @@ pub struct MemberInfo {
     pub transport_key: Vec<u8>,
     /// The capabilities of its token.
     pub profile: TokenCapabilities,
+    /// The release that it runs.
+    pub release: Release,
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
 pub mod pkcs11_names; // names of PKCS#11 constants
 pub mod quota; // how much one client may use
+pub mod release; // releases and feature levels
 pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
 pub mod virtual_address; // IP addresses that move between members
@@ -62,6 +63,7 @@ pub use options::{
     WeakKeys,
 };
 pub use quota::{QuotaUsage, Resource, UNLIMITED};
+pub use release::{FeatureLevel, Release, UnsupportedLevel};
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use rotation::{Recipient, RotationInterval, RotationReason};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

@@ -3,8 +3,8 @@ use super::*;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AutoRecovery, ClientId, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
-    GroupOption, InviteId, KeyAlgorithm, LogIndex, MemberInfo, Options, Residency, TokenCapabilities,
-    TokenIdentity, Version,
+    GroupOption, InviteId, KeyAlgorithm, LogIndex, MemberInfo, Options, Release, Residency,
+    TokenCapabilities, TokenIdentity, Version,
 };
 use keyraft_protocol::{ObjectReport, Report};
 use keyraft_state::command::RequestContext;
@@ -20,6 +20,7 @@ struct TestGroup {
 
 pub(in crate::api) fn info(name: &str) -> MemberInfo {
     MemberInfo {
+        release: Release::BUILT,
         name: name.into(),
         domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: format!("{name}:1"),

@@ -3,8 +3,8 @@
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ClientId, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId, GroupOption, InviteId,
-    LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, PartialKeys, RequestId, Residency,
-    TokenCapabilities, TokenIdentity, Version,
+    LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, PartialKeys, Release, RequestId,
+    Residency, TokenCapabilities, TokenIdentity, Version,
 };
 use keyraft_core::limits::{ID_BLOCK_COUNT, TEXT_MAX_BYTES};
 use keyraft_state::raft::{LeaderId, LogId, Membership};
@@ -31,6 +31,7 @@ pub(super) fn membership(
 
 fn info(number: u64) -> MemberInfo {
     MemberInfo {
+        release: Release::BUILT,
         name: format!("member {number}"),
         domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
         address: format!("host{number}:7000"),

@@ -13,14 +13,13 @@ use super::*;
 use crate::envelope::EnvelopeKey;
 use captured_log::CapturedLog;
 use futures::FutureExt;
-use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, ObjectId};
+use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, ObjectId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{
-    Answer, Channel, ClientRequest, Hello, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, PROTOCOL,
-    RaftCall,
+    Answer, Channel, ClientRequest, Hello, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, RaftCall,
 };
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -76,7 +75,7 @@ fn envelope_keys(byte: u8) -> Arc<EnvelopeKeys> {
 
 fn hello(member: MemberId) -> Hello {
     Hello {
-        protocol: PROTOCOL,
+        release: Release::current(),
         group: Some(GROUP),
         epoch: ClusterEpoch(3),
         member: Some(member),

@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Builds the program and the module of the last release in CHANGELOG.md, and prints the directory that contains them.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+commit=$(sed -nE 's/^Commit: `([0-9a-f]{40})`$/\1/p' CHANGELOG.md | head -n 1)
+[[ -n "$commit" ]] || { echo "CHANGELOG.md names no commit of a release" >&2; exit 1; }
+git cat-file -e "$commit^{commit}" || { echo "commit $commit is missing: run 'git fetch --unshallow'" >&2; exit 1; }
+
+source=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commit")
+if [[ ! -d "$source" ]]; then
+    rm -rf "$source.new" && mkdir -p "$source.new"
+    git archive "$commit" | tar --extract --directory "$source.new"
+    mv "$source.new" "$source"
+fi
+cd "$source"
+export CARGO_TARGET_DIR=$source/target
+cargo build --locked --package keyraft-node --bin keyraft >&2
+cargo build --locked --package keyraft-pkcs11 >&2
+echo "$CARGO_TARGET_DIR/debug"

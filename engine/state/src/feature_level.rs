@@ -1,0 +1,126 @@
+//! The group's feature level: which commands its members may use.
+
+use super::apply::Applied;
+use super::{Command, Effects, Rejection, State};
+use keyraft_core::domain::{FeatureLevel, Release};
+
+impl State {
+    /// The group's feature level.
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.feature_level
+    }
+
+    /// A higher level that all members support, including those that are not running.
+    pub fn next_feature_level(&self) -> Option<FeatureLevel> {
+        let level = self.members().map(|(_, member)| member.info.release.newest_level).min();
+        level.filter(|level| *level > self.feature_level)
+    }
+
+    /// Refuses a member that could not apply the log.
+    pub(super) fn check_release(&self, release: Release) -> Result<(), Rejection> {
+        release.check_level(self.feature_level).map_err(Rejection::UnsupportedLevel)
+    }
+
+    /// The members are checked again, because an older one may have joined since the primary decided.
+    pub(super) fn raise_feature_level(&mut self, level: FeatureLevel) -> Applied {
+        if level <= self.feature_level {
+            return Ok(Effects::default());
+        }
+        for (_, member) in self.members() {
+            member.info.release.check_level(level).map_err(Rejection::UnsupportedLevel)?;
+        }
+        self.feature_level = level;
+        Ok(Effects { group_data_changed: true, ..Effects::default() })
+    }
+}
+
+impl Command {
+    /// The level that the group needs before this command is proposed. Members below it cannot decode the
+    /// command. A new variant, also of a type within a command, gets the level of the next release.
+    pub fn feature_level(&self) -> FeatureLevel {
+        match self {
+            Self::Bootstrap(_)
+            | Self::Invite { .. }
+            | Self::Admit { .. }
+            | Self::Announce { .. }
+            | Self::RemoveMember { .. }
+            | Self::EnterInSync { .. }
+            | Self::ReachInSync { .. }
+            | Self::LeaveInSync { .. }
+            | Self::ReserveIds { .. }
+            | Self::CreateObjects { .. }
+            | Self::Finalize { .. }
+            | Self::Remove { .. }
+            | Self::SetOption(_)
+            | Self::SetPin { .. }
+            | Self::CountPinAttempt { .. }
+            | Self::ClearPin { .. }
+            | Self::Replace { .. }
+            | Self::AddClient { .. }
+            | Self::RemoveClient { .. }
+            | Self::SetServingRole { .. }
+            | Self::CountRetry { .. }
+            | Self::RequestReadmission { .. }
+            | Self::SetPriority { .. }
+            | Self::ConfirmFence { .. }
+            | Self::CompareFailed { .. }
+            | Self::Manage { .. }
+            | Self::AddBoundClient { .. }
+            | Self::AddOperator { .. }
+            | Self::SetWeight { .. }
+            | Self::ChangeAddress(_)
+            | Self::Rotation(_)
+            | Self::ReplaceAuthority(_)
+            | Self::ReencryptPin { .. }
+            | Self::RaiseFeatureLevel(_) => FeatureLevel::FIRST,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CommandResult;
+    use crate::properties::{RELEASE, bootstrap, info};
+    use keyraft_core::clock::UnixMillis;
+    use keyraft_core::domain::{InviteId, LogIndex, MemberId, MemberInfo, ServingRole, UnsupportedLevel};
+
+    const SECOND: FeatureLevel = FeatureLevel(2);
+
+    fn apply(state: &mut State, command: Command) -> CommandResult {
+        state.apply(LogIndex(state.applied().0 + 1), command).outcome
+    }
+
+    fn admit(state: &mut State, name: &str, release: Release) -> CommandResult {
+        let (id, at, serving_role) = (InviteId([name.as_bytes()[0]; 8]), UnixMillis(1), ServingRole::Active);
+        apply(state, Command::Invite { id, secret_hash: [1; 32], expires: UnixMillis(9), at, serving_role });
+        apply(state, Command::Admit { invite: id, at, info: Box::new(MemberInfo { release, ..info(name) }) })
+    }
+
+    fn announce(state: &mut State, member: u64, release: Release) -> CommandResult {
+        let member = MemberId(member);
+        let info = MemberInfo { release, ..state.member(member).expect("is a member").info.clone() };
+        apply(state, Command::Announce { member, info: Box::new(info) })
+    }
+
+    #[test]
+    fn level_is_raised_only_when_all_members_support_it() {
+        let too_old = UnsupportedLevel { release: RELEASE, level: SECOND };
+        let refused = CommandResult::Rejected(Rejection::UnsupportedLevel(too_old));
+        let mut state = State::default();
+        apply(&mut state, bootstrap());
+        assert_eq!(admit(&mut state, "b", RELEASE.next()), CommandResult::Admitted(MemberId(2)));
+        assert_eq!(state.next_feature_level(), None);
+        assert_eq!(apply(&mut state, Command::RaiseFeatureLevel(SECOND)), refused);
+
+        assert_eq!(announce(&mut state, 1, RELEASE.next()), CommandResult::Applied);
+        assert_eq!(state.next_feature_level(), Some(SECOND));
+        assert_eq!(apply(&mut state, Command::RaiseFeatureLevel(SECOND)), CommandResult::Applied);
+        assert_eq!((state.feature_level(), state.next_feature_level()), (SECOND, None));
+
+        apply(&mut state, Command::RaiseFeatureLevel(FeatureLevel::FIRST));
+        assert_eq!(state.feature_level(), SECOND, "the level never decreases");
+        assert_eq!(announce(&mut state, 1, RELEASE), refused);
+        assert_eq!(admit(&mut state, "c", RELEASE), refused);
+    }
+}

@@ -1,0 +1,236 @@
+//! Members and modules of different releases. The older one is in the directory $KEYRAFT_PREVIOUS_RELEASE, which
+//! dev/previous-release.sh builds. Without it, this build is the older one, and also claims to be the next.
+
+use super::clients::add_client;
+use keyraft_core::domain::{FeatureLevel, Release};
+use keyraft_core::events::Event;
+use keyraft_node::exit::Exit;
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::{PIN, module, set_user_pin};
+use keyraft_tests::keys::{list, wait_replicated};
+use keyraft_tests::releases::{recorded, recording};
+use keyraft_tests::test_application::{self, TestApplication};
+use keyraft_tests::{Group, acquire_group_permit, eventually};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// A program and a module.
+struct Build {
+    program: PathBuf,
+    module: PathBuf,
+    environment: Vec<(String, String)>,
+}
+
+impl Build {
+    fn present() -> Self {
+        Self { program: keyraft_tests::group::program(), module: module(), environment: Vec::new() }
+    }
+
+    fn next() -> Self {
+        Self { environment: vec![("KEYRAFT_NEXT_RELEASE".into(), "1".into())], ..Self::present() }
+    }
+
+    /// The older and the newer build, with the release of the newer one.
+    fn pair() -> (Self, Self, Release) {
+        let Some(dir) = std::env::var_os("KEYRAFT_PREVIOUS_RELEASE").map(PathBuf::from) else {
+            return (Self::present(), Self::next(), Release::BUILT.next());
+        };
+        let (program, module) = (dir.join("keyraft"), dir.join("libkeyraft_pkcs11.so"));
+        (Self { program, module, environment: Vec::new() }, Self::present(), Release::BUILT)
+    }
+
+    /// The group's commands, and the members that start from now on, use this build.
+    fn select(&self, group: &mut Group) {
+        (group.program, group.environment) = (self.program.clone(), self.environment.clone());
+    }
+
+    async fn create_group(&self, members: usize) -> Group {
+        let mut group = Group::prepare(&vec![Embedded; members]);
+        self.select(&mut group);
+        group.create_group().await;
+        group
+    }
+
+    /// Restarts a member with this build, as an operator would, and waits until the group knows its release.
+    async fn install(&self, group: &mut Group, index: usize, release: Release) {
+        group.stop(index).await;
+        self.select(group);
+        group.start(index).await;
+        group.wait_in_sync().await;
+        eventually(async || match group.status(index).await.members[index].release {
+            shown if shown == release => Ok(()),
+            shown => Err(format!("member {index} is shown with {shown}, not {release}")),
+        })
+        .await;
+    }
+
+    /// An application with this build's module that is logged in, and its session.
+    fn application(&self, config: &Path) -> (TestApplication, String) {
+        let mut command = Command::new(test_application::program());
+        command.arg(&self.module).args(["test", PIN, "commands"]).envs(self.environment.clone());
+        command.env("KEYRAFT_CONFIG", config).env("XDG_CACHE_HOME", config.with_file_name("cache"));
+        let mut application = TestApplication::start(command);
+        let session = application.login();
+        (application, session)
+    }
+}
+
+async fn wait_for_level(group: &Group, level: FeatureLevel) {
+    for index in 0..group.members.len() {
+        eventually(async || match group.status(index).await.feature_level {
+            shown if shown == level => Ok(()),
+            shown => Err(format!("member {index} is at level {shown}, not {level}")),
+        })
+        .await;
+    }
+}
+
+async fn wait_for_signatures(applications: &mut [TestApplication]) {
+    for application in applications {
+        let before = application.request_ok("load-signatures");
+        let application = std::cell::RefCell::new(application);
+        let has_signed = || application.borrow_mut().request_ok("load-signatures") != before;
+        eventually(async || if has_signed() { Ok(()) } else { Err("it does not sign".into()) }).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
+    let _permit = acquire_group_permit().await;
+    let (old, new, new_release) = Build::pair();
+    let mut group = old.create_group(3).await;
+    let first = group.status(0).await;
+    let (old_release, old_level) = (first.members[0].release, first.feature_level);
+    let config = add_client(&group).await.join("client.toml");
+    let mut applications = [&old, &new].map(|build| {
+        let (mut application, session) = build.application(&config);
+        let key = application.request_ok(&format!("ec {session} token signs"));
+        application.request_ok(&format!("start-load 2 {key}"));
+        application
+    });
+
+    // Until the last member is upgraded, the others can go back.
+    let (upgrade, downgrade) = ((&new, new_release), (&old, old_release));
+    for (index, (build, release)) in [(0, upgrade), (1, upgrade), (0, downgrade), (2, upgrade)] {
+        build.install(&mut group, index, release).await;
+        // The member that leads proposes the entries, so each build has to lead the other.
+        let member = group.members[index].id.to_string();
+        if group.primary(index).await != index {
+            eventually(async || match group.run(index, &["step-down", "--to", &member]).await {
+                output if output.code == 0 => Ok(()),
+                output => Err(output.text()),
+            })
+            .await;
+        }
+        wait_for_signatures(&mut applications).await;
+        assert_eq!(group.status(index).await.feature_level, old_level, "a member is not upgraded yet");
+    }
+    new.install(&mut group, 0, new_release).await;
+    wait_for_level(&group, new_release.newest_level).await;
+    wait_for_signatures(&mut applications).await;
+
+    let mut objects = 0;
+    for application in &mut applications {
+        let report = application.request_ok("stop-load");
+        println!("uses, changes, failures: {report}");
+        let counts: Vec<u64> = report.split(' ').filter_map(|word| word.parse().ok()).collect();
+        assert!(counts[0] > 0 && counts[1] > 0, "no operation succeeded: {report}");
+        assert_eq!(counts[2], 0, "operations failed: {report}");
+        // The first key is a pair. Of the keys that the application created, every second one was kept.
+        objects += 2 + counts[1].div_ceil(2) as usize;
+    }
+    assert_eq!(list(&group.members[0].socket).await.len(), objects, "keys are missing or were not deleted");
+    for member in &group.members {
+        assert_eq!(wait_replicated(&member.socket, 3).await, objects, "{} has other keys", member.name);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_is_too_old_is_refused_with_the_reason() {
+    let _permit = acquire_group_permit().await;
+    let (old, new, new_release) = (Build::present(), Build::next(), Release::BUILT.next());
+    let reason = format!("keyraft {} is too old", Release::BUILT);
+    let mut group = Group::prepare(&[Embedded; 4]);
+    let newcomer = group.members.pop().expect("is prepared");
+    group.create_group().await;
+    let identity = group.members[2].data().join("identity");
+    let identity_at_old_level = std::fs::read(&identity).expect("is there");
+    for index in 0..3 {
+        new.install(&mut group, index, new_release).await;
+    }
+    wait_for_level(&group, new_release.newest_level).await;
+    let wait_logged = async |group: &Group, index: usize, text: &str| {
+        let log = || group.members[index].log();
+        eventually(async || if log().contains(text) { Ok(()) } else { Err(log()) }).await;
+    };
+    wait_logged(&group, 2, Event::FeatureLevelRaised.code()).await;
+
+    group.stop(2).await;
+    old.select(&mut group);
+    let started = group.run(2, &["serve"]).await;
+    assert_eq!(started.code, i32::from(Exit::Refused.code()), "{}", started.text());
+    assert!(started.stderr.contains(&reason), "{}", started.text());
+
+    // As if it had crashed before it stored the new level: it finds the level in its log, or is told by the others.
+    std::fs::write(&identity, identity_at_old_level).expect("is written");
+    group.spawn(2);
+    wait_logged(&group, 2, &reason).await;
+    group.kill(2);
+
+    group.members.push(newcomer);
+    let so_pin = group.path("so-pin").display().to_string();
+    let joined = group.join(3, 0, &["--create-token", "--so-pin-file", &so_pin]).await;
+    assert_eq!(joined.code, i32::from(Exit::Refused.code()), "{}", joined.text());
+    assert!(joined.stderr.contains(&reason), "{}", joined.text());
+    group.members.pop();
+
+    new.select(&mut group);
+    group.start(2).await;
+    group.wait_in_sync().await;
+}
+
+const ARCHIVE: &str = "member.tar.gz";
+const VERIFY: &[&str] = &["key", "verify", "kept", "--in", "domain-secret", "--signature", "kept.sig"];
+const SIGN: &[&str] = &["key", "sign", "kept", "--in", "domain-secret", "--out", "kept.sig"];
+
+fn tar(group: &Group, action: &str, archive: &Path, files: &[&str]) {
+    let mut tar = Command::new("tar");
+    tar.args([action, "--gzip", "--no-same-owner", "--file"]).arg(archive).args(files);
+    assert!(tar.current_dir(group.path("")).status().expect("tar runs").success());
+}
+
+/// Stores the data directory of a member with a checkpoint, log entries after it, and a signature.
+async fn record_member(archive: &Path) {
+    let mut group = Group::form(&[Embedded]).await;
+    set_user_pin(&group).await;
+    group.json(0, &["key", "create", "ec:p256", "--label", "kept"]).await;
+    group.json(0, SIGN).await;
+    super::store_attacks::write_checkpoints(&group).await;
+    group.json(0, &["key", "create", "aes:256", "--label", "last"]).await;
+    group.stop(0).await;
+    tar(&group, "--create", archive, &["a/data", "kept.sig"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_directories_of_all_releases_open() {
+    let _permit = acquire_group_permit().await;
+    if let Some(archive) = recording(ARCHIVE) {
+        record_member(&archive).await;
+    }
+    for archive in recorded(ARCHIVE) {
+        let mut group = Group::prepare(&[Embedded]);
+        tar(&group, "--extract", &archive, &[]);
+        // Its certificate has expired, as it will have when this test runs in a year.
+        group.members[0].clock = Some("+400d");
+        group.start(0).await;
+        group.wait_in_sync().await;
+        for command in [VERIFY, SIGN, VERIFY, &["key", "show", "last"], &["key", "create", "aes:128"]] {
+            group.json(0, command).await;
+        }
+        let config = group.path("client.toml");
+        let text = format!("[[group]]\nsockets = [{:?}]\n", group.members[0].dir.join("sock"));
+        std::fs::write(&config, text).expect("is written");
+        // The login proves that the PIN is still known.
+        Build::present().application(&config);
+    }
+}
