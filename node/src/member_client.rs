@@ -82,9 +82,6 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
     let kind = match answer {
         Answer::Done => "done",
         Answer::Status(_) => "a status",
-        Answer::Created(_) => "a creation",
-        Answer::Objects { .. } => "objects",
-        Answer::Used { .. } => "a use",
         Answer::Backup(_) => "a backup",
         Answer::KeyAdoption(_) => "an adoption",
         Answer::KeyCopy(_) => "a step of a copy",

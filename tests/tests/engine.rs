@@ -61,21 +61,16 @@ async fn only_calls_by_an_operator_need_no_login() {
         let read = SlotRequest::Read(key);
         let forged = SlotCall { who: Principal::operator(), ..SlotCall::new(read.clone()) };
         let operator = OperatorCall { at: None, seen: LogIndex(0), request: read, time_left_ms: 0 };
-        let requests = [
-            ClientRequest::Slot(Box::new(forged)),
-            ClientRequest::Operator(Box::new(operator)),
-            ClientRequest::Show(key),
-        ];
+        let requests = [ClientRequest::Slot(Box::new(forged)), ClientRequest::Operator(Box::new(operator))];
         requests.map(|request| application.call(&request, ATTEMPT))
     });
-    let [forged, operator, retired] = answers.await.expect("ends");
+    let [forged, operator] = answers.await.expect("ends");
     let code = |answer: Result<Answer, CallError>| match answer {
         Err(CallError::Failed(failure)) => failure.ckr(),
         other => panic!("{other:?}"),
     };
     assert_eq!(code(forged), CKR_USER_NOT_LOGGED_IN);
     assert!(matches!(operator, Ok(Answer::Operator { by: MemberId(1), .. })), "{operator:?}");
-    assert_eq!(code(retired), CKR_ARGUMENTS_BAD);
 }
 
 #[tokio::test(flavor = "multi_thread")]

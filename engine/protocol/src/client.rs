@@ -6,8 +6,6 @@ use super::failure::{ApiError, InDoubt};
 use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::key_copy::{KeyCopyAnswer, KeyCopyRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
-use super::retired::{CreateKey, Deletion, ImportKey, UseRequest};
-use super::retired_requests;
 use super::rotation::SmkStatus;
 use super::secret_bytes::SecretBytes;
 use super::slot::{OperatorCall, SlotCall, SlotReply, time_left, time_left_ms};
@@ -28,23 +26,6 @@ use std::time::Duration;
 pub enum ClientRequest {
     /// The status of the group. Any member answers immediately.
     Status,
-    /// Retired.
-    Create(CreateKey),
-    /// Retired.
-    Import(ImportKey),
-    /// Retired.
-    Delete(Deletion),
-    /// Retired.
-    List {
-        /// CKA_LABEL, exact.
-        label: Option<String>,
-        /// Continue after this object.
-        after: Option<ObjectId>,
-    },
-    /// Retired.
-    Show(ObjectId),
-    /// Retired.
-    Use(UseRequest),
     /// Lists which member has which objects.
     Coverage {
         /// Continue after this object.
@@ -202,8 +183,7 @@ impl ClientRequest {
             Self::Operator(call) => call.request.in_doubt(),
             Self::Management(request) => request.in_doubt(),
             Self::CompareAndSet(_) => InDoubt::Modification,
-            retired_requests!()
-            | Self::Status
+            Self::Status
             | Self::StatusAtReadIndex
             | Self::Topology { .. }
             | Self::Coverage { .. }
@@ -275,22 +255,6 @@ pub enum Answer {
     Done,
     /// The answer to Status.
     Status(Box<GroupStatus>),
-    /// Retired: the answer to Create and Import.
-    Created(Vec<ObjectRow>),
-    /// Retired: the answer to List and Show.
-    Objects {
-        /// The rows.
-        rows: Vec<ObjectRow>,
-        /// True if there are further objects.
-        more: bool,
-    },
-    /// Retired: the answer to Use.
-    Used {
-        /// The output.
-        output: SecretBytes,
-        /// The member that executed it.
-        by: MemberId,
-    },
     /// The answer to Coverage.
     Coverage {
         /// The rows.

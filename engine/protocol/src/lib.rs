@@ -15,7 +15,6 @@ mod key_adoption; // `key adopt`
 mod key_copy; // copies between groups
 mod management; // host configurations and operators
 mod member; // requests between members
-mod retired; // requests that are no longer supported
 mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
@@ -38,7 +37,6 @@ pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, Q
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
-pub use retired::{CreateKey, Deletion, ImportKey, KeyTemplate, UseRequest};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use secret_bytes::SecretBytes;
 pub use service::{

@@ -11,7 +11,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ClientRequest, CreateMethod, FailureKind, KeyRef, Operation, Persistence,
-    RemovedMember, RetryAdvice, SlotAnswer, SlotCall, SlotRequest, retired_requests,
+    RemovedMember, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -126,8 +126,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::SetPriority { .. } => admin("member priority"),
         ClientRequest::Adopt(_) => admin("adopt"),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
-        retired_requests!()
-        | ClientRequest::Status
+        ClientRequest::Status
         | ClientRequest::StatusAtReadIndex
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }

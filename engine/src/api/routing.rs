@@ -11,7 +11,7 @@ use keyraft_core::domain::{AddressChange, MemberId, ServingRole};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Channel, ClientRequest, FailureKind, InDoubt, MemberAnswer, MemberRequest, Request,
-    Response, RetryAdvice, SlotCall, SlotRequest, retired_requests,
+    Response, RetryAdvice, SlotCall, SlotRequest,
 };
 use keyraft_state::Command;
 use std::time::Duration;
@@ -46,8 +46,7 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::Adopt(_)
         | ClientRequest::CompareAndSet(_)
         | ClientRequest::SetOption(_) => Route::Primary,
-        retired_requests!()
-        | ClientRequest::Status
+        ClientRequest::Status
         | ClientRequest::StatusAtReadIndex
         | ClientRequest::Topology { .. }
         | ClientRequest::Coverage { .. }
@@ -133,11 +132,6 @@ impl Core {
             }
             ClientRequest::Topology { application, host_config, renew } => {
                 self.topology(application.as_ref(), host_config.as_ref(), renew.as_deref())
-            }
-            retired_requests!() => {
-                let text =
-                    "this request is no longer supported: use the keyraft version that the member runs";
-                Err(ApiError::new(FailureKind::BadRequest, text))
             }
             ClientRequest::Coverage { after } => self.coverage(after).await,
             ClientRequest::Backup(request) => Box::pin(self.execute_backup(request)).await,

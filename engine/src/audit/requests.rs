@@ -10,7 +10,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{
     AdoptionOutcome, Answer, BackupAnswer, BackupRequest, ClientRequest, CreateMethod, DomainChange,
     KeyAdoptionAnswer, KeyAdoptionRequest, KeyCopyAnswer, KeyCopyRequest, KeyRef, ManagementRequest,
-    Persistence, SlotAnswer, SlotCall, SlotRequest, retired_requests,
+    Persistence, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::fmt::Display;
 
@@ -59,8 +59,7 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
         ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(object)) => {
             change("key adopt", format!("handle {}", object.handle))
         }
-        retired_requests!()
-        | ClientRequest::Status
+        ClientRequest::Status
         | ClientRequest::StatusAtReadIndex
         | ClientRequest::Backup(BackupRequest::Page { .. } | BackupRequest::End(_))
         | ClientRequest::KeyAdoption(KeyAdoptionRequest::List { .. })

@@ -8,8 +8,8 @@ use crate::samples::{
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ForeignObject;
 use keyraft_core::domain::{
-    AddressChange, AttributeType, AttributeValue, CloningKey, Curve, InviteId, KeyAlgorithm, LogIndex,
-    LoginMethod, ObjectClass, Resource, SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
+    AddressChange, AttributeType, AttributeValue, CloningKey, InviteId, LogIndex, LoginMethod, Resource,
+    SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
 };
 use keyraft_core::domain::{
     Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Recipient, Server,
@@ -17,12 +17,11 @@ use keyraft_core::domain::{
 use keyraft_engine::fuzz_api;
 use keyraft_protocol::{
     AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, Answer, ApiError, Callers, Change,
-    Channel, ClientProcesses, ClientRequest, CompareAndSet, CopyTarget, CreateKey, CreateMethod,
-    CreatedObject, Deletion, ElectionRank, FailureKind, Fitness, Hello, ImportKey, JoinAnswer, JoinRequest,
-    KeyCopyRequest, KeyRef, KeyTemplate, LastLease, LeaseId, MemberAnswer, MemberHealth, MemberHealthReport,
-    MemberRequest, ObjectReport, ObjectRow, ObjectStatus, Operation, OperatorCall, Persistence, Principal,
-    QuotaRow, RaftCall, Report, Request, Response, Sealed, SeenProcesses, ServiceState, SlotAnswer, SlotCall,
-    SlotReply, SlotRequest, SourceEntry, TokenHealth, UseRequest,
+    Channel, ClientProcesses, ClientRequest, CompareAndSet, CopyTarget, CreateMethod, CreatedObject,
+    ElectionRank, FailureKind, Fitness, Hello, JoinAnswer, JoinRequest, KeyCopyRequest, KeyRef, LastLease,
+    LeaseId, MemberAnswer, MemberHealth, MemberHealthReport, MemberRequest, ObjectReport, ObjectStatus,
+    Operation, OperatorCall, Persistence, Principal, QuotaRow, RaftCall, Report, Request, Response, Sealed,
+    SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest, SourceEntry, TokenHealth,
 };
 use keyraft_protocol::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 use keyraft_protocol::{
@@ -135,39 +134,8 @@ fn slot_replies() -> Vec<SlotReply> {
 
 /// Requests of clients without a relevant change.
 pub fn client_requests() -> Vec<ClientRequest> {
-    let algorithm = KeyAlgorithm::Ec(Curve::P256);
     let mut requests = vec![
         ClientRequest::Status,
-        ClientRequest::List { label: Some("pay".into()), after: Some(OBJECT) },
-        ClientRequest::Show(OBJECT),
-        ClientRequest::Create(CreateKey {
-            request: request(),
-            watermark: 1,
-            template: KeyTemplate { algorithm, attributes: template() },
-            time_left_ms: 20_000,
-        }),
-        ClientRequest::Import(ImportKey {
-            request: request(),
-            watermark: 1,
-            class: ObjectClass::SecretKey,
-            algorithm: Some(KeyAlgorithm::Aes { bits: 128 }),
-            attributes: template(),
-            value: secret(&[1; 16]),
-            time_left_ms: 1,
-        }),
-        ClientRequest::Delete(Deletion {
-            request: request(),
-            watermark: 1,
-            objects: vec![OBJECT; 3],
-            time_left_ms: 0,
-        }),
-        ClientRequest::Use(UseRequest {
-            object: OBJECT,
-            kind: UseKind::Sign,
-            mechanism: mechanisms().swap_remove(1),
-            data: secret(b"data"),
-            at: Some(MEMBER),
-        }),
         ClientRequest::CompareAndSet(Box::new(CompareAndSet {
             request: request(),
             watermark: 1,
@@ -316,7 +284,7 @@ pub fn requests() -> Vec<Request> {
         }),
         MemberRequest::Forward(Box::new(ClientRequest::ChangeAddress(AddressChange::Add(address())))),
         MemberRequest::ReadIndex,
-        MemberRequest::Forward(Box::new(ClientRequest::Show(OBJECT))),
+        MemberRequest::Forward(Box::new(ClientRequest::Clients)),
         MemberRequest::Announce(Box::new(info())),
         MemberRequest::RejoinWithNewToken(Box::new(join())),
         MemberRequest::HealthReport,
@@ -379,17 +347,7 @@ fn operation() -> Operation {
 }
 
 pub fn responses() -> Vec<Response> {
-    let row = ObjectRow {
-        object: OBJECT,
-        class: ObjectClass::PrivateKey,
-        algorithm: Some(KeyAlgorithm::Ed25519),
-        attributes: template(),
-        warnings: Vec::new(),
-    };
     let mut answers = vec![
-        Answer::Created(vec![row.clone()]),
-        Answer::Objects { rows: vec![row; 3], more: true },
-        Answer::Used { output: secret(&[1; 64]), by: MEMBER },
         Answer::Addresses(vec![address()]),
         Answer::Backup(BackupAnswer::Page(BackupPage { bytes: vec![1; 20], next: Some(300) })),
         Answer::KeyAdoption(KeyAdoptionAnswer::Listed(vec![FOREIGN])),

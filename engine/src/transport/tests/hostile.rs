@@ -87,7 +87,7 @@ async fn joining_member_checks_the_pinned_key_and_may_only_join() {
     let stream = member.connect_tls(tls::anonymous().expect("config")).await;
     let (connection, _) =
         Connection::open(stream, &super::Hello::anonymous(), PeerMonitor::Pings, None).await.expect("opens");
-    for request in [raft(b"x"), Request::Client(ClientRequest::Show(ObjectId(1)))] {
+    for request in [raft(b"x"), Request::Client(ClientRequest::Clients)] {
         let answer = connection.call(&request, Instant::now() + TIMEOUT).await;
         let Ok(Response::Failed(failure)) = answer else { panic!("not refused") };
         assert_eq!(failure.kind, FailureKind::Forbidden);

@@ -13,7 +13,7 @@ use super::*;
 use crate::envelope::EnvelopeKey;
 use captured_log::CapturedLog;
 use futures::FutureExt;
-use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, ObjectId, Release};
+use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame;
