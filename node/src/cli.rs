@@ -3,12 +3,14 @@
 mod addresses; // `address`
 mod audit; // `audit`
 mod backup; // `backup`
-mod diagnostics; // `explain` and `drill`
+mod csr; // `key csr`
+mod diagnostics; // `status`, `explain` and `drill`
 mod domains; // `domain`
 mod force_quorum; // `force-quorum`
 mod host_config; // `host-config`
 mod keys; // `key`
 mod member_roles; // roles and recovery of members
+mod names; // names in place of ids
 mod operators; // `operator` and `settings`
 mod pins; // applications and their PINs
 mod quotas;
@@ -19,7 +21,8 @@ pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 pub use addresses::{AddressAdd, AddressCommand};
 pub use audit::{AuditCommand, AuditExport, AuditFormat, AuditVerify};
 pub use backup::{BackupCommand, BackupRestore};
-pub use diagnostics::{Drill, Explain};
+pub use csr::KeyCsr;
+pub use diagnostics::{Drill, Explain, Status};
 pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
@@ -27,15 +30,16 @@ pub use keys::{
     Bytes, Format, ImportKind, Key, KeyCipher, KeyCreate, KeyImport, KeySign, KeyTraits, KeyUse, KeyVerify,
     Streams, Usage,
 };
+pub use names::MemberName;
 pub use operators::{OperatorCommand, SettingsCommand};
 pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
 pub use quotas::{QuotaCommand, QuotaTarget};
 pub use smk::SmkCommand;
 
-use crate::exit::Exit;
+use crate::exit::{CommandError, Exit};
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use keyraft_core::domain::{MemberId, Replication};
+use keyraft_core::domain::Replication;
 use keyraft_core::limits;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -55,15 +59,27 @@ pub struct Cli {
 impl Cli {
     /// Reads the command line of this process, or exits with a usage error.
     pub fn read() -> Self {
-        let matches = Self::command().get_matches();
+        let matches = Self::command().try_get_matches().unwrap_or_else(|error| exit_with(&error));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         let is_explicit = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         // A variable in the environment must not send a command for a named member to another group.
         if !is_explicit("operator") && (is_explicit("config") || is_explicit("socket")) {
             cli.global.operator = None;
         }
+        cli.global.has_explicit_deadline = is_explicit("deadline");
         cli
     }
+}
+
+/// Prints the help or a usage error, and exits. With `--json` the error is JSON like all others.
+fn exit_with(error: &clap::Error) -> ! {
+    if !error.use_stderr() || !std::env::args_os().any(|argument| argument == "--json") {
+        error.exit();
+    }
+    let text = error.to_string();
+    let (what, help) = text.split_once("\n\n").unwrap_or((&text, ""));
+    eprintln!("{:#}", CommandError::usage(what.trim_start_matches("error: "), help.trim()).to_json());
+    std::process::exit(Exit::Usage.code().into())
 }
 
 /// Options of all commands.
@@ -97,6 +113,9 @@ pub struct Global {
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = limits::OVERALL.as_secs(),
         value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub deadline: u64,
+    /// True if `--deadline` is on the command line.
+    #[arg(skip)]
+    pub has_explicit_deadline: bool,
 }
 
 impl Global {
@@ -129,9 +148,8 @@ pub enum Command {
     Join(Join),
     /// Run a member in the foreground
     Serve(Serve),
-    /// Show the status of the group. Exits with 0 if a member answers. Scripts should read `well` and
-    /// `can_change` with --json
-    Status,
+    /// Show the status of the group. Exits with 0 if it is OK, 11 if it is degraded, and 12 if it is down
+    Status(Status),
     /// Test the capabilities of the token with temporary keys, and look for problems
     Check,
     /// Create, use and delete keys
@@ -184,9 +202,9 @@ pub enum Command {
     Drill(Drill),
     /// Transfer the role of the primary to another member
     StepDown {
-        /// New primary. The best candidate by default
-        #[arg(long, value_name = "MEMBER", value_parser = member_id)]
-        to: Option<MemberId>,
+        /// Name or id of the new primary. The best candidate by default
+        #[arg(long, value_name = "MEMBER")]
+        to: Option<MemberName>,
     },
     /// Use this member's token again after it was repaired or replaced. With the offline recovery key,
     /// restore a group that has lost all of its tokens
@@ -299,23 +317,20 @@ pub enum Member {
     Recover(OneMember),
     /// Remove a member permanently. Its id is never used again
     Remove {
-        /// Id of the member
-        #[arg(value_parser = member_id)]
-        member: MemberId,
+        /// Name or id of the member
+        member: MemberName,
     },
     /// Set the priority of a member for the selection of the primary
     Priority {
-        /// Id of the member
-        #[arg(value_parser = member_id)]
-        member: MemberId,
+        /// Name or id of the member
+        member: MemberName,
         /// 0 to 255. The lowest value is preferred. The default is 128
         priority: u8,
     },
     /// Set a member's share of new processes in service mode 'distributed'
     Weight {
-        /// Id of the member
-        #[arg(value_parser = member_id)]
-        member: MemberId,
+        /// Name or id of the member
+        member: MemberName,
         /// 0 to 1000. The default is 1. With 0, it gets calls only while no other member is healthy
         #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(limits::WEIGHT_MAX)))]
         weight: u32,
@@ -392,15 +407,6 @@ fn pin(text: &str) -> Result<String, String> {
         return Ok(text.to_string());
     }
     Err("use 4 to 255 bytes of text without control characters".into())
-}
-
-/// Parses a member id: `m3` or `3`.
-pub fn member_id(text: &str) -> Result<MemberId, String> {
-    let digits = text.strip_prefix('m').unwrap_or(text);
-    match digits.parse() {
-        Ok(number) if number > 0 => Ok(MemberId(number)),
-        _ => Err("this is not a member id: use one like m3, as shown by 'keyraft member list'".into()),
-    }
 }
 
 #[cfg(test)]

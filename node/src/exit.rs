@@ -35,7 +35,7 @@ exits! {
     /// The command line is wrong.
     Usage = 2, "usage error: the command line or its input is invalid";
     /// The configuration is wrong.
-    Config = 3, "configuration error: the file, a setting, or a secret that it refers to is invalid";
+    Config = 3, "configuration error: the file, a setting or a secret is invalid";
     /// The group, a token or the data directory refuses the request.
     Refused = 4, "refused by the group, by a token, or because of the data directory";
     /// The object does not exist.
@@ -50,8 +50,12 @@ exits! {
     CheckFailed = 9, "a check found a problem";
     /// The signature is invalid.
     BadSignature = 10, "the signature is not valid";
+    /// `status` found a problem, and keys can be used.
+    Degraded = 11, "the group is degraded, but its keys can be used";
+    /// `status` found that no key can be used.
+    Down = 12, "the group is down: its keys cannot be used";
     /// The member's process has to be restarted.
-    Again = 75, "the member's token library hangs or its disk is full: the supervisor restarts the process";
+    Again = 75, "restart needed: the member's token library hangs, or its disk is full";
     /// Ended by a signal.
     Interrupted = 130, "interrupted";
 }
@@ -166,7 +170,8 @@ mod tests {
     #[test]
     fn exit_codes_match_the_documentation() {
         let codes: Vec<u8> = Exit::ALL.iter().map(|e| e.code()).collect();
-        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 75, 130]);
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 75, 130]);
+        assert!(Exit::table().lines().all(|line| line.len() <= 80));
         for exit in Exit::ALL {
             assert!(Exit::table().contains(exit.meaning()), "{exit:?}");
         }

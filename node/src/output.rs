@@ -10,6 +10,7 @@ mod operations; // `explain`
 mod quotas; // quotas of clients
 mod smk; // `smk status`
 mod status; // `status`
+mod table; // the layout of tables
 
 pub use addresses::{AddressRow, addresses};
 pub use audit::{audit_verification, cef_line, syslog_line};
@@ -20,16 +21,16 @@ pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
 pub use quotas::quotas;
 pub use smk::smk;
-pub use status::status;
+pub use status::{status, status_exit};
 
 use crate::encoding::hex;
-use comfy_table::{Table, presets};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, Fingerprint, Name, OPTIONS, ObjectClass, OptionValue,
 };
 use keyraft_protocol::{ClientRow, CoverageRow, CoverageState, GroupStatus, ObjectRow};
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
+use table::{name_value_table, table};
 
 /// A result in both formats.
 #[derive(Clone, Debug, PartialEq)]
@@ -59,16 +60,6 @@ impl CommandOutput {
     pub fn done(text: impl Into<String>) -> Self {
         Self::line(text, json!({"done": true}))
     }
-}
-
-fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(header);
-    table.add_rows(rows);
-    // The first column is not indented, and no line ends with spaces.
-    let lines: Vec<String> =
-        table.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_string()).collect();
-    lines.join("\n")
 }
 
 fn text_of(attributes: &Attributes, attribute: AttributeType) -> String {
@@ -119,7 +110,7 @@ pub fn clients(clients: &[ClientRow]) -> CommandOutput {
     let text = if clients.is_empty() {
         "no client has a certificate: 'keyraft client add' creates one".into()
     } else {
-        table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY (SHA-256)"], rows)
+        table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY SHA-256"], rows)
     };
     CommandOutput { text, json: json!({"clients": json}) }
 }
@@ -132,23 +123,29 @@ pub fn operators(operators: &[(Name, Fingerprint)]) -> CommandOutput {
     let text = if operators.is_empty() {
         "no operator has a certificate: 'keyraft operator add' creates one".into()
     } else {
-        table(&["OPERATOR", "KEY (SHA-256)"], rows)
+        table(&["OPERATOR", "KEY SHA-256"], rows)
     };
     CommandOutput { text, json: json!({"operators": json}) }
 }
 
 /// `member list`.
 pub fn members(status: &GroupStatus) -> CommandOutput {
-    let rows = status.members.iter().map(|m| {
-        let role = status::role_text(status::role(status, m), m);
-        let cannot: Vec<String> = m.cannot.iter().map(|(kind, _)| kind.to_string()).collect();
+    let roles = status.members.iter().map(|m| {
         vec![
             m.member.to_string(),
             printable(&m.name),
             printable(&m.address),
-            role,
+            status::role(status, m).into(),
             m.serving_role.to_string(),
-            member_state::sync_state(m),
+            printable(&member_state::sync_state(m)),
+        ]
+    });
+    let tokens = status.members.iter().map(|m| {
+        let cannot: Vec<String> = m.cannot.iter().map(|(kind, _)| kind.to_string()).collect();
+        vec![
+            m.member.to_string(),
+            m.priority.to_string(),
+            m.weight.to_string(),
             m.reached.map(|i| i.to_string()).unwrap_or_default(),
             printable(&m.token),
             cannot.join(" "),
@@ -174,9 +171,9 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
                 .collect::<Vec<_>>(),
         })
     });
-    let header =
-        ["MEMBER", "NAME", "ADDRESS", "ROLE", "MODE", "SYNC", "LOG INDEX", "TOKEN", "UNSUPPORTED KEYS"];
-    CommandOutput { json: json.collect(), text: table(&header, rows) }
+    let roles = table(&["MEMBER", "NAME", "ADDRESS", "ROLE", "MODE", "SYNC"], roles);
+    let tokens = table(&["MEMBER", "PRIORITY", "WEIGHT", "LOG INDEX", "TOKEN", "UNSUPPORTED KEYS"], tokens);
+    CommandOutput { json: json.collect(), text: format!("{roles}\n\n{tokens}") }
 }
 
 /// `option show`.
@@ -189,11 +186,9 @@ pub fn options(status: &GroupStatus) -> CommandOutput {
         OptionValue::Recovery(recovery) => recovery_json(&recovery),
         OptionValue::Interval(interval) => json!(interval.to_string()),
     };
+    let rows = values.clone().map(|(name, value)| [name.into(), option_text(value)]);
     CommandOutput {
-        text: table(
-            &["OPTION", "VALUE"],
-            values.clone().map(|(name, value)| vec![name.into(), option_text(value)]),
-        ),
+        text: name_value_table(std::iter::once(["OPTION".into(), "VALUE".into()]).chain(rows)),
         json: values.map(|(name, value)| (name.to_string(), json(value))).collect::<Map<_, _>>().into(),
     }
 }
@@ -257,22 +252,18 @@ pub fn object(row: &ObjectRow) -> CommandOutput {
     let attributes: serde_json::Map<String, Value> =
         row.attributes.iter().map(|(attribute, v)| (attribute.to_string(), value(*attribute, v))).collect();
     let first_rows = [
-        vec!["object".to_string(), row.object.to_string()],
-        vec!["class".into(), row.class.to_string()],
-        vec!["kind".into(), row.algorithm.map(|k| k.to_string()).unwrap_or_default()],
+        ["object".to_string(), row.object.to_string()],
+        ["class".into(), row.class.to_string()],
+        ["kind".into(), row.algorithm.map(|k| k.to_string()).unwrap_or_default()],
     ];
     let shown = attributes.iter().map(|(name, v)| {
         let text = v.as_str().map_or_else(|| v.to_string(), printable);
-        vec![name.clone(), text]
+        [name.clone(), text]
     });
-    let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
-    table.add_rows(first_rows.into_iter().chain(shown));
-    let lines: Vec<String> =
-        table.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_string()).collect();
+    let text = name_value_table(first_rows.into_iter().chain(shown));
     let mut json = object_json(row);
     json["attributes"] = Value::Object(attributes);
-    CommandOutput { text: lines.join("\n"), json }
+    CommandOutput { text, json }
 }
 
 fn cell_text(state: &CoverageState) -> String {
@@ -295,20 +286,40 @@ fn cell_json(state: &CoverageState) -> Value {
     }
 }
 
-/// `coverage`.
-pub fn coverage(rows: &[CoverageRow]) -> CommandOutput {
+/// The largest group whose coverage has a column for each member.
+const COVERAGE_COLUMNS_MAX: usize = 5;
+
+/// A column for each member. For a larger group, the number of members with the object, and the exceptions.
+fn coverage_table(rows: &[CoverageRow]) -> String {
     let members: Vec<_> =
         rows.first().map(|r| r.members.iter().map(|c| c.member).collect()).unwrap_or_default();
-    let names: Vec<String> = members.iter().map(|m| m.to_string().to_uppercase()).collect();
+    let is_large = members.len() > COVERAGE_COLUMNS_MAX;
+    let names: Vec<String> = match is_large {
+        true => vec!["PRESENT".into(), "MISSING".into()],
+        false => members.iter().map(|m| m.to_string().to_uppercase()).collect(),
+    };
     let header: Vec<&str> =
         ["OBJECT", "CLASS", "LABEL"].into_iter().chain(names.iter().map(|n| n.as_str())).collect();
     let cells = rows.iter().map(|row| {
         let mut line = vec![row.object.to_string(), row.class.to_string(), printable(&row.label)];
-        line.extend(members.iter().map(|m| {
-            row.members.iter().find(|c| c.member == *m).map(|c| cell_text(&c.state)).unwrap_or_default()
-        }));
+        if is_large {
+            let missing = row.members.iter().filter(|c| c.state != CoverageState::Present);
+            let missing: Vec<_> =
+                missing.map(|c| format!("{} ({})", c.member, cell_text(&c.state))).collect();
+            let all = row.members.len();
+            line.extend([format!("{} of {all}", all - missing.len()), missing.join(", ")]);
+        } else {
+            line.extend(members.iter().map(|m| {
+                row.members.iter().find(|c| c.member == *m).map(|c| cell_text(&c.state)).unwrap_or_default()
+            }));
+        }
         line
     });
+    table(&header, cells)
+}
+
+/// `coverage`.
+pub fn coverage(rows: &[CoverageRow]) -> CommandOutput {
     let json = rows.iter().map(|row| {
         let cells: serde_json::Map<String, Value> =
             row.members.iter().map(|c| (c.member.to_string(), cell_json(&c.state))).collect();
@@ -316,7 +327,7 @@ pub fn coverage(rows: &[CoverageRow]) -> CommandOutput {
     });
     let complete =
         rows.iter().filter(|r| r.members.iter().all(|c| c.state == CoverageState::Present)).count();
-    let text = table(&header, cells);
+    let text = coverage_table(rows);
     CommandOutput {
         text: format!("{text}\n\n{complete} of {} objects are on every member", rows.len()),
         json: json.collect(),
@@ -447,6 +458,18 @@ mod tests {
              1 of 2 objects are on every member"
         );
         assert_eq!(coverage(&rows).json[1]["members"]["m2"]["tries"], 3);
+    }
+
+    #[test]
+    fn coverage_of_a_large_group_lists_the_exceptions() {
+        let state = |id| if id == 7 { CoverageState::Pending } else { CoverageState::Present };
+        let members = (1..=32).map(|id| CoverageCell { member: MemberId(id), state: state(id) }).collect();
+        let row =
+            CoverageRow { object: ObjectId(1), class: ObjectClass::SecretKey, label: "x".into(), members };
+        assert_eq!(
+            coverage_table(&[row]),
+            "OBJECT  CLASS   LABEL  PRESENT   MISSING\n1       secret  x      31 of 32  m7 (pending)"
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::cli::{
     AuditCommand, BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken,
-    GroupPins, Init, Join, Key,
+    Global, GroupPins, Init, Join, Key,
 };
 use crate::config::{self, Config, LogSection};
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
@@ -59,7 +59,10 @@ fn supervise(cli: &Cli, parent: Option<u32>) -> Result<u8, CommandError> {
 fn dispatch(cli: &Cli) -> Result<(), CommandError> {
     check_operator_options(cli)?;
     match &cli.command {
-        Command::Config(ConfigCommand::Example) => command::write_out(config::example().as_bytes()),
+        Command::Config(ConfigCommand::Example) => {
+            let example = config::example();
+            print(cli, &CommandOutput::line(example.trim_end(), json!({"example": example})))
+        }
         Command::Audit(AuditCommand::Export(options)) => command::audit::export(&cli.global, options),
         Command::Audit(AuditCommand::Verify(options)) if options.offline => {
             command::audit::verify_offline(&cli.global, options)
@@ -122,6 +125,14 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             let config = load_stopped_member_config(cli)?;
             start_quiet_log()?;
             print(cli, &runtime(true)?.block_on(command::force_quorum::run(&config, options))?)
+        }
+        Command::Status(options) if options.watch => {
+            let interval = Duration::from_secs(options.interval);
+            runtime(false)?.block_on(command::status::watch(
+                async || connect(cli).await,
+                &cli.global,
+                interval,
+            ))
         }
         _ => runtime(false)?.block_on(async {
             match command::run(&*connect(cli).await?, cli).await? {
@@ -355,12 +366,29 @@ fn join(cli: &Cli, options: &Join) -> Result<(), CommandError> {
             let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
             inputs.check()?;
             let (member, invitation) = member.zip(invitation).ok_or_else(secrets_not_read)?;
-            runtime(true)?.block_on(member.join(invitation))?
+            run_join(&cli.global, member.join(invitation))?
         }
     };
     let text = format!("joined group {} as {}: start it with 'keyraft serve'", created.group, created.member);
     print(cli, &CommandOutput::line(text, created_member_json(&created)))?;
     engine::clear_attempt(&config)
+}
+
+/// Only an explicit `--deadline` limits a join, because testing a slow token takes longer than the default.
+fn run_join<T>(
+    global: &Global,
+    join: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
+    let runtime = runtime(true)?;
+    if !global.has_explicit_deadline {
+        return runtime.block_on(join);
+    }
+    let result = runtime.block_on(async { tokio::time::timeout(global.deadline(), join).await });
+    result.unwrap_or_else(|_| {
+        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+        let what = format!("joining did not finish within {} s", global.deadline);
+        Err(CommandError::new(Exit::TryAgain, what, "run this command again: it continues where it stopped"))
+    })
 }
 
 fn restore_backup(cli: &Cli, options: &BackupRestore) -> Result<(), CommandError> {
@@ -406,6 +434,14 @@ mod tests {
         assert!(problem.message.contains("keep this one offline"), "{problem}");
         std::fs::write(&path, "x").expect("writes");
         assert!(recovery_key(&path).expect_err("is refused").help.contains("openssl"));
+    }
+
+    #[test]
+    fn explicit_deadline_ends_a_join() {
+        let mut global =
+            Cli::try_parse_from(["keyraft", "join", "-", "--deadline", "1"]).expect("parses").global;
+        global.has_explicit_deadline = true;
+        assert_eq!(run_join::<()>(&global, std::future::pending()).expect_err("ends").exit, Exit::TryAgain);
     }
 
     #[test]

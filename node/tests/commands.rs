@@ -1,6 +1,11 @@
 //! Tests all commands of the program with one member and an embedded token, with valid and invalid input.
 //! Invalid input must cause the documented exit code and an error with a solution, and change nothing.
 
+#[path = "commands/openssl.rs"]
+mod openssl;
+#[path = "commands/two_members.rs"]
+mod two_members;
+
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
 use keyraft_node::encoding::to_pem;
@@ -79,7 +84,11 @@ impl Member {
     }
 
     fn json(&self, line: &str) -> serde_json::Value {
-        serde_json::from_slice(&self.run_ok(&format!("--json {line}"), b"")).expect("prints JSON")
+        let arguments = format!("--json {line}");
+        // The exit code of `status` is its verdict, which has a test of its own.
+        let output =
+            if line == "status" { self.run(&arguments, b"").stdout } else { self.run_ok(&arguments, b"") };
+        serde_json::from_slice(&output).expect("prints JSON")
     }
 
     /// Executes a command that must fail with this exit code and message.
@@ -393,7 +402,7 @@ fn check_errors_change_nothing(member: &Member) {
         ("key encrypt pay --in k", 2, "another key"),
         ("key encrypt doc --in k --aad x", 2, "aes-gcm"),
         ("key verify pay --in k --signature missing", 2, "cannot read"),
-        ("key verify pay --in k --signature k", 2, "base64"),
+        ("key verify pay --in k --signature pin", 2, "base64"),
         ("key verify pay --in k --signature k --encoding raw", 2, "--format raw"),
         ("key verify pay --in k --signature k --encoding raw --format raw", 10, "not valid"),
         ("option set partial_keys maybe", 2, "refuse or allow"),
@@ -418,6 +427,10 @@ fn help_and_example_need_no_configuration() {
     fs::write(member.path("example.toml"), member.run_ok("config example", b"")).expect("writes");
     member.expect_error("--config example.toml status", 3, "placeholder");
     member.expect_error("fly", 2, "Usage");
+    let refused = member.run("key fly --json", b"");
+    let error: serde_json::Value = serde_json::from_slice(&refused.stderr).expect("is JSON");
+    assert_eq!((refused.status.code(), &error["error"]["code"]), (Some(2), &2.into()));
+    assert!(member.json("config example")["example"].as_str().is_some_and(|text| text.contains("[member]")));
     member.expect_error("demo --token nothing.so", 5, "apt-get install softhsm2");
     member.expect_error("demo --dir .", 2, "not empty");
 }

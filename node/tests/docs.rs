@@ -3,6 +3,7 @@
 use clap::Parser;
 use keyraft_node::cli::Cli;
 use keyraft_node::config::{self, Config};
+use keyraft_node::exit::Exit;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,7 @@ fn documented_commands_are_valid() {
         "README.md",
         "CONTRIBUTING.md",
         "docs/ARCHITECTURE.md",
+        "docs/COMMAND_LINE.md",
         "docs/OPERATING.md",
         "docs/PLAYBOOKS.md",
         "docs/THREAT_MODEL.md",
@@ -116,7 +118,12 @@ fn first_readme_block_creates_a_group() {
             None => std::thread::sleep(Duration::from_millis(50)),
         }
     };
-    assert!(status.success(), "{status}:\n{}", output_text());
+    // The last command is `status`, for which a member of a loaded machine may answer too late.
+    assert!(
+        status.success() || status.code() == Some(Exit::Degraded.code().into()),
+        "{status}:\n{}",
+        output_text()
+    );
     loop {
         let status = Command::new(program)
             .args(["--config", "c.toml", "status"])

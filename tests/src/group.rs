@@ -5,6 +5,7 @@ use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_node::engine::SocketClient;
+use keyraft_node::exit::Exit;
 use keyraft_node::member_client::status;
 use keyraft_node::process::{children, kill_member};
 use keyraft_protocol::GroupStatus;
@@ -357,11 +358,18 @@ impl Group {
         CommandOutput { code, stdout: text(&output.stdout), stderr: text(&output.stderr) }
     }
 
-    /// Runs a command that must succeed, and returns its JSON output.
+    /// Runs a command that must succeed, and returns its JSON output. `status` may report any verdict.
     pub async fn json(&self, index: usize, arguments: &[&str]) -> Value {
         let output = self.run(index, &[&["--json"][..], arguments].concat()).await;
         let command = arguments.join(" ");
-        assert_eq!(output.code, 0, "'keyraft {command}' at {}: {}", self.members[index].name, output.text());
+        let is_verdict =
+            [Exit::Degraded, Exit::Down].iter().any(|exit| output.code == i32::from(exit.code()));
+        assert!(
+            output.code == 0 || is_verdict,
+            "'keyraft {command}' at {}: {}",
+            self.members[index].name,
+            output.text()
+        );
         serde_json::from_str(&output.stdout)
             .unwrap_or_else(|e| panic!("'keyraft {command}' printed no JSON: {e}"))
     }

@@ -1,6 +1,6 @@
 //! Command line for virtual addresses.
 
-use super::member_id;
+use super::MemberName;
 use clap::{Args, Subcommand, ValueEnum};
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
 use std::net::IpAddr;
@@ -29,9 +29,9 @@ pub struct AddressAdd {
     /// Network interface of the members
     #[arg(long, value_name = "NAME")]
     interface: String,
-    /// Members that may hold it, in order of preference, such as m2,m3,m1. All members by default
-    #[arg(long, value_name = "MEMBERS", value_delimiter = ',', value_parser = member_id)]
-    order: Vec<MemberId>,
+    /// Names or ids of the members that may hold it, in order of preference, such as m2,m3,m1. All members by default
+    #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
+    pub order: Vec<MemberName>,
     /// Leave it with its holder when an earlier member of the order returns
     #[arg(long)]
     no_preempt: bool,
@@ -49,13 +49,13 @@ enum QuorumLoss {
 }
 
 impl AddressAdd {
-    /// The address with these settings.
-    pub fn to_address(&self) -> VirtualAddress {
+    /// The address with these settings. `order` has the ids of the members in `--order`.
+    pub fn to_address(&self, order: Vec<MemberId>) -> VirtualAddress {
         VirtualAddress {
             ip: self.address.0,
             prefix: self.address.1,
             interface: self.interface.clone(),
-            order: self.order.clone(),
+            order,
             preempt: !self.no_preempt,
             without_quorum: match self.without_quorum {
                 QuorumLoss::Release => WithoutQuorum::Release,

@@ -1,7 +1,7 @@
 //! Command line of `audit`.
 
+use super::MemberName;
 use clap::{Args, Subcommand, ValueEnum};
-use keyraft_core::domain::MemberId;
 use std::path::PathBuf;
 
 /// The commands of `audit`.
@@ -20,9 +20,9 @@ pub struct AuditVerify {
     /// Directory with a copy of an audit log, instead of the one in the data directory
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Member that wrote the copy
-    #[arg(long, value_name = "MEMBER", value_parser = super::member_id, requires = "dir")]
-    pub member: Option<MemberId>,
+    /// Name or id of the member that wrote the copy. A removed member has only its id
+    #[arg(long, value_name = "MEMBER", requires = "dir")]
+    pub member: Option<MemberName>,
     /// Ask no member. This does not find a log whose ends were cut, or whose hashes were computed again
     #[arg(long, conflicts_with = "member")]
     pub offline: bool,

@@ -1,13 +1,26 @@
-//! Command line of `explain` and `drill`.
+//! Command line of `status`, `explain` and `drill`.
 
 use clap::Args;
 use keyraft_core::limits;
 
+/// Options of `status`.
+#[derive(Debug, Args)]
+pub struct Status {
+    /// Show the status again and again, also while the member is stopped. With --json, one object on each line
+    #[arg(long)]
+    pub watch: bool,
+    /// Pause between two updates in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, requires = "watch",
+        value_parser = clap::value_parser!(u64).range(1..=3600))]
+    pub interval: u64,
+}
+
 /// Options of `explain`.
 #[derive(Debug, Args)]
 pub struct Explain {
-    /// Only operations of this client: its name in 'keyraft client add', operator:NAME, or uid:N for a local user
-    #[arg(long, value_name = "NAME")]
+    /// Only operations of this client: its name in 'keyraft client add', operator:NAME, or user:NAME or uid:N
+    /// for a local user
+    #[arg(long, value_name = "NAME", value_parser = super::names::caller)]
     pub client: Option<String>,
     /// Maximum number of operations
     #[arg(long, value_name = "N", default_value_t = 20,

@@ -1,11 +1,11 @@
 //! Command line for keys.
 
-use super::{label, member_id};
+use super::{KeyCsr, MemberName, label};
 use crate::encoding::Encoding;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use keyraft_client::objects::NamedMechanism;
-use keyraft_core::domain::{KeyAlgorithm, MemberId};
+use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::limits;
 use std::path::PathBuf;
 
@@ -53,6 +53,8 @@ pub enum Key {
         #[arg(long, value_name = "FOLDER")]
         to: PathBuf,
     },
+    /// Create a certificate signing request (CSR) in PEM format
+    Csr(KeyCsr),
     /// Sign
     Sign(KeySign),
     /// Verify a signature
@@ -171,13 +173,13 @@ fn mechanism() -> impl TypedValueParser<Value = NamedMechanism> {
 pub struct KeyUse {
     /// Object id, or a label that is unique
     pub key: String,
-    /// Mechanism. By default ecdsa-sha256, -384 or -512 depending on the curve, eddsa, rsa-pss-sha256,
+    /// Mechanism. By default ecdsa-sha256, -384 or -512 depending on the curve, eddsa, rsa-pkcs-sha256,
     /// hmac-sha256, aes-gcm or rsa-oaep
     #[arg(long, value_parser = mechanism())]
     pub mechanism: Option<NamedMechanism>,
-    /// Execute the operation on this member only
-    #[arg(long, value_name = "MEMBER", value_parser = member_id)]
-    pub at: Option<MemberId>,
+    /// Execute the operation on this member only (name or id)
+    #[arg(long, value_name = "MEMBER")]
+    pub at: Option<MemberName>,
 }
 
 /// The format of an ECDSA signature.
@@ -201,9 +203,9 @@ pub struct KeySign {
     /// Format of an ECDSA signature
     #[arg(long, value_enum, default_value = "der")]
     pub format: Format,
-    /// Encoding of the signature
-    #[arg(long, value_enum, default_value = "base64")]
-    pub encoding: Encoding,
+    /// Encoding of the signature. By default raw, as openssl reads it, and base64 on a terminal
+    #[arg(long, value_enum)]
+    pub encoding: Option<Encoding>,
 }
 
 /// Options of `key verify`.
@@ -221,9 +223,9 @@ pub struct KeyVerify {
     /// Format of an ECDSA signature
     #[arg(long, value_enum, default_value = "der")]
     pub format: Format,
-    /// Encoding of the signature
-    #[arg(long, value_enum, default_value = "base64")]
-    pub encoding: Encoding,
+    /// Encoding of the signature. By default raw, as openssl writes it
+    #[arg(long, value_enum)]
+    pub encoding: Option<Encoding>,
 }
 
 /// Options of `key encrypt` and `key decrypt`.

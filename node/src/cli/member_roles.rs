@@ -1,8 +1,7 @@
 //! Command line for the roles and the recovery of members.
 
-use super::member_id;
+use super::MemberName;
 use clap::{Args, ValueEnum};
-use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 
 /// The lifetime of an invitation.
@@ -17,9 +16,8 @@ pub struct InviteLife {
 /// One member.
 #[derive(Debug, Args)]
 pub struct OneMember {
-    /// Id of the member
-    #[arg(value_parser = member_id)]
-    pub member: MemberId,
+    /// Name or id of the member
+    pub member: MemberName,
 }
 
 /// Who readmits a member to the in-sync set.

@@ -39,8 +39,8 @@ pub enum QuotaCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct QuotaTarget {
-    /// Name of an application, or uid:N for a user of the members' sockets
-    #[arg(value_parser = |text: &str| Principal::parse_client(text).ok_or("expected a client's name or uid:N"))]
+    /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
+    #[arg(value_parser = super::names::client)]
     pub client: Option<Principal>,
     /// The defaults, for every client without a value of its own
     #[arg(long)]

@@ -1,5 +1,6 @@
 //! Commands for virtual addresses.
 
+use super::member_lookup::find_member;
 use super::run_change;
 use crate::cli::AddressCommand;
 use crate::exit::{CommandError, Exit};
@@ -18,7 +19,10 @@ pub(super) async fn run(
     command: &AddressCommand,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        AddressCommand::Add(options) => add(client, limit, options.to_address()).await,
+        AddressCommand::Add(options) => {
+            let order = options.order.iter().map(|member| find_member(client, limit, member));
+            add(client, limit, options.to_address(futures::future::try_join_all(order).await?)).await
+        }
         AddressCommand::Remove { address } => {
             run_change(client, limit, ClientRequest::ChangeAddress(AddressChange::Remove(*address))).await?;
             Ok(CommandOutput::done(format!("{address} was removed: its holder releases it within a second")))

@@ -1,5 +1,6 @@
 //! `audit verify` and `audit export`. They read the files themselves, so they also work on a copy.
 
+use super::member_lookup::find_member;
 use super::{found, print, write_out};
 use crate::cli::{AuditExport, AuditFormat, AuditVerify, Global};
 use crate::config::Config;
@@ -53,7 +54,7 @@ pub(super) async fn verify(
     global: &Global,
     options: &AuditVerify,
 ) -> Result<(), CommandError> {
-    let (dir, member) = (directory(global, options.dir.as_ref())?, author(global, options)?);
+    let (dir, member) = (directory(global, options.dir.as_ref())?, author(client, global, options).await?);
     let (mut result, holders) = verify_with_heads(client, global, &dir, member).await?;
     let mut held_by = Vec::new();
     for (holder, answer) in holders.iter().filter(|(holder, _)| *holder != member) {
@@ -117,12 +118,16 @@ fn report(global: &Global, result: &Verification, held_by: &[(MemberId, u64)]) -
 }
 
 /// The member that wrote the log. The records are not trusted to say it.
-fn author(global: &Global, options: &AuditVerify) -> Result<MemberId, CommandError> {
+async fn author(
+    client: &dyn MemberClient,
+    global: &Global,
+    options: &AuditVerify,
+) -> Result<MemberId, CommandError> {
     if options.dir.is_some() {
         let missing = || {
             CommandError::usage("--dir needs the member that wrote this log", "add --member, or --offline")
         };
-        return options.member.ok_or_else(missing);
+        return find_member(client, global.deadline(), options.member.as_ref().ok_or_else(missing)?).await;
     }
     let identity = data_dir::load(&Config::load(&global.config)?.data);
     Ok(identity.map_err(|error| CommandError::new(Exit::Refused, error, ""))?.member)

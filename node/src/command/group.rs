@@ -1,6 +1,7 @@
 //! Commands for the group and its members.
 
 use super::addresses::addresses;
+use super::member_lookup::{find_member, find_optional_member};
 use super::{member_roles, run_change};
 use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
@@ -22,13 +23,6 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        Command::Status => {
-            let group = status(client, limit).await?;
-            // At the same time, because each waits for silent members.
-            let (reports, callers) = tokio::try_join!(member_reports(client, limit), callers(client, limit))?;
-            let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
-            Ok(output::status(&group, reports.as_deref(), &addresses, &callers, Clock.unix()))
-        }
         Command::Invite { life } => member_roles::invitation(
             request(client, limit, ClientRequest::Invite { life_seconds: *life }).await?,
         ),
@@ -41,7 +35,8 @@ pub(super) async fn run(
         }
         Command::Coverage => Ok(output::coverage(&coverage(client, limit, json).await?)),
         Command::StepDown { to } => {
-            run_change(client, limit, ClientRequest::StepDown { to: *to }).await?;
+            let to = find_optional_member(client, limit, to.as_ref()).await?;
+            run_change(client, limit, ClientRequest::StepDown { to }).await?;
             let primary = status(client, limit).await?.primary.map(|m| m.to_string());
             let text = primary
                 .as_ref()
@@ -55,6 +50,18 @@ pub(super) async fn run(
         // `run` in the crate root handles all other commands.
         other => Err(CommandError::usage(format!("{other:?} needs no running member"), "")),
     }
+}
+
+/// The output of `status`.
+pub(crate) async fn status_view(
+    client: &dyn MemberClient,
+    limit: Duration,
+) -> Result<CommandOutput, CommandError> {
+    let group = status(client, limit).await?;
+    // At the same time, because each waits for silent members.
+    let (reports, callers) = tokio::try_join!(member_reports(client, limit), callers(client, limit))?;
+    let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
+    Ok(output::status(&group, reports.as_deref(), &addresses, &callers, Clock.unix()))
 }
 
 /// The status of all members. None if this caller does not have the permission.
@@ -137,21 +144,24 @@ pub(super) async fn member(
     match command {
         Member::List => Ok(output::members(&status(client, limit).await?)),
         Member::Remove { member } => {
+            let member = find_member(client, limit, member).await?;
             let mut rest = status(client, limit).await?;
-            rest.members.retain(|row| row.member != *member);
-            run_change(client, limit, ClientRequest::RemoveMember(*member)).await?;
+            rest.members.retain(|row| row.member != member);
+            run_change(client, limit, ClientRequest::RemoveMember(member)).await?;
             Ok(CommandOutput::done(format!(
                 "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
             ))
             .with_warnings(&output::domain_warnings(&rest)))
         }
         Member::Priority { member, priority } => {
-            let change = ClientRequest::SetPriority { member: *member, priority: *priority };
+            let member = find_member(client, limit, member).await?;
+            let change = ClientRequest::SetPriority { member, priority: *priority };
             run_change(client, limit, change).await?;
             Ok(CommandOutput::done(format!("{member} has priority {priority}")))
         }
         Member::Weight { member, weight } => {
-            run_change(client, limit, ClientRequest::SetWeight { member: *member, weight: *weight }).await?;
+            let member = find_member(client, limit, member).await?;
+            run_change(client, limit, ClientRequest::SetWeight { member, weight: *weight }).await?;
             Ok(CommandOutput::done(format!("{member} has weight {weight}")))
         }
         other => member_roles::member(client, limit, other).await,

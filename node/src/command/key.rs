@@ -1,7 +1,7 @@
 //! Commands that create, import, list, show and delete keys.
 
 use super::key_lookup::{KeyLookup, KeyRole, with_label};
-use super::{key_copy, key_operations, streams};
+use super::{key_copy, key_csr, key_operations, streams};
 use crate::cli::{ImportKind, Key, KeyImport, KeyTraits, Usage};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
@@ -18,6 +18,7 @@ pub(super) async fn run(
     client: &dyn MemberClient,
     limit: Duration,
     command: &Key,
+    json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
     let objects = objects(client, limit)?;
     let lookup = KeyLookup::new(&objects);
@@ -35,8 +36,8 @@ pub(super) async fn run(
         Key::Show { key, pem } => {
             let row = show(&objects, key, *pem).await?;
             if *pem {
-                super::write_out(pem_of(&row)?.as_bytes())?;
-                return Ok(None);
+                let pem = pem_of(&row)?;
+                return Ok(Some(CommandOutput::line(pem.trim_end(), json!({"pem": pem}))));
             }
             output::object(&row)
         }
@@ -48,10 +49,11 @@ pub(super) async fn run(
             CommandOutput::line(format!("deleted {}", ids.join(" and ")), json!({"deleted": deleted}))
         }
         Key::Copy { key, to } => key_copy::run(&objects, key, to, limit).await?,
-        Key::Sign(sign) => return key_operations::sign(client, limit, sign).await,
+        Key::Csr(options) => key_csr::run(client, limit, options).await?,
+        Key::Sign(sign) => return key_operations::sign(client, limit, sign, json).await,
         Key::Verify(verify) => return key_operations::verify(client, limit, verify).await,
-        Key::Encrypt(cipher) => return key_operations::encrypt(client, limit, cipher).await,
-        Key::Decrypt(cipher) => return key_operations::decrypt(client, limit, cipher).await,
+        Key::Encrypt(cipher) => return key_operations::encrypt(client, limit, cipher, json).await,
+        Key::Decrypt(cipher) => return key_operations::decrypt(client, limit, cipher, json).await,
     };
     Ok(Some(view))
 }

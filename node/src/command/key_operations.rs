@@ -1,8 +1,9 @@
 //! Sign, verify, encrypt, decrypt.
 
 use super::key_lookup::{KeyLookup, KeyRole};
+use super::member_lookup::find_optional_member;
 use super::streams;
-use crate::cli::{Format, KeyCipher, KeySign, KeyUse, KeyVerify};
+use crate::cli::{Format, KeyCipher, KeySign, KeyUse, KeyVerify, Streams};
 use crate::encoding::Encoding;
 use crate::exit::{CommandError, Exit};
 use crate::mechanism;
@@ -13,6 +14,7 @@ use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
 use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_protocol::{ObjectRow, SecretBytes};
 use serde_json::json;
+use std::io::IsTerminal;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -46,14 +48,66 @@ impl KeyOperation {
     }
 }
 
-fn choose_mechanism(
+/// The mechanism that `--mechanism` names, or the default for the key.
+pub(super) fn choose_mechanism(
     with: &KeyUse,
     row: &ObjectRow,
     purpose: Purpose,
 ) -> Result<NamedMechanism, CommandError> {
     match with.mechanism {
         Some(named) => mechanism::check_purpose(named, purpose),
-        None => mechanism::default_for(row.algorithm, purpose),
+        None => Ok(match mechanism::default_for(row.algorithm, purpose)? {
+            // Without further options, openssl makes and expects RSA signatures with PKCS#1 v1.5.
+            NamedMechanism::RsaPssSha256 => NamedMechanism::RsaPkcsSha256,
+            other => other,
+        }),
+    }
+}
+
+/// Signs data with the key `row`. Returns the signature and the member that made it.
+pub(super) async fn signature(
+    client: &dyn MemberClient,
+    limit: Duration,
+    with: &KeyUse,
+    row: &ObjectRow,
+    data: &[u8],
+    format: Format,
+) -> Result<(Vec<u8>, MemberId), CommandError> {
+    let named = choose_mechanism(with, row, Purpose::Sign)?;
+    let operation = KeyOperation {
+        object: row.object,
+        kind: UseKind::Sign,
+        mechanism: named.mechanism(&[], &[]),
+        data: Zeroizing::new(named.token_input(data.to_vec())),
+        at: find_optional_member(client, limit, with.at.as_ref()).await?,
+    };
+    let (raw, by) = operation.run(client, limit).await?;
+    Ok((if named.is_ecdsa() && format == Format::Der { ecdsa::to_der(&raw) } else { raw.to_vec() }, by))
+}
+
+/// The result of an operation.
+struct OperationResult<'a> {
+    /// The name of `bytes` in JSON.
+    name: &'static str,
+    bytes: &'a [u8],
+    encoding: Encoding,
+    named: NamedMechanism,
+    by: MemberId,
+}
+
+impl OperationResult<'_> {
+    /// Writes it to `--out` or to standard output. With `--json`, the JSON takes the place of standard output.
+    fn write(&self, to: &Streams, json: bool) -> Result<Option<CommandOutput>, CommandError> {
+        let file = streams::file(to.out.as_deref());
+        let mut fields = json!({"by": self.by.to_string(), "mechanism": self.named.name()});
+        if json && file.is_none() {
+            let encoding = if self.encoding == Encoding::Raw { Encoding::Base64 } else { self.encoding };
+            fields[self.name] = String::from_utf8_lossy(&encoding.encode(self.bytes)).into();
+        } else {
+            let encoded = Zeroizing::new(self.encoding.encode(self.bytes));
+            streams::write(file, &encoded, self.encoding != Encoding::Raw)?;
+        }
+        Ok(json.then(|| CommandOutput::line("", fields)))
     }
 }
 
@@ -61,25 +115,25 @@ pub(super) async fn sign(
     client: &dyn MemberClient,
     limit: Duration,
     sign: &KeySign,
+    json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
     let row = KeyLookup::new(&objects(client, limit)?).find(&sign.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&sign.with, &row, Purpose::Sign)?;
     let data = streams::read(sign.streams.input.as_deref())?;
-    let operation = KeyOperation {
-        object: row.object,
-        kind: UseKind::Sign,
-        mechanism: named.mechanism(&[], &[]),
-        data: Zeroizing::new(named.token_input(data.to_vec())),
-        at: sign.with.at,
-    };
-    let (raw, _) = operation.run(client, limit).await?;
-    let signature = match (named.is_ecdsa(), sign.format) {
-        (true, Format::Der) => ecdsa::to_der(&raw),
-        _ => raw.to_vec(),
-    };
-    let bytes = sign.encoding.encode(&signature);
-    streams::write(sign.streams.out.as_deref(), &bytes, sign.encoding != Encoding::Raw)?;
-    Ok(None)
+    let (bytes, by) = signature(client, limit, &sign.with, &row, &data, sign.format).await?;
+    let is_shown = streams::file(sign.streams.out.as_deref()).is_none() && std::io::stdout().is_terminal();
+    let encoding = sign.encoding.unwrap_or(if is_shown { Encoding::Base64 } else { Encoding::Raw });
+    OperationResult { name: "signature", bytes: &bytes, encoding, named, by }.write(&sign.streams, json)
+}
+
+/// Without `--encoding`, a signature in base64 or hexadecimal is a usage error rather than an invalid signature.
+fn decode_signature(input: &[u8], encoding: Option<Encoding>) -> Result<Vec<u8>, CommandError> {
+    let is_text = input.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
+    if encoding.is_none() && is_text && !input.is_empty() {
+        let remedy = "add --encoding base64 or --encoding hex";
+        return Err(CommandError::usage("the signature is text, not raw bytes", remedy));
+    }
+    encoding.unwrap_or(Encoding::Raw).decode(input, "the signature")
 }
 
 pub(super) async fn verify(
@@ -90,7 +144,7 @@ pub(super) async fn verify(
     let row = KeyLookup::new(&objects(client, limit)?).find(&verify.with.key, KeyRole::Public).await?;
     let named = choose_mechanism(&verify.with, &row, Purpose::Sign)?;
     let input = streams::read(Some(&verify.signature))?;
-    let mut signature = verify.encoding.decode(&input, "the signature")?;
+    let mut signature = decode_signature(&input, verify.encoding)?;
     if named.is_ecdsa() && verify.format == Format::Der {
         signature = mechanism::signature_from_der(&signature, row.algorithm)?;
     }
@@ -100,7 +154,7 @@ pub(super) async fn verify(
         kind: UseKind::Verify(signature),
         mechanism: named.mechanism(&[], &[]),
         data: Zeroizing::new(named.token_input(data.to_vec())),
-        at: verify.with.at,
+        at: find_optional_member(client, limit, verify.with.at.as_ref()).await?,
     };
     match operation.run(client, limit).await {
         Ok((_, by)) => {
@@ -165,32 +219,36 @@ pub(super) async fn encrypt(
     client: &dyn MemberClient,
     limit: Duration,
     cipher: &KeyCipher,
+    json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
     let row = KeyLookup::new(&objects(client, limit)?).find(&cipher.with.key, KeyRole::Public).await?;
     let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
     check_aad(named, cipher)?;
     let data = streams::read(cipher.streams.input.as_deref())?;
-    let (operation, mut output) = encryption(row.object, named, data, cipher.aad.as_bytes(), cipher.with.at)?;
-    output.extend_from_slice(&operation.run(client, limit).await?.0);
-    let bytes = cipher.encoding.encode(&output);
-    streams::write(cipher.streams.out.as_deref(), &bytes, cipher.encoding != Encoding::Raw)?;
-    Ok(None)
+    let at = find_optional_member(client, limit, cipher.with.at.as_ref()).await?;
+    let (operation, prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
+    let (ciphertext, by) = operation.run(client, limit).await?;
+    let bytes = &[&prefix[..], &ciphertext].concat();
+    OperationResult { name: "ciphertext", bytes, encoding: cipher.encoding, named, by }
+        .write(&cipher.streams, json)
 }
 
 pub(super) async fn decrypt(
     client: &dyn MemberClient,
     limit: Duration,
     cipher: &KeyCipher,
+    json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
     let row = KeyLookup::new(&objects(client, limit)?).find(&cipher.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
     check_aad(named, cipher)?;
     let input = streams::read(cipher.streams.input.as_deref())?;
     let ciphertext = cipher.encoding.decode(&input, "the ciphertext")?;
-    let operation = decryption(row.object, named, &ciphertext, cipher.aad.as_bytes(), cipher.with.at)?;
-    let (plaintext, _) = operation.run(client, limit).await?;
-    streams::write(cipher.streams.out.as_deref(), &plaintext, false)?;
-    Ok(None)
+    let at = find_optional_member(client, limit, cipher.with.at.as_ref()).await?;
+    let operation = decryption(row.object, named, &ciphertext, cipher.aad.as_bytes(), at)?;
+    let (bytes, by) = operation.run(client, limit).await?;
+    OperationResult { name: "plaintext", bytes: &bytes, encoding: Encoding::Raw, named, by }
+        .write(&cipher.streams, json)
 }
 
 fn check_aad(named: NamedMechanism, cipher: &KeyCipher) -> Result<(), CommandError> {

@@ -1,5 +1,6 @@
 //! Commands for the roles and the recovery of members, and `synchronize`.
 
+use super::member_lookup::find_member;
 use super::run_change;
 use crate::cli::{Member, RecoveryKind, RecoveryMode};
 use crate::exit::{CommandError, Exit};
@@ -22,19 +23,21 @@ pub(super) async fn member(
             invitation(request(client, limit, ClientRequest::InviteStandby { life_seconds }).await?)
         }
         Member::Activate(one) => {
-            let (member, serving_role) = (one.member, ServingRole::Active);
+            let (member, serving_role) =
+                (find_member(client, limit, &one.member).await?, ServingRole::Active);
             run_change(client, limit, ClientRequest::SetServingRole { member, serving_role }).await?;
             Ok(CommandOutput::done(format!("{member} is active: it serves while it is in sync")))
         }
         Member::Standby(one) => {
-            let (member, serving_role) = (one.member, ServingRole::Standby);
+            let (member, serving_role) =
+                (find_member(client, limit, &one.member).await?, ServingRole::Standby);
             run_change(client, limit, ClientRequest::SetServingRole { member, serving_role }).await?;
             Ok(CommandOutput::done(format!(
                 "{member} is a standby: it serves only while no active member does"
             )))
         }
         Member::Recover(one) => {
-            let member = one.member;
+            let member = find_member(client, limit, &one.member).await?;
             run_change(client, limit, ClientRequest::RecoverMember(member)).await?;
             Ok(CommandOutput::done(format!("{member} rejoins as soon as it is reachable and has caught up")))
         }

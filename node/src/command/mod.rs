@@ -15,14 +15,17 @@ mod host_config; // `host-config`
 mod key; // creates, imports, lists, shows and deletes keys
 mod key_adoption; // `key adopt`
 mod key_copy; // `key copy`
+mod key_csr; // `key csr`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
+mod member_lookup; // finds a member by id or name
 mod member_roles; // roles and recovery of members
 mod operator; // operators with a certificate
 mod quotas; // quotas of clients
 pub(crate) mod restore; // `recover --recovery-key`
 mod settings; // `settings push`
 mod smk; // `smk`
+pub(crate) mod status; // `status`
 mod streams; // reads and writes files
 
 pub(crate) use key_lookup::with_label;
@@ -41,7 +44,8 @@ pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandO
     match &cli.command {
         Command::Address(command) => addresses::run(client, limit, command).await.map(Some),
         Command::Domain(command) => domain::run(client, limit, command).await.map(Some),
-        Command::Key(command) => key::run(client, limit, command).await,
+        Command::Key(command) => key::run(client, limit, command, cli.global.json).await,
+        Command::Status(_) => status::show(client, &cli.global).await.map(|()| None),
         Command::Smk(command) => smk::run(client, limit, command).await.map(Some),
         Command::Member(command) => group::member(client, limit, command).await.map(Some),
         Command::Client(command) => client::run(client, limit, command).await.map(Some),

@@ -40,11 +40,16 @@ fn read_limited(from: impl Read, name: &str) -> Result<Zeroizing<Vec<u8>>, Comma
     Ok(data)
 }
 
+/// The file that `--out` names. None for standard output.
+pub(crate) fn file(path: Option<&Path>) -> Option<&Path> {
+    path.filter(|path| *path != Path::new("-"))
+}
+
 /// Writes to a new file, which only its owner can read, or to standard output. Text ends with a line break.
 pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<(), CommandError> {
     let mut bytes = Zeroizing::new(bytes.to_vec());
-    match path {
-        Some(path) if path != Path::new("-") => {
+    match file(path) {
+        Some(path) => {
             if text {
                 bytes.push(b'\n');
             }
@@ -62,7 +67,7 @@ pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<(),
                 )
             })
         }
-        _ => {
+        None => {
             if text || io::stdout().is_terminal() {
                 bytes.push(b'\n');
             }

@@ -54,7 +54,7 @@ pub(super) async fn run_steps(
     key_checks::use_all_at(group, report, &new_keys, &members, lost).await?;
     report.add_summary_line(
         "keys created while it was down",
-        format!("{new_key_count} of {new_key_count} found and used on it after its return"),
+        format!("{new_key_count} of {new_key_count} used on it after its return"),
     );
 
     delete(group, report, &keys, count).await?;

@@ -109,7 +109,7 @@ pub fn addresses(rows: &[AddressRow<'_>]) -> CommandOutput {
             json,
         );
     }
-    let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "WITHOUT QUORUM"];
+    let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "NO QUORUM"];
     let mut text = table(&header, rows.iter().map(AddressRow::cells));
     text.extend(rows.iter().map(AddressRow::problem_lines));
     CommandOutput { text, json }

@@ -9,7 +9,14 @@ use serde_json::{Value, json};
 
 /// `explain`.
 pub fn operations(rows: &[Operation], silent: &[MemberId]) -> CommandOutput {
-    let cells = rows.iter().map(|row| {
+    let times: Vec<String> = rows.iter().map(|row| format_utc(row.at)).collect();
+    // If all operations are from one day, its date is printed once.
+    let date = times.first().and_then(|time| Some(time.split_once('T')?.0));
+    let date = date.filter(|date| times.iter().all(|time| time.starts_with(date)));
+    let cells = rows.iter().zip(&times).map(|(row, time)| {
+        let time =
+            date.and(time.split_once('T')).map_or(time.as_str(), |(_, time)| time.trim_end_matches('Z'));
+        let mechanism = row.mechanism.map(pkcs11_names::mechanism).unwrap_or_default();
         let result = match row.reason.as_str() {
             "" => pkcs11_names::return_value(row.code),
             why => format!("{}: {}", pkcs11_names::return_value(row.code), printable(why)),
@@ -20,20 +27,21 @@ pub fn operations(rows: &[Operation], silent: &[MemberId]) -> CommandOutput {
             format!("{} via {}", row.by, row.received_by)
         };
         vec![
-            format_utc(row.at),
-            printable(&row.client),
+            time.into(),
+            printable(row.client.strip_prefix("client:").unwrap_or(&row.client)),
             printable(&row.kind),
-            row.mechanism.map(pkcs11_names::mechanism).unwrap_or_default(),
+            mechanism.trim_start_matches("CKM_").into(),
             row.object.map(|object| object.to_string()).unwrap_or_default(),
             by,
-            row.tries.to_string(),
+            if row.tries == 1 { String::new() } else { row.tries.to_string() },
             millis(row),
             result,
         ]
     });
-    let header = ["TIME", "CLIENT", "OPERATION", "MECHANISM", "OBJECT", "MEMBER", "ATTEMPT", "MS", "RESULT"];
+    let header = ["TIME", "CLIENT", "OPERATION", "MECHANISM", "OBJECT", "MEMBER", "TRY", "MS", "RESULT"];
     let mut text =
         if rows.is_empty() { "no matching operations were found".into() } else { table(&header, cells) };
+    text.extend(date.map(|date| format!("\ntimes are in UTC, on {date}")));
     if !silent.is_empty() {
         let names: Vec<String> = silent.iter().map(ToString::to_string).collect();
         text.push_str(&format!("\nno answer from {}: this list may be incomplete", names.join(", ")));
@@ -96,15 +104,20 @@ mod tests {
             reason: "the PIN is wrong".into(),
             ..done.clone()
         };
-        let view = operations(&[done, failed], &[MemberId(3)]);
+        let view = operations(&[done.clone(), failed], &[MemberId(3)]);
         assert_eq!(
             view.text,
-            "TIME                      CLIENT      OPERATION  MECHANISM  OBJECT  MEMBER     ATTEMPT  MS   RESULT\n\
-             2024-02-29T23:59:59.000Z  client:web  sign       CKM_ECDSA  7       m1         1        1.2  CKR_OK\n\
-             2024-02-29T23:59:59.000Z  client:web  login                         m2 via m1  3        1.2  CKR_PIN_INCORRECT: the PIN is wrong\n\
+            "TIME          CLIENT  OPERATION  MECHANISM  OBJECT  MEMBER     TRY  MS   RESULT\n\
+             23:59:59.000  web     sign       ECDSA      7       m1              1.2  CKR_OK\n\
+             23:59:59.000  web     login                         m2 via m1  3    1.2  ...\n  \
+             result: CKR_PIN_INCORRECT: the PIN is wrong\n\
+             times are in UTC, on 2024-02-29\n\
              no answer from m3: this list may be incomplete"
         );
         assert_eq!(view.json["operations"][1]["result"], "CKR_PIN_INCORRECT");
         assert_eq!(view.json["silent"], json!(["m3"]));
+        let next_day = Operation { at: UnixMillis(done.at.0 + 1000), ..done.clone() };
+        let text = operations(&[done, next_day], &[]).text;
+        assert!(text.contains("\n2024-02-29T23:59:59.000Z") && text.contains("\n2024-03-01T00:"), "{text}");
     }
 }

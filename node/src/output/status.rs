@@ -6,6 +6,7 @@ mod service; // which mode, members, addresses and sites serve
 use super::addresses::AddressRow;
 use super::member_state::{recovery_text, sync_state};
 use super::{CommandOutput, members, options, printable, smk, table};
+use crate::exit::Exit;
 use crate::time_format::{format_duration, format_utc};
 use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
@@ -50,6 +51,22 @@ impl MemberRow<'_> {
             Some(TokenHealth::Failed(_)) => "FAILED".into(),
             None => String::new(),
         }
+    }
+
+    /// Whether it is in sync, in few words. Without a quorum, nobody can record that a silent member is not.
+    fn sync_word(&self) -> &'static str {
+        match (self.member.in_sync, &self.member.reason) {
+            (false, Some(_)) => "out of sync",
+            _ if self.health.is_some_and(|health| health.report.is_none()) => "no answer",
+            (true, _) => "in sync",
+            (false, None) => "catching up",
+        }
+    }
+
+    /// Why it is out of sync, unless its line among the findings says so.
+    fn unreported_reason(&self) -> String {
+        let is_reported = self.health_report().is_none_or(|report| report.token == TokenHealth::Healthy);
+        if self.member.in_sync || is_reported { String::new() } else { printable(&sync_state(self.member)) }
     }
 
     fn last_contact(&self) -> String {
@@ -125,16 +142,33 @@ type Column = (&'static str, fn(&MemberRow) -> String);
 const COLUMNS: &[Column] = &[
     ("MEMBER", |row| row.member.member.to_string()),
     ("NAME", |row| printable(&row.member.name)),
-    ("ROLE", |row| role_text(row.role, row.member)),
+    ("ROLE", |row| row.role.into()),
     ("MODE", |row| row.member.serving_role.to_string()),
-    ("SYNC", |row| printable(&sync_state(row.member))),
-    ("SINCE", |row| row.state_age().map(|age| format!("{age} ago")).unwrap_or_default()),
+    ("SYNC", |row| row.sync_word().into()),
     ("TOKEN", |row| row.token_state()),
     ("OPS/S", |row| row.health_report().map(|report| format!("{:.1}", report.rate)).unwrap_or_default()),
+];
+
+/// The columns of the second table, which do not fit beside the others.
+const DETAIL_COLUMNS: &[Column] = &[
+    ("MEMBER", |row| row.member.member.to_string()),
+    ("ADDRESS", |row| printable(&row.member.address)),
+    ("SINCE", |row| row.state_age().map(|age| format!("{age} ago")).unwrap_or_default()),
     ("PENDING", |row| row.health_report().map(|report| report.pending.to_string()).unwrap_or_default()),
     ("LAST HEARD", |row| row.last_contact()),
-    ("ADDRESS", |row| printable(&row.member.address)),
+    ("PRIORITY", |row| unless_default(row.member.priority, PRIORITY_DEFAULT)),
+    ("WEIGHT", |row| unless_default(row.member.weight, WEIGHT_DEFAULT)),
+    ("STATE", |row| row.unreported_reason()),
 ];
+
+fn member_table(columns: &[Column], rows: &[MemberRow]) -> String {
+    let header: Vec<&str> = columns.iter().map(|(name, _)| *name).collect();
+    table(&header, rows.iter().map(|row| columns.iter().map(|(_, cell)| cell(row)).collect()))
+}
+
+fn unless_default<T: PartialEq + ToString>(value: T, default: T) -> String {
+    if value == default { String::new() } else { value.to_string() }
+}
 
 pub(super) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str {
     match (status.primary == Some(member.member), member.voter) {
@@ -142,13 +176,6 @@ pub(super) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str 
         (false, true) => "voter",
         (false, false) => "learner",
     }
-}
-
-/// The role, and the priority and the weight if they were set.
-pub(super) fn role_text(role: &str, member: &MemberStatus) -> String {
-    let priority = (member.priority != PRIORITY_DEFAULT).then(|| format!(", priority {}", member.priority));
-    let weight = (member.weight != WEIGHT_DEFAULT).then(|| format!(", weight {}", member.weight));
-    format!("{role}{}{}", priority.unwrap_or_default(), weight.unwrap_or_default())
 }
 
 /// `status`. `reports` is None if they were not requested, or the caller may not.
@@ -190,16 +217,15 @@ pub fn status(
         addresses.iter().map(|address| AddressRow::new(address, reports.unwrap_or_default())).collect();
     let (mut findings, notes) = (findings(status, &rows), notes(status, &rows));
     findings.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
-    let header: Vec<&str> = COLUMNS.iter().map(|(name, _)| *name).collect();
-    let cells = rows.iter().map(|row| COLUMNS.iter().map(|(_, cell)| cell(row)).collect());
     let lines = findings.iter().chain(&notes).map(|line| format!("\n  - {line}")).collect::<String>();
     let service = service::describe(status, reports, &addresses, callers);
+    let summary = summary_line(status, &rows, findings.is_empty());
     let text = format!(
-        "{}{lines}\n\n{}\n\n{}\n\n{}",
-        summary_line(status, &rows, findings.is_empty()),
+        "{summary}{lines}\n\n{}\n\n{}\n\n{}\n\n{}",
         service.text,
         group_summary(status),
-        table(&header, cells)
+        member_table(COLUMNS, &rows),
+        member_table(DETAIL_COLUMNS, &rows)
     );
     let mut members = members(status).json;
     for (fields, row) in members.as_array_mut().into_iter().flatten().zip(&rows) {
@@ -209,7 +235,17 @@ pub fn status(
     }
     let mut json = json(status, &rows, &findings, &notes, members);
     json["service"] = service.json;
+    json["verdict"] = summary.split([':', ',']).next().map(str::to_lowercase).into();
     CommandOutput { text, json }
+}
+
+/// The exit code for a result of [`status`], which follows from its first word.
+pub fn status_exit(view: &CommandOutput) -> Exit {
+    match view.json["verdict"].as_str() {
+        Some("ok") => Exit::Done,
+        Some("degraded") => Exit::Degraded,
+        _ => Exit::Down,
+    }
 }
 
 /// The first lines of `status`. They never report a healthy group without a warning if the loss of one more

@@ -61,7 +61,8 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
     group.start(2).await;
     group.wait_in_sync().await;
     assert!(run(&group, 2, "key list", Exit::Done).await.contains("before"));
-    for (line, exit) in [("status", Exit::Done), ("domain list", Exit::Done), ("check", Exit::CheckFailed)] {
+    assert!(group.json(0, &["status"]).await["notes"].to_string().contains(WARNING));
+    for (line, exit) in [("domain list", Exit::Done), ("check", Exit::CheckFailed)] {
         assert!(run(&group, 0, line, exit).await.contains(WARNING), "{line}");
     }
     // m1 has the longer uptime.

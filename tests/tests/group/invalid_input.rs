@@ -65,7 +65,7 @@ async fn invalid_input_is_reported_and_changes_nothing() {
         (&["key", "list", "--limit", "0"], Exit::Usage, "1..=1000000"),
         (&["member", "weight", "m9", "1"], Exit::NotFound, "m9"),
         (&["member", "weight", "m1", "1001"], Exit::Usage, "0..=1000"),
-        (&["member", "remove", "m0"], Exit::Usage, "member list"),
+        (&["member", "remove", "nobody"], Exit::NotFound, "member list"),
         (&["member", "remove", "m9"], Exit::NotFound, "m9"),
         (
             &["member", "remove", "m1"],

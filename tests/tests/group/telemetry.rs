@@ -208,7 +208,7 @@ async fn metrics_and_health_endpoints_report_the_state() {
     assert_eq!(scrape(ports[1])["keyraft_token_healthy"], 0.0);
     assert!(group.members[1].log().contains("KR1201"), "{}", group.members[1].log());
     let output = group.run(0, &["status"]).await;
-    assert_eq!(output.code, 0, "{}", output.text());
+    assert_eq!(output.code, i32::from(keyraft_node::exit::Exit::Degraded.code()), "{}", output.text());
     assert!(
         output.stdout.starts_with("DEGRADED: 2 of 3 members serve; keys can be used and changed"),
         "{}",
@@ -275,7 +275,8 @@ async fn explain_shows_the_last_operations() {
     assert_eq!(failed["result"], "CKR_OBJECT_HANDLE_INVALID", "{report}");
     assert!(failed["reason"].as_str().is_some_and(|reason| reason.contains("4711")), "{report}");
     let text = group.run(0, &["explain", "--last", "1"]).await;
-    assert!(text.stdout.starts_with("TIME") && text.stdout.lines().count() == 2, "{}", text.stdout);
+    let rows = text.stdout.lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit()));
+    assert!(text.stdout.starts_with("TIME") && rows.count() == 1, "{}", text.stdout);
 
     // A program that lists objects reads each attribute with a separate call, but only a few requests are
     // sent to members.

@@ -49,9 +49,13 @@ fn status_of_a_degraded_group() {
          recovery automatic, without limit, every 1 s\n\
          SMK g1, last rotation never, next not scheduled\n\
          \n\
-         MEMBER  NAME  ROLE     MODE     SYNC                      SINCE      TOKEN  OPS/S  PENDING  LAST HEARD  ADDRESS\n\
-         m1      a     voter    active   in sync                   4 min ago  works  12.3   2        now         a:1\n\
-         m2      b     primary  standby  out of sync: unreachable  4 min ago                         4 s ago     b:1"
+         MEMBER  NAME  ROLE     MODE     SYNC         TOKEN  OPS/S\n\
+         m1      a     voter    active   in sync      works  12.3\n\
+         m2      b     primary  standby  out of sync\n\
+         \n\
+         MEMBER  ADDRESS  SINCE      PENDING  LAST HEARD\n\
+         m1      a:1      4 min ago  2        now\n\
+         m2      b:1      4 min ago           4 s ago"
     );
     assert_eq!(view.json["well"], false);
     assert_eq!(view.json["members"][1]["reason"], "unreachable");
@@ -148,6 +152,29 @@ fn first_line_shows_the_effect_of_one_more_loss() {
         assert_eq!(first(count, lost), (line.to_string(), voters_to_spare));
     }
     assert!(first(0, &[]).0.starts_with("DOWN: this member has joined, but has not connected"));
+}
+
+#[test]
+fn exit_code_follows_the_first_line() {
+    let cases: [(u64, &[u64], Exit); 6] = [
+        (1, &[], Exit::Done),
+        (3, &[], Exit::Done),
+        (3, &[3], Exit::Degraded),
+        (3, &[1, 3], Exit::Degraded),
+        (2, &[1, 2], Exit::Down),
+        (0, &[], Exit::Down),
+    ];
+    for (count, lost, exit) in cases {
+        assert_eq!(status_exit(&view(count, lost, |_| ())), exit, "{count} {lost:?}");
+    }
+    let fence = |group: &mut GroupStatus| group.options.isolated_service = IsolatedService::Fence;
+    assert_eq!(status_exit(&view(3, &[1, 3], fence)), Exit::Down);
+}
+
+#[test]
+fn silent_member_is_shown_neither_as_in_sync_nor_as_catching_up() {
+    let text = view(3, &[1, 3], |group| group.members[2].in_sync = false).text;
+    assert_eq!(text.matches("active  no answer\n").count(), 2, "{text}");
 }
 
 #[test]

@@ -1,0 +1,57 @@
+//! `status` and `status --watch`.
+
+use super::group::status_view;
+use crate::cli::Global;
+use crate::exit::{CommandError, Exit};
+use crate::member_client::MemberClient;
+use crate::output::{self, CommandOutput};
+use crate::time_format::format_utc;
+use keyraft_core::clock::Clock;
+use std::io::{ErrorKind, IsTerminal, Write};
+use std::time::Duration;
+
+/// Moves the cursor to the top left, and erases the screen from there.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+
+/// Prints the status. An error if the group is degraded or down.
+pub(super) async fn show(client: &dyn MemberClient, global: &Global) -> Result<(), CommandError> {
+    let view = status_view(client, global.deadline()).await?;
+    super::print(&view, global.json)?;
+    match output::status_exit(&view) {
+        Exit::Done => Ok(()),
+        exit => Err(CommandError::new(exit, exit.meaning(), "")),
+    }
+}
+
+/// Prints the status again and again, until a signal ends the process or the reader closes the output.
+pub(crate) async fn watch(
+    connect: impl AsyncFn() -> Result<Box<dyn MemberClient>, CommandError>,
+    global: &Global,
+    interval: Duration,
+) -> Result<(), CommandError> {
+    let mut out = std::io::stdout();
+    loop {
+        // A new connection shows at once that the member has stopped. A request would be retried until the deadline.
+        let result = async { status_view(&*connect().await?, global.deadline()).await }.await;
+        let mut view = match result {
+            Ok(view) => view,
+            // Waiting does not help with these.
+            Err(error) if matches!(error.exit, Exit::Usage | Exit::Config | Exit::Refused) => {
+                return Err(error);
+            }
+            Err(error) => CommandOutput::line(format!("error: {error}"), error.to_json()),
+        };
+        let time = format_utc(Clock.unix());
+        view.json["time"] = time.as_str().into();
+        let text = match (global.json, out.is_terminal()) {
+            (true, _) => format!("{}\n", view.json),
+            (false, true) => format!("{CLEAR_SCREEN}{time}\n{}\n", view.text),
+            (false, false) => format!("{time}\n{}\n\n", view.text),
+        };
+        match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+            Ok(()) => tokio::time::sleep(interval).await,
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+            Err(error) => return Err(CommandError::io("writing the status", &error)),
+        }
+    }
+}
