@@ -241,8 +241,13 @@ fn interrupt_until_done(member: &Member, line: &str) -> Vec<u8> {
             break child.wait_with_output().expect("ended");
         }
         child.kill().expect("is killed");
-        child.wait().expect("ends");
+        let killed = child.wait_with_output().expect("ends");
         kills += 1;
+        // The signal can arrive between the last step of `init` and the end of its process.
+        if !killed.stdout.is_empty() && !member.path("data/attempt").exists() {
+            assert!(kills > 2, "it was never interrupted");
+            return killed.stdout;
+        }
         assert!(kills < 500, "it never ends");
     };
     assert!(output.status.success(), "after {kills} kills: {}", String::from_utf8_lossy(&output.stderr));

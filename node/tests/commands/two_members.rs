@@ -108,10 +108,11 @@ fn check_names(a: &Member, b: &Member) {
     let quota = wait_for_exit(a, "client quota set user:root --objects 5", 0);
     assert!(quota.contains("uid:0"), "{quota}");
     a.expect_error("explain --client user:no-such-user-here", 2, "no user");
-    assert_eq!(a.json("member list").as_array().map(Vec::len), Some(2));
-    if a.json("member list")[0]["primary"] == true {
-        wait_for_exit(a, "step-down --to berlin", 0);
+    // After a step-down the primary stays where it is, which the removal needs.
+    if a.json("member list")[1]["primary"] == true {
+        b.run("step-down --to a", b"");
     }
+    wait_for_exit(a, "step-down --to berlin", 0);
     a.expect_error("step-down --to paris", 5, "member list");
     a.expect_error("member remove paris", 5, "member list");
     assert!(wait_for_exit(b, "member remove a", 0).starts_with("m1 is removed"));
