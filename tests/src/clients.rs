@@ -86,7 +86,7 @@ impl Target {
             name,
             module: module(),
             environment: vec![("KEYRAFT_CONFIG".into(), conf.display().to_string())],
-            label: "test".into(),
+            label: group.label.into(),
             pin: PIN.into(),
             so_pin: SO_PIN.into(),
         }
@@ -274,23 +274,28 @@ pub fn start(mut command: Command, out: &Path, err: &Path) -> Child {
 
 /// Runs a program until it ends. A hanging program is killed, which is an error.
 pub fn finish(command: Command) -> Result<CommandOutput, String> {
+    finish_within(command, PROGRAM_LIMIT)
+}
+
+/// Like [`finish`], with another time limit.
+pub fn finish_within(command: Command, limit: Duration) -> Result<CommandOutput, String> {
     let program = command.get_program().to_string_lossy().into_owned();
     // Files instead of pipes, because a child process in the background would keep a pipe open.
     let dir = tempfile::tempdir().map_err(|error| format!("a directory for {program}: {error}"))?;
     let (stdout, stderr) = (dir.path().join("out"), dir.path().join("err"));
+    let text = |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
     let mut child = start(command, &stdout, &stderr);
-    let end = Clock.now() + PROGRAM_LIMIT;
+    let end = Clock.now() + limit;
     let status = loop {
         match child.try_wait().map_err(|error| format!("{program}: {error}"))? {
             Some(status) => break status,
             None if Clock.now() < end => std::thread::sleep(Duration::from_millis(5)),
             None => {
                 child.kill().and_then(|()| child.wait()).map_err(|error| format!("{program}: {error}"))?;
-                return Err(format!("{program} has not ended after {PROGRAM_LIMIT:?}"));
+                return Err(format!("{program} has not ended after {limit:?}: {}", tail(&text(&stderr))));
             }
         }
     };
-    let text = |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
     Ok(CommandOutput { code: status.code().unwrap_or(-1), stdout: text(&stdout), stderr: text(&stderr) })
 }
 

@@ -115,6 +115,8 @@ impl Member {
 pub struct Group {
     program: PathBuf,
     dir: TempDir,
+    /// The label of the group's token. It has to be set before the group is created.
+    pub label: &'static str,
     /// Additional environment variables for the members.
     pub environment: Vec<(String, String)>,
     /// The members, ordered by name.
@@ -172,7 +174,8 @@ impl Group {
         }
         // The path of a socket must be short, whatever TMPDIR contains.
         let dir = tempfile::Builder::new().prefix("kr").tempdir_in("/tmp").expect("creates a directory");
-        let mut group = Self { program: program(), dir, environment: Vec::new(), members: Vec::new() };
+        let mut group =
+            Self { program: program(), dir, label: "test", environment: Vec::new(), members: Vec::new() };
         write_private(&group.path("domain-secret"), "a secret of the tests, long enough");
         write_private(&group.path("so-pin"), "so-pin-5678");
         for (index, kind) in kinds.iter().enumerate() {
@@ -202,7 +205,8 @@ impl Group {
             // The token was created with a tool of its vendor.
             if member.kind == TokenKind::Protected { &[] } else { &create_token }
         };
-        self.json(0, &[&["init", "--label", "test"][..], token(&self.members[0]), arguments].concat()).await;
+        self.json(0, &[&["init", "--label", self.label][..], token(&self.members[0]), arguments].concat())
+            .await;
         self.start(0).await;
         for index in 1..self.members.len() {
             let joined = self.join(index, 0, token(&self.members[index])).await;

@@ -7,9 +7,11 @@ pub mod disk; // a full disk
 pub mod group; // a group of processes
 pub mod haproxy; // a load balancer
 pub mod keys; // creates, uses and deletes keys over a member's socket
+pub mod member_faults; // faults that programs must not notice
 pub mod network; // network namespaces
 pub mod packet_capture; // captures network traffic
 pub mod replication; // runs tests with an SMK or with cloning
+pub mod requests; // requests to programs during faults, and their results
 mod root; // tests that require root
 pub mod search; // searches files for a secret
 pub mod signers; // an application that signs during faults

@@ -80,6 +80,11 @@ impl Network {
         network
     }
 
+    /// Adds an application host to a network without sites, and returns the name of its namespace.
+    pub fn add_application_host(&mut self, index: usize) -> String {
+        self.add_host(&format!("app{index}"), CORE, FIRST_APPLICATION_HOST + index)
+    }
+
     /// The number of members.
     pub fn members(&self) -> usize {
         self.bridges.len()

@@ -12,8 +12,6 @@ mod harness; // runs programs and their clients
 mod knot; // Knot DNS
 #[path = "programs/nginx.rs"]
 mod nginx; // nginx
-#[path = "programs/requests.rs"]
-mod requests; // requests and their results
 #[path = "programs/ssh_agent.rs"]
 mod ssh_agent; // ssh-agent
 #[path = "programs/tls.rs"]

@@ -1,8 +1,9 @@
 //! Faults of members while programs use the group.
 
 use crate::harness::Site;
-use crate::requests::Requests;
 use keyraft_core::clock::Clock;
+use keyraft_tests::member_faults::MemberFault;
+use keyraft_tests::requests::Requests;
 use keyraft_tests::wall_clock::WallClock;
 use keyraft_tests::{Group, eventually};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ const KILLED: Duration = Duration::from_secs(2);
 /// How long the primary is stopped.
 const STOPPED: Duration = Duration::from_secs(10);
 /// How long a single member is running.
-const ALONE: Duration = Duration::from_secs(8);
+const ALONE: Duration = Duration::from_secs(10);
 /// How long no member is running: longer than the timeout of the module (`timeout_ms`), so that programs
 /// receive errors.
 const ALL_DOWN: Duration = Duration::from_secs(30);
@@ -68,30 +69,12 @@ impl Fault {
         match self {
             Self::None => {}
             Self::PrimaryKilled => {
-                let primary = group.primary(0).await;
-                group.kill(primary);
-                sleep(KILLED).await;
-                group.start(primary).await;
+                MemberFault::PrimaryKilled.cause(group, async || sleep(KILLED).await).await
             }
             Self::PrimaryStopped => {
-                let primary = group.primary(0).await;
-                group.pause(primary);
-                sleep(STOPPED).await;
-                group.resume(primary);
+                MemberFault::PrimaryStopped.cause(group, async || sleep(STOPPED).await).await
             }
-            Self::OneSurvivor => {
-                let primary = group.primary(0).await;
-                let lost = [primary, (primary + 1) % group.members.len()];
-                // One after another, because a request that loses two members fails, as intended.
-                for index in lost {
-                    group.kill(index);
-                    sleep(KILLED).await;
-                }
-                sleep(ALONE).await;
-                for index in lost {
-                    group.start(index).await;
-                }
-            }
+            Self::OneSurvivor => MemberFault::OneSurvivor.cause(group, async || sleep(ALONE).await).await,
             Self::AllDown => {
                 let stopped = {
                     let _no_requests = setup.requests.hold();

@@ -1,11 +1,11 @@
 //! Runs programs with one group. Clients send requests to them continuously while members fail.
 
 use crate::faults::{Fault, TestSetup};
-use crate::requests::{ANSWERS_AFTER_FAULT, CompletedFault, Requests, ended_since, evaluate};
 use keyraft_core::clock::Clock;
 use keyraft_node::process::{children, is_alive};
 use keyraft_tests::clients::{StepRunner, Target, set_user_pin, start};
 use keyraft_tests::group::free_port;
+use keyraft_tests::requests::{CompletedFault, Requests, ended_since, evaluate};
 use keyraft_tests::wall_clock::WallClock;
 use keyraft_tests::{Group, TokenKind};
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,6 +18,11 @@ use std::time::Duration;
 
 /// The user id of www-data in Debian, which the workers of web servers use.
 const WWW_DATA: u32 = 33;
+/// The number of requests that each program must answer after each fault, so that each of three workers
+/// receives at least one.
+const ANSWERS_AFTER_FAULT: usize = 12;
+/// Pause between two requests of a client.
+const PAUSE: Duration = Duration::from_millis(100);
 /// The timeout of a program for its first answer, and for enough answers after a fault.
 const ANSWERS_LIMIT: Duration = Duration::from_secs(40);
 /// The timeout of a program for replacing its workers, and for its end.
@@ -153,15 +158,6 @@ impl Drop for Site<'_> {
     }
 }
 
-/// Ends the clients even if a fault panics, because their threads are joined.
-struct StopClients<'a>(&'a Requests);
-
-impl Drop for StopClients<'_> {
-    fn drop(&mut self) {
-        self.0.stop();
-    }
-}
-
 /// Exposes all programs to each fault, one after another. Panics with all problems.
 pub fn run(programs: &[Program], faults: &[Fault]) {
     check_installed(programs);
@@ -173,11 +169,11 @@ pub fn run(programs: &[Program], faults: &[Fault]) {
     let requests = Requests::default();
     let mut setup = TestSetup { group: &mut group, clock, sites: &sites, requests: &requests };
     let completed: Vec<CompletedFault> = std::thread::scope(|scope| {
-        let _stop = StopClients(&requests);
+        let _stop = requests.stop_on_drop();
         let requests = &requests;
         for site in &sites {
             for _ in 0..site.program.clients {
-                scope.spawn(move || requests.repeat(site.program.name, || (site.program.job)(site)));
+                scope.spawn(move || requests.repeat(site.program.name, PAUSE, || (site.program.job)(site)));
             }
         }
         faults.iter().map(|fault| runtime.block_on(run_fault(*fault, &mut setup))).collect()
@@ -218,7 +214,14 @@ async fn run_fault(fault: Fault, setup: &mut TestSetup<'_>) -> CompletedFault {
     while !has_enough_answers() && Clock.now() < repaired + ANSWERS_LIMIT {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    CompletedFault { name: fault.name(), begun, all_down, repaired, ended: Clock.now() }
+    CompletedFault {
+        name: fault.name(),
+        begun,
+        all_down,
+        repaired,
+        ended: Clock.now(),
+        answers_required: ANSWERS_AFTER_FAULT,
+    }
 }
 
 fn report(sites: &[Site<'_>], requests: &Requests, faults: &[CompletedFault]) {

@@ -6,18 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, RwLock, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
-/// The number of requests that each program must answer after each fault, so that each of three workers
-/// receives at least one.
-pub const ANSWERS_AFTER_FAULT: usize = 12;
-/// Pause between two requests of a client.
-const PAUSE: Duration = Duration::from_millis(100);
-
 /// A completed request.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// The program.
     pub program: &'static str,
+    /// When it was sent.
     pub begun: Instant,
+    /// When its result was known.
     pub ended: Instant,
     /// The error, if it failed.
     pub outcome: Result<(), String>,
@@ -28,12 +24,16 @@ pub struct Request {
 pub struct CompletedFault {
     /// Its name in reports.
     pub name: String,
+    /// Requests that began from then on count for this fault.
     pub begun: Instant,
     /// The time in which no member was running, if the fault includes that.
     pub all_down: Option<(Instant, Instant)>,
     /// When all members were in sync again.
     pub repaired: Instant,
+    /// Requests that began until then count for this fault.
     pub ended: Instant,
+    /// The number of requests that each program must answer after the repair.
+    pub answers_required: usize,
 }
 
 /// All requests of a run.
@@ -46,8 +46,8 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// A client that sends requests to a program until [`Requests::stop`].
-    pub fn repeat(&self, program: &'static str, request: impl Fn() -> Result<(), String>) {
+    /// A client that sends requests to a program until [`Requests::stop`], with a pause after each.
+    pub fn repeat(&self, program: &'static str, pause: Duration, request: impl Fn() -> Result<(), String>) {
         while !self.stopped.load(Ordering::Relaxed) {
             {
                 // A panic during a fault has ended the test.
@@ -57,7 +57,7 @@ impl Requests {
                 let finished_request = Request { program, begun, ended: Clock.now(), outcome };
                 self.finished.lock().expect("no client panics").push(finished_request);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(pause);
         }
     }
 
@@ -71,9 +71,23 @@ impl Requests {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
+    /// Ends the clients when the result is dropped. Their threads are joined even if a fault panics.
+    pub fn stop_on_drop(&self) -> StopClients<'_> {
+        StopClients(self)
+    }
+
     /// The requests that have ended so far.
     pub fn so_far(&self) -> Vec<Request> {
         self.finished.lock().expect("no client panics").clone()
+    }
+}
+
+/// See [`Requests::stop_on_drop`].
+pub struct StopClients<'a>(&'a Requests);
+
+impl Drop for StopClients<'_> {
+    fn drop(&mut self) {
+        self.0.stop();
     }
 }
 
@@ -85,6 +99,12 @@ pub fn ended_since(requests: &[Request], program: &str, since: Instant) -> usize
 /// The result of a program for one fault.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Evaluation {
+    /// The number of requests that had to succeed.
+    pub requests: usize,
+    /// How many of them failed.
+    pub failed: usize,
+    /// The duration of the longest of them.
+    pub longest: Duration,
     /// A line for the report.
     pub row: String,
     /// The problem, if there is one.
@@ -105,9 +125,10 @@ pub fn evaluate(requests: &[Request], program: &str, fault: &CompletedFault) -> 
     let failed: Vec<_> = counted.iter().filter(|request| request.outcome.is_err()).collect();
     let after = ended_since(requests, program, fault.repaired);
     let longest = counted.iter().map(|request| request.ended.duration_since(request.begun)).max();
+    let (longest, required) = (longest.unwrap_or_default(), fault.answers_required);
 
     let mut row = format!("{program}, {}: {} of {} requests failed", fault.name, failed.len(), counted.len());
-    let _ = write!(row, ", the longest took {:.1} s", longest.unwrap_or_default().as_secs_f64());
+    let _ = write!(row, ", the longest took {:.1} s", longest.as_secs_f64());
     if fault.all_down.is_some() {
         let failed = ignored.iter().filter(|request| request.outcome.is_err()).count();
         let _ = write!(row, "; while no member was running, {failed} of {}", ignored.len());
@@ -117,12 +138,12 @@ pub fn evaluate(requests: &[Request], program: &str, fault: &CompletedFault) -> 
             let seconds = first.begun.saturating_duration_since(fault.begun).as_secs_f64();
             Some(format!("{row}. The first failed began {seconds:.1} s after the fault: {error}"))
         }
-        _ if after < ANSWERS_AFTER_FAULT => {
-            Some(format!("{row}. Only {after} of {ANSWERS_AFTER_FAULT} requests finished after the repair"))
+        _ if after < required => {
+            Some(format!("{row}. Only {after} of {required} requests finished after the repair"))
         }
         _ => None,
     };
-    Evaluation { row, problem }
+    Evaluation { requests: counted.len(), failed: failed.len(), longest, row, problem }
 }
 
 /// A fault of ten seconds. No member is running from the second to the fifth, and all are back at the eighth.
@@ -137,13 +158,14 @@ fn requests_may_fail_only_while_no_member_is_running() {
         all_down: Some((at(2), at(5))),
         repaired: at(8),
         ended: at(10),
+        answers_required: 12,
     };
     let request = |start, end, good: bool| {
         let outcome = if good { Ok(()) } else { Err("refused".to_string()) };
         Request { program: "nginx", begun: at(start), ended: at(end), outcome }
     };
     let problem_with = |more: &[Request]| {
-        let good = std::iter::repeat_n(request(9, 9, true), ANSWERS_AFTER_FAULT - 1);
+        let good = std::iter::repeat_n(request(9, 9, true), fault.answers_required - 1);
         let all: Vec<Request> = good.chain(more.iter().cloned()).collect();
         evaluate(&all, "nginx", &fault).problem
     };
