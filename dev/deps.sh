@@ -23,6 +23,9 @@ for group in "${@:-build}"; do
             # Servers, programs that verify their answers, and libfaketime to change the wall clock.
             packages+=(nginx apache2-bin haproxy knot knot-dnssecutils libfaketime)
             python=yes
+            # Recipes for signatures and VPNs, and the programs that verify their results.
+            packages+=(openssh-server osslsigncode gcab poppler-utils curl openvpn iputils-ping strongswan-charon strongswan-starter)
+            packages+=(strongswan-swanctl libstrongswan-standard-plugins libstrongswan-extra-plugins libcharon-extra-plugins)
             ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
         fresh) packages+=(mmdebstrap git) ;;
@@ -55,6 +58,10 @@ disable_services() {
     local service
     for service in nginx haproxy knot; do
         if [[ " ${wanted[*]} " == *" $service "* ]]; then systemctl disable --quiet "$service" >&2; fi
+    done
+    # PACKAGE:UNIT
+    for service in openssh-server:ssh openvpn:openvpn strongswan-starter:strongswan-starter; do
+        if [[ " ${wanted[*]} " == *" ${service%:*} "* ]]; then systemctl disable --quiet "${service#*:}" >&2; fi
     done
 }
 

@@ -91,3 +91,8 @@ pub use keyraft_client::objects::NamedMechanism as Mechanism;
 pub use member::{Member, MemberOptions};
 pub use server::Server;
 pub use signing_key::{Signature, SigningKey};
+
+/// Compiles the program in the recipe for Rust as a documentation test.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/recipes/rust.md")]
+struct Recipe;
