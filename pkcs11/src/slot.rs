@@ -27,6 +27,9 @@ use std::time::{Duration, Instant};
 
 /// If no member has returned information about the group, the next request is sent after this time.
 const INFO_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Timeout for the first information about the group. Without it, a program does not find the token and fails. So
+/// there must be time for another connection after one has timed out, as happens behind a load balancer.
+const FIRST_INFO_TIMEOUT: Duration = limits::CONNECT.saturating_mul(3);
 /// Timeout for requests for information about the group whose answer is not essential.
 const QUICK_INFO_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -286,11 +289,12 @@ impl Slot {
         if let Some(info) = info.clone().filter(|_| timed_out_recently) {
             return Ok(info);
         }
-        match self.request_group_info(if timed_out_recently {
-            QUICK_INFO_TIMEOUT
-        } else {
-            limits::TOKEN_INFO
-        }) {
+        let limit = match info {
+            _ if timed_out_recently => QUICK_INFO_TIMEOUT,
+            Some(_) => limits::TOKEN_INFO,
+            None => FIRST_INFO_TIMEOUT,
+        };
+        match self.request_group_info(limit) {
             Err(error) if error.is_temporary() => {
                 if !timed_out_recently {
                     self.state.lock().last_info_timeout = Some(Clock.now());

@@ -214,6 +214,20 @@ async fn token_info_is_returned_quickly_without_members() {
     assert_eq!(application.request_ok("fork-as-other-user"), "5", "a forked child inherits the token info");
 }
 
+/// A program that gets no token information does not find the token at all.
+#[tokio::test]
+async fn new_process_finds_the_token_after_its_first_connection_timed_out() {
+    let _permit = acquire_group_permit().await;
+    let group = Group::form(&[Embedded]).await;
+    let dir = add_client(&group).await;
+    group.pause(0);
+    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
+    application.send("serial");
+    tokio::time::sleep(limits::CONNECT + Duration::from_millis(800)).await;
+    group.resume(0);
+    assert!(!application.receive_ok("serial").is_empty());
+}
+
 #[tokio::test]
 async fn user_without_socket_access_is_refused_at_once() {
     let _permit = acquire_group_permit().await;
