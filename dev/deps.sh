@@ -22,6 +22,8 @@ for group in "${@:-build}"; do
             packages+=(python3-venv)
             # Servers, programs that verify their answers, and libfaketime to change the wall clock.
             packages+=(nginx apache2-bin haproxy knot knot-dnssecutils libfaketime)
+            # The recipes for servers. That for BIND installs its own packages, in its overlay.
+            packages+=(apache2 curl knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils)
             python=yes
             ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
@@ -53,8 +55,8 @@ keep_services_off() {
 disable_services() {
     command -v systemctl >/dev/null 2>&1 || return 0
     local service
-    for service in nginx haproxy knot; do
-        if [[ " ${wanted[*]} " == *" $service "* ]]; then systemctl disable --quiet "$service" >&2; fi
+    for service in nginx apache2 haproxy knot pdns-server; do
+        if [[ " ${wanted[*]} " == *" $service "* ]]; then systemctl disable --quiet "${service%-server}" >&2; fi
     done
 }
 
