@@ -159,6 +159,7 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
             "voter": m.voter,
             "priority": m.priority,
             "weight": m.weight,
+            "version": m.release.to_string(),
             "primary": status.primary == Some(m.member),
             "duty": m.serving_role.to_string(),
             "in_sync": m.in_sync,
@@ -345,6 +346,7 @@ pub fn findings(lines: &[String]) -> CommandOutput {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::Release;
     use keyraft_core::domain::{LeaveReason, Options, RecoveryCopy, ServingRole, *};
     use keyraft_core::limits::PRIORITY_DEFAULT;
     use keyraft_protocol::{CoverageCell, MemberStatus};
@@ -365,7 +367,7 @@ mod tests {
             awaits_operator: false,
             priority: PRIORITY_DEFAULT,
             weight: 1,
-            release: keyraft_core::domain::Release::BUILT,
+            release: Release { version: [0, 1, 0], ..Release::BUILT },
         };
         GroupStatus {
             answered_by: MemberId(1),

@@ -147,6 +147,7 @@ const COLUMNS: &[Column] = &[
     ("SYNC", |row| row.sync_word().into()),
     ("TOKEN", |row| row.token_state()),
     ("OPS/S", |row| row.health_report().map(|report| format!("{:.1}", report.rate)).unwrap_or_default()),
+    ("VERSION", |row| row.member.release.to_string()),
 ];
 
 /// The columns of the second table, which do not fit beside the others.
@@ -302,7 +303,20 @@ fn notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
             format_utc(member.at)
         )
     });
-    leader_changes.into_iter().chain(removed).chain(super::domain_warnings(status)).collect()
+    leader_changes
+        .into_iter()
+        .chain(unfinished_upgrade(status))
+        .chain(removed)
+        .chain(super::domain_warnings(status))
+        .collect()
+}
+
+/// Names the members that run an older release than others.
+fn unfinished_upgrade(status: &GroupStatus) -> Option<String> {
+    let newest = status.members.iter().map(|member| member.release).max_by_key(|release| release.version)?;
+    let older = status.members.iter().filter(|member| member.release.version < newest.version);
+    let older: Vec<String> = older.map(|member| member.member.to_string()).collect();
+    (!older.is_empty()).then(|| format!("not yet upgraded to version {newest}: {}", older.join(", ")))
 }
 
 fn findings(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
@@ -337,11 +351,12 @@ fn clock_findings(rows: &[MemberRow]) -> Vec<String> {
 fn group_summary(status: &GroupStatus) -> String {
     let primary = status.primary.map_or("none".to_string(), |m| m.to_string());
     format!(
-        "group {} '{}', epoch {}, answered by {}\nprimary {primary}, term {}, applied {}, objects {}, \
+        "group {} '{}', epoch {}, feature level {}, answered by {}\nprimary {primary}, term {}, applied {}, objects {}, \
          pending changes {}\nuser PIN {}, security officer's PIN {}\nrecovery {}\n{}",
         status.group,
         printable(&status.label),
         status.epoch,
+        status.feature_level,
         status.answered_by,
         status.term,
         status.applied,
@@ -378,6 +393,7 @@ fn json(
         "answered_by": status.answered_by.to_string(),
         "group": status.group.to_string(),
         "lineage": status.epoch.0,
+        "feature_level": status.feature_level.0,
         "label": status.label,
         "primary": status.primary.map(|m| m.to_string()),
         "term": status.term,

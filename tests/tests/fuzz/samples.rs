@@ -7,8 +7,14 @@ use keyraft_core::domain::{
     MemberId, MemberInfo, ObjectClass, ObjectId, Parameters, Release, RequestId, Residency,
     TokenCapabilities, TokenIdentity, WrapAlgorithm, WrappedKey,
 };
+use keyraft_core::domain::{
+    FeatureLevel, GroupId, HostConfig, LeaveReason, LoginMethod, Options, ServingRole, UnsupportedReason,
+};
 use keyraft_core::limits::FRAME_MAX_BYTES;
-use keyraft_protocol::{PinMark, PinProof, Principal, Role, SecretBytes, Ticket};
+use keyraft_protocol::{
+    GroupStatus, ListedState, MemberStatus, PinMark, PinProof, PinState, Principal, Role, SecretBytes,
+    SlotInfo, SmkStatus, Ticket, Topology, TopologyMember, TopologyVersion,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::Path;
@@ -126,3 +132,71 @@ pub const MEMBER: MemberId = MemberId(2);
 pub const OBJECT: ObjectId = ObjectId(259);
 /// A generation.
 pub const GENERATION: Generation = Generation(1);
+
+pub fn slot_info() -> SlotInfo {
+    let pin = PinState { set: true, tries: 2, tries_max: 10 };
+    SlotInfo {
+        group: GroupId([1; 8]),
+        label: "production".into(),
+        applied: LogIndex(300),
+        mechanisms: info().profile.mechanisms,
+        fences: true,
+        login: LoginMethod::Pin,
+        user_pin: pin,
+        so_pin: pin,
+        member: Some((MEMBER, "a".into())),
+    }
+}
+
+pub fn topology() -> Topology {
+    let MemberInfo { name, address, tls, .. } = info();
+    Topology {
+        version: TopologyVersion { epoch: ClusterEpoch(1), index: LogIndex(300), period: 4 },
+        members: vec![TopologyMember { member: MEMBER, name, address, tls, state: ListedState::Standby }],
+        host_config: Some(HostConfig::default()),
+        authority: vec![1; 20],
+        is_authority_exposed: false,
+        certificate: Some(vec![2; 20]),
+    }
+}
+
+pub fn status() -> GroupStatus {
+    let MemberInfo { name, address, domains, release, .. } = info();
+    let member = MemberStatus {
+        member: MEMBER,
+        name,
+        address,
+        domains,
+        voter: true,
+        in_sync: false,
+        reason: Some(LeaveReason::Unreachable),
+        reached: Some(LogIndex(299)),
+        token: "SoftHSM".into(),
+        cannot: vec![(KeyAlgorithm::Ed25519, UnsupportedReason::Kind)],
+        serving_role: ServingRole::Active,
+        awaits_operator: false,
+        priority: 128,
+        weight: 1,
+        release,
+    };
+    GroupStatus {
+        answered_by: MEMBER,
+        group: GroupId([1; 8]),
+        epoch: ClusterEpoch(1),
+        label: "production".into(),
+        primary: Some(MEMBER),
+        term: 3,
+        applied: LogIndex(300),
+        objects: 4,
+        pending: 1,
+        options: Options::default(),
+        members: vec![member],
+        user_pin: true,
+        so_pin: false,
+        recovery: Vec::new(),
+        smk: SmkStatus::default(),
+        leader_changes: 2,
+        removed: Vec::new(),
+        feature_level: FeatureLevel::FIRST,
+    }
+}

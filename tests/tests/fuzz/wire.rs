@@ -2,8 +2,8 @@
 
 use crate::run::fuzz;
 use crate::samples::{
-    GENERATION, MEMBER, OBJECT, bytes, content, envelope, info, mechanisms, reads, request, secret, template,
-    ticket,
+    GENERATION, MEMBER, OBJECT, bytes, content, envelope, info, mechanisms, reads, request, secret,
+    slot_info, status, template, ticket, topology,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ForeignObject;
@@ -120,6 +120,7 @@ fn slot_replies() -> Vec<SlotReply> {
         || CreatedObject { key: session(), record: Some(content().record), warnings: vec!["why".into()] };
     let answers = vec![
         SlotAnswer::Done,
+        SlotAnswer::Info(Box::new(slot_info())),
         SlotAnswer::Ticket(ticket()),
         SlotAnswer::Found { objects: vec![OBJECT; 3], more: true },
         SlotAnswer::Record(Box::new(content().record)),
@@ -348,6 +349,8 @@ fn operation() -> Operation {
 
 pub fn responses() -> Vec<Response> {
     let mut answers = vec![
+        Answer::Status(Box::new(status())),
+        Answer::Certified { certificate: vec![1; 20], topology: Box::new(topology()) },
         Answer::Addresses(vec![address()]),
         Answer::Backup(BackupAnswer::Page(BackupPage { bytes: vec![1; 20], next: Some(300) })),
         Answer::KeyAdoption(KeyAdoptionAnswer::Listed(vec![FOREIGN])),

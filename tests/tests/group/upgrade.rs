@@ -193,6 +193,11 @@ const ARCHIVE: &str = "member.tar.gz";
 const VERIFY: &[&str] = &["key", "verify", "kept", "--in", "domain-secret", "--signature", "kept.sig"];
 const SIGN: &[&str] = &["key", "sign", "kept", "--in", "domain-secret", "--out", "kept.sig"];
 
+async fn run(group: &Group, command: &[&str]) {
+    let output = group.run(0, command).await;
+    assert_eq!(output.code, 0, "{command:?}: {}", output.text());
+}
+
 fn tar(group: &Group, action: &str, archive: &Path, files: &[&str]) {
     let mut tar = Command::new("tar");
     tar.args([action, "--gzip", "--no-same-owner", "--file"]).arg(archive).args(files);
@@ -204,7 +209,7 @@ async fn record_member(archive: &Path) {
     let mut group = Group::form(&[Embedded]).await;
     set_user_pin(&group).await;
     group.json(0, &["key", "create", "ec:p256", "--label", "kept"]).await;
-    group.json(0, SIGN).await;
+    run(&group, SIGN).await;
     super::store_attacks::write_checkpoints(&group).await;
     group.json(0, &["key", "create", "aes:256", "--label", "last"]).await;
     group.stop(0).await;
@@ -225,7 +230,7 @@ async fn data_directories_of_all_releases_open() {
         group.start(0).await;
         group.wait_in_sync().await;
         for command in [VERIFY, SIGN, VERIFY, &["key", "show", "last"], &["key", "create", "aes:128"]] {
-            group.json(0, command).await;
+            run(&group, command).await;
         }
         let config = group.path("client.toml");
         let text = format!("[[group]]\nsockets = [{:?}]\n", group.members[0].dir.join("sock"));

@@ -43,15 +43,15 @@ fn status_of_a_degraded_group() {
          \n\
          service mode balanced: m1 serves, because it is active and in sync\n\
          \n\
-         group 0101010101010101 'demo', epoch 1, answered by m1\n\
+         group 0101010101010101 'demo', epoch 1, feature level 1, answered by m1\n\
          primary m2, term 3, applied #9, objects 2, pending changes 0\n\
          user PIN set, security officer's PIN not set\n\
          recovery automatic, without limit, every 1 s\n\
          SMK g1, last rotation never, next not scheduled\n\
          \n\
-         MEMBER  NAME  ROLE     MODE     SYNC         TOKEN  OPS/S\n\
-         m1      a     voter    active   in sync      works  12.3\n\
-         m2      b     primary  standby  out of sync\n\
+         MEMBER  NAME  ROLE     MODE     SYNC         TOKEN  OPS/S  VERSION\n\
+         m1      a     voter    active   in sync      works  12.3   0.1.0\n\
+         m2      b     primary  standby  out of sync                0.1.0\n\
          \n\
          MEMBER  ADDRESS  SINCE      PENDING  LAST HEARD\n\
          m1      a:1      4 min ago  2        now\n\
@@ -269,5 +269,15 @@ fn wrong_clock_is_reported() {
         view.json["findings"].as_array().map(Vec::len),
         Some(2),
         "with two members, either clock may be wrong"
+    );
+}
+
+#[test]
+fn members_with_an_older_version_are_named() {
+    let view = view(3, &[], |group| group.members[1].release = group.members[1].release.next());
+    assert_eq!(view.json["notes"], json!(["not yet upgraded to version 0.2.0: m1, m3"]));
+    assert_eq!(
+        (&view.json["members"][1]["version"], &view.json["feature_level"]),
+        (&json!("0.2.0"), &json!(1))
     );
 }
