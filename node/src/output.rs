@@ -161,7 +161,7 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
             "weight": m.weight,
             "version": m.release.to_string(),
             "primary": status.primary == Some(m.member),
-            "duty": m.serving_role.to_string(),
+            "mode": m.serving_role.to_string(),
             "in_sync": m.in_sync,
             "awaits_operator": m.awaits_operator,
             "reason": m.reason.as_ref().map(|r| r.to_string()),

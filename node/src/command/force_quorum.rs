@@ -40,7 +40,7 @@ pub(super) fn new_epoch_output(result: &RecoveryCheck, text: String, lost: &Valu
     let json = json!({
         "group": result.group.to_string(),
         "member": result.member.to_string(),
-        "lineage": result.next.0,
+        "epoch": result.next.0,
         "objects": result.objects,
         "lost": lost,
         "warnings": result.warnings,

@@ -129,9 +129,9 @@ impl MemberRow<'_> {
             "token_works": report.map(|report| report.token == TokenHealth::Healthy),
             "operations_per_second": report.map(|report| report.rate),
             "pending": report.map(|report| report.pending),
-            "troubles": report.map(|report| report.reconcile_failures),
+            "reconcile_failures": report.map(|report| report.reconcile_failures),
             "started": report.map(|report| format_utc(report.started)),
-            "last_heard_ms": self.last_contact_ms,
+            "last_contact_ms": self.last_contact_ms,
         })
     }
 }
@@ -392,14 +392,14 @@ fn json(
         "leader_changes": status.leader_changes,
         "answered_by": status.answered_by.to_string(),
         "group": status.group.to_string(),
-        "lineage": status.epoch.0,
+        "epoch": status.epoch.0,
         "feature_level": status.feature_level.0,
         "label": status.label,
         "primary": status.primary.map(|m| m.to_string()),
         "term": status.term,
         "applied": status.applied.0,
         "objects": status.objects,
-        "unsettled": status.pending,
+        "pending_changes": status.pending,
         "user_pin": status.user_pin,
         "so_pin": status.so_pin,
         "options": options(status).json,

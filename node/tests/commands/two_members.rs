@@ -94,8 +94,8 @@ fn check_names(a: &Member, b: &Member) {
     for (line, field, value) in [
         ("member priority berlin 200", "priority", serde_json::json!(200)),
         ("member weight berlin 3", "weight", 3.into()),
-        ("member standby berlin", "duty", "standby".into()),
-        ("member activate berlin", "duty", "active".into()),
+        ("member standby berlin", "mode", "standby".into()),
+        ("member activate berlin", "mode", "active".into()),
     ] {
         a.run_ok(line, b"");
         // This waits until the member has applied the change.

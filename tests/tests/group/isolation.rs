@@ -238,7 +238,7 @@ async fn survivor_continues_alone_and_others_rejoin_as_new_members() {
     let (data, before) = (group.members[0].data(), group.path("before"));
     copy_folder(&data, &before);
     let done = group.json(0, &FORCE).await;
-    assert_eq!((done["lineage"].as_u64(), done["lost"].as_array().map(Vec::len)), (Some(2), Some(2)));
+    assert_eq!((done["epoch"].as_u64(), done["lost"].as_array().map(Vec::len)), (Some(2), Some(2)));
     check_refused(&group, 0, &FORCE, Exit::Refused, "only voter").await;
 
     // If the command is interrupted, the member refuses to start until it is repeated.

@@ -70,7 +70,7 @@ async fn offline_key_restores_every_key_without_a_token() {
     assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
     assert!(refused.stderr.contains("does not belong to the recovery key"), "{}", refused.text());
     let restored = group.json(0, &restore(&private)).await;
-    assert_eq!((&restored["member"], &restored["lineage"]), (&"m1".into(), &2.into()), "{restored}");
+    assert_eq!((&restored["member"], &restored["epoch"]), (&"m1".into(), &2.into()), "{restored}");
     group.start(0).await;
     let first = group.members[0].id;
     check_usable(&group.members[0].socket, &web, first, &[first]).await;

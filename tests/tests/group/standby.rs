@@ -58,7 +58,7 @@ async fn standby_serves_only_if_no_active_member_is_left() {
     let mut group = group_with_standby().await;
     let roles: Vec<ServingRole> = group.status(0).await.members.iter().map(|m| m.serving_role).collect();
     assert_eq!(roles, [ServingRole::Active, ServingRole::Active, ServingRole::Standby]);
-    assert_eq!(group.json(2, &["member", "list"]).await[2]["duty"], "standby");
+    assert_eq!(group.json(2, &["member", "list"]).await[2]["mode"], "standby");
     // A key that is created through the standby member is in its token when the request is answered.
     let key = create_at(&group.members[2].socket, "pay", KIND).await.expect("is created");
     let standby = group.members[2].id;

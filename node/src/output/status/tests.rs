@@ -59,7 +59,7 @@ fn status_of_a_degraded_group() {
     );
     assert_eq!(view.json["well"], false);
     assert_eq!(view.json["members"][1]["reason"], "unreachable");
-    assert_eq!(view.json["members"][1]["last_heard_ms"], 4_500);
+    assert_eq!(view.json["members"][1]["last_contact_ms"], 4_500);
     assert_eq!(view.json["members"][0]["pending"], 2);
     assert_eq!(view.json["options"]["isolated_service"], "serve");
     let recovery_copies =
