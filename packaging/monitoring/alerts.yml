@@ -1,0 +1,126 @@
+# Prometheus alert rules for keyraft. Scrape all members of a group in one job whose name begins with "keyraft", and
+# each group in a job of its own. "critical" means that applications are affected now.
+groups:
+  - name: keyraft
+    rules:
+      - alert: KeyraftNoMemberServes
+        expr: sum by (job) (keyraft_serving) == 0 or sum by (job) (up{job=~"keyraft.*"}) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "No member of {{ $labels.job }} serves keys"
+          description: "Applications cannot use keys. Run 'keyraft status', and start the members that are down."
+
+      - alert: KeyraftNoPrimary
+        expr: sum by (job) (keyraft_is_primary) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no primary"
+          description: "Keys cannot be changed. Start members or repair the network until a majority is connected (KR1003)."
+
+      - alert: KeyraftMemberDown
+        expr: up{job=~"keyraft.*"} == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The member at {{ $labels.instance }} does not answer"
+          description: "Check its process with 'systemctl status keyraft', its machine and the network."
+
+      # Only the primary's numbers count, because an isolated member keeps reporting what it knew last.
+      - alert: KeyraftMemberOutOfSync
+        expr: max by (job) ((keyraft_members - keyraft_members_in_sync) and keyraft_is_primary == 1) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Members of {{ $labels.job }} that are out of sync: {{ $value }}"
+          description: "'keyraft status' names them, and says how many more the group may lose (KR1103)."
+
+      - alert: KeyraftTokenFailed
+        expr: keyraft_token_healthy == 0
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The token of the member at {{ $labels.instance }} has failed"
+          description: "The member rejoins once its token works. Run 'keyraft check' there (KR1201)."
+
+      - alert: KeyraftAuditLogNotWritten
+        expr: keyraft_audit_healthy == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The member at {{ $labels.instance }} cannot write its audit log"
+          description: "Free some space on its disk, or see the error in its log (KR2601)."
+
+      - alert: KeyraftChangesPending
+        expr: max by (job) (keyraft_objects_unsettled and keyraft_is_primary == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has had unfinished changes for 5 minutes"
+          description: "'keyraft coverage' shows the member that they wait for."
+
+      - alert: KeyraftImportsFailing
+        expr: increase(keyraft_imports_total{result="failed"}[10m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The token of the member at {{ $labels.instance }} did not import a key"
+          description: "'keyraft coverage' shows the key and the reason (KR1110)."
+
+      - alert: KeyraftPrimaryChangesOften
+        expr: max by (job) (increase(keyraft_failovers_total[5m])) >= 6
+        labels:
+          severity: warning
+        annotations:
+          summary: "The primary of {{ $labels.job }} changes often"
+          description: "Look for an overloaded machine, disk or network (KR1011)."
+
+      - alert: KeyraftLoginsFailing
+        expr: sum by (job) (increase(keyraft_logins_failed_total[10m])) >= 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} refuses logins"
+          description: "'keyraft explain' names the client. Ten wrong PINs lock it out (KR1401)."
+
+      # Refusals, such as a wrong PIN or an invalid signature, are the caller's errors and do not count.
+      - alert: KeyraftOperationsFailing
+        expr: |
+          sum by (job) (rate(keyraft_operations_total{result=~"try_again|elsewhere"}[5m]))
+            / sum by (job) (rate(keyraft_operations_total[5m])) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 10 % of the operations of {{ $labels.job }} must be retried"
+          description: "'keyraft explain' shows the member and the error."
+
+      - alert: KeyraftOperationsSlow
+        expr: |
+          histogram_quantile(0.99, sum by (job, instance, le) (
+            rate(keyraft_operation_seconds_bucket{kind=~"sign|verify|encrypt|decrypt|wrap"}[5m])
+          )) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "1 % of the key operations at {{ $labels.instance }} take more than 0.5 s"
+          description: "Check its token and its machine. 'keyraft member standby' takes a member out of service."
+
+      - alert: KeyraftNotMonitored
+        expr: absent(up{job=~"keyraft.*"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus scrapes no keyraft member"
+          description: "Set member.metrics, and list the members in a job whose name begins with 'keyraft'."

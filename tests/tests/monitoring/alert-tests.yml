@@ -1,0 +1,280 @@
+# Tests of the alert rules for `promtool test rules`. Each rule is silent first, and fires later.
+rule_files:
+  - ../../../packaging/monitoring/alerts.yml
+evaluation_interval: 30s
+tests:
+  - name: a waiting standby member is normal, and another group does not hide an outage
+    interval: 1m
+    input_series:
+      - series: 'keyraft_serving{job="keyraft",instance="a"}'
+        values: 1x4 0x4
+      - series: 'keyraft_serving{job="keyraft",instance="b"}'
+        values: 0x9
+      - series: 'keyraft_serving{job="keyraft-test",instance="t"}'
+        values: 1x9
+    alert_rule_test:
+      - { eval_time: 4m, alertname: KeyraftNoMemberServes, exp_alerts: [] }
+      - { eval_time: 5m, alertname: KeyraftNoMemberServes, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: KeyraftNoMemberServes
+        exp_alerts:
+          - exp_labels: { severity: critical, job: keyraft }
+            exp_annotations:
+              summary: "No member of keyraft serves keys"
+              description: "Applications cannot use keys. Run 'keyraft status', and start the members that are down."
+
+  - name: all members are down, so that there are no metrics
+    interval: 1m
+    input_series:
+      - series: 'up{job="keyraft",instance="a"}'
+        values: 1x4 0x4
+      - series: 'up{job="keyraft",instance="b"}'
+        values: 0x9
+      - series: 'up{job="other",instance="x"}'
+        values: 0x9
+    alert_rule_test:
+      - { eval_time: 4m, alertname: KeyraftNoMemberServes, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: KeyraftNoMemberServes
+        exp_alerts:
+          - exp_labels: { severity: critical, job: keyraft }
+            exp_annotations:
+              summary: "No member of keyraft serves keys"
+              description: "Applications cannot use keys. Run 'keyraft status', and start the members that are down."
+
+  - name: a failover is normal
+    interval: 1m
+    input_series:
+      - series: 'keyraft_is_primary{job="keyraft",instance="a"}'
+        values: 1 1 0x7
+      - series: 'keyraft_is_primary{job="keyraft",instance="b"}'
+        values: 0 0 1 1 1 0x4
+      - series: 'keyraft_is_primary{job="keyraft-test",instance="t"}'
+        values: 1x9
+    alert_rule_test:
+      - { eval_time: 3m, alertname: KeyraftNoPrimary, exp_alerts: [] }
+      - { eval_time: 5m, alertname: KeyraftNoPrimary, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: KeyraftNoPrimary
+        exp_alerts:
+          - exp_labels: { severity: critical, job: keyraft }
+            exp_annotations:
+              summary: "keyraft has no primary"
+              description: "Keys cannot be changed. Start members or repair the network until a majority is connected (KR1003)."
+
+  - name: a restart is normal, and other jobs do not count
+    interval: 1m
+    input_series:
+      - series: 'up{job="keyraft",instance="a"}'
+        values: 1 0 1 1 0x4
+      - series: 'up{job="other",instance="x"}'
+        values: 0x9
+    alert_rule_test:
+      - { eval_time: 1m30s, alertname: KeyraftMemberDown, exp_alerts: [] }
+      - { eval_time: 3m, alertname: KeyraftMemberDown, exp_alerts: [] }
+      - eval_time: 5m
+        alertname: KeyraftMemberDown
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a }
+            exp_annotations:
+              summary: "The member at a does not answer"
+              description: "Check its process with 'systemctl status keyraft', its machine and the network."
+
+  - name: only the primary knows who is in sync
+    interval: 1m
+    input_series:
+      - series: 'keyraft_members{job="keyraft",instance="a"}'
+        values: 3x9
+      - series: 'keyraft_members_in_sync{job="keyraft",instance="a"}'
+        values: 3x4 2x4
+      - series: 'keyraft_is_primary{job="keyraft",instance="a"}'
+        values: 1x9
+      - series: 'keyraft_members{job="keyraft",instance="b"}'
+        values: 3x9
+      - series: 'keyraft_members_in_sync{job="keyraft",instance="b"}'
+        values: 1x9
+      - series: 'keyraft_is_primary{job="keyraft",instance="b"}'
+        values: 0x9
+    alert_rule_test:
+      - { eval_time: 4m, alertname: KeyraftMemberOutOfSync, exp_alerts: [] }
+      - { eval_time: 6m, alertname: KeyraftMemberOutOfSync, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: KeyraftMemberOutOfSync
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Members of keyraft that are out of sync: 1"
+              description: "'keyraft status' names them, and says how many more the group may lose (KR1103)."
+
+  - name: a token fails
+    interval: 1m
+    input_series:
+      - series: 'keyraft_token_healthy{job="keyraft",instance="a"}'
+        values: 1x2 0x4
+      - series: 'keyraft_token_healthy{job="keyraft",instance="b"}'
+        values: 1x9
+    alert_rule_test:
+      - { eval_time: 2m, alertname: KeyraftTokenFailed, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: KeyraftTokenFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a }
+            exp_annotations:
+              summary: "The token of the member at a has failed"
+              description: "The member rejoins once its token works. Run 'keyraft check' there (KR1201)."
+
+  - name: an audit log cannot be written
+    interval: 1m
+    input_series:
+      - series: 'keyraft_audit_healthy{job="keyraft",instance="a"}'
+        values: 1x2 0x4
+      - series: 'keyraft_audit_healthy{job="keyraft",instance="b"}'
+        values: 1x9
+    alert_rule_test:
+      - { eval_time: 3m, alertname: KeyraftAuditLogNotWritten, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: KeyraftAuditLogNotWritten
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a }
+            exp_annotations:
+              summary: "The member at a cannot write its audit log"
+              description: "Free some space on its disk, or see the error in its log (KR2601)."
+
+  - name: changes that finish are normal
+    interval: 1m
+    input_series:
+      - series: 'keyraft_objects_unsettled{job="keyraft",instance="a"}'
+        values: 2 1 0 3 1 0 1x9
+      - series: 'keyraft_is_primary{job="keyraft",instance="a"}'
+        values: 1x15
+      - series: 'keyraft_objects_unsettled{job="keyraft",instance="b"}'
+        values: 1x15
+      - series: 'keyraft_is_primary{job="keyraft",instance="b"}'
+        values: 0x15
+    alert_rule_test:
+      - { eval_time: 6m, alertname: KeyraftChangesPending, exp_alerts: [] }
+      - { eval_time: 10m, alertname: KeyraftChangesPending, exp_alerts: [] }
+      - eval_time: 11m
+        alertname: KeyraftChangesPending
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft has had unfinished changes for 5 minutes"
+              description: "'keyraft coverage' shows the member that they wait for."
+
+  - name: only failed imports count
+    interval: 1m
+    input_series:
+      - series: 'keyraft_imports_total{job="keyraft",instance="a",result="ok"}'
+        values: 0+5x9
+      - series: 'keyraft_imports_total{job="keyraft",instance="a",result="failed"}'
+        values: 0x4 1x4
+    alert_rule_test:
+      - { eval_time: 4m, alertname: KeyraftImportsFailing, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: KeyraftImportsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a, result: failed }
+            exp_annotations:
+              summary: "The token of the member at a did not import a key"
+              description: "'keyraft coverage' shows the key and the reason (KR1110)."
+
+  - name: a change that all members see counts once
+    interval: 1m
+    input_series:
+      - series: 'keyraft_failovers_total{job="keyraft",instance="a"}'
+        values: 0x4 3x6 6+3x4
+      - series: 'keyraft_failovers_total{job="keyraft",instance="b"}'
+        values: 0x4 3x6 6+3x4
+      - series: 'keyraft_failovers_total{job="keyraft",instance="c"}'
+        values: 0x4 3x6 6+3x4
+    alert_rule_test:
+      - { eval_time: 6m, alertname: KeyraftPrimaryChangesOften, exp_alerts: [] }
+      - eval_time: 14m
+        alertname: KeyraftPrimaryChangesOften
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "The primary of keyraft changes often"
+              description: "Look for an overloaded machine, disk or network (KR1011)."
+
+  - name: failed logins are added up over the members
+    interval: 1m
+    input_series:
+      - series: 'keyraft_logins_failed_total{job="keyraft",instance="a"}'
+        values: 0x9 1x11 4x4
+      - series: 'keyraft_logins_failed_total{job="keyraft",instance="b"}'
+        values: 0x9 1x11 4x4
+    alert_rule_test:
+      - { eval_time: 12m, alertname: KeyraftLoginsFailing, exp_alerts: [] }
+      - eval_time: 23m
+        alertname: KeyraftLoginsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft refuses logins"
+              description: "'keyraft explain' names the client. Ten wrong PINs lock it out (KR1401)."
+
+  - name: refusals are not failures of the group
+    interval: 1m
+    input_series:
+      - series: 'keyraft_operations_total{job="keyraft",instance="a",result="ok"}'
+        values: 0+100x40
+      - series: 'keyraft_operations_total{job="keyraft",instance="a",result="refused"}'
+        values: 0+100x40
+      - series: 'keyraft_operations_total{job="keyraft",instance="a",result="elsewhere"}'
+        values: 0+5x19 100+100x20
+    alert_rule_test:
+      - { eval_time: 19m, alertname: KeyraftOperationsFailing, exp_alerts: [] }
+      - { eval_time: 25m, alertname: KeyraftOperationsFailing, exp_alerts: [] }
+      - eval_time: 35m
+        alertname: KeyraftOperationsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "More than 10 % of the operations of keyraft must be retried"
+              description: "'keyraft explain' shows the member and the error."
+
+  - name: slow key generation is normal
+    interval: 1m
+    input_series:
+      - series: 'keyraft_operation_seconds_bucket{job="keyraft",instance="a",kind="sign",le="0.5"}'
+        values: 0+100x19 2000+50x20
+      - series: 'keyraft_operation_seconds_bucket{job="keyraft",instance="a",kind="sign",le="1"}'
+        values: 0+100x40
+      - series: 'keyraft_operation_seconds_bucket{job="keyraft",instance="a",kind="sign",le="+Inf"}'
+        values: 0+100x40
+      - series: 'keyraft_operation_seconds_bucket{job="keyraft",instance="a",kind="create",le="0.5"}'
+        values: 0x40
+      - series: 'keyraft_operation_seconds_bucket{job="keyraft",instance="a",kind="create",le="1"}'
+        values: 0+100x40
+      - series: 'keyraft_operation_seconds_bucket{job="keyraft",instance="a",kind="create",le="+Inf"}'
+        values: 0+100x40
+    alert_rule_test:
+      - { eval_time: 19m, alertname: KeyraftOperationsSlow, exp_alerts: [] }
+      - { eval_time: 25m, alertname: KeyraftOperationsSlow, exp_alerts: [] }
+      - eval_time: 35m
+        alertname: KeyraftOperationsSlow
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a }
+            exp_annotations:
+              summary: "1 % of the key operations at a take more than 0.5 s"
+              description: "Check its token and its machine. 'keyraft member standby' takes a member out of service."
+
+  - name: the job is removed
+    interval: 1m
+    input_series:
+      - series: 'up{job="keyraft",instance="a"}'
+        values: 1x6 stale
+      - series: 'up{job="other",instance="x"}'
+        values: 1x20
+    alert_rule_test:
+      - { eval_time: 6m, alertname: KeyraftNotMonitored, exp_alerts: [] }
+      - { eval_time: 11m, alertname: KeyraftNotMonitored, exp_alerts: [] }
+      - eval_time: 13m
+        alertname: KeyraftNotMonitored
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "Prometheus scrapes no keyraft member"
+              description: "Set member.metrics, and list the members in a job whose name begins with 'keyraft'."
