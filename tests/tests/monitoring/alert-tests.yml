@@ -62,6 +62,27 @@ tests:
               summary: "keyraft has no primary"
               description: "Keys cannot be changed. Start members or repair the network until a majority is connected (KR1003)."
 
+  - name: two of three members are a quorum
+    interval: 1m
+    input_series:
+      - series: 'up{job="keyraft",instance="a"}'
+        values: 1x9
+      - series: 'up{job="keyraft",instance="b"}'
+        values: 1x4 0x4
+      - series: 'up{job="keyraft",instance="c"}'
+        values: 0x9
+      - series: 'up{job="other",instance="x"}'
+        values: 0x9
+    alert_rule_test:
+      - { eval_time: 4m, alertname: KeyraftMajorityDown, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: KeyraftMajorityDown
+        exp_alerts:
+          - exp_labels: { severity: critical, job: keyraft }
+            exp_annotations:
+              summary: "At least half of the members of keyraft do not answer"
+              description: "Keys cannot be changed without a quorum. Run 'keyraft status', and start the members that are down."
+
   - name: a restart is normal, and other jobs do not count
     interval: 1m
     input_series:
