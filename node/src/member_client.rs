@@ -97,6 +97,8 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Operators(_) => "operators",
         Answer::Synchronized { .. } => "a comparison",
         Answer::Callers(_) => "callers",
+        Answer::Activity(_) => "recent activity",
+        Answer::CoverageGaps(_) => "missing objects",
         Answer::AuditHeads(_) => "heads of an audit log",
         Answer::HealthReports(_) => "health reports",
         Answer::Operations { .. } => "operations",

@@ -3,11 +3,13 @@
 mod audit;
 mod availability;
 mod backup;
+mod dashboard;
 mod rotation;
 
 pub use audit::*;
 pub use availability::*;
 pub use backup::*;
+pub use dashboard::*;
 pub use rotation::*;
 
 use std::time::Duration;

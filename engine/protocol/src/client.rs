@@ -1,5 +1,6 @@
 //! Requests of clients. A client may send them to any member, which forwards them to the right one.
 
+use super::activity::{CoverageGaps, MemberActivity};
 use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupRequest};
 use super::failure::{ApiError, InDoubt};
@@ -150,6 +151,10 @@ pub enum ClientRequest {
     AuditHeads(MemberId),
     /// A step of a copy between two groups.
     KeyCopy(Box<KeyCopyRequest>),
+    /// The recent activity of all members: latencies, clients and log events.
+    Activity,
+    /// The objects that are not on every member. Unlike Coverage, it needs no quorum.
+    CoverageGaps,
 }
 
 impl ClientRequest {
@@ -193,6 +198,8 @@ impl ClientRequest {
             | Self::Check
             | Self::Clients
             | Self::Callers
+            | Self::Activity
+            | Self::CoverageGaps
             | Self::AuditHeads(_)
             | Self::HealthReports
             | Self::Explain { .. } => InDoubt::Nothing,
@@ -324,6 +331,10 @@ pub enum Answer {
     AuditHeads(Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>),
     /// The answer to KeyCopy.
     KeyCopy(Box<KeyCopyAnswer>),
+    /// The answer to Activity: one entry per member of the group, with None if it did not answer.
+    Activity(Vec<(MemberId, Option<MemberActivity>)>),
+    /// The answer to CoverageGaps.
+    CoverageGaps(CoverageGaps),
 }
 
 /// The action of `synchronize` for one object on one member.

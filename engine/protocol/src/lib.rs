@@ -4,6 +4,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod activity; // recent activity, for the dashboard
 mod addresses; // leases for virtual addresses
 mod audit; // the heads of audit logs
 mod backup; // reading a backup
@@ -22,6 +23,7 @@ mod slot; // requests to the virtual slot
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
 
+pub use activity::{ClientActivity, CoverageGaps, EventLevel, LoggedEvent, MemberActivity, Percentiles};
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
 pub use audit::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 pub use backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};

@@ -78,6 +78,8 @@ pub enum MemberRequest {
     CommitJoin(super::join::ProvenJoin),
     /// Stores or reads the head of an audit log.
     AuditHead(AuditHeadRequest),
+    /// Asks for this member's recent activity.
+    Activity,
 }
 
 /// The kinds of Raft requests.
@@ -206,4 +208,6 @@ pub enum MemberAnswer {
     JoinCommitted(MemberId),
     /// The answer to AuditHead.
     AuditHead(HeldAuditHeads),
+    /// The answer to Activity.
+    Activity(Box<super::activity::MemberActivity>),
 }

@@ -11,10 +11,11 @@ use keyraft_protocol::{
 };
 use keyraft_state::{Command, Phase, SyncState};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// The objects that a member could not import or delete. None if it did not answer.
-type MemberFailures = Option<BTreeMap<ObjectId, (String, u32)>>;
+pub(super) type MemberFailures = Option<BTreeMap<ObjectId, (String, u32)>>;
 
 impl Core {
     pub(super) fn status(&self) -> Answer {
@@ -92,7 +93,7 @@ impl Core {
     pub(super) async fn coverage(&self, after: Option<ObjectId>) -> Result<Answer, ApiError> {
         self.wait_read_index_with_retry().await?;
         let members: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
-        let requests = members.iter().map(|member| self.reconcile_failures_of(*member));
+        let requests = members.iter().map(|member| self.reconcile_failures_of(*member, limits::ATTEMPT));
         let reconcile_failures = futures::future::join_all(requests).await;
         let reached = self.reached_by().await;
         let entries = self.local.index.page(after, limits::ROWS_MAX + 1);
@@ -124,11 +125,11 @@ impl Core {
         Ok(Answer::Coverage { rows, more })
     }
 
-    async fn reconcile_failures_of(&self, member: MemberId) -> MemberFailures {
+    pub(super) async fn reconcile_failures_of(&self, member: MemberId, limit: Duration) -> MemberFailures {
         if member == self.me {
             return Some(self.own_reconcile_failures());
         }
-        match self.call_member(member, MemberRequest::Failures, limits::ATTEMPT).await {
+        match self.call_member(member, MemberRequest::Failures, limit).await {
             Ok(MemberAnswer::Failures(rows)) => {
                 Some(rows.into_iter().map(|(id, reason, tries)| (id, (reason, tries))).collect())
             }
@@ -331,7 +332,7 @@ impl Core {
     }
 }
 
-fn coverage_state(
+pub(super) fn coverage_state(
     entry: &keyraft_state::Object,
     object: ObjectId,
     member: MemberId,

@@ -79,7 +79,8 @@ mod tests {
         assert_eq!(call.who, Principal("client:web".into()));
         assert!(authorize_application(&name, ClientRequest::Status).is_ok());
         let call = OperatorCall { at: None, seen: LogIndex(0), request: SlotRequest::Info, time_left_ms: 0 };
-        for request in [ClientRequest::Clients, ClientRequest::Operator(Box::new(call))] {
+        let call = ClientRequest::Operator(Box::new(call));
+        for request in [ClientRequest::Clients, ClientRequest::Activity, ClientRequest::CoverageGaps, call] {
             let other_user = rustix::process::geteuid().as_raw() + 1;
             for result in [
                 authorize_application(&name, request.clone()),

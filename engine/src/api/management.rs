@@ -23,13 +23,16 @@ impl Core {
         operator: &OperatorSubject,
         mut request: ClientRequest,
     ) -> Result<Answer, ApiError> {
-        use ClientRequest::{Check, Explain, HealthReports, Status, Topology};
+        use ClientRequest::{Activity, Check, CoverageGaps, Explain, HealthReports, Status, Topology};
         // The operator's folder may still list this member, whose diagnostics would say that all others are down.
         if self.removed(self.me).is_some() {
             let text = format!("{} was removed from the group: run 'keyraft operator refresh'", self.me);
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
-        if !matches!(request, Status | HealthReports | Check | Explain { .. } | Topology { .. }) {
+        if !matches!(
+            request,
+            Status | HealthReports | Activity | CoverageGaps | Check | Explain { .. } | Topology { .. }
+        ) {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
             // executed, also after a timeout.
             self.wait_read_index().await.map_err(|failure| {

@@ -1,6 +1,7 @@
 //! Executes requests: creates, uses and deletes keys, and answers questions about the group. Any member
 //! accepts any request, and forwards those that only the primary or another in-sync member can execute.
 
+mod activity; // recent activity and missing objects, for the dashboard
 mod address_task; // requests and grants leases for virtual addresses
 mod admin; // requests of operators
 mod admission; // admits new members
@@ -459,6 +460,7 @@ impl Core {
             MemberRequest::AuditHead(request) => {
                 self.answer_head_request(from, request).await.map(MemberAnswer::AuditHead)
             }
+            MemberRequest::Activity => Ok(MemberAnswer::Activity(Box::new(self.own_activity()))),
             MemberRequest::Callers => Ok(MemberAnswer::Callers(self.own_callers())),
             MemberRequest::Compare(index) => Ok(MemberAnswer::Compared(self.compare_here(index).await?)),
             MemberRequest::ResolveLocalChanges => {

@@ -4,14 +4,16 @@ use super::Core;
 use super::in_sync_set::truncated;
 use crate::distribution::CallerTable;
 use crate::telemetry::metrics::Pending;
-use crate::telemetry::{Kind, LogThrottle, Metrics, OperationResult, Ring};
+use crate::telemetry::{
+    ClientTable, Kind, LogThrottle, Metrics, OperationResult, Ring, percentiles, recent_events,
+};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, ObjectId, Principal, UseKind};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, CreateMethod, FailureKind, KeyRef, Operation, Persistence,
-    RemovedMember, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, ClientRequest, CreateMethod, FailureKind, KeyRef, MemberActivity, Operation,
+    Persistence, RemovedMember, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -27,6 +29,8 @@ pub struct OperationLog {
     pub started: UnixMillis,
     /// The latest operations of clients.
     pub(super) recent_operations: Ring<LoggedOperation>,
+    /// The operations and last errors of each client.
+    clients: Mutex<ClientTable>,
     /// The processes that it has served recently.
     pub(super) callers: Mutex<CallerTable>,
     /// Operations per second over the last few seconds.
@@ -58,6 +62,7 @@ impl OperationLog {
             metrics: Arc::default(),
             started,
             recent_operations: Ring::new(limits::EXPLAIN_MAX),
+            clients: Mutex::default(),
             callers: Mutex::default(),
             rate: Mutex::default(),
             known_members: Mutex::default(),
@@ -135,6 +140,8 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         | ClientRequest::Addresses
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::Activity
+        | ClientRequest::CoverageGaps
         | ClientRequest::AuditHeads(_)
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. } => return None,
@@ -303,7 +310,12 @@ impl Core {
         let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let at = UnixMillis(self.clock.unix().0.saturating_sub(millis));
         let failure = result.as_ref().err().map(|failure| (failure.ckr(), truncated(&failure.message)));
-        self.telemetry.recent_operations.push(LoggedOperation { at, client, info, by, duration, failure });
+        let operation = LoggedOperation { at, client, info, by, duration, failure };
+        // It is normal that a standby member sends a client to another member.
+        let is_error = result.as_ref().is_err_and(|failure| failure.kind != FailureKind::Standby);
+        let error = is_error.then(|| operation.clone().into_row(self.me));
+        self.telemetry.clients.lock().record(&operation.client.0, at, error);
+        self.telemetry.recent_operations.push(operation);
     }
 
     /// The latest operations of this member, oldest first.
@@ -312,23 +324,51 @@ impl Core {
         let is_selected =
             |operation: &LoggedOperation| client.is_none_or(|name| is_called(&operation.client, name));
         let rows = self.telemetry.recent_operations.last(last, is_selected).into_iter();
-        rows.map(|operation| {
-            let (code, reason) = operation.failure.unwrap_or_default();
-            Operation {
-                at: operation.at,
-                client: operation.client.0,
-                kind: operation.info.name.to_string(),
-                mechanism: operation.info.mechanism,
-                object: operation.info.object,
-                received_by: self.me,
-                by: operation.by,
-                tries: operation.info.tries,
-                micros: u64::try_from(operation.duration.as_micros()).unwrap_or(u64::MAX),
-                code,
-                reason,
-            }
-        })
-        .collect()
+        rows.map(|operation| operation.into_row(self.me)).collect()
+    }
+
+    /// This member's recent activity.
+    pub(super) fn own_activity(&self) -> MemberActivity {
+        let now = self.clock.unix();
+        let recent = self.telemetry.recent_operations.select(|operation| {
+            let age = Duration::from_millis(now.0.saturating_sub(operation.at.0));
+            let is_counted = age <= limits::LATENCY_WINDOW && operation.failure.is_none();
+            is_counted.then_some((operation.info.kind, operation.duration, operation.by, age))
+        });
+        let latency = |kinds: &[Kind]| {
+            percentiles(recent.iter().filter(|(kind, ..)| kinds.contains(kind)).map(|(_, took, ..)| *took))
+        };
+        let mut executed_by = BTreeMap::new();
+        for (_, _, by, _) in recent.iter().filter(|(.., age)| *age <= limits::LOAD_WINDOW) {
+            *executed_by.entry(*by).or_default() += 1;
+        }
+        let clients = self.telemetry.clients.lock().rows();
+        MemberActivity {
+            uses: latency(&[Kind::Sign, Kind::Verify, Kind::Encrypt, Kind::Decrypt, Kind::Wrap]),
+            changes: latency(&[Kind::Create, Kind::Import, Kind::Change, Kind::Delete]),
+            executed_by: executed_by.into_iter().collect(),
+            clients,
+            events: recent_events(),
+        }
+    }
+}
+
+impl LoggedOperation {
+    fn into_row(self, received_by: MemberId) -> Operation {
+        let (code, reason) = self.failure.unwrap_or_default();
+        Operation {
+            at: self.at,
+            client: self.client.0,
+            kind: self.info.name.to_string(),
+            mechanism: self.info.mechanism,
+            object: self.info.object,
+            received_by,
+            by: self.by,
+            tries: self.info.tries,
+            micros: u64::try_from(self.duration.as_micros()).unwrap_or(u64::MAX),
+            code,
+            reason,
+        }
     }
 }
 

@@ -58,6 +58,8 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::ChangeDomain(_)
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::Activity
+        | ClientRequest::CoverageGaps
         | ClientRequest::AuditHeads(_)
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. }
@@ -178,6 +180,8 @@ impl Core {
             }
             ClientRequest::AuditHeads(member) => Ok(self.audit_heads(member).await),
             ClientRequest::Callers => Ok(self.callers().await),
+            ClientRequest::Activity => Ok(self.activity().await),
+            ClientRequest::CoverageGaps => Box::pin(self.coverage_gaps()).await,
             ClientRequest::SetPriority { member, priority } => {
                 self.propose_simple(Command::SetPriority { member, priority }).await
             }

@@ -69,6 +69,8 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
         | ClientRequest::Addresses
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::Activity
+        | ClientRequest::CoverageGaps
         | ClientRequest::HealthReports
         | ClientRequest::AuditHeads(_)
         | ClientRequest::Explain { .. } => None,

@@ -1,6 +1,7 @@
 //! A histogram of durations. An observation takes two atomic additions and no lock, so it can be used for
 //! every operation.
 
+use keyraft_protocol::Percentiles;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use std::fmt;
@@ -50,5 +51,27 @@ impl EncodeMetric for Latency {
 
     fn metric_type(&self) -> MetricType {
         Self::TYPE
+    }
+}
+
+/// The percentiles of durations, by the nearest rank. None if there are no durations.
+pub fn percentiles(durations: impl Iterator<Item = Duration>) -> Option<Percentiles> {
+    let mut micros: Vec<u64> =
+        durations.map(|took| u64::try_from(took.as_micros()).unwrap_or(u64::MAX)).collect();
+    micros.sort_unstable();
+    let at = |percent: usize| micros.get((micros.len() * percent).div_ceil(100).checked_sub(1)?).copied();
+    Some(Percentiles { median_micros: at(50)?, p99_micros: at(99)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_use_the_nearest_rank() {
+        let of = |count| percentiles((1..=count).rev().map(Duration::from_micros));
+        assert_eq!(of(0), None);
+        assert_eq!(of(1), Some(Percentiles { median_micros: 1, p99_micros: 1 }));
+        assert_eq!(of(200), Some(Percentiles { median_micros: 100, p99_micros: 198 }));
     }
 }

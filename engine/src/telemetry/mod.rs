@@ -1,15 +1,20 @@
 //! Diagnostics of a member: events with stable codes for the log, metrics, and a limited history of recent
 //! operations. It contains no labels or secrets of keys, and does not grow with the number of objects.
 
+mod client_table; // the operations and errors of each client
 mod latency; // a histogram of durations
 pub mod metrics; // metrics for Prometheus
 mod rate; // operations per second
+mod recent_events; // the latest log events
 mod repeats; // limits repeated log messages
 mod ring; // a ring buffer
 mod steps; // the steps of a change
 
+pub use client_table::ClientTable;
+pub use latency::percentiles;
 pub use metrics::{GaugeValues, Kind, Metrics, OperationResult};
 pub use rate::Rate;
+pub use recent_events::{recent_events, record_event};
 pub use repeats::LogThrottle;
 pub use ring::Ring;
 pub use steps::step_ended;

@@ -35,6 +35,11 @@ impl<T: Clone> Ring<T> {
         found.reverse();
         found
     }
+
+    /// What `select` returns for the entries, oldest first, without copying them.
+    pub fn select<R>(&self, select: impl Fn(&T) -> Option<R>) -> Vec<R> {
+        self.entries.lock().iter().filter_map(select).collect()
+    }
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use keyraft_protocol::{
     BackupAnswer, BackupId, BackupPage, BackupRequest, ClientRow, GroupSettings, KeyAdoptionAnswer,
     KeyAdoptionRequest, ManagementRequest, NamedMember, RotationAnswer, RotationRequest,
 };
+use keyraft_protocol::{ClientActivity, CoverageGaps, EventLevel, LoggedEvent, MemberActivity, Percentiles};
 
 fn sealed() -> Sealed {
     Sealed { generation: GENERATION, envelope: envelope() }
@@ -162,6 +163,8 @@ pub fn client_requests() -> Vec<ClientRequest> {
         key_export(),
         ClientRequest::Coverage { after: None },
         ClientRequest::Callers,
+        ClientRequest::Activity,
+        ClientRequest::CoverageGaps,
         ClientRequest::ChangeDomain(keyraft_protocol::DomainChange::Add {
             name: "east".into(),
             secret: keyraft_protocol::SecretBytes(vec![7; 16].into()),
@@ -262,6 +265,7 @@ pub fn requests() -> Vec<Request> {
         MemberRequest::SelectedAsPrimary(4),
         MemberRequest::ServiceState,
         MemberRequest::Callers,
+        MemberRequest::Activity,
         MemberRequest::CommitJoin(keyraft_protocol::ProvenJoin {
             kind: keyraft_protocol::JoinKind::NewToken(MEMBER),
             info: Box::new(info()),
@@ -362,6 +366,8 @@ pub fn responses() -> Vec<Response> {
             host_configs: Vec::new(),
         }),
         Answer::ComparedAndSet(true),
+        Answer::Activity(vec![(MEMBER, Some(activity())), (MEMBER, None)]),
+        Answer::CoverageGaps(CoverageGaps { rows: Vec::new(), total: 70, silent: vec![MEMBER] }),
         Answer::AuditHeads(vec![(
             MEMBER,
             Ok(HeldAuditHeads { latest: Some(AUDIT_HEAD), abandoned: vec![AUDIT_HEAD] }),
@@ -380,6 +386,7 @@ pub fn responses() -> Vec<Response> {
     let mut responses: Vec<Response> = answers.into_iter().map(Response::Client).collect();
     responses.extend([
         Response::Member(MemberAnswer::Raft(vec![1; 40])),
+        Response::Member(MemberAnswer::Activity(Box::new(activity()))),
         Response::Member(MemberAnswer::ServiceState(ServiceState::Waiting(ElectionRank {
             standby: false,
             position: 1,
@@ -404,6 +411,24 @@ pub fn responses() -> Vec<Response> {
         Response::Failed(ApiError::new(FailureKind::Refused, "a reason")),
     ]);
     responses
+}
+
+fn activity() -> MemberActivity {
+    let (at, last_errors) = (UnixMillis(7), vec![operation()]);
+    let (code, message, fields) = ("KR1003".into(), "no primary".into(), "term=4".into());
+    MemberActivity {
+        uses: Some(Percentiles { median_micros: 300, p99_micros: 9_000 }),
+        changes: None,
+        executed_by: vec![(MEMBER, 12)],
+        clients: vec![ClientActivity {
+            client: "uid:0".into(),
+            operations: 9,
+            errors: 1,
+            last_seen: at,
+            last_errors,
+        }],
+        events: vec![LoggedEvent { at, code, level: EventLevel::Warning, message, fields }],
+    }
 }
 
 pub fn hellos() -> Vec<Hello> {

@@ -1,0 +1,93 @@
+//! What the dashboard shows beyond the status: recent activity, and the objects that are not on every member.
+//! Both are answered without a quorum.
+
+use super::Core;
+use super::admin::{MemberFailures, coverage_state};
+use crate::blocking::spawn_blocking;
+use futures::future::join_all;
+use keyraft_core::domain::{MemberId, ObjectId};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, CoverageCell, CoverageGaps, CoverageRow, CoverageState, FailureKind, MemberActivity,
+    MemberAnswer, MemberRequest,
+};
+use keyraft_state::{Object, Phase, State, SyncState};
+
+/// What is known about the objects in a member's token.
+struct MemberProgress {
+    member: MemberId,
+    failures: MemberFailures,
+    reached: Option<u64>,
+}
+
+impl Core {
+    /// The recent activity of all members.
+    pub(super) async fn activity(&self) -> Answer {
+        let members: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
+        let answers = join_all(members.iter().map(|member| self.activity_of(*member))).await;
+        Answer::Activity(members.into_iter().zip(answers).collect())
+    }
+
+    async fn activity_of(&self, member: MemberId) -> Option<MemberActivity> {
+        if member == self.me {
+            return Some(self.own_activity());
+        }
+        match self.call_member(member, MemberRequest::Activity, limits::HEALTH_REPORT_TIMEOUT).await {
+            Ok(MemberAnswer::Activity(activity)) => Some(*activity),
+            _ => None,
+        }
+    }
+
+    /// The objects that some member lacks, according to this member's state.
+    pub(super) async fn coverage_gaps(&self) -> Result<Answer, ApiError> {
+        let state = self.state.read(State::clone);
+        let members: Vec<(MemberId, bool)> =
+            state.members().map(|(id, row)| (id, row.sync_state == SyncState::InSync)).collect();
+        let members = join_all(members.into_iter().map(|(id, in_sync)| self.progress_of(id, in_sync))).await;
+        // A pass over a million objects would delay the other tasks of this thread.
+        let search = spawn_blocking(move || find_gaps(state.objects(), &members));
+        let mut gaps = search.await.map_err(|error| ApiError::new(FailureKind::Internal, error))?;
+        for row in &mut gaps.rows {
+            if let Some(entry) = self.local.index.entry(row.object) {
+                row.label = super::in_sync_set::truncated(&entry.label);
+            }
+        }
+        Ok(Answer::CoverageGaps(gaps))
+    }
+
+    async fn progress_of(&self, member: MemberId, in_sync: bool) -> MemberProgress {
+        let reached = async {
+            if in_sync { Some(u64::MAX) } else { Some(self.health_report_of(member).await?.reached.0) }
+        };
+        let failures = self.reconcile_failures_of(member, limits::HEALTH_REPORT_TIMEOUT);
+        let (failures, reached) = tokio::join!(biased; failures, reached);
+        MemberProgress { member, failures: failures.filter(|_| reached.is_some()), reached }
+    }
+}
+
+/// The rows have no labels yet.
+fn find_gaps<'a>(
+    objects: impl Iterator<Item = (ObjectId, &'a Object)>,
+    members: &[MemberProgress],
+) -> CoverageGaps {
+    let silent = members.iter().filter(|row| row.failures.is_none()).map(|row| row.member).collect();
+    let mut gaps = CoverageGaps { silent, ..CoverageGaps::default() };
+    for (id, object) in objects.filter(|(_, object)| !matches!(object.phase, Phase::Deleting(_))) {
+        let cells = members.iter().map(|row| CoverageCell {
+            member: row.member,
+            state: coverage_state(object, id, row.member, &row.failures, row.reached),
+        });
+        let mut missing = cells
+            .filter(|cell| !matches!(cell.state, CoverageState::Present | CoverageState::Unknown))
+            .peekable();
+        if missing.peek().is_none() {
+            continue;
+        }
+        gaps.total += 1;
+        if gaps.rows.len() < limits::COVERAGE_GAPS_MAX {
+            let members = missing.collect();
+            gaps.rows.push(CoverageRow { object: id, class: object.class, label: String::new(), members });
+        }
+    }
+    gaps
+}
