@@ -22,6 +22,8 @@ for group in "${@:-build}"; do
             packages+=(python3-venv)
             # Servers, programs that verify their answers, and libfaketime to change the wall clock.
             packages+=(nginx apache2-bin haproxy knot knot-dnssecutils libfaketime)
+            # A browser for the dashboard, and promtool for the alert rules.
+            packages+=(chromium chromium-driver fonts-dejavu-core prometheus)
             python=yes
             ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
@@ -53,7 +55,7 @@ keep_services_off() {
 disable_services() {
     command -v systemctl >/dev/null 2>&1 || return 0
     local service
-    for service in nginx haproxy knot; do
+    for service in nginx haproxy knot prometheus; do
         if [[ " ${wanted[*]} " == *" $service "* ]]; then systemctl disable --quiet "$service" >&2; fi
     done
 }

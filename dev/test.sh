@@ -30,6 +30,7 @@ rest() {
     echo "--test programs"
     echo "--test netns"
     echo "--test pauses"
+    echo "--test monitoring"
     echo "--doc"
 }
 

@@ -3,6 +3,7 @@
 mod addresses; // `address`
 mod audit; // `audit`
 mod backup; // `backup`
+mod dashboard; // `dashboard`
 mod diagnostics; // `explain` and `drill`
 mod domains; // `domain`
 mod force_quorum; // `force-quorum`
@@ -19,6 +20,7 @@ pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 pub use addresses::{AddressAdd, AddressCommand};
 pub use audit::{AuditCommand, AuditExport, AuditFormat, AuditVerify};
 pub use backup::{BackupCommand, BackupRestore};
+pub use dashboard::Dashboard;
 pub use diagnostics::{Drill, Explain};
 pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
@@ -177,6 +179,8 @@ pub enum Command {
     Coverage,
     /// Show the latest operations of clients and their results
     Explain(Explain),
+    /// Serve a live, read-only page about the group on a loopback port, and print a one-time link to it
+    Dashboard(Dashboard),
     /// Verify or export the record of logins, changes and uses of keys
     #[command(subcommand)]
     Audit(AuditCommand),

@@ -46,9 +46,7 @@ impl MonitoringPort {
             .route("/ready", get(readiness_page))
             .with_state(monitor)
             .layer(axum::middleware::map_response(close_after_response));
-        let limiter =
-            ConnectionLimiter { listener: self.0, permits: Arc::new(Semaphore::new(limits::MONITORS_MAX)) };
-        if let Err(error) = axum::serve(limiter, router).await {
+        if let Err(error) = axum::serve(limit_connections(self.0), router).await {
             tracing::error!(code = Event::MetricsFailed.code(), %error, "metrics are no longer served");
         }
     }
@@ -99,7 +97,11 @@ async fn close_after_response(mut response: Response) -> Response {
     response
 }
 
-/// Limits the number and the lifetime of connections.
+/// Limits the number and the lifetime of a port's connections.
+pub(crate) fn limit_connections(listener: TcpListener) -> impl Listener<Addr = SocketAddr> {
+    ConnectionLimiter { listener, permits: Arc::new(Semaphore::new(limits::MONITORS_MAX)) }
+}
+
 struct ConnectionLimiter {
     listener: TcpListener,
     permits: Arc<Semaphore>,

@@ -7,9 +7,11 @@ pub mod addresses; // virtual addresses on Linux
 pub mod cli; // the command line
 pub mod command; // commands that send requests to a running member
 pub mod config; // the configuration file
+pub mod dashboard; // `keyraft dashboard`
 pub mod demo; // `keyraft demo`
 pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures
 pub mod engine; // creates, starts, checks and recovers a member
+pub mod event_recorder; // keeps log events for the dashboard
 pub mod exit; // exit codes and errors
 pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once

@@ -31,6 +31,9 @@ use keyraft_protocol::{ClientRow, CoverageRow, CoverageState, GroupStatus, Objec
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
+#[cfg(test)]
+pub(crate) use {status::tests::report as sample_report, tests::group as sample_group};
+
 /// A result in both formats.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommandOutput {
@@ -338,7 +341,7 @@ mod tests {
     use keyraft_core::limits::PRIORITY_DEFAULT;
     use keyraft_protocol::{CoverageCell, MemberStatus};
 
-    pub(super) fn group() -> GroupStatus {
+    pub(crate) fn group() -> GroupStatus {
         let member = |id, name: &str, in_sync, reason, cannot| MemberStatus {
             domains: Vec::new(),
             member: MemberId(id),

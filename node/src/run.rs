@@ -81,6 +81,8 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             result
         }
         Command::Client(ClientCommand::Config { sockets }) => client_config(cli, sockets),
+        Command::Dashboard(options) => runtime(false)?
+            .block_on(async { crate::dashboard::run(connect(cli).await?, options, cli.global.json).await }),
         Command::Init(options) => init(cli, options),
         Command::Join(options) => join(cli, options),
         Command::Backup(BackupCommand::Restore(options)) => restore_backup(cli, options),

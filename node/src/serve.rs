@@ -3,6 +3,7 @@
 use crate::command;
 use crate::config::{Config, LogSection};
 use crate::engine::{self, FatalError, RunningMember};
+use crate::event_recorder;
 use crate::exit::{CommandError, Exit};
 use crate::http::MonitoringPort;
 use crate::process;
@@ -10,14 +11,19 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::prelude::*;
 
-/// Logs to standard error.
+/// Logs to standard error, and remembers the events for the dashboard.
 pub fn start_log(log: &LogSection) -> Result<(), CommandError> {
     let filter = EnvFilter::try_new(&log.filter).map_err(|e| {
         CommandError::new(Exit::Config, format!("log.filter: {e}"), "use a level, such as info")
     })?;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    let started = if log.json { builder.json().try_init() } else { builder.with_ansi(false).try_init() };
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = if log.json { lines.json().boxed() } else { lines.with_ansi(false).boxed() };
+    let started = tracing_subscriber::registry()
+        .with(lines.with_filter(filter))
+        .with(event_recorder::layer())
+        .try_init();
     started.map_err(|e| CommandError::new(Exit::Unexpected, format!("the log cannot start: {e}"), ""))
 }
 

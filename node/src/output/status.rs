@@ -334,10 +334,12 @@ fn json(
         // Consistent with the first line of the text: false if the loss of one more member would cause an
         // outage.
         "well": findings.is_empty() && NextLoss::of(status, rows) == NextLoss::Nothing,
+        "summary": summary_line(status, rows, findings.is_empty()),
         "findings": findings,
         "notes": notes,
         "can_change": quorum.missing_reason(status).is_none(),
         "voters_to_spare": quorum.expendable_voters(),
+        "members_serving": serving(rows),
         "leader_changes": status.leader_changes,
         "answered_by": status.answered_by.to_string(),
         "group": status.group.to_string(),
@@ -372,4 +374,4 @@ fn recovery_copies(status: &GroupStatus) -> Vec<Value> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -14,7 +14,7 @@ pub(super) fn health(member: u64, report: Option<MemberHealthReport>) -> MemberH
     MemberHealth { member: MemberId(member), report, since: UnixMillis(NOW.0 - 240_000) }
 }
 
-pub(super) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> MemberHealthReport {
+pub(crate) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> MemberHealthReport {
     MemberHealthReport {
         audit_problem: None,
         refuses: None,

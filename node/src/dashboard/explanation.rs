@@ -1,0 +1,75 @@
+//! The page that explains an event. Its text is the event's row in docs/EVENTS.md. Pure.
+
+const EVENTS: &str = include_str!("../../../docs/EVENTS.md");
+
+/// None for an unknown code.
+pub(super) fn page(code: &str) -> Option<String> {
+    EVENTS.lines().filter(|line| line.starts_with("| KR")).find_map(|line| {
+        let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
+        let [listed, name, meaning, remedy] = cells[..] else { return None };
+        (listed == code).then(|| {
+            format!(
+                include_str!("page/event.html"),
+                code = listed,
+                name = name,
+                meaning = html(meaning),
+                remedy = html(remedy)
+            )
+        })
+    })
+}
+
+/// Converts the Markdown that the table uses: code and links. Codes of other events become links.
+fn html(markdown: &str) -> String {
+    let escaped = markdown.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let convert = |(index, part): (usize, &str)| match index % 2 {
+        0 => link_events(&name_documents(part)),
+        _ => format!("<code>{part}</code>"),
+    };
+    escaped.split('`').enumerate().map(convert).collect()
+}
+
+/// Replaces links by the names of their documents, which the dashboard does not serve.
+fn name_documents(text: &str) -> String {
+    let link = text.split_once('[').and_then(|(before, rest)| {
+        let (title, rest) = rest.split_once("](")?;
+        let (target, after) = rest.split_once(')')?;
+        Some(format!("{before}{title} (docs/{target}){}", name_documents(after)))
+    });
+    link.unwrap_or_else(|| text.into())
+}
+
+fn link_events(text: &str) -> String {
+    let mut parts = text.split("KR");
+    let first = parts.next().unwrap_or_default().to_string();
+    parts.fold(first, |html, part| match part.split_at_checked(4) {
+        Some((number, rest)) if number.bytes().all(|byte| byte.is_ascii_digit()) => {
+            format!("{html}<a href=\"KR{number}\">KR{number}</a>{rest}")
+        }
+        _ => format!("{html}KR{part}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::events::Event;
+
+    #[test]
+    fn every_event_has_a_page_without_markdown() {
+        for event in Event::ALL {
+            let page = page(event.code()).unwrap_or_else(|| panic!("{event:?} has no page"));
+            assert!(page.contains(event.name()) && !page.contains('`') && !page.contains("]("), "{page}");
+        }
+        assert_eq!(page("KR0000"), None);
+    }
+
+    #[test]
+    fn markdown_is_converted_and_escaped() {
+        assert_eq!(
+            html("Run `a <b>` (KR1001, KR13xx). See [Clients](CLIENTS.md) & CKR_OK."),
+            "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Clients (docs/CLIENTS.md) \
+             &amp; CKR_OK."
+        );
+    }
+}

@@ -1,0 +1,86 @@
+//! `keyraft dashboard`: a read-only page about the group, on a loopback port. The command is a client of a member,
+//! like `status`, so the page can still say what has happened when that member is down.
+
+mod access; // the one-time link and the session (pure)
+mod advice; // what to do about problems (pure)
+mod explanation; // the page that explains an event (pure)
+mod server; // HTTP
+mod snapshot; // asks the member
+mod view; // what the page shows (pure)
+
+use crate::cli::Dashboard;
+use crate::command;
+use crate::exit::{CommandError, Exit};
+use crate::member_client::MemberClient;
+use crate::output::CommandOutput;
+use crate::{http, process};
+use access::Access;
+use keyraft_core::limits;
+use serde_json::json;
+use server::Server;
+use snapshot::Snapshot;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+/// Prints the link, and serves the page until SIGINT or SIGTERM. Ends with an error if nobody opens the link in
+/// time.
+pub async fn run(client: Box<dyn MemberClient>, options: &Dashboard, json: bool) -> Result<(), CommandError> {
+    // A caller without the permission learns that here, and not in the browser.
+    Snapshot::fetch(&*client).await?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await.map_err(|error| {
+        let what = format!("cannot listen on 127.0.0.1:{}: {error}", options.port);
+        CommandError::usage(what, "choose another --port, or omit it")
+    })?;
+    let port = listener.local_addr().map_err(|error| CommandError::io("finding the port", &error))?.port();
+    let access = Access::new(random()?, random()?, random()?);
+    let link = access.link(port);
+    let minutes = limits::DASHBOARD_LINK_LIFE.as_secs() / 60;
+    let text = format!(
+        "Open this link within {minutes} minutes. It works once, for one browser:\n\n  {link}\n\n\
+         From another machine, first forward the port: ssh -L {port}:127.0.0.1:{port} THIS-MACHINE\n\
+         Press Ctrl-C to stop."
+    );
+    command::print(&CommandOutput::line(text, json!({"link": link, "port": port})), json)?;
+    let server = Arc::new(Server::new(client, access));
+    tokio::select! {
+        result = axum::serve(http::limit_connections(listener), server::router(server.clone())) => {
+            result.map_err(|error| CommandError::io("serving the dashboard", &error))
+        }
+        error = unused_link(&server.access) => Err(error),
+        _ = process::stop_signal() => Ok(()),
+    }
+}
+
+/// Completes when the link has expired without having been opened.
+async fn unused_link(access: &Access) -> CommandError {
+    tokio::time::sleep(limits::DASHBOARD_LINK_LIFE).await;
+    if !access.revoke_link() {
+        return std::future::pending().await;
+    }
+    CommandError::new(Exit::TryAgain, "the link was not opened in time", "run 'keyraft dashboard' again")
+}
+
+fn random() -> Result<[u8; 16], CommandError> {
+    let mut bytes = [0; 16];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| {
+        CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
+    })?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn link_expires_but_a_session_does_not() {
+        let token = "02".repeat(16);
+        let unused = Access::new([1; 16], [2; 16], [3; 16]);
+        assert_eq!(unused_link(&unused).await.exit, Exit::TryAgain);
+        assert_eq!(unused.redeem(&token), None);
+        let used = Access::new([1; 16], [2; 16], [3; 16]);
+        assert!(used.redeem(&token).is_some());
+        assert!(tokio::time::timeout(limits::DASHBOARD_LINK_LIFE * 9, unused_link(&used)).await.is_err());
+    }
+}

@@ -1,0 +1,76 @@
+//! Asks a member for everything that the page shows.
+
+use crate::exit::{CommandError, Exit};
+use crate::member_client::{self, MemberClient, request, unexpected_answer};
+use keyraft_core::clock::{Clock, UnixMillis};
+use keyraft_core::domain::{MemberId, VirtualAddress};
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ClientRequest, CoverageGaps, GroupStatus, MemberActivity, MemberHealth};
+
+/// The answers of a member at one time. A part that failed has its reason, and the page shows the others.
+pub(super) struct Snapshot {
+    pub now: UnixMillis,
+    pub status: GroupStatus,
+    pub reports: Vec<MemberHealth>,
+    pub addresses: Result<Vec<VirtualAddress>, String>,
+    pub activity: Result<Vec<(MemberId, Option<MemberActivity>)>, String>,
+    pub gaps: Result<CoverageGaps, String>,
+}
+
+impl Snapshot {
+    /// An error if the member gives no status or no health reports, without which the health is not known.
+    pub async fn fetch(client: &dyn MemberClient) -> Result<Self, CommandError> {
+        let limit = limits::DASHBOARD_REFRESH_TIMEOUT;
+        tokio::time::timeout(limit, Self::ask(client)).await.unwrap_or_else(|_| {
+            let what = format!("the member did not answer within {} s", limit.as_secs());
+            Err(CommandError::new(Exit::Unreachable, what, "check its process"))
+        })
+    }
+
+    async fn ask(client: &dyn MemberClient) -> Result<Self, CommandError> {
+        let limit = limits::DASHBOARD_REQUEST_TIMEOUT;
+        let ask = |what| request(client, limit, what);
+        // At the same time, because each waits for silent members.
+        let (status, reports, addresses, activity, gaps) = tokio::join!(
+            member_client::status(client, limit),
+            ask(ClientRequest::HealthReports),
+            ask(ClientRequest::Addresses),
+            ask(ClientRequest::Activity),
+            ask(ClientRequest::CoverageGaps),
+        );
+        let reason = |answer: Result<Answer, _>| match answer {
+            Ok(other) => unexpected_answer(&other).message,
+            Err(failure) => CommandError::from(failure).message,
+        };
+        Ok(Self {
+            now: Clock.unix(),
+            status: status?,
+            reports: match reports? {
+                Answer::HealthReports(reports) => reports,
+                other => return Err(unexpected_answer(&other)),
+            },
+            addresses: match addresses {
+                Ok(Answer::Addresses(addresses)) => Ok(addresses),
+                other => Err(reason(other)),
+            },
+            activity: match activity {
+                Ok(Answer::Activity(activity)) => Ok(activity),
+                other => Err(reason(other)),
+            },
+            gaps: match gaps {
+                Ok(Answer::CoverageGaps(gaps)) => Ok(gaps),
+                other => Err(reason(other)),
+            },
+        })
+    }
+
+    /// The activity of the members that have answered.
+    pub fn activities(&self) -> impl Iterator<Item = (MemberId, &MemberActivity)> {
+        self.activity.iter().flatten().filter_map(|(member, activity)| Some((*member, activity.as_ref()?)))
+    }
+
+    /// A member's report. None if it did not answer.
+    pub fn report(&self, member: MemberId) -> Option<&keyraft_protocol::MemberHealthReport> {
+        self.reports.iter().find(|health| health.member == member)?.report.as_ref()
+    }
+}

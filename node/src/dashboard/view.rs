@@ -1,0 +1,214 @@
+//! The data of the page, as JSON. The health and the redundancy are those of `status`, so that the two never
+//! disagree. Pure.
+
+use super::advice;
+use super::snapshot::Snapshot;
+use crate::output;
+use keyraft_core::domain::{IsolatedService, MemberId, ServingRole, pkcs11_names};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Callers, ClientActivity, CoverageCell, CoverageGaps, CoverageRow, CoverageState, EventLevel, LoggedEvent,
+    MemberStatus, Operation, Percentiles, TokenHealth,
+};
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Equal events within this time are shown as one, milliseconds.
+const SAME_EVENT_MS: u64 = 2_000;
+
+pub(super) fn view(snapshot: &Snapshot) -> Value {
+    let Snapshot { now, status, reports, addresses, .. } = snapshot;
+    let known_addresses = addresses.as_deref().unwrap_or_default();
+    let verdict = output::status(status, Some(reports), known_addresses, &Callers::default(), *now).json;
+    let (is_well, can_change) = (verdict["well"] == true, verdict["can_change"] == true);
+    let has_findings = verdict["findings"].as_array().is_some_and(|findings| !findings.is_empty());
+    let mut notes = verdict["notes"].as_array().cloned().unwrap_or_default();
+    notes.extend(
+        addresses.as_ref().err().map(|why| format!("the virtual addresses are not known: {why}").into()),
+    );
+    let shares = load_shares(snapshot);
+    let roles = verdict["members"].as_array().into_iter().flatten().map(|member| &member["role"]);
+    let members = status.members.iter().zip(roles);
+    let silent = snapshot.activity.iter().flatten().filter(|(_, activity)| activity.is_none());
+    json!({
+        "now": now.0,
+        "label": status.label,
+        "answered_by": status.answered_by.to_string(),
+        "summary": verdict["summary"],
+        "findings": verdict["findings"],
+        "notes": notes,
+        "steps": advice::steps(snapshot, has_findings, can_change, is_well),
+        "tolerance": tolerance(&verdict, status.options.isolated_service),
+        "service": verdict["service"]["sentence"],
+        "members": members.map(|(row, role)| member(snapshot, row, role, &shares)).collect::<Value>(),
+        "objects": status.objects,
+        "gaps": snapshot.gaps.as_ref().map_or_else(|why| json!({"error": why}), gaps),
+        "activity_error": snapshot.activity.as_ref().err(),
+        "silent": silent.map(|(member, _)| member.to_string()).collect::<Value>(),
+        "applications": applications(snapshot),
+        "events": events(snapshot),
+    })
+}
+
+/// How many more members may fail before keys cannot be changed, and before they cannot be used. Null if that has
+/// happened.
+fn tolerance(verdict: &Value, isolated_service: IsolatedService) -> Value {
+    let serving = verdict["members_serving"].as_u64().and_then(|serving| serving.checked_sub(1));
+    let voters = verdict["voters_to_spare"].as_u64().filter(|_| verdict["can_change"] == true);
+    let both = serving.zip(voters).map(|(serving, voters)| serving.min(voters));
+    let uses = if isolated_service == IsolatedService::Fence { both } else { serving };
+    json!({"changes": both, "uses": uses})
+}
+
+/// The part of all operations that each member executes. Empty without load. A member's rate counts what it
+/// receives, and it may relay some of that to others.
+fn load_shares(snapshot: &Snapshot) -> BTreeMap<MemberId, f64> {
+    let mut rates = BTreeMap::new();
+    for health in &snapshot.reports {
+        let Some(rate) = health.report.as_ref().map(|report| report.rate).filter(|rate| *rate > 0.0) else {
+            continue;
+        };
+        let own = [(health.member, 1)];
+        let activity = snapshot.activities().find(|(member, _)| *member == health.member);
+        let counts =
+            activity.map(|(_, activity)| &activity.executed_by[..]).filter(|counts| !counts.is_empty());
+        let counts = counts.unwrap_or(&own);
+        let all: f64 = counts.iter().map(|(_, count)| f64::from(*count)).sum();
+        for (member, count) in counts {
+            *rates.entry(*member).or_insert(0.0) += rate * f64::from(*count) / all;
+        }
+    }
+    let all: f64 = rates.values().sum();
+    rates.into_iter().map(|(member, rate)| (member, rate / all)).collect()
+}
+
+fn member(snapshot: &Snapshot, row: &MemberStatus, role: &Value, shares: &BTreeMap<MemberId, f64>) -> Value {
+    let report = snapshot.report(row.member);
+    let activity = snapshot.activities().find(|(member, _)| *member == row.member).map(|(_, found)| found);
+    let latency = |of: Percentiles| [of.median_micros, of.p99_micros];
+    json!({
+        "member": row.member.to_string(),
+        "name": row.name,
+        "address": row.address,
+        "role": role,
+        "standby": row.serving_role == ServingRole::Standby,
+        "answers": report.is_some(),
+        "in_sync": row.in_sync,
+        "reason": row.reason.as_ref().map(ToString::to_string),
+        "token": row.token,
+        "token_works": report.map(|report| report.token == TokenHealth::Healthy),
+        "rate": report.map(|report| report.rate),
+        "share": (!shares.is_empty()).then(|| shares.get(&row.member).copied().unwrap_or(0.0)),
+        "uses": activity.and_then(|activity| activity.uses).map(latency),
+        "changes": activity.and_then(|activity| activity.changes).map(latency),
+        "version": row.release.to_string(),
+    })
+}
+
+fn gaps(gaps: &CoverageGaps) -> Value {
+    let missing = |cell: &CoverageCell| {
+        let why = match &cell.state {
+            CoverageState::Excluded { why } => format!("excluded: {why}"),
+            CoverageState::Failed { why, .. } => format!("failed: {why}"),
+            CoverageState::Pending | CoverageState::Present | CoverageState::Unknown => {
+                "not imported yet".into()
+            }
+        };
+        json!({"member": cell.member.to_string(), "why": why})
+    };
+    let row = |row: &CoverageRow| {
+        json!({
+            "object": row.object.to_string(),
+            "class": row.class.to_string(),
+            "label": row.label,
+            "missing": row.members.iter().map(missing).collect::<Value>(),
+        })
+    };
+    json!({
+        "total": gaps.total,
+        "rows": gaps.rows.iter().map(row).collect::<Value>(),
+        "silent": gaps.silent.iter().map(ToString::to_string).collect::<Value>(),
+    })
+}
+
+/// The clients of all members, the one with the latest error first.
+fn applications(snapshot: &Snapshot) -> Value {
+    let mut clients: BTreeMap<&str, Vec<&ClientActivity>> = BTreeMap::new();
+    for client in snapshot.activities().flat_map(|(_, activity)| &activity.clients) {
+        clients.entry(&client.client).or_default().push(client);
+    }
+    let mut rows: Vec<_> =
+        clients.into_iter().map(|(name, parts)| (name, last_errors(&parts), parts)).collect();
+    rows.sort_by_key(|(_, errors, _)| Reverse(errors.first().map(|error| error.at)));
+    let error = |error: &Operation| {
+        json!({
+            "at": error.at.0,
+            "operation": error.kind,
+            "member": error.by.to_string(),
+            "result": pkcs11_names::return_value(error.code),
+            "reason": error.reason,
+        })
+    };
+    let row = |(name, errors, parts): (&str, Vec<&Operation>, Vec<&ClientActivity>)| {
+        let sum =
+            |of: fn(&ClientActivity) -> u64| parts.iter().map(|part| of(part)).fold(0, u64::saturating_add);
+        json!({
+            "client": name.strip_prefix("client:").unwrap_or(name),
+            "operations": sum(|part| part.operations),
+            "errors": sum(|part| part.errors),
+            "last_seen": parts.iter().map(|part| part.last_seen.0).max(),
+            "last_errors": errors.into_iter().map(error).collect::<Value>(),
+        })
+    };
+    rows.into_iter().map(row).collect()
+}
+
+/// The latest different errors of a client at all members, newest first.
+fn last_errors<'a>(parts: &[&'a ClientActivity]) -> Vec<&'a Operation> {
+    let mut errors: Vec<&Operation> = parts.iter().flat_map(|part| &part.last_errors).collect();
+    errors.sort_by_key(|error| Reverse(error.at));
+    let mut seen = BTreeSet::new();
+    errors.retain(|error| seen.insert((error.kind.clone(), error.code)));
+    errors.truncate(limits::CLIENT_ERRORS_MAX);
+    errors
+}
+
+/// The latest events of all members, newest first.
+fn events(snapshot: &Snapshot) -> Value {
+    let mut all: Vec<(MemberId, &LoggedEvent)> = snapshot
+        .activities()
+        .flat_map(|(member, activity)| activity.events.iter().map(move |event| (member, event)))
+        .collect();
+    all.sort_by_key(|(_, event)| event.at);
+    let mut rows: Vec<(&LoggedEvent, BTreeSet<MemberId>)> = Vec::new();
+    for (member, event) in all {
+        let recent = rows.iter_mut().rev();
+        let same =
+            recent.take_while(|(first, _)| event.at.0 - first.at.0 <= SAME_EVENT_MS).find(|(first, _)| {
+                (&first.code, &first.message, &first.fields) == (&event.code, &event.message, &event.fields)
+            });
+        match same {
+            Some((_, members)) => members.extend([member]),
+            None => rows.push((event, [member].into())),
+        }
+    }
+    let row = |(event, members): (&LoggedEvent, BTreeSet<MemberId>)| {
+        json!({
+            "at": event.at.0,
+            "code": event.code,
+            "level": match event.level {
+                EventLevel::Info => "info",
+                EventLevel::Warning => "warning",
+                EventLevel::Error => "error",
+            },
+            "members": members.iter().map(ToString::to_string).collect::<Value>(),
+            "message": event.message,
+            "fields": event.fields,
+        })
+    };
+    rows.into_iter().rev().take(limits::RECENT_EVENTS_MAX).map(row).collect()
+}
+
+#[cfg(test)]
+mod tests;
