@@ -24,6 +24,8 @@ for group in "${@:-build}"; do
             packages+=(nginx apache2-bin haproxy knot knot-dnssecutils libfaketime)
             # The recipes for servers. That for BIND installs its own packages, in its overlay.
             packages+=(apache2 curl knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils)
+            # A browser for the dashboard, and promtool for the alert rules.
+            packages+=(chromium chromium-driver fonts-dejavu-core prometheus)
             python=yes
             # Recipes for signatures and VPNs, and the programs that verify their results.
             packages+=(openssh-server osslsigncode gcab poppler-utils curl openvpn iputils-ping strongswan-charon strongswan-starter)
@@ -58,7 +60,7 @@ keep_services_off() {
 disable_services() {
     command -v systemctl >/dev/null 2>&1 || return 0
     local service
-    for service in nginx apache2 haproxy knot pdns-server; do
+    for service in nginx apache2 haproxy knot pdns-server prometheus; do
         if [[ " ${wanted[*]} " == *" $service "* ]]; then systemctl disable --quiet "${service%-server}" >&2; fi
     done
     # PACKAGE:UNIT

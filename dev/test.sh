@@ -31,6 +31,7 @@ rest() {
     echo "--test recipes"
     echo "--test netns"
     echo "--test pauses"
+    echo "--test monitoring"
     echo "--doc"
 }
 

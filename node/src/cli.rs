@@ -4,6 +4,7 @@ mod addresses; // `address`
 mod audit; // `audit`
 mod backup; // `backup`
 mod csr; // `key csr`
+mod dashboard; // `dashboard`
 mod diagnostics; // `status`, `explain` and `drill`
 mod domains; // `domain`
 mod force_quorum; // `force-quorum`
@@ -22,6 +23,7 @@ pub use addresses::{AddressAdd, AddressCommand};
 pub use audit::{AuditCommand, AuditExport, AuditFormat, AuditVerify};
 pub use backup::{BackupCommand, BackupRestore};
 pub use csr::KeyCsr;
+pub use dashboard::Dashboard;
 pub use diagnostics::{Drill, Explain, Status};
 pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
@@ -195,6 +197,8 @@ pub enum Command {
     Coverage,
     /// Show the latest operations of clients and their results
     Explain(Explain),
+    /// Serve a live, read-only page about the group on a loopback port, and print a one-time link to it
+    Dashboard(Dashboard),
     /// Verify or export the record of logins, changes and uses of keys
     #[command(subcommand)]
     Audit(AuditCommand),

@@ -39,6 +39,7 @@ fn documented_commands_are_valid() {
         "CONTRIBUTING.md",
         "docs/ARCHITECTURE.md",
         "docs/COMMAND_LINE.md",
+        "docs/MONITORING.md",
         "docs/OPERATING.md",
         "docs/PLAYBOOKS.md",
         "docs/THREAT_MODEL.md",
