@@ -11,8 +11,9 @@ mod keys; // `key`
 mod member_roles; // roles and recovery of members
 mod operators; // `operator` and `settings`
 mod pins; // applications and their PINs
-mod quotas;
-mod smk; // `smk` // quotas of clients
+mod quotas; // quotas of clients
+mod setup; // `setup`
+mod smk; // `smk`
 
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
@@ -30,6 +31,7 @@ pub use keys::{
 pub use operators::{OperatorCommand, SettingsCommand};
 pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
 pub use quotas::{QuotaCommand, QuotaTarget};
+pub use setup::Setup;
 pub use smk::SmkCommand;
 
 use crate::exit::Exit;
@@ -39,6 +41,9 @@ use keyraft_core::domain::{MemberId, Replication};
 use keyraft_core::limits;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// The configuration file of a member that was installed from a package.
+pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
 
 /// Keeps the keys of a group of PKCS#11 tokens identical.
 #[derive(Debug, Parser)]
@@ -76,7 +81,7 @@ pub struct Global {
         global = true,
         value_name = "FILE",
         env = "KEYRAFT_MEMBER_CONFIG",
-        default_value = "keyraft.toml"
+        default_value = DEFAULT_CONFIG
     )]
     pub config: PathBuf,
     /// Socket of the member to connect to, instead of the one in the configuration file
@@ -116,6 +121,9 @@ fn host_and_port(text: &str) -> Result<String, &'static str> {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Make this machine a member of a new or an existing group: write its configuration and secrets, start it,
+    /// and configure the machine's applications. Asks on a terminal without --new-group and --join
+    Setup(Box<Setup>),
     /// Create a group with this machine's token as its first member
     Init(Init),
     /// Print an invitation for one new member
@@ -124,6 +132,10 @@ pub enum Command {
         #[arg(long, value_name = "SECONDS", default_value_t = limits::INVITE_LIFE_SECONDS,
             value_parser = clap::value_parser!(u64).range(1..=2_592_000))]
         life: u64,
+        /// Include the secret of the cloning domain and the user PIN, for 'keyraft setup --join'. The output
+        /// gives access to all keys
+        #[arg(long)]
+        with_secrets: bool,
     },
     /// Join the group of an invitation
     Join(Join),
@@ -202,6 +214,12 @@ pub enum Command {
     Config(ConfigCommand),
     /// Demonstrate a group of real processes that loses its primary and recovers
     Demo(Demo),
+    /// Write the man pages and shell completions, for packages
+    #[command(hide = true)]
+    Manuals {
+        /// Directory for the files
+        dir: PathBuf,
+    },
 }
 
 /// Options of `init`.

@@ -166,18 +166,23 @@ pub fn check_recovery_key(spki: &[u8]) -> Result<(), String> {
 
 /// Reads an invitation from a file, or from standard input if the path is `-`.
 pub fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
+    let text = read_invitation_text(path)?;
+    Invitation::parse(&text).map_err(|e| CommandError::usage(e, "create a new one with 'keyraft invite'"))
+}
+
+/// The same without parsing it.
+pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>, CommandError> {
     let text = if path.as_os_str() == "-" {
         std::io::read_to_string(std::io::stdin().lock())
     } else {
         std::fs::read_to_string(path)
     };
-    let text = text.map(Zeroizing::new).map_err(|e| {
+    text.map(Zeroizing::new).map_err(|e| {
         CommandError::usage(
             format!("cannot read the invitation {}: {e}", path.display()),
             "create one with 'keyraft invite'",
         )
-    })?;
-    Invitation::parse(&text).map_err(|e| CommandError::usage(e, "create a new one with 'keyraft invite'"))
+    })
 }
 
 /// Requests the group's keys for a new token from the other members.

@@ -5,6 +5,7 @@
 
 pub mod addresses; // virtual addresses on Linux
 pub mod cli; // the command line
+mod client_folder; // keeps the list of members of this machine's applications up to date
 pub mod command; // commands that send requests to a running member
 pub mod config; // the configuration file
 pub mod demo; // `keyraft demo`
@@ -13,6 +14,7 @@ pub mod engine; // creates, starts, checks and recovers a member
 pub mod exit; // exit codes and errors
 pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once
+mod manuals; // man pages and shell completions
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them
 pub mod operator_client; // sends requests with an operator's certificate
@@ -23,5 +25,6 @@ pub mod run; // executes the command line
 pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member
 pub mod settings_plan; // what `settings push` changes (pure)
+pub mod setup; // `keyraft setup`
 pub mod supervisor; // restarts a crashed member
 pub mod time_format; // times and durations

@@ -12,7 +12,7 @@ use crate::member_client::MemberClient;
 use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use crate::secret::{self, SecretPurpose, SecretSource};
-use crate::{command, demo, encoding, process, serve, supervisor};
+use crate::{command, demo, encoding, manuals, process, serve, setup, supervisor};
 use keyraft_protocol::SecretBytes;
 use serde_json::json;
 use std::path::PathBuf;
@@ -81,6 +81,9 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             result
         }
         Command::Client(ClientCommand::Config { sockets }) => client_config(cli, sockets),
+        Command::Setup(options) => setup::run(cli, options, runtime(false)?),
+        Command::Invite { life, with_secrets: true } => invite_with_secrets(cli, *life),
+        Command::Manuals { dir } => manuals::write(dir),
         Command::Init(options) => init(cli, options),
         Command::Join(options) => join(cli, options),
         Command::Backup(BackupCommand::Restore(options)) => restore_backup(cli, options),
@@ -141,6 +144,8 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             _,
             Command::Init(_)
             | Command::Join(_)
+            | Command::Setup(_)
+            | Command::Invite { with_secrets: true, .. }
             | Command::ForceQuorum(_)
             | Command::Backup(BackupCommand::Restore(_)),
         ) => Err(CommandError::usage(
@@ -318,7 +323,15 @@ fn client_config(cli: &Cli, sockets: &[PathBuf]) -> Result<(), CommandError> {
     print(cli, &output::client_config(&absolute))
 }
 
-fn recovery_key(path: &PathBuf) -> Result<Vec<u8>, CommandError> {
+fn invite_with_secrets(cli: &Cli, life: u64) -> Result<(), CommandError> {
+    let config = Config::load(&cli.global.config)?;
+    runtime(false)?.block_on(async {
+        print(cli, &setup::invite(&*connect(cli).await?, cli.global.deadline(), &config, life).await?)
+    })
+}
+
+/// Reads the public recovery key from a PEM file, and checks it.
+pub(crate) fn recovery_key(path: &PathBuf) -> Result<Vec<u8>, CommandError> {
     let shown = path.display();
     let key_error = |why: String| {
         CommandError::usage(

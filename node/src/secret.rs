@@ -31,6 +31,10 @@ pub enum SecretPurpose {
     NewPin,
     /// The private recovery key, for `recover`.
     RecoveryKey,
+    /// The user PIN of an existing token, for `setup`.
+    SetupTokenPin,
+    /// The secret of the cloning domain, for `setup`.
+    SetupDomainSecret,
 }
 
 impl SecretPurpose {
@@ -49,6 +53,8 @@ impl SecretPurpose {
             Self::GroupPin => format!("--group-pin-{kind}"),
             Self::GroupSoPin => format!("--group-so-pin-{kind}"),
             Self::NewPin => format!("--pin-{kind}"),
+            Self::SetupTokenPin => format!("--token-pin-{kind}"),
+            Self::SetupDomainSecret => format!("--domain-secret-{kind}"),
             Self::RecoveryKey => "--recovery-key".into(),
         }
     }
@@ -57,11 +63,11 @@ impl SecretPurpose {
     fn creation_advice(self, path: &Path) -> String {
         let path = shell_quote(path);
         match self {
-            Self::DomainSecret | Self::AddedDomainSecret => format!(
+            Self::DomainSecret | Self::AddedDomainSecret | Self::SetupDomainSecret => format!(
                 "for the first member: (umask 077; openssl rand -hex 32 > {path}); for all others, copy the \
                  first member's file"
             ),
-            Self::TokenPin => format!(
+            Self::TokenPin | Self::SetupTokenPin => format!(
                 "for a new token: (umask 077; openssl rand -hex 16 > {path}); for an existing one, write its \
                  user PIN to the file"
             ),

@@ -1,5 +1,6 @@
 //! Runs a member: checks it, starts it, notifies systemd, and stops it after a signal or an error.
 
+use crate::client_folder;
 use crate::command;
 use crate::config::{Config, LogSection};
 use crate::engine::{self, FatalError, RunningMember};
@@ -61,6 +62,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
             None
         }
         error = running.failed() => Some(error),
+        never = client_folder::keep_updated(config) => match never {},
     };
     match &error {
         // systemd must not interpret the end of this process as that of the unit.

@@ -57,7 +57,10 @@ impl Member {
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keyraft"));
         command.current_dir(self.dir.path()).args(line.split_whitespace());
-        command.env_remove("KEYRAFT_MEMBER_CONFIG").env_remove("KEYRAFT_SOCKET").env_remove("NOTIFY_SOCKET");
+        command
+            .env("KEYRAFT_MEMBER_CONFIG", "keyraft.toml")
+            .env_remove("KEYRAFT_SOCKET")
+            .env_remove("NOTIFY_SOCKET");
         command
     }
 

@@ -3,19 +3,17 @@
 use super::credentials::NewCredentials;
 use super::run_change;
 use crate::cli::ClientCommand;
+use crate::client_folder::{CONFIG, committed_topology};
 use crate::encoding::authority_pem;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::member_client::{MemberClient, objects, request, unexpected_answer};
 use crate::output::{self, CommandOutput};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{ApplicationName, ManagementChange, Name};
-use keyraft_core::{codec, limits};
 use keyraft_protocol::{Answer, ClientRequest};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
-
-const CONFIG: &str = "client.toml";
 
 pub(super) async fn run(
     client: &dyn MemberClient,
@@ -56,20 +54,12 @@ pub(super) async fn run(
 }
 
 async fn authority(client: &dyn MemberClient, limit: Duration) -> Result<CommandOutput, CommandError> {
-    // This waits for the read index, so that the member has applied every removal.
-    objects(client, limit)?.settings().await?;
-    let fetch = ClientRequest::Topology { application: None, host_config: None, renew: None };
-    let answer = request(client, limit, fetch).await?;
-    let Answer::Topology(signed) = &answer else { return Err(unexpected_answer(&answer)) };
-    // The connection has authenticated the signer.
-    let topology = codec::decode(&signed.body, limits::TOPOLOGY_MAX_BYTES).map_err(|error| {
-        CommandError::new(Exit::Unexpected, error, "use the keyraft version of the member")
-    })?;
-    let pem = authority_pem(&topology);
+    let pem = authority_pem(&committed_topology(client, limit).await?);
     Ok(CommandOutput::line(pem.trim_end(), json!({"authority": pem})))
 }
 
-async fn add(
+/// `client add`.
+pub(crate) async fn add(
     client: &dyn MemberClient,
     limit: Duration,
     name: &ApplicationName,

@@ -29,7 +29,7 @@ pub(super) async fn run(
             let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
             Ok(output::status(&group, reports.as_deref(), &addresses, &callers, Clock.unix()))
         }
-        Command::Invite { life } => member_roles::invitation(
+        Command::Invite { life, .. } => member_roles::invitation(
             request(client, limit, ClientRequest::Invite { life_seconds: *life }).await?,
         ),
         Command::Check => findings(request(client, limit, ClientRequest::Check).await?, json, None),

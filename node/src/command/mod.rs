@@ -25,6 +25,7 @@ mod settings; // `settings push`
 mod smk; // `smk`
 mod streams; // reads and writes files
 
+pub(crate) use client::add as add_client;
 pub(crate) use key_lookup::with_label;
 
 use crate::cli::{AuditCommand, BackupCommand, Cli, Command};

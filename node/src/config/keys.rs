@@ -160,6 +160,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key(
         "member",
+        "client_folder",
+        ValueKind::Path,
+        OPTIONAL,
+        r#""client""#,
+        "A folder from 'keyraft client add' for this machine's applications. The member keeps the members in \
+         its client.toml and authority.pem up to date.",
+    ),
+    key(
+        "member",
         "monitored_interfaces",
         ValueKind::Interfaces,
         OPTIONAL,

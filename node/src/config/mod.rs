@@ -38,6 +38,8 @@ pub struct Config {
     pub socket: PathBuf,
     /// User ids that may use the socket, besides root and the member's own user.
     pub socket_users: Vec<u32>,
+    /// The folder of a client, whose list of members is kept up to date.
+    pub client_folder: Option<PathBuf>,
     /// Network interfaces whose state is considered when the primary is selected.
     pub monitored_interfaces: Vec<String>,
     /// The token.
@@ -113,6 +115,7 @@ struct MemberFile {
     advertise: Option<String>,
     socket: Option<PathBuf>,
     metrics: Option<String>,
+    client_folder: Option<PathBuf>,
     #[serde(default)]
     socket_users: Vec<u32>,
     #[serde(default)]
@@ -172,8 +175,8 @@ impl Config {
             CommandError::new(
                 Exit::Config,
                 format!("cannot read the configuration {}: {e}", path.display()),
-                "specify it with --config or KEYRAFT_MEMBER_CONFIG. 'keyraft config example' prints an \
-                 example",
+                "create it with 'keyraft setup', or specify another with --config or KEYRAFT_MEMBER_CONFIG. \
+                 'keyraft config example' prints an example",
             )
         })?;
         let absolute =
@@ -264,6 +267,7 @@ impl Config {
             metrics,
             socket,
             socket_users: member.socket_users,
+            client_folder: member.client_folder.map(|folder| dir.join(folder)),
             monitored_interfaces: member.monitored_interfaces,
             token: TokenSection {
                 residency: residency(&file.token),

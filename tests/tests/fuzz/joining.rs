@@ -13,6 +13,7 @@ use keyraft_engine::envelope::EnvelopeKey;
 use keyraft_engine::member::data_dir::LockedGeneration;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::transport::pki;
+use keyraft_node::setup::SetupInvitation;
 use keyraft_protocol::{Roster, RosterRow};
 use std::os::unix::fs::PermissionsExt;
 use zeroize::Zeroizing;
@@ -105,6 +106,27 @@ fn invitations() {
             assert!(Invitation::parse(&text).is_ok());
         }
         with_checksum.is_ok() | Invitation::parse(&String::from_utf8_lossy(bytes)).is_ok()
+    });
+}
+
+#[test]
+fn invitations_with_secrets() {
+    let invitation = Invitation {
+        group: GROUP,
+        members: vec![("one:7400".into(), Fingerprint([1; 32]))],
+        id: InviteId([2; 8]),
+        secret: Zeroizing::new([3; 32]),
+    };
+    let text = SetupInvitation::to_text(&invitation.to_text().expect("writes"), "a.b", "sécret", "");
+    let parsed = SetupInvitation::parse(&text).expect("parses");
+    assert_eq!((parsed.domain.as_deref(), parsed.user_pin), (Some("a.b"), None));
+    assert_eq!(parsed.domain_secret, Some(Zeroizing::new("sécret".into())));
+    assert!(
+        (0..text.len()).all(|length| SetupInvitation::parse(&text[..length]).is_err()),
+        "a part is accepted"
+    );
+    fuzz(vec![text.as_bytes().to_vec()], |bytes| {
+        SetupInvitation::parse(&String::from_utf8_lossy(bytes)).is_ok()
     });
 }
 

@@ -1,0 +1,67 @@
+//! Command line of `setup`. Each option has an environment variable, for containers.
+
+use clap::Args;
+use clap::builder::BoolishValueParser;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// Options of `setup`.
+#[derive(Clone, Debug, Args)]
+pub struct Setup {
+    /// Create a group with this machine as its first member
+    #[arg(long, env = "KEYRAFT_NEW_GROUP", value_parser = BoolishValueParser::new())]
+    pub new_group: bool,
+    /// Join a group: file with the output of 'keyraft invite --with-secrets', or - for standard input. The
+    /// environment variable KEYRAFT_INVITATION can hold that output instead
+    #[arg(long, env = "KEYRAFT_JOIN", value_name = "FILE")]
+    pub join: Option<PathBuf>,
+    /// Name of this member. By default the host name
+    #[arg(long, env = "KEYRAFT_NAME")]
+    pub name: Option<String>,
+    /// Address at which other members and applications reach this member. By default an IP address of this
+    /// machine, and port 7400
+    #[arg(long, env = "KEYRAFT_ADVERTISE", value_name = "HOST[:PORT]")]
+    pub advertise: Option<String>,
+    /// Address to listen on. By default all addresses, and the advertised port
+    #[arg(long, env = "KEYRAFT_LISTEN", value_name = "IP:PORT")]
+    pub listen: Option<SocketAddr>,
+    /// Address for /metrics, /healthz and /ready. Disabled by default
+    #[arg(long, env = "KEYRAFT_METRICS", value_name = "IP:PORT")]
+    pub metrics: Option<SocketAddr>,
+    /// Data directory
+    #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = "/var/lib/keyraft")]
+    pub data: PathBuf,
+    /// Label of a new group's virtual token. By default keyraft
+    #[arg(long, env = "KEYRAFT_LABEL", value_parser = super::label)]
+    pub label: Option<String>,
+    /// PEM file with the public recovery key of a new group. By default setup creates a key pair
+    #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "FILE")]
+    pub recovery_key: Option<PathBuf>,
+    /// Create a group without a recovery key. It cannot be backed up, and its keys are lost with its tokens
+    #[arg(long, env = "KEYRAFT_NO_RECOVERY_KEY", value_parser = BoolishValueParser::new())]
+    pub no_recovery_key: bool,
+    /// PKCS#11 library of this member's token. By default the embedded token
+    #[arg(long, env = "KEYRAFT_MODULE", value_name = "FILE", requires = "token_label")]
+    pub module: Option<PathBuf>,
+    /// Label of the token in that library
+    #[arg(long, env = "KEYRAFT_TOKEN_LABEL", value_name = "LABEL", requires = "module")]
+    pub token_label: Option<String>,
+    /// File (mode 600) with the user PIN of that token, if it exists. By default setup creates the token
+    #[arg(long, env = "KEYRAFT_TOKEN_PIN_FILE", value_name = "FILE", requires = "module")]
+    pub token_pin_file: Option<PathBuf>,
+    /// Name of the cloning domain. By default that in the invitation, or keyraft
+    #[arg(long, env = "KEYRAFT_DOMAIN_NAME", value_name = "NAME")]
+    pub domain: Option<String>,
+    /// File (mode 600) with the secret of the cloning domain. By default that in the invitation, or a random
+    /// one for a new group
+    #[arg(long, env = "KEYRAFT_DOMAIN_SECRET_FILE", value_name = "FILE")]
+    pub domain_secret_file: Option<PathBuf>,
+    /// File (mode 600) with the group's user PIN. By default that in the invitation, or a random one for a
+    /// new group
+    #[arg(long, env = "KEYRAFT_GROUP_PIN_FILE", value_name = "FILE")]
+    pub group_pin_file: Option<PathBuf>,
+    /// Run the member in the foreground instead of starting keyraft.service. If it was set up before, only
+    /// run it
+    #[arg(long)]
+    pub serve: bool,
+}

@@ -1,0 +1,178 @@
+//! Keeps the client folder of this machine (`member.client_folder`) up to date. A new process of an application
+//! knows only the members in these files, and has to find the others when this machine's member is down.
+
+use crate::config::Config;
+use crate::encoding::authority_pem;
+use crate::engine::SocketClient;
+use crate::exit::{CommandError, Exit};
+use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_core::events::Event;
+use keyraft_core::{codec, limits};
+use keyraft_protocol::{Answer, ClientRequest, Topology};
+use std::convert::Infallible;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The module's configuration in a client folder.
+pub(crate) const CONFIG: &str = "client.toml";
+/// How often the files are compared with the member's state.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The owner and the mode of a file. None leaves what a new file gets.
+#[derive(Clone, Copy)]
+pub(crate) struct Access {
+    pub user: Option<u32>,
+    pub group: Option<u32>,
+    pub mode: u32,
+}
+
+/// Creates or replaces a file atomically. It follows no link at `path`, whose directory another user may own.
+pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<(), CommandError> {
+    let dir = path.parent().unwrap_or(Path::new("/"));
+    let replace = || {
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
+        file.write_all(text.as_bytes())?;
+        if access.user.is_some() || access.group.is_some() {
+            fchown(file.as_file(), access.user, access.group)?;
+        }
+        file.as_file().set_permissions(Permissions::from_mode(access.mode))?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(dir)?.sync_all()
+    };
+    replace().map_err(|e: io::Error| CommandError::io(format_args!("writing {}", path.display()), &e))
+}
+
+/// The first client.toml of a folder. Its paths are absolute, because applications read it through a link.
+pub(crate) fn config_text(folder: &Path, topology: &Topology) -> String {
+    let path = |name| toml::Value::from(folder.join(name).display().to_string());
+    format!(
+        "# The member on this machine updates the list of members, and leaves all other lines as they are.\n\
+         [[group]]\nslot = 0\nmembers = {}\ncertificate = {}\nkey = {}\nauthority = {}\n",
+        toml::Value::from(addresses(topology)),
+        path(CERTIFICATE),
+        path(KEY),
+        path(AUTHORITY)
+    )
+}
+
+fn addresses(topology: &Topology) -> Vec<&str> {
+    topology.members.iter().map(|member| member.address.as_str()).collect()
+}
+
+/// The configuration with another list of members for its first group. None if it has no such list.
+fn with_members(config: &str, addresses: &[&str]) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct File {
+        group: Vec<Group>,
+    }
+    #[derive(serde::Deserialize)]
+    struct Group {
+        members: Option<toml::Spanned<Vec<String>>>,
+    }
+    let span = toml::from_str::<File>(config).ok()?.group.first()?.members.as_ref()?.span();
+    Some(format!(
+        "{}{}{}",
+        config.get(..span.start)?,
+        toml::Value::from(addresses.to_vec()),
+        config.get(span.end..)?
+    ))
+}
+
+/// The members and the CA as a member knows them, which may be out of date.
+async fn local_topology(client: &dyn MemberClient, limit: Duration) -> Result<Topology, CommandError> {
+    let fetch = ClientRequest::Topology { application: None, host_config: None, renew: None };
+    let answer = request(client, limit, fetch).await?;
+    let Answer::Topology(signed) = &answer else { return Err(unexpected_answer(&answer)) };
+    // The connection has authenticated the signer.
+    codec::decode(&signed.body, limits::TOPOLOGY_MAX_BYTES)
+        .map_err(|error| CommandError::new(Exit::Unexpected, error, "use the keyraft version of the member"))
+}
+
+/// The members and the CA after all committed changes. Needs a quorum.
+pub(crate) async fn committed_topology(
+    client: &dyn MemberClient,
+    limit: Duration,
+) -> Result<Topology, CommandError> {
+    // This waits for the read index, so that the member has applied every removal.
+    objects(client, limit)?.settings().await?;
+    local_topology(client, limit).await
+}
+
+/// Updates the configured folder, if there is one, until the future is dropped. A problem is logged once.
+pub(crate) async fn keep_updated(config: &Config) -> Infallible {
+    let Some(folder) = &config.client_folder else { return std::future::pending().await };
+    let client = SocketClient::new(config.socket.clone());
+    let mut is_logged = false;
+    loop {
+        let result = update(folder, &client).await;
+        if let (Err(problem), false) = (&result, is_logged) {
+            tracing::warn!(
+                code = Event::CheckWarning.code(),
+                "the applications of this machine do not learn of new and removed members: {}",
+                problem.message
+            );
+        }
+        is_logged = result.is_err();
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Only problems with the files are errors. A member that is starting or has no quorum reports that itself.
+async fn update(folder: &Path, client: &SocketClient) -> Result<(), CommandError> {
+    let Ok(known) = local_topology(client, limits::OVERALL).await else { return Ok(()) };
+    if outdated_files(folder, &known)?.is_empty() {
+        return Ok(());
+    }
+    // A member that is catching up must not make applications trust a removed member again.
+    let Ok(committed) = committed_topology(client, limits::OVERALL).await else { return Ok(()) };
+    let folder = folder.to_path_buf();
+    let write = tokio::task::spawn_blocking(move || {
+        let access = Access { user: None, group: None, mode: 0o640 };
+        outdated_files(&folder, &committed)?
+            .iter()
+            .try_for_each(|(path, text)| replace_file(path, text, access))
+    });
+    write.await.map_err(|error| CommandError::new(Exit::Unexpected, error, ""))?
+}
+
+/// The files that differ from a topology, with their new content. The keys of members come before their addresses.
+fn outdated_files(folder: &Path, topology: &Topology) -> Result<Vec<(PathBuf, String)>, CommandError> {
+    let (config_path, authority_path) = (folder.join(CONFIG), folder.join(AUTHORITY));
+    let config = match fs::read_to_string(&config_path) {
+        // Setup adds the client after the member has started.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && folder.is_dir() => return Ok(Vec::new()),
+        read => read.map_err(|e| CommandError::io(format_args!("reading {}", config_path.display()), &e))?,
+    };
+    let mut files = Vec::new();
+    let authority = authority_pem(topology);
+    if !fs::read_to_string(&authority_path).is_ok_and(|present| present == authority) {
+        files.push((authority_path, authority));
+    }
+    // A file with clusters has no such list: its owner chooses the members.
+    files.extend(
+        with_members(&config, &addresses(topology))
+            .filter(|new| *new != config)
+            .map(|new| (config_path, new)),
+    );
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_members_of_the_first_group_are_replaced() {
+        let file = |members| {
+            format!("# mine\n[[group]]\nmembers = {members} # too\nslot = 7\n[[group]]\nmembers = ['x:1']\n")
+        };
+        let replaced = with_members(&file("[\n  'a:1',\n]"), &["a:1", "b:2"]);
+        assert_eq!(replaced, Some(file(r#"["a:1", "b:2"]"#)));
+        assert_eq!(with_members("[[group]]\n[[group.cluster]]\nmembers = ['a:1']\n", &["b:2"]), None);
+    }
+}

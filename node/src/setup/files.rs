@@ -1,0 +1,272 @@
+//! The files of an installation, with their owners and modes. All are next to the configuration. If setup does
+//! not run as root, as in a container, all belong to its own user.
+
+use super::plan::{Group, Mode, Plan, random_pin};
+use crate::cli::{DEFAULT_CONFIG, Setup};
+use crate::client_folder::{self, Access, replace_file};
+use crate::config::Config;
+use crate::encoding::authority_pem;
+use crate::exit::{CommandError, Exit};
+use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_engine::member::data_dir;
+use keyraft_protocol::Topology;
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io;
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
+
+/// The user of the member's process.
+pub(super) const MEMBER_USER: &str = "keyraft";
+/// The Unix group whose users may use the keys.
+pub(super) const APPLICATIONS_GROUP: &str = "keyraft-pkcs11";
+
+pub(super) const TOKEN_PIN: &str = "token-pin";
+pub(super) const TOKEN_SO_PIN: &str = "token-so-pin";
+pub(super) const DOMAIN_SECRET: &str = "domain-secret";
+pub(super) const USER_PIN: &str = "user-pin";
+const SO_PIN: &str = "so-pin";
+pub(super) const RECOVERY_KEY: &str = "recovery.key";
+pub(super) const RECOVERY_PUBLIC_KEY: &str = "recovery.pem";
+pub(super) const CLIENT_FOLDER: &str = "client";
+/// The files that belong to a group, and not to the token.
+const OF_GROUP: [&str; 5] = [DOMAIN_SECRET, USER_PIN, SO_PIN, RECOVERY_KEY, RECOVERY_PUBLIC_KEY];
+/// The directory that marks a setup as unfinished, and the file in it with the mode.
+const UNFINISHED: &str = "setup-unfinished";
+const MODE: &str = "setup-unfinished/mode";
+
+/// How far earlier runs of setup have come.
+pub(super) enum Progress {
+    /// There is no member.
+    Vacant,
+    /// The member exists, but the later steps may be missing.
+    Created(Mode),
+    /// There is a member, and setup has nothing to do with it.
+    Finished,
+}
+
+/// The ids of the member's user and of the applications' group.
+#[derive(Clone, Copy)]
+struct Accounts {
+    user: u32,
+    group: u32,
+    applications: u32,
+}
+
+/// The place of a member on this machine. Only one process can have it open.
+pub(super) struct Installation {
+    /// The configuration file.
+    pub config: PathBuf,
+    /// The data directory of a new member.
+    pub data: PathBuf,
+    /// True if keyraft.service runs the member.
+    pub uses_systemd: bool,
+    dir: PathBuf,
+    /// None unless this process is root.
+    accounts: Option<Accounts>,
+    _lock: File,
+}
+
+impl Installation {
+    /// Creates the directory of the configuration if necessary, and locks it.
+    pub fn open(config: &Path, options: &Setup) -> Result<Self, CommandError> {
+        let config = absolute(config)?;
+        let dir = config.parent().unwrap_or(Path::new("/")).to_path_buf();
+        let accounts = rustix::process::geteuid().is_root().then(accounts).transpose()?;
+        if !dir.exists() {
+            create_dir(&dir, Access { user: None, group: None, mode: 0o755 })?;
+        }
+        let lock = File::open(&dir).map_err(|e| file_error("opening", &dir, &e))?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => {
+                CommandError::new(Exit::TryAgain, "another 'keyraft setup' is running", "wait until it ends")
+            }
+            TryLockError::Error(error) => file_error("locking", &dir, &error),
+        })?;
+        // This is the test of sd_booted(3).
+        let has_systemd = Path::new("/run/systemd/system").is_dir();
+        let uses_systemd =
+            has_systemd && accounts.is_some() && !options.serve && config == Path::new(DEFAULT_CONFIG);
+        Ok(Self { config, data: absolute(&options.data)?, uses_systemd, dir, accounts, _lock: lock })
+    }
+
+    /// A file next to the configuration.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
+
+    /// True if the member runs as [`MEMBER_USER`], and not as the user of this process.
+    pub fn has_own_user(&self) -> bool {
+        self.accounts.is_some()
+    }
+
+    /// What earlier runs have left. An error if there are files that a new member would replace or take over.
+    pub fn progress(&self) -> Result<Progress, CommandError> {
+        let mode = match fs::read_to_string(self.path(MODE)) {
+            Ok(flag) => [Mode::NewGroup, Mode::Join].into_iter().find(|mode| mode.flag() == flag),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(file_error("reading", &self.path(MODE), &error)),
+        };
+        if self.config.exists() && has_member(&Config::load(&self.config)?.data)? {
+            return Ok(mode.map_or(Progress::Finished, Progress::Created));
+        }
+        if has_member(&self.data)? {
+            let (data, config) = (self.data.display(), self.config.display());
+            let what =
+                format!("{data} contains a member that {config} does not configure. Nothing was changed");
+            let help = "restore its configuration, or move the directory away";
+            return Err(CommandError::new(Exit::Refused, what, help));
+        }
+        let names =
+            OF_GROUP.into_iter().chain([TOKEN_PIN, TOKEN_SO_PIN, CLIENT_FOLDER, client_folder::CONFIG]);
+        let mut paths = [self.config.clone()].into_iter().chain(names.map(|name| self.path(name)));
+        match paths.find(|path| mode.is_none() && path.symlink_metadata().is_ok()) {
+            Some(path) => Err(CommandError::new(
+                Exit::Refused,
+                format!("{} exists, but no member's data was found. Nothing was changed", path.display()),
+                format!("mount the data directory. For a new member, move {} away", self.dir.display()),
+            )),
+            None => Ok(Progress::Vacant),
+        }
+    }
+
+    /// Writes everything that `init` or `join` needs, in the place of what a failed attempt has written.
+    pub fn write(&self, plan: &Plan) -> Result<(), CommandError> {
+        let private = Access { user: None, group: None, mode: 0o600 };
+        let public = Access { mode: 0o644, ..private };
+        let member = Access {
+            user: self.accounts.map(|ids| ids.user),
+            group: self.accounts.map(|ids| ids.group),
+            mode: 0o600,
+        };
+        create_dir(&self.path(UNFINISHED), Access { mode: 0o700, ..private })?;
+        self.write_file(MODE, plan.mode().flag(), private)?;
+        for path in OF_GROUP.map(|name| self.path(name)).iter().filter(|path| path.exists()) {
+            fs::remove_file(path).map_err(|e| file_error("deleting", path, &e))?;
+        }
+        match &plan.token_pin {
+            Some(pin) => self.write_file(TOKEN_PIN, pin, member)?,
+            None => {
+                for (name, access) in [(TOKEN_PIN, member), (TOKEN_SO_PIN, private)] {
+                    // A failed attempt may have created the token with these PINs.
+                    if !self.path(name).exists() {
+                        self.write_file(name, &random_pin()?, access)?;
+                    }
+                }
+            }
+        }
+        self.write_file(DOMAIN_SECRET, &plan.domain_secret, member)?;
+        if let Some(pin) = &plan.user_pin {
+            self.write_file(USER_PIN, pin, self.for_applications())?;
+        }
+        if let Group::New { so_pin, recovery_key, .. } = &plan.group {
+            self.write_file(SO_PIN, so_pin, private)?;
+            if let Some(key) = recovery_key {
+                self.write_file(RECOVERY_PUBLIC_KEY, &key.public, public)?;
+                key.private.iter().try_for_each(|pem| self.write_file(RECOVERY_KEY, pem, private))?;
+            }
+        }
+        // The member replaces files in it. They get the folder's group, to which the member does not belong.
+        let folder = Access { user: member.user, mode: 0o2750, ..self.for_applications() };
+        create_dir(&self.path(CLIENT_FOLDER), folder)?;
+        // A directory with other content keeps its owner.
+        if fs::read_dir(&self.data).map_or(true, |mut entries| entries.next().is_none()) {
+            create_dir(&self.data, Access { mode: 0o700, ..member })?;
+        }
+        replace_file(&self.config, &plan.config, public)
+    }
+
+    /// Reads a secret that [`Installation::write`] has written.
+    pub fn read(&self, name: &str) -> Result<Zeroizing<String>, CommandError> {
+        let path = self.path(name);
+        fs::read_to_string(&path).map(Zeroizing::new).map_err(|e| file_error("reading", &path, &e))
+    }
+
+    /// The folder for `client add`, which only this user can enter.
+    pub fn staged_client(&self) -> PathBuf {
+        self.path(UNFINISHED).join(CLIENT_FOLDER)
+    }
+
+    /// Gives the staged client to the applications.
+    pub fn install_client(&self, topology: &Topology) -> Result<(), CommandError> {
+        let folder = self.path(CLIENT_FOLDER);
+        for name in [KEY, CERTIFICATE] {
+            let content = self.read(&format!("{UNFINISHED}/{CLIENT_FOLDER}/{name}"))?;
+            replace_file(&folder.join(name), &content, self.for_applications())?;
+        }
+        let updated = Access { user: self.accounts.map(|ids| ids.user), ..self.for_applications() };
+        replace_file(&folder.join(AUTHORITY), &authority_pem(topology), updated)?;
+        let config = client_folder::config_text(&folder, topology);
+        replace_file(&folder.join(client_folder::CONFIG), &config, updated)?;
+        let link = self.path(client_folder::CONFIG);
+        if link.is_symlink() {
+            return Ok(());
+        }
+        symlink(Path::new(CLIENT_FOLDER).join(client_folder::CONFIG), &link)
+            .map_err(|e| file_error("creating", &link, &e))
+    }
+
+    /// Marks the setup as finished.
+    pub fn finish(&self) -> Result<(), CommandError> {
+        // The mode goes first, because a setup that continues needs the staged client.
+        let removed =
+            fs::remove_file(self.path(MODE)).and_then(|()| fs::remove_dir_all(self.path(UNFINISHED)));
+        let synced = removed.and_then(|()| File::open(&self.dir)?.sync_all());
+        synced.map_err(|e| file_error("deleting", &self.path(UNFINISHED), &e))
+    }
+
+    fn for_applications(&self) -> Access {
+        Access { user: None, group: self.accounts.map(|ids| ids.applications), mode: 0o640 }
+    }
+
+    fn write_file(&self, name: &str, text: &str, access: Access) -> Result<(), CommandError> {
+        replace_file(&self.path(name), text, access)
+    }
+}
+
+/// A path that is valid in every working directory.
+pub(super) fn absolute(path: &Path) -> Result<PathBuf, CommandError> {
+    std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))
+}
+
+fn has_member(data: &Path) -> Result<bool, CommandError> {
+    match data_dir::check_vacant(data) {
+        Ok(()) => Ok(false),
+        Err(keyraft_engine::member::DataDirError::Occupied(_)) => Ok(true),
+        Err(error) => Err(CommandError::new(Exit::Refused, error, "run this command as root")),
+    }
+}
+
+fn create_dir(path: &Path, access: Access) -> Result<(), CommandError> {
+    fs::create_dir_all(path)
+        .and_then(|()| chown(path, access.user, access.group))
+        .and_then(|()| fs::set_permissions(path, Permissions::from_mode(access.mode)))
+        .map_err(|e| file_error("creating", path, &e))
+}
+
+fn file_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
+    let problem = CommandError::io(format_args!("{doing} {}", path.display()), error);
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            CommandError::new(Exit::Refused, problem.message, "run this command as root")
+        }
+        _ => problem,
+    }
+}
+
+/// The accounts that systemd-sysusers has created for the package.
+fn accounts() -> Result<Accounts, CommandError> {
+    let id = |file: &str, name: &str, field: usize| {
+        let text = fs::read_to_string(file).map_err(|e| file_error("reading", Path::new(file), &e))?;
+        let line = text.lines().find(|line| line.split(':').next() == Some(name));
+        line.and_then(|line| line.split(':').nth(field)?.parse().ok()).ok_or_else(|| {
+            let help = "install the package keyraft, or see 'Without packages' in docs/INSTALL.md";
+            CommandError::new(Exit::Config, format!("{file} does not contain '{name}'"), help)
+        })
+    };
+    Ok(Accounts {
+        user: id("/etc/passwd", MEMBER_USER, 2)?,
+        group: id("/etc/passwd", MEMBER_USER, 3)?,
+        applications: id("/etc/group", APPLICATIONS_GROUP, 2)?,
+    })
+}

@@ -1,0 +1,188 @@
+//! `keyraft setup`: from an installed package to a running member that the applications of its machine can use.
+//!
+//! It writes the configuration and the secrets, runs `init` or `join` as the member's user, starts the member,
+//! and adds a client. A directory next to the configuration marks a setup as unfinished. While it exists, the
+//! command can be repeated. Without it, no existing file is changed.
+
+mod address; // the default addresses of a member
+mod files; // the files of an installation, with their owners and modes
+mod invitation; // an invitation with the secrets that a new machine needs
+mod plan; // what will be set up
+mod processes; // creates and starts the member as its own user
+mod questions; // asks on a terminal
+
+pub use invitation::SetupInvitation;
+pub(crate) use invitation::invite;
+
+use crate::cli::{Cli, Setup};
+use crate::config::Config;
+use crate::engine::SocketClient;
+use crate::exit::{CommandError, Exit};
+use crate::output::CommandOutput;
+use crate::{client_folder, command, member_client, process};
+use files::{Installation, Progress};
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{ApplicationName, MemberId};
+use keyraft_core::limits;
+use keyraft_protocol::GroupStatus;
+use plan::{Mode, Plan};
+use processes::StartedMember;
+use serde_json::json;
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+/// How long a new member may take to get in sync.
+const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Executes `setup`.
+pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), CommandError> {
+    if cli.global.socket.is_some() {
+        let what = "setup creates a member on this machine, and uses no other";
+        return Err(CommandError::usage(what, "run it without --socket and KEYRAFT_SOCKET"));
+    }
+    process::harden_process()?;
+    let installation = Installation::open(&cli.global.config, options)?;
+    match installation.progress()? {
+        Progress::Finished if options.serve => return Err(processes::serve(&installation)),
+        Progress::Finished => {
+            let what =
+                format!("{} already configures a member. Nothing was changed", installation.config.display());
+            let help = "'keyraft status' shows it. To start again, see 'Remove a member' in docs/INSTALL.md";
+            return Err(CommandError::new(Exit::Refused, what, help));
+        }
+        Progress::Created(earlier) => {
+            if Mode::requested(options)?.is_some_and(|mode| mode != earlier) {
+                let what = format!("an unfinished 'keyraft setup {}' has created a member", earlier.flag());
+                return Err(CommandError::new(Exit::Refused, what, "run 'keyraft setup' to finish it"));
+            }
+            eprintln!("continuing with the member in {}", installation.config.display());
+        }
+        Progress::Vacant => {
+            let plan = Plan::read(options, &installation)?;
+            installation.write(&plan)?;
+            processes::create_member(&installation, &plan)?;
+        }
+    }
+    let config = Config::load(&installation.config)?;
+    let mut member = StartedMember::start(&installation)?;
+    let status = runtime.block_on(add_client(&installation, &config, &mut member, cli.global.deadline()));
+    let stopped = member.stop_if_temporary();
+    let status = status?;
+    stopped?;
+    installation.finish()?;
+    command::print(&summary(&installation, &config, &status, options.serve), cli.global.json)?;
+    if options.serve { Err(processes::serve(&installation)) } else { Ok(()) }
+}
+
+/// Gives the applications of this machine a certificate and a configuration, when the member is in sync.
+async fn add_client(
+    installation: &Installation,
+    config: &Config,
+    member: &mut StartedMember,
+    limit: Duration,
+) -> Result<GroupStatus, CommandError> {
+    let client = SocketClient::new(config.socket.clone());
+    let status = wait_until_in_sync(&client, member).await?;
+    let staged = installation.staged_client();
+    if !staged.join(keyraft_client::operator_folder::KEY).exists() {
+        let name = client_name(&config.name, status.answered_by)?;
+        command::add_client(&client, limit, &name, &staged, None).await.map_err(|problem| CommandError {
+            help: "check 'keyraft status', then run 'keyraft setup' again".into(),
+            ..problem
+        })?;
+    }
+    installation.install_client(&client_folder::committed_topology(&client, limit).await?)?;
+    Ok(status)
+}
+
+async fn wait_until_in_sync(
+    client: &SocketClient,
+    member: &mut StartedMember,
+) -> Result<GroupStatus, CommandError> {
+    let end = Clock.now() + IN_SYNC_TIMEOUT;
+    loop {
+        member.check_running()?;
+        let reason = match member_client::status(client, limits::RECONNECT_MAX).await {
+            Ok(status) if status.members.iter().any(|m| m.member == status.answered_by && m.in_sync) => {
+                return Ok(status);
+            }
+            Ok(_) => "it is not in sync".to_string(),
+            Err(problem) => problem.message,
+        };
+        if Clock.now() >= end {
+            let what = format!("the member is not ready after {} s: {reason}", IN_SYNC_TIMEOUT.as_secs());
+            let help = "check that the other members can connect to its member.advertise, and read its log. \
+                        Then run 'keyraft setup' again";
+            return Err(CommandError::new(Exit::TryAgain, what, help));
+        }
+        tokio::time::sleep(limits::RECONNECT_MIN).await;
+    }
+}
+
+/// The name of the client for a member's machine. The id makes it unique, also if the machine joins again.
+fn client_name(member_name: &str, member: MemberId) -> Result<ApplicationName, CommandError> {
+    let suffix = format!("-{member}");
+    let allowed = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    let name: String =
+        member_name.chars().map(allowed).take(limits::APPLICATION_NAME_MAX_BYTES - suffix.len()).collect();
+    let name = format!("{name}{suffix}");
+    name.trim_start_matches('-').parse().map_err(|error| CommandError::new(Exit::Unexpected, error, ""))
+}
+
+/// What was set up, and the next steps.
+fn summary(
+    installation: &Installation,
+    config: &Config,
+    status: &GroupStatus,
+    serves: bool,
+) -> CommandOutput {
+    let (member, count) = (status.answered_by, status.members.len());
+    let mut text = format!(
+        "'{}' is set up as {member} of group '{}' at {}. The group has {count} member{}.\n\nNext steps:",
+        config.name,
+        status.label,
+        config.advertise,
+        if count == 1 { "" } else { "s" }
+    );
+    let mut step = |what: &str, command: &str| text.push_str(&format!("\n- {what}:\n    {command}"));
+    if !installation.uses_systemd && !serves {
+        let command = format!("keyraft --config {} setup --serve", installation.config.display());
+        step("Start the member", &command);
+    }
+    let recovery_key = Some(installation.path(files::RECOVERY_KEY)).filter(|path| path.exists());
+    if let Some(path) = &recovery_key {
+        let what = "Move the recovery key to a safe place off this machine. It decrypts all keys";
+        step(what, &path.display().to_string());
+    }
+    if count < 3 {
+        let command = "keyraft invite --with-secrets | ssh root@HOST keyraft setup --join -";
+        step("Add members. A group of three survives the loss of one", command);
+    }
+    step("Create a key", "keyraft key create ec:p256 --label web");
+    if installation.has_own_user() {
+        let command = format!("usermod -aG {} USER", files::APPLICATIONS_GROUP);
+        step("Let the user of an application use the group", &command);
+    }
+    let json = json!({
+        "group": status.group.to_string(),
+        "member": member.to_string(),
+        "name": config.name,
+        "address": config.advertise,
+        "config": installation.config,
+        "recovery_key": recovery_key,
+    });
+    CommandOutput::line(text, json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_member_name_gives_a_client_name() {
+        let name = |text: &str| client_name(text, MemberId(12)).expect("is valid").to_string();
+        assert_eq!(name("HSM.paris_1"), "hsm-paris-1-m12");
+        assert_eq!(name("ü"), "m12");
+        assert_eq!(name(&"x".repeat(200)).len(), limits::APPLICATION_NAME_MAX_BYTES);
+    }
+}

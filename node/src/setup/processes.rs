@@ -1,0 +1,151 @@
+//! Creates and starts the member in other processes, because its files and its token belong to its own user.
+//! Secrets reach them in the environment or on standard input.
+
+use super::files::{self, Installation};
+use super::plan::{Group, INVITATION_VARIABLE, Plan};
+use crate::exit::{CommandError, Exit};
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+const UNIT: &str = "keyraft.service";
+
+/// This program as the member's user, with the member's configuration.
+fn keyraft(installation: &Installation) -> Result<Command, CommandError> {
+    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
+    let mut command = Command::new(&program);
+    if installation.has_own_user() {
+        // Unlike the standard library, setpriv sets the user's other groups, which a token may require.
+        command = Command::new("setpriv");
+        let user = files::MEMBER_USER;
+        command.args(["--reuid", user, "--regid", user, "--init-groups", "--"]).arg(program);
+    }
+    command.arg("--config").arg(&installation.config).current_dir("/").env_remove(INVITATION_VARIABLE);
+    Ok(command)
+}
+
+fn start_error(command: &Command, error: &std::io::Error) -> CommandError {
+    CommandError::io(format_args!("running {}", command.get_program().display()), error)
+}
+
+/// Runs `init` or `join`.
+pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<(), CommandError> {
+    let mut command = keyraft(installation)?;
+    let mut input = None;
+    match &plan.group {
+        Group::New { label, so_pin, recovery_key } => {
+            eprintln!("creating the group");
+            command.arg("init").arg(format!("--label={label}"));
+            command.args(["--group-so-pin-env", "GROUP_SO_PIN"]).env("GROUP_SO_PIN", so_pin.as_str());
+            if let Some(pin) = &plan.user_pin {
+                command.args(["--group-pin-env", "GROUP_PIN"]).env("GROUP_PIN", pin.as_str());
+            }
+            if recovery_key.is_some() {
+                command.arg("--recovery-key").arg(installation.path(files::RECOVERY_PUBLIC_KEY));
+            }
+        }
+        Group::Existing(invitation) => {
+            eprintln!("joining the group");
+            command.args(["join", "-"]);
+            input = Some(invitation.to_text().map_err(|error| CommandError::usage(error, ""))?);
+        }
+    }
+    if plan.token_pin.is_none() {
+        command.args(["--create-token", "--so-pin-env", "TOKEN_SO_PIN"]);
+        command.env("TOKEN_SO_PIN", installation.read(files::TOKEN_SO_PIN)?.as_str());
+    }
+    // An invitation fits into the buffer of a pipe, so it can be written before there is a reader.
+    let pipe = std::io::pipe().and_then(|(reader, mut writer)| {
+        writer.write_all(input.as_ref().map_or(&[][..], |text| text.as_bytes())).map(|()| reader)
+    });
+    let output = command.stdin(pipe.map_err(|e| CommandError::io("creating a pipe", &e))?).output();
+    let output = output.map_err(|e| start_error(&command, &e))?;
+    let messages = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() {
+        eprint!("{messages}");
+        return Ok(());
+    }
+    let exit = Exit::ALL.iter().find(|exit| output.status.code() == Some(exit.code().into()));
+    let reason = messages.trim().trim_start_matches("error: ");
+    let reason = if reason.is_empty() { output.status.to_string() } else { reason.to_string() };
+    Err(CommandError::new(
+        exit.copied().unwrap_or(Exit::Unexpected),
+        format!("the member was not created: {reason}"),
+        "after you have corrected this, run 'keyraft setup' again",
+    ))
+}
+
+/// Replaces this process with `serve`. Returns only if that fails.
+pub(super) fn serve(installation: &Installation) -> CommandError {
+    match keyraft(installation) {
+        Ok(mut command) => {
+            let error = command.arg("serve").exec();
+            start_error(&command, &error)
+        }
+        Err(problem) => problem,
+    }
+}
+
+/// A member that setup has started.
+pub(super) enum StartedMember {
+    /// It runs as a service from now on.
+    Unit,
+    /// It runs until setup has added the client.
+    Temporary(Child),
+}
+
+impl StartedMember {
+    /// Enables and starts the unit, or else starts a process that ends with this one.
+    pub fn start(installation: &Installation) -> Result<Self, CommandError> {
+        if !installation.uses_systemd {
+            eprintln!("starting the member to add a client");
+            let mut command = keyraft(installation)?;
+            command
+                .args(["serve", "--end-with-parent", &std::process::id().to_string()])
+                .stdin(Stdio::null());
+            return command.spawn().map(Self::Temporary).map_err(|e| start_error(&command, &e));
+        }
+        eprintln!("starting {UNIT}");
+        // The unit of a failed attempt may still run with an earlier configuration.
+        for verb in ["enable", "restart"] {
+            let mut command = Command::new("systemctl");
+            let status = command.args([verb, "--quiet", UNIT]).status();
+            if !status.map_err(|e| start_error(&command, &e))?.success() {
+                let help = "'journalctl -u keyraft' shows why. Correct it, then run 'keyraft setup' again";
+                return Err(CommandError::new(
+                    Exit::Unreachable,
+                    format!("'systemctl {verb} {UNIT}' failed"),
+                    help,
+                ));
+            }
+        }
+        Ok(Self::Unit)
+    }
+
+    /// An error if the temporary process has ended.
+    pub fn check_running(&mut self) -> Result<(), CommandError> {
+        let Self::Temporary(child) = self else { return Ok(()) };
+        match child.try_wait().map_err(|e| CommandError::io("waiting for the member", &e))? {
+            Some(status) => Err(CommandError::new(
+                Exit::Unreachable,
+                format!("the member has ended ({status})"),
+                "its log above shows why. Correct it, then run 'keyraft setup' again",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Stops the temporary process, and waits for its end.
+    pub fn stop_if_temporary(self) -> Result<(), CommandError> {
+        let Self::Temporary(mut child) = self else { return Ok(()) };
+        let mut stop = || {
+            // The id of a process that was waited for may belong to another one.
+            if child.try_wait()?.is_none() {
+                kill_process(Pid::from_child(&child), Signal::TERM)?;
+            }
+            child.wait().map(drop)
+        };
+        stop().map_err(|e| CommandError::io("stopping the member", &e))
+    }
+}

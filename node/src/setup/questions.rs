@@ -1,0 +1,70 @@
+//! The questions of `setup` on a terminal. Options that were given are the suggested answers.
+
+use super::invitation::SetupInvitation;
+use super::{address, plan};
+use crate::cli::Setup;
+use crate::exit::{CommandError, Exit};
+use std::path::Path;
+use zeroize::Zeroizing;
+
+/// Completes the options, and returns the invitation if the machine joins a group.
+pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, CommandError> {
+    let invitation = if choose("Create a new group, or join one?", ["new", "join"], "")? == "join" {
+        let answer = ask("Output of 'keyraft invite --with-secrets' on a member, or a file with it", "")?;
+        Some(match SetupInvitation::has_prefix(&answer) {
+            true => SetupInvitation::parse(&answer)?,
+            false => plan::read_invitation(Path::new(answer.as_str()))?,
+        })
+    } else {
+        None
+    };
+    let name = options.name.clone().unwrap_or_else(plan::host_name);
+    options.name = Some(ask("Name of this member", &name)?.to_string());
+    let peers = plan::peers(invitation.as_ref());
+    // Without a suggestion, the question is repeated until it has an answer.
+    let address =
+        address::advertised(options.advertise.as_deref(), options.listen, &peers).unwrap_or_default();
+    options.advertise = Some(ask("Address at which the other members reach it", &address)?.to_string());
+    if invitation.is_none() {
+        let label = options.label.as_deref().unwrap_or(plan::DEFAULT_NAME);
+        options.label = Some(ask("Label of the token that applications see", label)?.to_string());
+        if options.recovery_key.is_none() && !options.no_recovery_key {
+            let question = "Create a recovery key? Backups need it, and it cannot be added later";
+            options.no_recovery_key = choose(question, ["yes", "no"], "yes")? == "no";
+        }
+    }
+    Ok(invitation)
+}
+
+/// Asks until the answer is one of the choices, or its beginning.
+fn choose(
+    question: &str,
+    choices: [&'static str; 2],
+    suggestion: &str,
+) -> Result<&'static str, CommandError> {
+    loop {
+        let answer = ask(&format!("{question} ({})", choices.join("/")), suggestion)?.to_lowercase();
+        if let Some(choice) = choices.into_iter().find(|choice| choice.starts_with(&answer)) {
+            return Ok(choice);
+        }
+    }
+}
+
+/// Asks until there is an answer. An empty line accepts the suggestion, if there is one.
+fn ask(question: &str, suggestion: &str) -> Result<Zeroizing<String>, CommandError> {
+    loop {
+        if suggestion.is_empty() {
+            eprint!("{question}: ");
+        } else {
+            eprint!("{question} [{suggestion}]: ");
+        }
+        let mut line = Zeroizing::new(String::new());
+        if std::io::stdin().read_line(&mut line).map_err(|e| CommandError::io("reading the answer", &e))? == 0
+        {
+            return Err(CommandError::new(Exit::Interrupted, "there was no answer. Nothing was changed", ""));
+        }
+        if let Some(answer) = [line.trim(), suggestion].into_iter().find(|text| !text.is_empty()) {
+            return Ok(Zeroizing::new(answer.to_string()));
+        }
+    }
+}
