@@ -7,11 +7,14 @@ SHIPPED := $(TARGET)/shipped
 SIMULATED := --test mutants --test sim --test stalls
 
 .PHONY: help demo test test-all test-rest fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
+.PHONY: packages image test-packages
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
 	@echo "make test    format, lints, and the tests that every change needs (8 minutes)"
 	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, documentation (40 minutes)"
+	@echo "make packages  the Debian packages keyraft and keyraft-pkcs11, in $(TARGET)/packages"
+	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
 	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, a million keys (hours; 20 GiB of memory)"
 	@echo "make bench   the measurements in docs/BENCHMARKS.md"
@@ -31,6 +34,24 @@ build: deps-build
 demo: deps-build
 	cargo build --package keyraft-node --bin keyraft
 	$(TARGET)/debug/keyraft demo
+
+# With BINARIES=DIR, the program and the module in that directory are packaged instead of a release build.
+packages:
+	@dev/deps.sh build packages
+ifndef BINARIES
+	cargo build --release --locked --package keyraft-node --bin keyraft
+	cargo build --release --locked --package keyraft-pkcs11
+endif
+	packaging/build-packages.sh $(or $(BINARIES),$(TARGET)/release) $(TARGET)/packages
+
+image: packages
+	@dev/deps.sh image
+	packaging/build-image.sh $(TARGET)/packages
+
+# Installs the packages on three systems with systemd, and runs the image. Requires root.
+test-packages:
+	@dev/deps.sh packages image test-packages
+	packaging/test/run.sh $(or $(BINARIES),$(SHIPPED))
 
 FRESH := demo
 # The second system has a package that was once mistaken for libclang.
@@ -56,6 +77,7 @@ test-rest: deps-test doc
 	failed=0; \
 	dev/test.sh rest || failed=1; \
 	cargo test --workspace --test sites || failed=1; \
+	$(MAKE) test-packages || failed=1; \
 	cargo test --workspace --no-fail-fast --config dev/simulation.toml $(SIMULATED) || failed=1; \
 	exit $$failed
 	$(TARGET)/debug/jepsen-lite run --rung outside --nemesis kill,pause --time 20 --out $(TARGET)/outside \

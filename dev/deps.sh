@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the packages for building and testing as root on Debian or Ubuntu. Otherwise prints the command that does.
-# Arguments: groups of packages: build, test, bench, fresh.
+# Arguments: groups of packages: build, test, bench, fresh, packages, image, test-packages.
 set -euo pipefail
 
 if ! command -v cargo >/dev/null 2>&1; then
@@ -10,6 +10,7 @@ fi
 
 packages=()
 python=no
+cargo_deb=no
 for group in "${@:-build}"; do
     case "$group" in
         build) packages+=(gcc libc6-dev make perl libclang-dev) ;;
@@ -26,6 +27,9 @@ for group in "${@:-build}"; do
             ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
         fresh) packages+=(mmdebstrap git) ;;
+        packages) packages+=(binutils dpkg-dev xz-utils); cargo_deb=yes ;;
+        image) packages+=(podman crun) ;;
+        test-packages) packages+=(mmdebstrap systemd-container lintian iproute2 openssh-client) ;;
         *) echo "unknown group of packages: $group" >&2; exit 2 ;;
     esac
 done
@@ -90,6 +94,16 @@ python_packages() {
         python-pkcs11==0.10.1 asn1crypto==1.5.1 >&2
 }
 
+# Installs cargo-deb in the target directory. Without optimization it compiles in a minute, and xz or gzip does most of its work.
+install_cargo_deb() {
+    local tools="${CARGO_TARGET_DIR:-target}/tools" version=3.8.0
+    [[ $("$tools/bin/cargo-deb" --version 2>/dev/null) == "cargo-deb $version" ]] && return
+    echo "installing cargo-deb into $tools" >&2
+    cargo install --quiet cargo-deb --version "$version" --locked --debug --config profile.dev.debug=false \
+        --no-default-features --features debug-id,gzip --root "$tools" >&2
+}
+
 install
+[[ "$cargo_deb" == yes ]] && install_cargo_deb
 [[ "$python" == yes ]] && python_packages
 exit 0

@@ -37,6 +37,7 @@ fn documented_commands_are_valid() {
         "README.md",
         "CONTRIBUTING.md",
         "docs/ARCHITECTURE.md",
+        "docs/INSTALL.md",
         "docs/OPERATING.md",
         "docs/PLAYBOOKS.md",
         "docs/THREAT_MODEL.md",

@@ -1,0 +1,243 @@
+# The steps that test the packages. Each starts with what the previous one has left. run.sh reads this file.
+
+module=/usr/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)/pkcs11/libkeyraft_pkcs11.so
+
+build_packages() {
+    # It mostly waits for downloads, so it runs until the machines need it.
+    create_base libengine-pkcs11-openssl openssl softhsm2 >"$work/base.log" 2>&1 &
+    base_job=$!
+    packaging/build-packages.sh "$binaries" "$packages" --fast --compress-type gz --compress-system
+    [[ -n $earlier ]] || repackage_with_lower_version
+}
+
+repackage_with_lower_version() {
+    local file
+    earlier=$work/earlier
+    mkdir "$earlier"
+    for file in "$packages"/*.deb; do
+        dpkg-deb --raw-extract "$file" "$work/unpacked"
+        sed -i 's/^Version: .*/&~earlier/' "$work/unpacked/DEBIAN/control"
+        dpkg-deb -Znone --build "$work/unpacked" "$earlier"
+        rm -r "$work/unpacked"
+    done
+}
+
+packages_follow_debian_policy() {
+    # Its errors include binaries that are not stripped.
+    lintian --fail-on error "$packages"/*.deb
+    local path
+    for path in lib/sysusers.d/keyraft.conf lib/tmpfiles.d/keyraft.conf share/man/man1/keyraft{,-setup,-key-create}.1.gz \
+        share/bash-completion/completions/keyraft share/zsh/vendor-completions/_keyraft \
+        share/fish/vendor_completions.d/keyraft.fish share/keyraft/monitoring/{alerts.yml,grafana-dashboard.json} \
+        share/doc/keyraft/examples/keyraft.toml $(find docs -type f -printf 'share/doc/keyraft/%p\n'); do
+        echo "./usr/$path"
+    done | sort >"$work/expected"
+    dpkg-deb --fsys-tarfile "$packages"/keyraft_*.deb | tar --list | sort >"$work/packaged"
+    prints '^$' comm -23 "$work/expected" "$work/packaged"
+    prints "\\.$module" dpkg-deb --contents "$packages"/keyraft-pkcs11_*.deb
+    for path in "$packages"/keyraft{,-pkcs11}-dbgsym_*.ddeb; do
+        prints 'usr/lib/debug/\.build-id/.*\.debug' dpkg-deb --contents "$path"
+    done
+}
+
+boot_machines() {
+    local host
+    wait "$base_job" || fail "no minimal system was created: $(cat "$work/base.log")"
+    create_network "${hosts[@]}" one two
+    for host in "${hosts[@]}"; do boot "$host"; done
+    cp "$packages"/keyraft*deb "$work/a/root/root/"
+}
+
+# Signs with the key `web` on a machine, and verifies the signature with its public key. The arguments precede openssl.
+sign() {
+    local host=$1
+    shift
+    on "$host" "$* openssl dgst -engine pkcs11 -keyform engine -sign 'pkcs11:token=${label:-keyraft};object=web;pin-source=/etc/keyraft/user-pin' \
+        /etc/os-release" >"$work/signature" &&
+        openssl dgst -verify "$work/web.pem" -signature "$work/signature" "$work/base/usr/lib/os-release"
+}
+
+# True if a machine's member sees this number of members, and all are in sync.
+has_members_in_sync() {
+    local status
+    # The exit code also depends on the redundancy.
+    status=$(on "$1" keyraft status 2>&1) || true
+    [[ $status == *"$2 of $2 member"*" in sync"* ]] || { echo "$status"; return 1; }
+}
+
+readme_leads_to_a_signature() {
+    local commands begun=$EPOCHREALTIME
+    commands=$(sed -n '/^## Install$/,/^```$/p' README.md | sed '1,/^```sh$/d;$d')
+    [[ $(wc -l <<<"$commands") -eq 5 ]] || fail "the README does not have five commands: $commands"
+    on a "$commands"
+    # The time is not asserted, because it depends on the load of this machine.
+    echo "the five commands of the README took $((${EPOCHREALTIME%[.,]*} - ${begun%[.,]*})) s" >&3
+    on c keyraft key show web --pem | sed -n '/BEGIN PUBLIC KEY/,/END PUBLIC KEY/p' >"$work/web.pem"
+    openssl dgst -verify "$work/web.pem" -signature "$work/a/root/root/signature" "$work/base/usr/lib/os-release"
+    eventually has_members_in_sync a 3
+    # Only a group with a recovery key has backups.
+    on a 'keyraft backup create keys.backup && openssl pkey -in /etc/keyraft/recovery.key -pubout | cmp - /etc/keyraft/recovery.pem'
+}
+
+member_is_confined() {
+    local pid='$(systemctl show --property MainPID --value keyraft)'
+    prints '^keyraft$' on a "stat --format %U /proc/$pid/"
+    prints 'CapBnd:.0{16}.*NoNewPrivs:.1.Seccomp:.2' on a "cat /proc/$pid/status"
+    refuses 1 'Read-only file system' on a "nsenter --target $pid --mount touch /etc/keyraft/new"
+    on a systemd-analyze verify --man=no keyraft.service
+    on a systemd-analyze security --offline true --threshold 20 keyraft.service
+    diff - <(on a 'cd /etc/keyraft && find . /var/lib/keyraft -printf "%p %u:%g %m\n" -path /var/lib/keyraft -prune | sort') <<'END'
+. root:root 755
+./client keyraft:keyraft-pkcs11 2750
+./client.toml root:root 777
+./client/authority.pem keyraft:keyraft-pkcs11 640
+./client/certificate.pem root:keyraft-pkcs11 640
+./client/client.toml keyraft:keyraft-pkcs11 640
+./client/key.pem root:keyraft-pkcs11 640
+./domain-secret keyraft:keyraft 600
+./keyraft.toml root:root 644
+./recovery.key root:root 600
+./recovery.pem root:root 644
+./so-pin root:root 600
+./token-pin keyraft:keyraft 600
+./token-so-pin root:root 600
+./user-pin root:keyraft-pkcs11 640
+/var/lib/keyraft keyraft:keyraft 700
+END
+    refuses 1 '^$' on b 'ls /etc/keyraft | grep -x -e recovery.key -e so-pin'
+    refuses 1 '^0$' on a 'journalctl | grep --count --fixed-strings $(printf -- "-f %s " /etc/keyraft/{*-pin,domain-secret})'
+}
+
+as_application='setpriv --reuid app --regid app --init-groups env HOME=/nonexistent'
+
+only_the_applications_group_signs() {
+    on a useradd --user-group app
+    refuses 1 . sign a "$as_application"
+    refuses 4 root on a "$as_application keyraft setup --new-group"
+    on a usermod -aG keyraft-pkcs11 app
+    sign a "$as_application"
+}
+
+# The client of the first machine was added when the group had one member. Its application has no cache.
+applications_survive_their_own_member() {
+    eventually on a "grep $(address c) /etc/keyraft/client.toml"
+    on a systemctl stop keyraft
+    sign a "$as_application"
+    shut_down a
+    boot a
+    eventually has_members_in_sync a 3
+}
+
+setup_leaves_a_member_unchanged() {
+    local before files='find /etc/keyraft -type f -not -name authority.pem | sort | xargs sha256sum'
+    before=$(on a "$files")
+    refuses 4 'already configures a member' on a keyraft setup --new-group
+    refuses 4 'already configures a member' on a 'keyraft invite --with-secrets >invitation; keyraft setup --join invitation'
+    refuses 4 'contains a member that' on a keyraft --config /root/other/keyraft.toml setup --new-group
+    [[ $(on a "$files") == "$before" ]]
+}
+
+purge_keeps_the_keys() {
+    on c apt remove -y keyraft keyraft-pkcs11
+    refuses 3 inactive on c systemctl is-active keyraft
+    prints '/etc/keyraft was kept.*/var/lib/keyraft was kept' on c apt purge -y keyraft
+    prints '^$' on c 'find /usr /etc -name "*keyraft*" -not -path /etc/keyraft -prune -not -path "/etc/keyraft/*"'
+    on c 'apt install -y ./keyraft*.deb && systemctl enable --now keyraft'
+    eventually has_members_in_sync c 3
+    on c 'keyraft key sign web --in /etc/os-release --at m3 --out /dev/null'
+}
+
+# Removes the member of a machine from its group, and deletes its files, as docs/INSTALL.md describes.
+remove_member() {
+    on "$1" systemctl disable --now keyraft
+    eventually on a keyraft member remove "$2"
+    on a keyraft client remove "$1-$2"
+    on "$1" 'rm -r /etc/keyraft /var/lib/keyraft'
+}
+
+# The machine c joins again, with SoftHSM.
+setup_continues_after_failures() {
+    local join='keyraft setup --join - --module /usr/lib/softhsm/libsofthsm2.so --token-label c'
+    remove_member c m3
+    eventually on a "! grep $(address c) /etc/keyraft/client.toml"
+    on c 'apt install -y softhsm2 libengine-pkcs11-openssl openssl && usermod -aG softhsm keyraft'
+
+    refuses 2 'create a group or join one' on c keyraft setup
+    on a keyraft invite >"$work/plain"
+    on a keyraft invite --with-secrets >"$work/invitation"
+    refuses 2 'does not contain the secret' on c "$join" <"$work/plain"
+    refuses 2 invitation on c "$join" < <(head --bytes -10 "$work/invitation")
+    refuses 2 advertise on c "$join --advertise 0.0.0.0" <"$work/invitation"
+    prints '^$' on c ls -A /etc/keyraft
+
+    # The token is created, and the group refuses the secret.
+    on c '(umask 077; echo this is not the right secret >wrong)'
+    refuses 4 "not created.*'keyraft setup' again" on c "$join --domain-secret-file wrong" <"$work/plain"
+    # The member is created, and the unit does not let it write to SoftHSM's directory.
+    refuses 7 'journalctl -u keyraft' on c "$join" <"$work/invitation"
+    refuses 4 'has created a member' on c keyraft setup --new-group
+    on c 'mkdir /etc/systemd/system/keyraft.service.d && systemctl stop keyraft &&
+        printf "[Service]\nReadWritePaths=/var/lib/softhsm\n" >/etc/systemd/system/keyraft.service.d/token.conf &&
+        systemctl daemon-reload'
+    prints "'c' is set up as m4" on c keyraft setup
+    eventually has_members_in_sync c 3
+    sign c
+}
+
+# Another group on the machine c, with a token, a PIN and a recovery key that exist already.
+setup_takes_existing_secrets() {
+    local keyraft='keyraft --config /srv/own/keyraft.toml'
+    on c 'umask 077; echo token-1234 >token-pin; echo group-1234 >group-pin; openssl genrsa 2048 | openssl rsa -pubout >mine.pem
+        setpriv --reuid keyraft --regid keyraft --init-groups softhsm2-util --init-token --free --label own --pin token-1234 --so-pin 5678'
+    on c "$keyraft setup --new-group --data /srv/own-data --listen 127.0.0.1:7500 --metrics 127.0.0.1:9464 --recovery-key mine.pem \
+        --module /usr/lib/softhsm/libsofthsm2.so --token-label own --token-pin-file token-pin --group-pin-file group-pin"
+    on c 'cmp mine.pem /srv/own/recovery.pem && test ! -e /srv/own/recovery.key -a ! -e /srv/own/token-so-pin'
+    prints '^group-1234$' on c cat /srv/own/user-pin
+    prints '^metrics = "127.0.0.1:9464"$' on c grep ^metrics /srv/own/keyraft.toml
+    on c "systemd-run --unit own $keyraft setup --serve"
+    eventually on c "$keyraft backup create own.backup"
+    prints '^keyraft$' on c 'stat --format %U /proc/$(systemctl show --property MainPID --value own)/'
+    on c systemctl stop own
+}
+
+# The machine b joins again, and its invitation is pasted.
+setup_asks_on_a_terminal() {
+    remove_member b m2
+    { printf 'maybe\njoin\n'; on a keyraft invite --with-secrets; printf 'second\n\n'; } >"$work/answers"
+    prints "Name of this member \\[b\\].*'second' is set up as m5 .* at $(address b):7400" \
+        on b 'script --quiet --return --command "keyraft setup" /dev/null' <"$work/answers"
+    eventually has_members_in_sync b 3
+
+    # Another user creates a group in directories of its own, without systemd.
+    printf 'new\n\nlocalhost:7500\ntrial\nno\n' >"$work/answers"
+    prints "of group 'trial' at localhost:7500.*Start the member" on a "install -d -o app /srv/trial && $as_application \
+        script --quiet --return --command 'keyraft --config /srv/trial/k.toml setup --data /srv/trial/data' /dev/null" <"$work/answers"
+    on a 'test -e /srv/trial/client.toml -a ! -e /srv/trial/recovery.key'
+}
+
+# A new group on the machine b, with the earlier packages.
+upgrade_restarts_the_member() {
+    local before version label=upgraded
+    version=$(dpkg-deb --field "$packages"/keyraft_*.deb Version)
+    shut_down a
+    shut_down c
+    on b 'apt purge -y keyraft keyraft-pkcs11 && rm -r /etc/keyraft /var/lib/keyraft && mkdir earlier'
+    cp "$earlier"/keyraft*.deb "$work/b/root/root/earlier/"
+    prints "run 'keyraft setup'" on b 'apt install -y ./earlier/*.deb libengine-pkcs11-openssl openssl'
+    prints 'Move the recovery key.*Add members' on b keyraft setup --new-group --label $label
+    on b keyraft key create ec:p256 --label web
+    on b keyraft key show web --pem | sed -n '/BEGIN PUBLIC KEY/,/END PUBLIC KEY/p' >"$work/web.pem"
+    sign b
+    before=$(on b systemctl show --property MainPID --value keyraft)
+
+    # The packages of the last release have the present version until that is raised.
+    on b 'apt install -y --reinstall ./keyraft*.deb'
+    prints "^$version$version\$" on b "dpkg-query --show --showformat '\${Version}' keyraft keyraft-pkcs11"
+    refuses 1 '^$' on b test -e "/proc/$before"
+    prints '^/usr/bin/keyraft$' on b 'readlink /proc/$(systemctl show --property MainPID --value keyraft)/exe'
+    sign b
+    on b keyraft key create aes:256 --label after
+
+    prints '^$' on b 'apt purge -y keyraft keyraft-pkcs11 >/dev/null 2>&1 && dpkg --get-selections "keyraft*" 2>/dev/null'
+    shut_down b
+}
