@@ -112,7 +112,7 @@ pub(crate) async fn keep_updated(config: &Config) -> Infallible {
         let result = update(folder, &client).await;
         if let (Err(problem), false) = (&result, is_logged) {
             tracing::warn!(
-                code = Event::CheckWarning.code(),
+                code = Event::ClientFolderNotUpdated.code(),
                 "the applications of this machine do not learn of new and removed members: {}",
                 problem.message
             );

@@ -201,6 +201,8 @@ events! {
     DefectEnabled = "1714";
     /// The member's memory could not be locked.
     MemoryNotLocked = "1715";
+    /// The files in `member.client_folder` cannot be updated.
+    ClientFolderNotUpdated = "1716";
 
     // 18: virtual addresses
     /// This member holds a virtual address.
