@@ -40,8 +40,10 @@ fn documented_commands_are_valid() {
         "docs/ARCHITECTURE.md",
         "docs/COMMAND_LINE.md",
         "docs/MONITORING.md",
+        "docs/INSTALL.md",
         "docs/OPERATING.md",
         "docs/PLAYBOOKS.md",
+        "docs/UPGRADING.md",
         "docs/THREAT_MODEL.md",
     ] {
         let Ok(text) = std::fs::read_to_string(project().join(path)) else {

@@ -23,7 +23,7 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        Command::Invite { life } => member_roles::invitation(
+        Command::Invite { life, .. } => member_roles::invitation(
             request(client, limit, ClientRequest::Invite { life_seconds: *life }).await?,
         ),
         Command::Check => findings(request(client, limit, ClientRequest::Check).await?, json, None),

@@ -28,6 +28,7 @@ mod smk; // `smk`
 pub(crate) mod status; // `status`
 mod streams; // reads and writes files
 
+pub(crate) use client::add as add_client;
 pub(crate) use key_lookup::with_label;
 
 use crate::cli::{AuditCommand, BackupCommand, Cli, Command};
