@@ -7,7 +7,7 @@ SHIPPED := $(TARGET)/shipped
 SIMULATED := --test mutants --test sim --test stalls
 
 .PHONY: help demo test test-all test-rest fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
-.PHONY: packages image test-packages
+.PHONY: packages image test-packages soak-upgrade
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
@@ -16,7 +16,7 @@ help:
 	@echo "make packages  the Debian packages keyraft and keyraft-pkcs11, in $(TARGET)/packages"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
-	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, a million keys (hours; 20 GiB of memory)"
+	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, the last release, a million keys (hours; 20 GiB of memory)"
 	@echo "make bench   the measurements in docs/BENCHMARKS.md"
 	@echo "make fix     format, and apply clippy's automatic fixes"
 
@@ -90,7 +90,14 @@ lint: deps-test
 doc: deps-test
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
-soak: deps-test
+# The last release beside the present code: members and modules under load, and the upgrade of its packages.
+soak-upgrade: deps-test
+	cargo test --workspace --no-run
+	previous=$$(dev/previous-release.sh) && \
+	KEYRAFT_PREVIOUS_RELEASE=$$previous/target/debug cargo test --workspace --test group -- upgrade::rolling --nocapture && \
+	KEYRAFT_EARLIER_PACKAGES=$$previous/target/packages $(MAKE) build test-packages BINARIES=$(TARGET)/debug
+
+soak: deps-test soak-upgrade
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 	KEYRAFT_FUZZ_SECONDS=600 cargo test --package keyraft-tests --test fuzz -- --nocapture

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds the program and the module of the last release in CHANGELOG.md, and prints the directory that contains them.
+# Builds the last release in CHANGELOG.md, and prints the directory of its source code. Its program and module are in
+# target/debug there, and its packages in target/packages.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,8 +14,5 @@ if [[ ! -d "$source" ]]; then
     git archive "$commit" | tar --extract --directory "$source.new"
     mv "$source.new" "$source"
 fi
-cd "$source"
-export CARGO_TARGET_DIR=$source/target
-cargo build --locked --package keyraft-node --bin keyraft >&2
-cargo build --locked --package keyraft-pkcs11 >&2
-echo "$CARGO_TARGET_DIR/debug"
+env -u CARGO_TARGET_DIR make --directory "$source" build packages BINARIES=target/debug >&2
+echo "$source"

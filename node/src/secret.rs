@@ -72,7 +72,8 @@ impl SecretPurpose {
                  user PIN to the file"
             ),
             Self::RecoveryKey => format!("copy the private key that was kept offline to {path}"),
-            _ => format!("(umask 077; openssl rand -hex 16 > {path})"),
+            // OpenSSL's PKCS#11 engine reads at most 31 characters from a PIN file.
+            _ => format!("(umask 077; openssl rand -hex 12 > {path})"),
         }
     }
 }
