@@ -66,7 +66,13 @@ pub struct Cli {
 impl Cli {
     /// Reads the command line of this process, or exits with a usage error.
     pub fn read() -> Self {
-        let matches = Self::command().try_get_matches().unwrap_or_else(|error| exit_with(&error));
+        // Templates of containers set variables without a value, which count as missing.
+        let unless_empty = |arg: clap::Arg| match arg.get_env().and_then(std::env::var_os) {
+            Some(value) if value.is_empty() => arg.env(None),
+            _ => arg,
+        };
+        let command = Self::command().mut_subcommand("setup", |setup| setup.mut_args(unless_empty));
+        let matches = command.try_get_matches().unwrap_or_else(|error| exit_with(&error));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         let is_explicit = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         // A variable in the environment must not send a command for a named member to another group.

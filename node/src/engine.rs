@@ -483,6 +483,7 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::Pin(_)
         | StartError::ClusterEpoch { .. }
         | StartError::NotInGroup
+        | StartError::Release(_)
         | StartError::NoOtherMember(_)
         | StartError::Backup(_)
         | StartError::TokenHasOtherKeys

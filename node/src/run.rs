@@ -264,7 +264,7 @@ fn new_token_so_pin(options: &CreateToken) -> Result<Option<Zeroizing<String>>, 
 }
 
 fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
-    let config = load_member_config(cli)?;
+    let config = load_stopped_member_config(cli)?;
     start_quiet_log()?;
     let created = match engine::already_created(&config, false)? {
         Some(created) => CreatedMember { recoverable: options.recovery_key.is_some(), ..created },
@@ -370,7 +370,7 @@ pub(crate) fn recovery_key(path: &PathBuf) -> Result<Vec<u8>, CommandError> {
 }
 
 fn join(cli: &Cli, options: &Join) -> Result<(), CommandError> {
-    let config = load_member_config(cli)?;
+    let config = load_stopped_member_config(cli)?;
     start_quiet_log()?;
     let created = match engine::already_created(&config, true)? {
         Some(created) => created,
@@ -407,7 +407,7 @@ fn run_join<T>(
 }
 
 fn restore_backup(cli: &Cli, options: &BackupRestore) -> Result<(), CommandError> {
-    let config = load_member_config(cli)?;
+    let config = load_stopped_member_config(cli)?;
     start_quiet_log()?;
     let so_pin = new_token_so_pin(&options.token)?;
     let restore = command::backup::restore(&config, options, so_pin.as_ref().map(|pin| pin.as_str()));

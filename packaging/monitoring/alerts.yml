@@ -21,8 +21,7 @@ groups:
           summary: "{{ $labels.job }} has no primary"
           description: "Keys cannot be changed. Start members or repair the network until a majority is connected (KR1003)."
 
-      # A primary that loses its quorum may keep reporting itself as the primary. At most seven members vote, so in
-      # a larger group this is an estimate.
+      # At most seven members vote, so in a larger group this is an estimate.
       - alert: KeyraftMajorityDown
         expr: avg by (job) (up{job=~"keyraft.*"}) <= 0.5
         for: 30s

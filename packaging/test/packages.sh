@@ -189,12 +189,16 @@ setup_takes_existing_secrets() {
     local keyraft='keyraft --config /srv/own/keyraft.toml'
     on c 'umask 077; echo token-1234 >token-pin; echo group-1234 >group-pin; openssl genrsa 2048 | openssl rsa -pubout >mine.pem
         setpriv --reuid keyraft --regid keyraft --init-groups softhsm2-util --init-token --free --label own --pin token-1234 --so-pin 5678'
-    on c "$keyraft setup --new-group --data /srv/own-data --listen 127.0.0.1:7500 --metrics 127.0.0.1:9464 --recovery-key mine.pem \
+    # An attempt with the wrong PIN leaves a recovery key, which the next one must neither use nor delete.
+    on c "! $keyraft setup --new-group --data /srv/nested/data --listen 127.0.0.1:7500 \
+        --module /usr/lib/softhsm/libsofthsm2.so --token-label own --token-pin-file group-pin && cp /srv/own/recovery.key first.key"
+    on c "$keyraft setup --new-group --data /srv/nested/data --listen 127.0.0.1:7500 --metrics 127.0.0.1:9464 --recovery-key mine.pem \
         --module /usr/lib/softhsm/libsofthsm2.so --token-label own --token-pin-file token-pin --group-pin-file group-pin"
     on c 'cmp mine.pem /srv/own/recovery.pem && test ! -e /srv/own/recovery.key -a ! -e /srv/own/token-so-pin'
+    on c cmp first.key /srv/own/recovery.key.unused-1
     prints '^group-1234$' on c cat /srv/own/user-pin
     prints '^metrics = "127.0.0.1:9464"$' on c grep ^metrics /srv/own/keyraft.toml
-    on c "systemd-run --unit own $keyraft setup --serve"
+    on c "systemd-run --unit own --setenv KEYRAFT_NEW_GROUP= --setenv KEYRAFT_JOIN= $keyraft setup --serve"
     eventually on c "$keyraft backup create own.backup"
     prints '^keyraft$' on c 'stat --format %U /proc/$(systemctl show --property MainPID --value own)/'
     on c systemctl stop own

@@ -167,8 +167,8 @@ pub(crate) fn load(path: &Path) -> Result<Config, String> {
 /// Advice for a user without permission to read a file.
 fn permission_advice(path: &Path) -> String {
     format!(
-        "{}: user {} may not read it: give a group of that user access (chgrp GROUP, chmod 640), or name \
-         another client.toml in KEYRAFT_CONFIG",
+        "{}: user {} may not read it: add that user to the group keyraft-pkcs11, give another group \
+         access (chgrp GROUP, chmod 640), or name another client.toml in KEYRAFT_CONFIG",
         path.display(),
         geteuid().as_raw()
     )
@@ -213,7 +213,12 @@ pub(crate) fn find() -> Result<PathBuf, ConfigNotFound> {
 
 /// The first of these files that this user may read. The others are for other users.
 fn find_readable(paths: &[PathBuf]) -> Result<PathBuf, ConfigNotFound> {
-    let existing: Vec<&PathBuf> = paths.iter().filter(|path| path.is_file()).collect();
+    // `keyraft setup` creates a link into a directory that only the applications' group may enter.
+    let exists = |path: &&PathBuf| match path.metadata() {
+        Ok(metadata) => metadata.is_file(),
+        Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied && path.is_symlink(),
+    };
+    let existing: Vec<&PathBuf> = paths.iter().filter(exists).collect();
     if let Some(readable) = existing.iter().find(|path| std::fs::File::open(path).is_ok()) {
         return Ok(readable.to_path_buf());
     }

@@ -73,7 +73,7 @@ pub fn write<T: Serialize>(path: &Path, value: &T, limit: usize) -> Result<(), A
     }
     let temporary_path = path.with_extension("new");
     let write = || -> io::Result<()> {
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut file = fs::File::from(rustix::fs::open(&temporary_path, flags, Mode::RUSR | Mode::WUSR)?);
         file.write_all(&crc32fast::hash(&body).to_be_bytes())?;
         file.write_all(&body)?;

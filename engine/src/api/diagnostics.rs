@@ -25,6 +25,8 @@ impl Core {
     /// The current values for the metrics.
     pub fn gauge_values(&self) -> GaugeValues {
         let leadership = self.consensus.current_leadership();
+        // A leader that has lost its quorum learns of no other, but must not count as a primary.
+        let is_primary = leadership.is_me && self.has_primary_contact();
         let (waiting, calls) = self.local.token.load();
         self.state.read(|state| {
             let all = state.object_count();
@@ -32,7 +34,7 @@ impl Core {
             GaugeValues {
                 members: state.members().count() as u64,
                 in_sync: state.in_sync().len() as u64,
-                is_primary: leadership.is_me,
+                is_primary,
                 serves: self.check_may_use_keys().is_ok(),
                 token_healthy: self.local.progress.token() == TokenHealth::Healthy,
                 audit_healthy: self.audit_finding().is_none(),

@@ -41,7 +41,8 @@ impl Core {
             return Ok(());
         }
         let text = format!(
-            "the other members refuse {}, so its keys may be outdated. If it was removed, let it join again",
+            "the other members refuse {}, so its keys may be outdated. If it was removed, let it join \
+             again. If its release is too old, upgrade it",
             self.named(self.me)
         );
         Err(ApiError::new(FailureKind::NotInSync, text))

@@ -4,7 +4,7 @@
 use super::lease;
 use super::member_reports::MemberReports;
 use super::rejoin::readmit_to_in_sync_set;
-use keyraft_core::domain::{LeaveReason, MemberId, ObjectId, PartialKeys, RequestId};
+use keyraft_core::domain::{LeaveReason, MemberId, ObjectId, PartialKeys, Release, RequestId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{ObjectStatus, TokenHealth};
@@ -20,7 +20,9 @@ pub fn decide(state: &State, reports: &MemberReports, now: Instant) -> Vec<Comma
         .members()
         .filter_map(|(id, member)| sync_state_change(state, reports, now, id, member))
         .collect();
-    commands.extend(state.next_feature_level().map(Command::RaiseFeatureLevel));
+    // After a downgrade, this member's own record is outdated until it has announced itself.
+    let level = state.next_feature_level().filter(|level| *level <= Release::current().newest_level);
+    commands.extend(level.map(Command::RaiseFeatureLevel));
     commands.extend(lease::fence_confirmations(state, &reports.grants));
     let finalizations: Vec<Finalization> = state
         .pending()

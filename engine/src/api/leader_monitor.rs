@@ -75,6 +75,8 @@ pub async fn monitor_leader(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         }
         let leader = leadership.borrow_and_update().leader;
         core.note_leader();
+        // Without a quorum, nobody is elected, and Raft keeps naming the last leader.
+        let leader = leader.filter(|_| !is_regular_check || core.has_primary_contact());
         match monitor.update(leader, is_regular_check) {
             LeaderChange::Same => {}
             LeaderChange::None => {

@@ -140,9 +140,11 @@ pub fn load(dir: &Path) -> Result<Identity, DataDirError> {
     Ok(identity)
 }
 
-/// The user id of the member in a data directory. None if there is no member.
+/// The user id of the member in a data directory: the directory's owner, or that of the identity if the
+/// directory belongs to root. None if there is neither.
 pub fn owner_uid(dir: &Path) -> Option<u32> {
-    fs::metadata(dir.join(IDENTITY_FILE)).ok().map(|metadata| metadata.uid())
+    let of_dir = fs::metadata(dir).ok().map(|metadata| metadata.uid()).filter(|uid| *uid != 0);
+    of_dir.or_else(|| fs::symlink_metadata(dir.join(IDENTITY_FILE)).ok().map(|metadata| metadata.uid()))
 }
 
 /// Replaces the identity atomically. It is on disk when this returns.

@@ -9,7 +9,9 @@ use crate::raft;
 use crate::raft::SurvivingLog;
 use crate::transport::{Links, Peers, pki};
 use futures::future::join_all;
-use keyraft_core::domain::{CloningKey, ClusterEpoch, GroupId, MemberId, MemberInfo, Replication};
+use keyraft_core::domain::{
+    CloningKey, ClusterEpoch, FeatureLevel, GroupId, MemberId, MemberInfo, Release, Replication,
+};
 use keyraft_core::limits;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
 use keyraft_state::raft::TypeConfig;
@@ -62,6 +64,7 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let surviving_log = raft::read_surviving_log(&mut log, &store).await?;
+        Release::current().check_level(surviving_log.state.feature_level())?;
         let state = &surviving_log.state;
         let Some(epoch) = state.group().map(|group| group.epoch) else {
             return Err(StartError::NotInGroup);
@@ -109,6 +112,7 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         // An interrupted `recover` may have given the member a certificate that the member list does not
         // have.
         info.tls = pki::fingerprint(&self.identity.certificate)?;
+        info.release = Release::current();
         let own = RosterRow { member, address: info.address.clone(), tls: info.tls };
         self.identity.roster = Roster(vec![own]);
         data_dir::save(&config.dir, &self.identity)?;
@@ -153,7 +157,9 @@ async fn reachable_members(
     epoch: ClusterEpoch,
     others: Vec<RosterRow>,
 ) -> BTreeSet<MemberId> {
-    let hello = Hello { epoch, ..transport_hello(identity) };
+    // Members that would refuse this release as too old are alive too.
+    let release = Release { newest_level: FeatureLevel(u16::MAX), ..Release::current() };
+    let hello = Hello { epoch, release, ..transport_hello(identity) };
     // Only whether someone answers matters, so the token stays closed.
     let tls = transport_identity(identity, None);
     let members: Vec<MemberId> = others.iter().map(|row| row.member).collect();

@@ -30,7 +30,7 @@ use crate::admission::Domain;
 use crate::blocking;
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::pki;
-use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release};
+use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, UnsupportedLevel};
 use keyraft_state::State;
 use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError};
 use std::net::SocketAddr;
@@ -70,6 +70,9 @@ pub enum StartError {
     /// The data directory.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    /// The backup or the store is of a feature level that this release does not support.
+    #[error(transparent)]
+    Release(#[from] UnsupportedLevel),
     /// The changes to this member's own slot.
     #[error(
         "the list of changes in this member's own slot cannot be used: {0}. Restore the file 'direct' in the \

@@ -39,6 +39,7 @@ impl<L: LogStorage> Restore<L> {
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let surviving_log = raft::read_surviving_log(&mut log, &store).await?;
+        Release::current().check_level(surviving_log.state.feature_level())?;
         let group = surviving_log.state.group().cloned().ok_or(StartError::NotInGroup)?;
         if surviving_log.state.member(identity.member).is_none() {
             return Err(StartError::NotInGroup);
@@ -125,7 +126,7 @@ impl RestoredMember<'_> {
         let certificate = pki::sign(&authority.certificate, &authority_key, &request, member, *id)?;
         let info = member_info(config, pki::fingerprint(&certificate)?, &member_keys, token);
         let identity = Identity {
-            feature_level: Release::current().oldest_level,
+            feature_level: self.state.feature_level(),
             group: *id,
             epoch: *epoch,
             member,

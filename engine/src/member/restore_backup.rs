@@ -6,7 +6,7 @@ use super::{Identity, MemberConfig, StartError, data_dir, open_token};
 use crate::backup::{BackupError, BackupReader, Header};
 use crate::envelope::EnvelopeKey;
 use crate::raft::{ConsensusError, SurvivingLog};
-use keyraft_core::domain::{ClusterEpoch, Generation, MemberInfo, ObjectId, WrapAlgorithm};
+use keyraft_core::domain::{ClusterEpoch, Generation, MemberInfo, ObjectId, Release, WrapAlgorithm};
 use keyraft_protocol::{BackupSummary, Roster, RosterRow};
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
@@ -45,6 +45,7 @@ impl VerifiedBackup {
         let file_key = recovery.decrypt(&header.file_key).ok().and_then(|key| key.as_slice().try_into().ok());
         let file_key = EnvelopeKey::from_bytes(file_key.ok_or(BackupError::Altered)?);
         let mut reader = BackupReader::open(file, file_key)?;
+        Release::current().check_level(reader.checkpoint().state.feature_level())?;
         let mut keys = BTreeMap::new();
         for smk in reader.checkpoint().state.smks() {
             keys.insert(smk.generation, envelope_key(smk, &recovery)?);

@@ -92,7 +92,7 @@ pub struct GaugeValues {
     pub members: u64,
     /// Members in the in-sync set.
     pub in_sync: u64,
-    /// True if this member is the primary.
+    /// True if this member is the primary, and has contact with a quorum.
     pub is_primary: bool,
     /// True if this member uses keys for applications.
     pub serves: bool,
@@ -206,7 +206,7 @@ impl Metrics {
             ("operations_pending", "Operations in progress at this member", &self.pending),
             ("members", "Members of the group", &now.members),
             ("members_in_sync", "Members that are in sync", &now.in_sync),
-            ("is_primary", "1 if this member is the primary", &now.is_primary),
+            ("is_primary", "1 if this member is the primary and has a quorum", &now.is_primary),
             ("serving", "1 if this member may use keys", &now.serves),
             ("token_healthy", "1 if this member's token works", &now.token_healthy),
             ("audit_healthy", "1 if this member can write its audit log", &now.audit_healthy),

@@ -10,9 +10,10 @@ use crate::exit::{CommandError, Exit};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::member::data_dir;
 use keyraft_protocol::Topology;
+use rustix::fs::OFlags;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io;
-use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::os::unix::fs::{PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -141,7 +142,9 @@ impl Installation {
         };
         create_dir(&self.path(UNFINISHED), Access { mode: 0o700, ..private })?;
         self.write_file(MODE, plan.mode().flag(), private)?;
-        for path in OF_GROUP.map(|name| self.path(name)).iter().filter(|path| path.exists()) {
+        self.set_unused_recovery_key_aside(plan)?;
+        let replaced = OF_GROUP.into_iter().filter(|name| *name != RECOVERY_KEY).map(|name| self.path(name));
+        for path in &replaced.filter(|path| path.exists()).collect::<Vec<_>>() {
             fs::remove_file(path).map_err(|e| file_error("deleting", path, &e))?;
         }
         match &plan.token_pin {
@@ -174,6 +177,25 @@ impl Installation {
             create_dir(&self.data, Access { mode: 0o700, ..member })?;
         }
         replace_file(&self.config, &plan.config, public)
+    }
+
+    /// Renames a private recovery key unless the group gets its public half. It is never deleted, because it may
+    /// be the operator's only copy.
+    fn set_unused_recovery_key_aside(&self, plan: &Plan) -> Result<(), CommandError> {
+        let (path, public) =
+            (self.path(RECOVERY_KEY), fs::read_to_string(self.path(RECOVERY_PUBLIC_KEY)).ok());
+        let is_used = match &plan.group {
+            Group::New { recovery_key: Some(key), .. } => public.as_deref() == Some(key.public.as_str()),
+            Group::New { .. } | Group::Existing(_) => false,
+        };
+        if is_used || !path.exists() {
+            return Ok(());
+        }
+        let mut names = (1u32..).map(|number| self.path(&format!("{RECOVERY_KEY}.unused-{number}")));
+        let aside = names.find(|name| !name.exists()).expect("the numbers do not end");
+        fs::rename(&path, &aside).map_err(|e| file_error("renaming", &path, &e))?;
+        eprintln!("note: this group does not use the recovery key that is now in {}", aside.display());
+        Ok(())
     }
 
     /// Reads a secret that [`Installation::write`] has written.
@@ -237,11 +259,20 @@ fn has_member(data: &Path) -> Result<bool, CommandError> {
     }
 }
 
+/// Creates a directory, and its missing parents so that everyone may enter them. Refuses a link, which the
+/// member's user could have placed there to get another directory.
 fn create_dir(path: &Path, access: Access) -> Result<(), CommandError> {
-    fs::create_dir_all(path)
-        .and_then(|()| chown(path, access.user, access.group))
-        .and_then(|()| fs::set_permissions(path, Permissions::from_mode(access.mode)))
-        .map_err(|e| file_error("creating", path, &e))
+    if let Some(parent) = path.parent().filter(|parent| !parent.exists()) {
+        create_dir(parent, Access { user: None, group: None, mode: 0o755 })?;
+    }
+    let create = || {
+        fs::create_dir_all(path)?;
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let dir = File::from(rustix::fs::open(path, flags, rustix::fs::Mode::empty())?);
+        fchown(&dir, access.user, access.group)?;
+        dir.set_permissions(Permissions::from_mode(access.mode))
+    };
+    create().map_err(|e| file_error("creating", path, &e))
 }
 
 fn file_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {

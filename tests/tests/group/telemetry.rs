@@ -331,3 +331,19 @@ async fn drill_loses_no_operation() {
     let forced = group.json(0, &["drill", "--seconds", "3", "--force"]).await;
     assert_eq!(forced["lost"], 0, "{forced}");
 }
+
+/// Raft keeps naming the last leader, but the alert and the log must show that there is none.
+#[tokio::test]
+async fn primary_without_a_quorum_is_not_reported_as_one() {
+    let _permit = acquire_group_permit().await;
+    let (mut group, ports) = group_with_monitoring(&[Embedded; 2]).await;
+    let primary = group.primary(0).await;
+    let logged_before = group.members[primary].log().len();
+    group.kill(1 - primary);
+    eventually(async || {
+        let log = group.members[primary].log().split_off(logged_before);
+        let is_logged = log.contains(keyraft_core::events::Event::PrimaryUnknown.code());
+        if is_logged && scrape(ports[primary])["keyraft_is_primary"] == 0.0 { Ok(()) } else { Err(log) }
+    })
+    .await;
+}
