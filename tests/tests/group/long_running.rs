@@ -218,13 +218,13 @@ async fn token_info_is_returned_quickly_without_members() {
 #[tokio::test]
 async fn new_process_finds_the_token_after_its_first_connection_timed_out() {
     let _permit = acquire_group_permit().await;
-    let group = Group::form(&[Embedded]).await;
+    let group = Group::form(&[Embedded; 2]).await;
     let dir = add_client(&group).await;
-    group.pause(0);
+    (0..2).for_each(|index| group.pause(index));
     let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
     application.send("serial");
     tokio::time::sleep(limits::CONNECT + Duration::from_millis(800)).await;
-    group.resume(0);
+    (0..2).for_each(|index| group.resume(index));
     assert!(!application.receive_ok("serial").is_empty());
 }
 
