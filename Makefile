@@ -73,10 +73,11 @@ test-rest: deps-test doc
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 # Tests build both again with test hooks.
 	mkdir -p $(SHIPPED) && cp $(TARGET)/debug/keyraft $(TARGET)/debug/libkeyraft_pkcs11.so $(SHIPPED)
-# Reports all failures in one run, not only the first. The two sites run alone, because their leases need processor time.
+# Reports all failures in one run, not only the first. The sites and the recipes run alone, because they need processor time.
 	failed=0; \
 	dev/test.sh rest || failed=1; \
 	cargo test --workspace --test sites || failed=1; \
+	cargo test --workspace --test recipes || failed=1; \
 	$(MAKE) test-packages || failed=1; \
 	cargo test --workspace --no-fail-fast --config dev/simulation.toml $(SIMULATED) || failed=1; \
 	exit $$failed

@@ -28,7 +28,6 @@ rest() {
     echo "--test group -- $(printf -- '--skip %s ' "${group[@]}" "${half[@]}")"
     echo "--test clients -- $(printf -- '--skip %s ' "${clients[@]}")"
     echo "--test programs"
-    echo "--test recipes"
     echo "--test netns"
     echo "--test pauses"
     echo "--test monitoring"

@@ -174,7 +174,7 @@ fn exit_code_follows_the_first_line() {
 #[test]
 fn silent_member_is_shown_neither_as_in_sync_nor_as_catching_up() {
     let text = view(3, &[1, 3], |group| group.members[2].in_sync = false).text;
-    assert_eq!(text.matches("active  no answer\n").count(), 2, "{text}");
+    assert_eq!(text.matches("active  no answer ").count(), 2, "{text}");
 }
 
 #[test]
