@@ -8,7 +8,7 @@ use std::process::Command;
 fn run(member: &Member, program: &str, arguments: &[&str]) -> String {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(member.dir.path());
-    command.env_remove("KEYRAFT_MEMBER_CONFIG").env_remove("KEYRAFT_SOCKET");
+    command.env("KEYRAFT_MEMBER_CONFIG", "keyraft.toml").env_remove("KEYRAFT_SOCKET");
     let output = command.output().unwrap_or_else(|error| panic!("{program}: {error}"));
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{program} {arguments:?}: {text}");

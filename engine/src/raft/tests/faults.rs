@@ -215,12 +215,16 @@ async fn member_with_a_failed_store_stops_and_another_leads() {
     group.propose(samples::reserve(2)).await;
     group.disks[&M1].store.broken.store(true, Ordering::Relaxed);
     let failed = group.members[&M1].propose(samples::put(1, 10)).await;
-    assert!(matches!(failed, Err(ConsensusError::Stopped(_))), "{failed:?}");
+    // The state machine drops the proposal before the Raft core learns of its failure. The entry is committed, so
+    // an unknown result is true too.
+    assert!(matches!(failed, Err(ConsensusError::Stopped(_) | ConsensusError::Unknown)), "{failed:?}");
     let mut fatal = group.members[&M1].fatal();
     let reason =
         tokio::time::timeout(TIMEOUT, fatal.wait_for(Option::is_some)).await.expect("it reports the error");
     let reason = reason.expect("it reports the reason").clone();
     assert!(reason.is_some_and(|reason| reason.contains("the disk is broken")));
+    let later = group.members[&M1].propose(samples::reserve_one()).await;
+    assert!(matches!(later, Err(ConsensusError::Stopped(_))), "{later:?}");
     let next = group.leader(Some(M1)).await;
     group.members[&next].propose(samples::reserve_one()).await.expect("the others continue");
     assert_eq!(group.members[&next].state().read(|state| state.objects().count()), 1);
