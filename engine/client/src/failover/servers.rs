@@ -177,7 +177,7 @@ impl<I: Io> Servers<I> {
                 true
             }
             Err(error) => {
-                self.io.report_problem(member, &error);
+                self.report_error(member, &error, call);
                 self.selector.probe_failed(member, error.is_timeout());
                 false
             }
@@ -264,6 +264,13 @@ impl<I: Io> Servers<I> {
         (outcome, next)
     }
 
+    /// A repeated attempt that the call's deadline cuts short must not replace the reason why the earlier ones failed.
+    fn report_error(&self, member: usize, error: &CallError, call: &PendingCall) {
+        if !(call.rounds > 1 && error.is_timeout() && call.time_left().is_zero()) {
+            self.io.report_problem(member, error);
+        }
+    }
+
     /// What the end of an attempt says about the member, and what to do next.
     fn evaluate(&self, sent: &Call, end: AttemptEnd, call: &mut PendingCall) -> (CallOutcome, NextStep) {
         let member = sent.member;
@@ -290,7 +297,7 @@ impl<I: Io> Servers<I> {
                 (outcome, next)
             }
             AttemptEnd::Done(Err(error)) => {
-                self.io.report_problem(member, &error);
+                self.report_error(member, &error, call);
                 self.evaluate_silence(sent, &error, call)
             }
             AttemptEnd::Superseded => (CallOutcome::Unknown, NextStep::Retry(GroupCallError::Unreachable)),
