@@ -21,6 +21,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// If this variable is set, this program acts as a member.
@@ -50,7 +51,10 @@ pub struct TempDirectory {
 impl TempDirectory {
     /// Creates a directory with a new name.
     pub fn new(parent: &Path, name: &str, keep: bool) -> Result<Self, CommandError> {
-        let path = parent.join(format!("keyraft-bench-{}-{name}", std::process::id()));
+        // A benchmark may have several groups at the same time.
+        static NEXT_NUMBER: AtomicUsize = AtomicUsize::new(0);
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let path = parent.join(format!("keyraft-bench-{}-{number}-{name}", std::process::id()));
         create_directory(&path)?;
         Ok(Self { path, keep })
     }
