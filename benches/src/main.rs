@@ -122,12 +122,15 @@ fn run(options: &Options) -> Result<(), CommandError> {
         .enable_all()
         .build()
         .map_err(|e| CommandError::io("starting", &e))?;
-    runtime.block_on(async {
+    let result = runtime.block_on(async {
         tokio::select! {
             result = benches(options) => result,
             signal = process::stop_signal() => Err(CommandError::new(Exit::Interrupted, signal, "")),
         }
-    })
+    });
+    // Also after a failure, so that the earlier measurements of a long run are not lost.
+    goals::print();
+    result
 }
 
 async fn benches(options: &Options) -> Result<(), CommandError> {
@@ -169,6 +172,5 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
         let module = options.softhsm.display().to_string();
         bulk::run(options, &module, if options.quick { 100 } else { 2_000 }).await?;
     }
-    goals::print();
     Ok(())
 }
