@@ -15,7 +15,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -67,7 +67,8 @@ pub(super) struct Index {
     pub group: Option<GroupId>,
     /// Token objects with a tag that were found when the token was opened.
     pub found: BTreeMap<Tag, Vec<Handle>>,
-    pub keys: HashMap<ObjectId, Copies>,
+    /// Not a hash table: one that grows is copied at once, while the runtime's threads wait for the index.
+    pub keys: BTreeMap<ObjectId, Copies>,
     pub smks: BTreeMap<Generation, Smk>,
     /// The session copies of retired SMKs.
     pub retired_smks: BTreeMap<Generation, Handle>,
