@@ -1,8 +1,8 @@
-//! The first half of a round: updates the index of objects, and plans the steps for the token. It reads the store, so
-//! a large comparison runs on a separate thread.
+//! The blocking parts of a round: planning the steps for the token, and updating the index of objects. For many objects,
+//! each runs on a separate thread.
 
 use super::object_index::ObjectIndex;
-use super::plan::{Step, plan};
+use super::plan::{Plan, plan};
 use super::stored_keys::open_stored;
 use crate::envelope::EnvelopeKeys;
 use crate::local_changes::LocalChanges;
@@ -47,8 +47,9 @@ pub(super) struct Scope {
 pub(super) struct Differences {
     /// The objects that were compared.
     pub compared: BTreeSet<ObjectId>,
-    pub steps: Vec<Step>,
-    pub not_indexed: Vec<(ObjectId, NotIndexed)>,
+    pub plan: Plan,
+    /// Those whose entry in the index is missing, old or superfluous.
+    pub outdated: Vec<ObjectId>,
 }
 
 /// Why the index does not have the current version of an object.
@@ -72,23 +73,28 @@ impl Replica {
             compared.retain(|id| !scope.uncommitted.contains(id) || state.object(*id).is_some());
             let imported_version = |id| self.token.imported_version(id);
             let is_deleted_here = |id| self.local_changes.is_deleted(id);
-            let steps = plan(state, self.me, imported_version, is_deleted_here, &compared, confirmed);
+            let plan = plan(state, self.me, imported_version, is_deleted_here, &compared, confirmed);
             let is_current = |id: ObjectId| {
                 state.object(id).is_some_and(|object| self.index.version(id) == Some(object.content.version))
             };
             let outdated: Vec<ObjectId> = compared.iter().copied().filter(|id| !is_current(*id)).collect();
-            Differences { compared, steps, not_indexed: self.update_index(&outdated) }
+            Differences { compared, plan, outdated }
         })
     }
 
-    /// Returns the objects that are still outdated.
-    fn update_index(&self, objects: &[ObjectId]) -> Vec<(ObjectId, NotIndexed)> {
+    /// Returns the objects that are still outdated. One processor is left to the token if it `is_importing` meanwhile.
+    pub(super) fn update_index(
+        &self,
+        objects: &[ObjectId],
+        is_importing: bool,
+    ) -> Vec<(ObjectId, NotIndexed)> {
         let (batches, failures) = (Mutex::new(objects.chunks(limits::INDEX_BATCH)), Mutex::new(Vec::new()));
         let next_batch = || batches.lock().next();
         let work = || std::iter::from_fn(next_batch).for_each(|batch| self.index_batch(batch, &failures));
         std::thread::scope(|threads| {
             if objects.len() >= limits::INDEX_PARALLEL_MIN {
-                for _ in 1..std::thread::available_parallelism().map_or(1, usize::from) {
+                let processors = std::thread::available_parallelism().map_or(1, usize::from);
+                for _ in 1 + usize::from(is_importing)..processors {
                     // If a thread cannot be started, the others do its work.
                     let _ = std::thread::Builder::new().name("index".into()).spawn_scoped(threads, work);
                 }

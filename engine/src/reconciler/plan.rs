@@ -15,6 +15,15 @@ pub enum Step {
     Drop(ObjectId),
 }
 
+/// What to do with the objects of a scope.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The actions.
+    pub steps: Vec<Step>,
+    /// Objects whose copies are kept only because the state is not confirmed yet.
+    pub unconfirmed: Vec<ObjectId>,
+}
+
 /// The actions for the objects in `scope`, after which the token of `me` matches the replicated state, except
 /// for objects that were deleted on this member only. Copies are deleted only if `confirmed` is true: a
 /// quorum has confirmed, since this start, a state without them. So a lost or foreign data directory never
@@ -26,20 +35,21 @@ pub fn plan(
     is_deleted_here: impl Fn(ObjectId) -> bool,
     scope: &BTreeSet<ObjectId>,
     confirmed: bool,
-) -> Vec<Step> {
-    let step = |&id: &ObjectId| {
+) -> Plan {
+    let mut plan = Plan::default();
+    for &id in scope {
         let version = imported_version(id);
         match state.object(id).filter(|object| object.is_held_by(me) && !is_deleted_here(id)) {
-            Some(object) if version == Some(object.content.version) => None,
-            Some(object) => Some(Step::Import(object.content)),
-            None if version.is_some() && confirmed && mutant::is_on(Mutant::KeepStaleCopy) => None,
-            None if version.is_some() && (confirmed || mutant::is_on(Mutant::DestroyOnUnconfirmedState)) => {
-                Some(Step::Drop(id))
+            Some(object) if version == Some(object.content.version) => {}
+            Some(object) => plan.steps.push(Step::Import(object.content)),
+            None if version.is_none() || confirmed && mutant::is_on(Mutant::KeepStaleCopy) => {}
+            None if confirmed || mutant::is_on(Mutant::DestroyOnUnconfirmedState) => {
+                plan.steps.push(Step::Drop(id));
             }
-            None => None,
+            None => plan.unconfirmed.push(id),
         }
-    };
-    scope.iter().filter_map(step).collect()
+    }
+    plan
 }
 
 /// Says which keys a token has accepted before a restart and has lost only because they were session objects. `before` is
@@ -70,11 +80,9 @@ mod tests {
         let state = State::default();
         let imported_version = |id: ObjectId| (id == ObjectId(7)).then_some(Version(1));
         let scope = BTreeSet::from([ObjectId(7), ObjectId(8)]);
-        assert_eq!(plan(&state, MemberId(1), imported_version, |_| false, &scope, false), []);
-        assert_eq!(
-            plan(&state, MemberId(1), imported_version, |_| false, &scope, true),
-            [Step::Drop(ObjectId(7))]
-        );
+        let planned = |confirmed| plan(&state, MemberId(1), imported_version, |_| false, &scope, confirmed);
+        assert_eq!(planned(false), Plan { steps: vec![], unconfirmed: vec![ObjectId(7)] });
+        assert_eq!(planned(true), Plan { steps: vec![Step::Drop(ObjectId(7))], unconfirmed: vec![] });
     }
 
     #[cfg(feature = "test-hooks")]
@@ -82,7 +90,8 @@ mod tests {
     fn defects_destroy_a_key_too_early_or_never() {
         let state = State::default();
         let scope = BTreeSet::from([ObjectId(7)]);
-        let steps = |confirmed| plan(&state, MemberId(1), |_| Some(Version(1)), |_| false, &scope, confirmed);
+        let steps =
+            |confirmed| plan(&state, MemberId(1), |_| Some(Version(1)), |_| false, &scope, confirmed).steps;
         let defect = keyraft_core::mutant::MutantGuard::begin(Mutant::DestroyOnUnconfirmedState);
         assert_eq!(steps(false), [Step::Drop(ObjectId(7))]);
         drop(defect);

@@ -61,6 +61,8 @@ struct Backlog {
     listed: Vec<ContentKey>,
     /// Objects that failed, until they succeed.
     reconcile_failures: BTreeMap<ObjectId, ReconcileFailure>,
+    /// Objects to compare again when a quorum has confirmed the state.
+    unconfirmed: BTreeSet<ObjectId>,
     /// The objects that failed in this round.
     failed: BTreeSet<ObjectId>,
 }
@@ -110,7 +112,7 @@ impl Reconciler {
                     backlog.reconcile_failures.clear();
                     requester = Some(sender);
                 }
-                Ok(()) = self.confirmed.changed() => backlog.scope.all = true,
+                Ok(()) = self.confirmed.changed() => backlog.scope.objects.append(&mut backlog.unconfirmed),
                 _ = stop.changed() => {}
             }
         }
@@ -119,7 +121,7 @@ impl Reconciler {
     fn describe(&self, differences: &Differences, backlog: &Backlog) -> Comparison {
         let Replica { me, state, token, .. } = &*self.replica;
         let is_imported = |id| token.imported_version(id).is_some();
-        let Differences { compared, steps, .. } = differences;
+        let (compared, steps) = (&differences.compared, &differences.plan.steps);
         state.read(|state| comparison(state, *me, compared, steps, &backlog.reconcile_failures, is_imported))
     }
 
@@ -138,19 +140,25 @@ impl Reconciler {
         scope.objects.extend(due);
         let mut differences = self.compare(scope).await;
         backlog.failed.clear();
-        for (object, cause) in std::mem::take(&mut differences.not_indexed) {
+        backlog.unconfirmed.extend(&differences.plan.unconfirmed);
+        let (outdated, steps) = (std::mem::take(&mut differences.outdated), &mut differences.plan.steps);
+        let not_indexed = if let Some(before) = self.state_at_start.take() {
+            // Only keys whose envelopes were read are listed.
+            let not_indexed = self.update_index(outdated, scanned, false).await;
+            self.list_known_keys(before, steps, backlog).await;
+            self.run_steps(steps, backlog).await;
+            not_indexed
+        } else {
+            // A few objects are indexed before the first step, and many while the token imports them.
+            let indexing = self.update_index(outdated, scanned, !steps.is_empty());
+            tokio::join!(biased; indexing, self.run_steps(steps, backlog)).0
+        };
+        for (object, cause) in not_indexed {
             match cause {
                 NotIndexed::Waiting => _ = backlog.scope.objects.insert(object),
                 NotIndexed::Unreadable(reason) => self.record_failure(backlog, object, reason, false),
             }
         }
-        if backlog.scope.objects.is_empty() {
-            self.progress.note_scanned(scanned);
-        }
-        if let Some(before) = self.state_at_start.take() {
-            self.list_known_keys(before, &mut differences.steps, backlog).await;
-        }
-        self.run_steps(&differences.steps, backlog).await;
         self.import_uncommitted(&mut uncommitted).await;
         let failed = std::mem::take(&mut backlog.failed);
         backlog.reconcile_failures.retain(|id, _| failed.contains(id) || !differences.compared.contains(id));
@@ -204,6 +212,23 @@ impl Reconciler {
             return self.replica.compare(scope, confirmed);
         }
         self.on_thread(move |replica| replica.compare(scope, confirmed)).await
+    }
+
+    /// Indexes the objects that changed up to `scanned`, and returns those that are still outdated.
+    async fn update_index(
+        &self,
+        objects: Vec<ObjectId>,
+        scanned: LogIndex,
+        is_importing: bool,
+    ) -> Vec<(ObjectId, NotIndexed)> {
+        let not_indexed = match objects.len() <= limits::COMPARE_INLINE_MAX {
+            true => self.replica.update_index(&objects, is_importing),
+            false => self.on_thread(move |replica| replica.update_index(&objects, is_importing)).await,
+        };
+        if !not_indexed.iter().any(|(_, cause)| matches!(cause, NotIndexed::Waiting)) {
+            self.progress.note_scanned(scanned);
+        }
+        not_indexed
     }
 
     /// Runs work whose duration grows with the number of objects.
