@@ -11,7 +11,7 @@ use crate::blocking;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt};
 use keyraft_core::codec::CodecError;
-use keyraft_core::domain::{ContentKey, Envelope, MemberId};
+use keyraft_core::domain::{ContentKey, Envelope, MemberId, ObjectId};
 use keyraft_core::limits::{
     APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES,
 };
@@ -390,29 +390,27 @@ const CONTENT_OVERHEAD_BYTES: usize = 64;
 
 impl SnapshotSender<'_> {
     async fn send(&self, snapshot: Snapshot) -> Sent<SnapshotResponse<TypeConfig>> {
+        let snapshot = Arc::new(snapshot);
+        let read_after = |last| {
+            let snapshot = snapshot.clone();
+            blocking::spawn_blocking(move || read_chunk(&snapshot, last))
+        };
+        // Each chunk is read while the previous one is sent.
+        let mut reading = read_after(None);
         if let Some(ended) = self.send_state(&snapshot).await? {
             return Ok(ended);
         }
         let mut sent = 0;
-        let mut contents = Vec::new();
-        let mut bytes = 0;
-        for key in snapshot.checkpoint.state.contents() {
-            let envelope = self.read_content(&snapshot, key)?;
-            let size = envelope.sealed.len() + CONTENT_OVERHEAD_BYTES;
-            if !contents.is_empty() && bytes + size > SNAPSHOT_CHUNK_MAX_BYTES {
-                let part = std::mem::take(&mut contents);
-                bytes = 0;
-                if let Some(ended) = self.send_contents(&mut sent, part).await? {
-                    return Ok(ended);
-                }
+        loop {
+            let contents = reading.await.map_err(|e| StreamingError::Unreachable(Unreachable::new(&e)))?;
+            let contents = contents.map_err(lost_content)?;
+            let Some((last, _)) = contents.last() else { break };
+            reading = read_after(Some(last.object));
+            let offset = sent;
+            sent += contents.len() as u64;
+            if let Some(ended) = self.send_part(Part::Contents { offset, contents }, SNAPSHOT_CHUNK).await? {
+                return Ok(ended);
             }
-            bytes += size;
-            contents.push((key, envelope));
-        }
-        if !contents.is_empty()
-            && let Some(ended) = self.send_contents(&mut sent, contents).await?
-        {
-            return Ok(ended);
         }
         match self.send_part(Part::End { contents: sent }, self.install).await? {
             Some(ended) => Ok(ended),
@@ -442,27 +440,6 @@ impl SnapshotSender<'_> {
         Ok(None)
     }
 
-    async fn send_contents(
-        &self,
-        sent: &mut u64,
-        contents: Vec<(ContentKey, Envelope)>,
-    ) -> Sent<Option<SnapshotResponse<TypeConfig>>> {
-        let offset = *sent;
-        *sent += contents.len() as u64;
-        self.send_part(Part::Contents { offset, contents }, SNAPSHOT_CHUNK).await
-    }
-
-    /// A member that has lost an envelope must not be the leader: this stops it, and another member is
-    /// elected.
-    fn read_content(&self, snapshot: &Snapshot, key: ContentKey) -> Sent<Envelope> {
-        let why = match snapshot.content(key) {
-            Ok(Some(envelope)) => return Ok(envelope),
-            Ok(None) => format!("the content of object {key} is missing in the store"),
-            Err(error) => format!("the content of object {key} cannot be read: {error}"),
-        };
-        Err(StreamingError::StorageError(StorageError::read_snapshot(None, TypeConfig::err_from_string(why))))
-    }
-
     async fn send_part(&self, part: Part, deadline: Duration) -> Sent<Option<SnapshotResponse<TypeConfig>>> {
         let chunk = SnapshotChunk { transfer: self.transfer, vote: self.vote, part };
         match self.network.call(Channel::Bulk, RaftCall::Snapshot, &chunk, deadline).await? {
@@ -471,6 +448,31 @@ impl SnapshotSender<'_> {
             SnapshotChunkResponse::Refused(why) => Err(refused(&why)),
         }
     }
+}
+
+/// The envelopes of the objects after `last` that fit into one chunk. Empty at the end. The error describes the envelope
+/// that cannot be read.
+fn read_chunk(snapshot: &Snapshot, last: Option<ObjectId>) -> Result<Vec<(ContentKey, Envelope)>, String> {
+    let (mut contents, mut bytes) = (Vec::new(), 0);
+    for (_, object) in snapshot.checkpoint.state.objects_after(last) {
+        let key = object.content;
+        let envelope = match snapshot.content(key) {
+            Ok(Some(envelope)) => envelope,
+            Ok(None) => return Err(format!("the content of object {key} is missing in the store")),
+            Err(error) => return Err(format!("the content of object {key} cannot be read: {error}")),
+        };
+        bytes += envelope.sealed.len() + CONTENT_OVERHEAD_BYTES;
+        if !contents.is_empty() && bytes > SNAPSHOT_CHUNK_MAX_BYTES {
+            break;
+        }
+        contents.push((key, envelope));
+    }
+    Ok(contents)
+}
+
+/// A member that has lost an envelope must not be the leader: this error stops it, and another member is elected.
+fn lost_content(why: String) -> StreamingError<TypeConfig> {
+    StreamingError::StorageError(StorageError::read_snapshot(None, TypeConfig::err_from_string(why)))
 }
 
 fn refused(why: &str) -> StreamingError<TypeConfig> {

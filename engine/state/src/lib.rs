@@ -329,6 +329,11 @@ impl State {
         self.objects.iter().map(|(id, object)| (*id, object))
     }
 
+    /// Like [`State::objects`], but only those with an id above `last`.
+    pub fn objects_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = (ObjectId, &Object)> {
+        self.objects.range(last.map_or(ObjectId(0), ObjectId::next)..).map(|(id, object)| (*id, object))
+    }
+
     /// The number of objects in any phase.
     pub fn object_count(&self) -> usize {
         self.objects.len()
