@@ -294,7 +294,8 @@ impl Core {
         } else if let Err(error) = self.local.token.check_health().await {
             findings.push(format!("the token's health check failed: {error}"));
         }
-        if let Err(failure) = self.wait_read_index().await {
+        // An election is no finding.
+        if let Err(failure) = self.retry_read_index(limits::ATTEMPT).await {
             findings.push(format!("no quorum has confirmed this member's state: {failure}"));
         }
         if let Err(failure) = self.check_may_answer() {

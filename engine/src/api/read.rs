@@ -83,7 +83,12 @@ impl Core {
         if mutant::is_on(Mutant::SkipReadBarrier) {
             return Ok(self.state.read(|state| state.applied()));
         }
-        let deadline = self.clock.now() + limits::OVERALL;
+        self.retry_read_index(limits::OVERALL).await
+    }
+
+    /// Repeats [`Core::wait_read_index`] while the primary changes, but begins no attempt after `time`.
+    pub(super) async fn retry_read_index(&self, time: Duration) -> Result<LogIndex, ApiError> {
+        let deadline = self.clock.now() + time;
         loop {
             match self.wait_read_index().await {
                 Err(failure)
