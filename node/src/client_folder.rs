@@ -6,14 +6,14 @@ use crate::encoding::authority_pem;
 use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{Answer, ClientRequest, Topology};
 use std::convert::Infallible;
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{PermissionsExt, fchown};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,31 +21,6 @@ use std::time::Duration;
 pub(crate) const CONFIG: &str = "client.toml";
 /// How often the files are compared with the member's state.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The owner and the mode of a file. None leaves what a new file gets.
-#[derive(Clone, Copy)]
-pub(crate) struct Access {
-    pub user: Option<u32>,
-    pub group: Option<u32>,
-    pub mode: u32,
-}
-
-/// Creates or replaces a file atomically. It follows no link at `path`, whose directory another user may own.
-pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<(), CommandError> {
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    let replace = || {
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        file.write_all(text.as_bytes())?;
-        if access.user.is_some() || access.group.is_some() {
-            fchown(file.as_file(), access.user, access.group)?;
-        }
-        file.as_file().set_permissions(Permissions::from_mode(access.mode))?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(dir)?.sync_all()
-    };
-    replace().map_err(|e: io::Error| CommandError::io(format_args!("writing {}", path.display()), &e))
-}
 
 /// The first client.toml of a folder. Its paths are absolute, because applications read it through a link.
 pub(crate) fn config_text(folder: &Path, topology: &Topology) -> String {

@@ -29,4 +29,5 @@ pub mod serve; // runs a member
 pub mod settings_plan; // what `settings push` changes (pure)
 pub mod setup; // `keyraft setup`
 pub mod supervisor; // restarts a crashed member
+mod text_file; // replaces files atomically
 pub mod time_format; // times and durations

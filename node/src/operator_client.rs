@@ -3,6 +3,7 @@
 use crate::encoding::{authority_pem, to_pem};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::MemberClient;
+use crate::text_file::{Access, replace_file};
 use futures::future::BoxFuture;
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, MEMBERS, OperatorFolder, StoredMembers};
@@ -10,9 +11,7 @@ use keyraft_client::trust::KnownMembers;
 use keyraft_client::{Credentials, MemberAddress, Sockets, run_blocking, topology};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,22 +69,17 @@ impl OperatorClient {
             return Ok(());
         }
         credentials.trust().update(KnownMembers { authority: None, ..KnownMembers::from(&topology) });
-        replace_file(&folder.join(MEMBERS), &stored.format_updated(&topology))?;
+        let write = |name: &str, text: &str| {
+            replace_file(&folder.join(name), text, Access::PUBLIC).map_err(io::Error::other)
+        };
+        write(MEMBERS, &stored.format_updated(&topology))?;
         let certificate =
             topology.certificate.as_ref().ok_or(io::Error::other("the member cannot sign now"))?;
         credentials.certificate().renew(certificate).map_err(io::Error::other)?;
-        replace_file(&folder.join(CERTIFICATE), &to_pem("CERTIFICATE", certificate))?;
+        write(CERTIFICATE, &to_pem("CERTIFICATE", certificate))?;
         // This file has the version, so the next command repeats an interrupted renewal.
-        replace_file(&folder.join(AUTHORITY), &authority_pem(&topology))
+        write(AUTHORITY, &authority_pem(&topology))
     }
-}
-
-/// Replaces a file without secrets atomically. Other commands may do the same at the same time.
-pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<()> {
-    let new = path.with_extension(format!("{}.new", std::process::id()));
-    let mut file = File::options().write(true).create_new(true).mode(0o644).open(&new)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    written.and_then(|()| fs::rename(&new, path)).or_else(|error| fs::remove_file(&new).and(Err(error)))
 }
 
 impl MemberClient for OperatorClient {

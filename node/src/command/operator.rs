@@ -4,8 +4,8 @@ use super::credentials::NewCredentials;
 use crate::cli::OperatorCommand;
 use crate::exit::CommandError;
 use crate::member_client::{MemberClient, objects, request, unexpected_answer};
-use crate::operator_client::replace_file;
 use crate::output::{self, CommandOutput};
+use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
 use keyraft_core::domain::ManagementChange;
 use keyraft_protocol::{Answer, ClientRequest, ManagementRequest};
@@ -41,8 +41,7 @@ pub(super) async fn run(
                 .ok_or_else(|| CommandError::usage("no folder was specified", "add --operator FOLDER"))?;
             let members = format_members(&objects(client, limit)?.settings().await?);
             let path = folder.join(MEMBERS);
-            let written = replace_file(&path, &members);
-            written.map_err(|e| CommandError::io(format_args!("writing {}", path.display()), &e))?;
+            replace_file(&path, &members, Access::PUBLIC)?;
             Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
         }
         OperatorCommand::List => match send(ManagementRequest::Operators).await? {

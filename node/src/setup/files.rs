@@ -3,10 +3,11 @@
 
 use super::plan::{Group, Mode, Plan, random_pin};
 use crate::cli::{DEFAULT_CONFIG, Setup};
-use crate::client_folder::{self, Access, replace_file};
+use crate::client_folder;
 use crate::config::Config;
 use crate::encoding::authority_pem;
 use crate::exit::{CommandError, Exit};
+use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::member::data_dir;
 use keyraft_protocol::Topology;
@@ -134,7 +135,6 @@ impl Installation {
     /// Writes everything that `init` or `join` needs, in the place of what a failed attempt has written.
     pub fn write(&self, plan: &Plan) -> Result<(), CommandError> {
         let private = Access { user: None, group: None, mode: 0o600 };
-        let public = Access { mode: 0o644, ..private };
         let member = Access {
             user: self.accounts.map(|ids| ids.user),
             group: self.accounts.map(|ids| ids.group),
@@ -165,7 +165,7 @@ impl Installation {
         if let Group::New { so_pin, recovery_key, .. } = &plan.group {
             self.write_file(SO_PIN, so_pin, private)?;
             if let Some(key) = recovery_key {
-                self.write_file(RECOVERY_PUBLIC_KEY, &key.public, public)?;
+                self.write_file(RECOVERY_PUBLIC_KEY, &key.public, Access::PUBLIC)?;
                 key.private.iter().try_for_each(|pem| self.write_file(RECOVERY_KEY, pem, private))?;
             }
         }
@@ -176,7 +176,7 @@ impl Installation {
         if fs::read_dir(&self.data).map_or(true, |mut entries| entries.next().is_none()) {
             create_dir(&self.data, Access { mode: 0o700, ..member })?;
         }
-        replace_file(&self.config, &plan.config, public)
+        replace_file(&self.config, &plan.config, Access::PUBLIC)
     }
 
     /// Renames a private recovery key unless the group gets its public half. It is never deleted, because it may

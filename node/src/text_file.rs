@@ -1,0 +1,38 @@
+//! Writes configurations, certificates and secrets, so that no reader sees a part of a file.
+
+use crate::exit::CommandError;
+use std::fs::{File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{PermissionsExt, fchown};
+use std::path::Path;
+
+/// The owner and the mode of a file. None leaves what a new file gets.
+#[derive(Clone, Copy)]
+pub(crate) struct Access {
+    pub user: Option<u32>,
+    pub group: Option<u32>,
+    pub mode: u32,
+}
+
+impl Access {
+    /// For a file without secrets.
+    pub const PUBLIC: Self = Self { user: None, group: None, mode: 0o644 };
+}
+
+/// Creates or replaces a file atomically. It follows no link at `path`, whose directory another user may own.
+/// Other processes may replace the same file at the same time.
+pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<(), CommandError> {
+    let dir = path.parent().unwrap_or(Path::new("/"));
+    let replace = || {
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
+        file.write_all(text.as_bytes())?;
+        if access.user.is_some() || access.group.is_some() {
+            fchown(file.as_file(), access.user, access.group)?;
+        }
+        file.as_file().set_permissions(Permissions::from_mode(access.mode))?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(dir)?.sync_all()
+    };
+    replace().map_err(|e: io::Error| CommandError::io(format_args!("writing {}", path.display()), &e))
+}
