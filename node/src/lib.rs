@@ -22,6 +22,7 @@ pub mod member_client; // sends requests and retries them
 pub mod operator_client; // sends requests with an operator's certificate
 pub mod option_warning; // warnings about combinations of options (pure)
 pub mod output; // tables and JSON
+mod passwd; // the users and groups of this machine (pure)
 pub mod process; // environment, core files and signals
 pub mod run; // executes the command line
 pub mod secret; // sources of PINs and other secrets

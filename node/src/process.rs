@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::exit::{CommandError, Exit};
+use crate::passwd;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -57,7 +58,7 @@ pub fn check_data_owner(config: &Config) -> Result<(), CommandError> {
     if !arguments.iter().any(|argument| argument.starts_with("--config")) {
         arguments.insert(0, format!("--config {}", config.path.display()));
     }
-    let owner = user_name(owner, &fs::read_to_string("/etc/passwd").unwrap_or_default());
+    let owner = user_name(owner, &fs::read_to_string(passwd::USERS).unwrap_or_default());
     let what = format!(
         "the data directory {} belongs to the user {owner}. The member could not read files that root \
          creates there. Nothing was changed",
@@ -73,13 +74,9 @@ pub fn check_data_owner(config: &Config) -> Result<(), CommandError> {
 }
 
 /// A user for `sudo -u`: the name, or the number if /etc/passwd does not contain it.
-fn user_name(user: u32, passwd: &str) -> String {
-    let name = passwd.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)? == user.to_string()).then(|| name.to_string())
-    });
-    name.unwrap_or_else(|| format!("#{user}"))
+fn user_name(user: u32, users: &str) -> String {
+    let entry = passwd::entries(users).find(|entry| entry.id == user);
+    entry.map_or_else(|| format!("#{user}"), |entry| entry.name.to_string())
 }
 
 /// Raises the limit of open files for the connections of applications, as far as the system allows. Most

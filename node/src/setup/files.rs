@@ -7,6 +7,7 @@ use crate::client_folder;
 use crate::config::Config;
 use crate::encoding::authority_pem;
 use crate::exit::{CommandError, Exit};
+use crate::passwd;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::member::data_dir;
@@ -287,17 +288,18 @@ fn file_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
 
 /// The accounts that systemd-sysusers has created for the package.
 fn accounts() -> Result<Accounts, CommandError> {
-    let id = |file: &str, name: &str, field: usize| {
-        let text = fs::read_to_string(file).map_err(|e| file_error("reading", Path::new(file), &e))?;
-        let line = text.lines().find(|line| line.split(':').next() == Some(name));
-        line.and_then(|line| line.split(':').nth(field)?.parse().ok()).ok_or_else(|| {
-            let help = "install the package keyraft, or see 'Without packages' in docs/INSTALL.md";
-            CommandError::new(Exit::Config, format!("{file} does not contain '{name}'"), help)
-        })
+    let read = |file: &str| fs::read_to_string(file).map_err(|e| file_error("reading", Path::new(file), &e));
+    let missing = |file: &str, name: &str| {
+        let help = "install the package keyraft, or see 'Without packages' in docs/INSTALL.md";
+        CommandError::new(Exit::Config, format!("{file} does not contain '{name}'"), help)
     };
-    Ok(Accounts {
-        user: id("/etc/passwd", MEMBER_USER, 2)?,
-        group: id("/etc/passwd", MEMBER_USER, 3)?,
-        applications: id("/etc/group", APPLICATIONS_GROUP, 2)?,
-    })
+    let (users, groups) = (read(passwd::USERS)?, read(passwd::GROUPS)?);
+    let (user, group) = passwd::entries(&users)
+        .find(|entry| entry.name == MEMBER_USER)
+        .and_then(|entry| Some((entry.id, entry.group?)))
+        .ok_or_else(|| missing(passwd::USERS, MEMBER_USER))?;
+    let applications = passwd::entries(&groups)
+        .find(|entry| entry.name == APPLICATIONS_GROUP)
+        .ok_or_else(|| missing(passwd::GROUPS, APPLICATIONS_GROUP))?;
+    Ok(Accounts { user, group, applications: applications.id })
 }
