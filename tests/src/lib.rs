@@ -7,6 +7,7 @@ pub mod disk; // a full disk
 pub mod group; // a group of processes
 pub mod haproxy; // a load balancer
 pub mod keys; // creates, uses and deletes keys over a member's socket
+pub mod logs; // waits for lines in the logs of members
 pub mod member_faults; // faults that programs must not notice
 pub mod network; // network namespaces
 pub mod packet_capture; // captures network traffic

@@ -13,6 +13,7 @@ use keyraft_tests::clients::PIN;
 use keyraft_tests::disk::TestDisk;
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::signers::Signers;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root, test_application};
 use sha2::{Digest, Sha256};
@@ -80,11 +81,6 @@ async fn wait_confirmed(group: &Group, index: usize) {
         if current.count() == group.members.len() - 1 { Ok(()) } else { Err(output.text()) }
     })
     .await;
-}
-
-async fn wait_logged(group: &Group, index: usize, event: Event) {
-    let is_logged = || group.members[index].log().contains(event.code());
-    eventually(async || is_logged().then_some(()).ok_or(format!("{event:?} is not logged"))).await;
 }
 
 #[tokio::test]
@@ -201,7 +197,7 @@ async fn cut_reordered_and_edited_files_are_found(group: &mut Group) {
 
     // The member continues the forged chain. Its new heads must not replace the evidence.
     group.start(1).await;
-    wait_logged(group, 1, Event::AuditLogChanged).await;
+    wait_logged([&group.members[1]], &[Event::AuditLogChanged.code()]).await;
     eventually(async || {
         let output = group.run(1, &["audit", "verify"]).await;
         assert_ne!(output.code, 0, "{}", output.text());
@@ -305,7 +301,7 @@ async fn full_disk_does_what_the_option_says() {
 
     let filler = disk.fill();
     create(&objects(socket, limits::ATTEMPT), "refused", P256).await.expect_err("is refused");
-    wait_logged(&group, 1, Event::AuditNotWritten).await;
+    wait_logged([&group.members[1]], &[Event::AuditNotWritten.code()]).await;
     assert_eq!(sign_once(socket, &key, None, STEP_LIMIT).await, Err(FailureKind::NotInSync));
     assert_eq!(list(healthy).await.len(), key.rows.len());
     sign_once(healthy, &key, None, STEP_LIMIT).await.expect("the other member serves");
@@ -319,7 +315,7 @@ async fn full_disk_does_what_the_option_says() {
     }
 
     fs::remove_file(filler).expect("removes");
-    wait_logged(&group, 1, Event::AuditResumed).await;
+    wait_logged([&group.members[1]], &[Event::AuditResumed.code()]).await;
     set_option(&group, 1, "audit_full", "stop").await;
     let all = records(&group, 1).await;
     find(&all, "generate", Outcome::Failed);

@@ -9,6 +9,7 @@ use keyraft_state::store::Store;
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, list, objects, sign_once};
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
 use std::fs;
 
@@ -25,16 +26,6 @@ pub(super) async fn write_checkpoints(group: &Group) {
         })
         .await;
     }
-}
-
-/// Waits until a member has logged an event with this text.
-async fn wait_logged(group: &Group, event: Event, text: &str) {
-    eventually(async || {
-        let logs: String = group.members.iter().map(|member| member.log()).collect();
-        let is_logged = logs.lines().any(|line| line.contains(event.code()) && line.contains(text));
-        if is_logged { Ok(()) } else { Err(format!("{event:?} with '{text}' is not logged")) }
-    })
-    .await;
 }
 
 #[tokio::test]
@@ -62,14 +53,18 @@ async fn altered_and_swapped_records_are_never_used() {
     group.start(2).await;
     let (intact, attacked) = (&group.members[0], &group.members[2]);
     for key in &keys {
-        wait_logged(&group, Event::ObjectNotReconciled, &format!("object={} ", key.token_object())).await;
+        wait_logged(
+            &group.members,
+            &[Event::ObjectNotReconciled.code(), &format!("object={} ", key.token_object())],
+        )
+        .await;
         let signed = sign_once(&attacked.socket, key, Some(attacked.id), STEP_LIMIT).await;
         assert!(signed.is_err(), "'{}' was used", key.label);
         check_usable(&intact.socket, key, intact.id, &[]).await;
     }
     let refused = group.run(2, &["backup", "create", "keys.backup"]).await;
     assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
-    wait_logged(&group, Event::BackupFailed, "altered").await;
+    wait_logged(&group.members, &[Event::BackupFailed.code(), "altered"]).await;
     assert!(!group.path("keys.backup").exists());
     group.json(0, &["backup", "create", "keys.backup"]).await;
 }
@@ -107,8 +102,8 @@ async fn rolled_back_store_is_expelled_and_brings_no_key_back() {
     fs::remove_dir_all(&data).and_then(|()| fs::rename(&copy, &data)).expect("is rolled back");
 
     group.spawn(2);
-    wait_logged(&group, Event::DataRolledBack, &attacked.to_string()).await;
-    wait_logged(&group, Event::RolledBackMemberRemoved, &attacked.to_string()).await;
+    wait_logged(&group.members, &[Event::DataRolledBack.code(), &attacked.to_string()]).await;
+    wait_logged(&group.members, &[Event::RolledBackMemberRemoved.code(), &attacked.to_string()]).await;
     for (index, member) in group.members.iter().enumerate().take(2) {
         assert_eq!(list(&member.socket).await, before);
         assert!(group.status(index).await.members.iter().all(|row| row.member != attacked));

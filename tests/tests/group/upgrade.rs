@@ -8,6 +8,7 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, module, set_user_pin};
 use keyraft_tests::keys::{list, wait_replicated};
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::releases::{recorded, recording};
 use keyraft_tests::test_application::{self, TestApplication};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
@@ -159,11 +160,7 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
         new.install(&mut group, index, new_release).await;
     }
     wait_for_level(&group, new_release.newest_level).await;
-    let wait_logged = async |group: &Group, index: usize, text: &str| {
-        let log = || group.members[index].log();
-        eventually(async || if log().contains(text) { Ok(()) } else { Err(log()) }).await;
-    };
-    wait_logged(&group, 2, Event::FeatureLevelRaised.code()).await;
+    wait_logged([&group.members[2]], &[Event::FeatureLevelRaised.code()]).await;
 
     group.stop(2).await;
     old.select(&mut group);
@@ -174,7 +171,7 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
     // As if it had crashed before it stored the new level: it finds the level in its log, or is told by the others.
     std::fs::write(&identity, identity_at_old_level).expect("is written");
     group.spawn(2);
-    wait_logged(&group, 2, &reason).await;
+    wait_logged([&group.members[2]], &[reason.as_str()]).await;
     group.kill(2);
 
     group.members.push(newcomer);
