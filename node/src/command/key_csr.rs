@@ -42,7 +42,8 @@ pub(super) async fn run(
     let failed = |error| CommandError::new(Exit::Unexpected, format!("encoding the request: {error}"), "");
     params.serialize_request(&signer).map_err(failed)?;
     let message = signer.message.take();
-    (signer.signature, _) = signature(client, limit, &options.with, &row, &message, Format::Der).await?;
+    (signer.signature, _) =
+        signature(client, limit, &options.with, row.object, named, &message, Format::Der).await?;
     let pem = to_pem("CERTIFICATE REQUEST", params.serialize_request(&signer).map_err(failed)?.der());
 
     let json = json!({"csr": pem, "mechanism": named.name()});

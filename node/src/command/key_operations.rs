@@ -64,18 +64,18 @@ pub(super) fn choose_mechanism(
     }
 }
 
-/// Signs data with the key `row`. Returns the signature and the member that made it.
+/// Signs data with the key `object`. Returns the signature and the member that made it.
 pub(super) async fn signature(
     client: &dyn MemberClient,
     limit: Duration,
     with: &KeyUse,
-    row: &ObjectRow,
+    object: ObjectId,
+    named: NamedMechanism,
     data: &[u8],
     format: Format,
 ) -> Result<(Vec<u8>, MemberId), CommandError> {
-    let named = choose_mechanism(with, row, Purpose::Sign)?;
     let operation = KeyOperation {
-        object: row.object,
+        object,
         kind: UseKind::Sign,
         mechanism: named.mechanism(&[], &[]),
         data: Zeroizing::new(named.token_input(data.to_vec())),
@@ -120,7 +120,7 @@ pub(super) async fn sign(
     let row = KeyLookup::new(&objects(client, limit)?).find(&sign.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&sign.with, &row, Purpose::Sign)?;
     let data = streams::read(sign.streams.input.as_deref())?;
-    let (bytes, by) = signature(client, limit, &sign.with, &row, &data, sign.format).await?;
+    let (bytes, by) = signature(client, limit, &sign.with, row.object, named, &data, sign.format).await?;
     let is_shown = streams::file(sign.streams.out.as_deref()).is_none() && std::io::stdout().is_terminal();
     let encoding = sign.encoding.unwrap_or(if is_shown { Encoding::Base64 } else { Encoding::Raw });
     OperationResult { name: "signature", bytes: &bytes, encoding, named, by }.write(&sign.streams, json)
