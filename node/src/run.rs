@@ -47,7 +47,7 @@ pub fn main() -> ExitCode {
 
 /// `serve` as the supervisor of the member's process.
 fn supervise(cli: &Cli, parent: Option<u32>) -> Result<u8, CommandError> {
-    let config = load_member_config(cli)?;
+    let config = load_stopped_member_config(cli)?;
     if let Some(parent) = parent {
         process::exit_with_parent(parent)?;
     }
@@ -212,7 +212,7 @@ fn load_member_config(cli: &Cli) -> Result<Config, CommandError> {
     Ok(config)
 }
 
-/// The same for a command that uses the data directory of a member that normally runs as a service.
+/// The same for a command that writes to the data directory, which may belong to the user of a service.
 fn load_stopped_member_config(cli: &Cli) -> Result<Config, CommandError> {
     let config = load_member_config(cli)?;
     process::check_data_owner(&config)?;

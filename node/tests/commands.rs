@@ -3,6 +3,8 @@
 
 #[path = "commands/openssl.rs"]
 mod openssl;
+#[path = "../../tests/src/root.rs"]
+mod root;
 #[path = "commands/two_members.rs"]
 mod two_members;
 
@@ -441,4 +443,27 @@ fn help_and_example_need_no_configuration() {
     assert!(member.json("config example")["example"].as_str().is_some_and(|text| text.contains("[member]")));
     member.expect_error("demo --token nothing.so", 5, "apt-get install softhsm2");
     member.expect_error("demo --dir .", 2, "not empty");
+}
+
+#[test]
+fn root_does_not_write_to_the_data_directory_of_another_user() {
+    if !root::root("giving a directory to another user") {
+        return;
+    }
+    let member = Member::new();
+    let data = member.path("data");
+    fs::create_dir(&data).expect("is created");
+    std::os::unix::fs::chown(&data, Some(65_534), None).expect("changes the owner");
+    for line in [
+        "serve",
+        "init --create-token --so-pin-file so-pin",
+        "join invitation",
+        "check",
+        "recover",
+        "force-quorum",
+        "backup restore keys.backup --recovery-key recovery.key",
+    ] {
+        member.expect_error(line, 4, "run: sudo -u ");
+        assert_eq!(fs::read_dir(&data).expect("lists").count(), 0, "keyraft {line} has created files");
+    }
 }
