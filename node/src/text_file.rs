@@ -36,3 +36,21 @@ pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<()
     };
     replace().map_err(|e: io::Error| CommandError::io(format_args!("writing {}", path.display()), &e))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn link_is_replaced_and_its_target_is_unchanged() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let (link, target) = (dir.path().join("link"), dir.path().join("target"));
+        fs::write(&target, "old").expect("writes");
+        std::os::unix::fs::symlink(&target, &link).expect("links");
+        replace_file(&link, "new", Access { mode: 0o640, ..Access::PUBLIC }).expect("replaces");
+        assert_eq!(fs::read_to_string(&target).expect("reads"), "old");
+        assert_eq!(fs::read_to_string(&link).expect("reads"), "new");
+        assert_eq!(fs::symlink_metadata(&link).expect("exists").permissions().mode() & 0o777, 0o640);
+    }
+}

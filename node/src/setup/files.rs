@@ -303,3 +303,19 @@ fn accounts() -> Result<Accounts, CommandError> {
         .ok_or_else(|| missing(passwd::GROUPS, APPLICATIONS_GROUP))?;
     Ok(Accounts { user, group, applications: applications.id })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn link_to_a_directory_is_refused() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let (link, target) = (dir.path().join("link"), dir.path().join("target"));
+        let access = |mode| Access { user: None, group: None, mode };
+        create_dir(&target, access(0o700)).expect("is created");
+        symlink(&target, &link).expect("links");
+        create_dir(&link, access(0o755)).expect_err("is refused");
+        assert_eq!(fs::metadata(&target).expect("exists").permissions().mode() & 0o777, 0o700);
+    }
+}
