@@ -2,8 +2,11 @@
 //! dev/previous-release.sh builds. Without it, this build is the older one, and also claims to be the next.
 
 use super::clients::add_client;
+use super::recovery::new_key;
+use keyraft_core::atomic_file;
 use keyraft_core::domain::{FeatureLevel, Release};
 use keyraft_core::events::Event;
+use keyraft_engine::member::{Identity, data_dir};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, module, set_user_pin};
@@ -184,6 +187,49 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
     new.select(&mut group);
     group.start(2).await;
     group.wait_in_sync().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn release_that_is_too_old_starts_no_new_epoch() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded]);
+    let (public, private) = new_key(&group, "recovery");
+    Build::next().select(&mut group);
+    group.create_group_with(&["--recovery-key", &public]).await;
+    wait_for_level(&group, Release::BUILT.next().newest_level).await;
+    group.json(0, &["backup", "create", "keys.backup"]).await;
+    group.stop(0).await;
+    Build::present().select(&mut group);
+    let check_refused = async |group: &Group, command: &[&str]| {
+        let output = group.run(0, command).await;
+        assert_eq!(output.code, i32::from(Exit::Refused.code()), "{command:?}: {}", output.text());
+        let reason = format!("keyraft {} is too old", Release::BUILT);
+        assert!(output.stderr.contains(&reason), "{command:?}: {}", output.text());
+    };
+
+    // As if it had crashed before it stored the level, so that only its log shows it.
+    let data = group.members[0].data();
+    let identity: Identity =
+        atomic_file::read(&data.join("identity"), 1 << 20).expect("reads").expect("exists");
+    let identity = Identity { feature_level: Release::BUILT.newest_level, ..identity };
+    data_dir::save(&data, &identity).expect("is written");
+    check_refused(&group, &["force-quorum", "--discard-other-members"]).await;
+    check_refused(&group, &["recover", "--recovery-key", &private]).await;
+    assert!(data_dir::load(&data).is_ok_and(|stored| stored == identity), "the identity was changed");
+
+    std::fs::remove_dir_all(&data).expect("is removed");
+    let restore = [
+        "backup",
+        "restore",
+        "keys.backup",
+        "--recovery-key",
+        &private,
+        "--create-token",
+        "--so-pin-file",
+        "so-pin",
+    ];
+    check_refused(&group, &restore).await;
+    data_dir::check_vacant(&data).expect("no member was created");
 }
 
 const ARCHIVE: &str = "member.tar.gz";
