@@ -8,6 +8,7 @@ use keyraft_state::raft::{LogId, Membership, TypeConfig};
 use openraft::{ChangeMembers, EmptyNode, RaftMetrics, RaftState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 type Change = ChangeMembers<u64, EmptyNode>;
@@ -155,8 +156,15 @@ impl Consensus {
 
     /// The membership according to the Raft core. The metrics may lag behind.
     async fn membership(&self) -> Result<Arc<Membership>, ConsensusError> {
-        let effective = |state: &RaftState<TypeConfig>| state.membership_state.effective().clone();
-        self.inner.raft.with_raft_state(effective).await.map_err(ConsensusError::stopped)
+        self.check_not_shut_down()?;
+        // `with_raft_state` logs an error if the caller is cancelled or Raft stops before the answer. Both
+        // happen in a clean stop.
+        let (sender, receiver) = oneshot::channel();
+        let answer = move |state: &RaftState<TypeConfig>| {
+            let _ = sender.send(state.membership_state.effective().clone());
+        };
+        self.inner.raft.external_request(answer).await.map_err(ConsensusError::stopped)?;
+        receiver.await.map_err(|_| ConsensusError::stopped("Raft stopped"))
     }
 
     async fn remove_vote(

@@ -29,6 +29,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{EmptyNode, Instant, Raft, RaftMetrics, ReadPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -66,6 +67,7 @@ pub(super) struct Inner {
     fatal: watch::Receiver<Option<String>>,
     /// The voters are changed by one caller at a time.
     pub(super) changing: tokio::sync::Mutex<()>,
+    is_shut_down: AtomicBool,
 }
 
 impl Inner {
@@ -115,6 +117,7 @@ impl Consensus {
             leadership,
             fatal,
             changing,
+            is_shut_down: AtomicBool::new(false),
         });
         tokio::spawn(stop_timers_during_lease(Arc::downgrade(&inner)));
         Ok(Self { inner })
@@ -182,6 +185,7 @@ impl Consensus {
         term: Option<u64>,
         command: Command,
     ) -> Result<(LogIndex, CommandResult), ConsensusError> {
+        self.check_not_shut_down()?;
         let bytes = codec::encoded_len(&command)?;
         if bytes > APPEND_MAX_BYTES {
             return Err(ConsensusError::TooLarge { bytes, limit: APPEND_MAX_BYTES });
@@ -196,6 +200,7 @@ impl Consensus {
         let queued = self.inner.proposals.queue.send(Proposal { command, term, responder, answered }).await;
         queued.map_err(|_| ConsensusError::stopped("Raft stopped"))?;
         let Ok(written) = written.await else {
+            self.check_not_shut_down()?;
             // Any call shows whether Raft has stopped, and why. Its metrics may not say so yet.
             self.inner.raft.is_initialized().await.map_err(ConsensusError::stopped)?;
             return Err(ConsensusError::Unknown);
@@ -322,9 +327,18 @@ impl Consensus {
 
     /// Stops this node. All waiting calls return an error.
     pub async fn shutdown(&self) {
+        self.inner.is_shut_down.store(true, Ordering::SeqCst);
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(code = Event::RaftStopFailed.code(), ?error, "Raft did not stop cleanly");
         }
+    }
+
+    /// openraft logs an error for a call after its shutdown, although nobody has to act.
+    pub(super) fn check_not_shut_down(&self) -> Result<(), ConsensusError> {
+        if self.inner.is_shut_down.load(Ordering::SeqCst) {
+            return Err(ConsensusError::stopped("Raft stopped"));
+        }
+        Ok(())
     }
 
     pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig> {

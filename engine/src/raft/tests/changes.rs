@@ -2,6 +2,7 @@ use super::fakes::MemoryLog;
 use super::group::{Disk, Group, M1, M2, M3, SLOW_TIMINGS, TIMEOUT};
 use super::samples;
 use crate::raft::ConsensusError;
+use futures::FutureExt;
 use keyraft_core::domain::{MemberId, ObjectId};
 use keyraft_state::CommandResult;
 use keyraft_state::raft::Entry;
@@ -194,4 +195,23 @@ async fn interrupted_membership_change_is_resumed() {
     assert!(!leader.is_change_unfinished());
     assert_eq!(leader.voters(), BTreeSet::from([M1, M2, M3]));
     leader.resume_change().await.expect("nothing to do");
+}
+
+/// With a single thread, the subscriber receives the events of all tasks.
+#[tokio::test]
+async fn cancelled_and_late_calls_log_no_error() {
+    let file = tempfile::NamedTempFile::new().expect("creates a file");
+    let writer = Arc::new(file.reopen().expect("opens"));
+    let subscriber =
+        tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR).with_writer(writer).finish();
+    let _default = tracing::subscriber::set_default(subscriber);
+    let mut group = Group::of_one(SLOW_TIMINGS).await;
+    let leader = group.members[&M1].clone();
+    assert!(leader.resume_change().now_or_never().is_none(), "it is cancelled while it waits for Raft");
+    leader.resume_change().await.expect("is answered after the cancelled call");
+    group.stop(M1).await;
+    assert!(matches!(leader.resume_change().await, Err(ConsensusError::Stopped(_))));
+    assert!(matches!(leader.propose(samples::reserve_one()).await, Err(ConsensusError::Stopped(_))));
+    let log = std::fs::read_to_string(file.path()).expect("reads");
+    assert!(!log.contains("with_raft_state") && !log.contains("RaftMsg"), "{log}");
 }
