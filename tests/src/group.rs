@@ -472,9 +472,12 @@ impl Group {
         status(socket, STEP_LIMIT).await.unwrap_or_else(|e| panic!("status at {index}: {e}"))
     }
 
-    /// The primary, according to a member.
+    /// The primary, according to a member. Waits during an election, which a busy machine can cause at any time.
     pub async fn primary(&self, reported_by: usize) -> usize {
-        let primary = self.status(reported_by).await.primary.expect("there is a primary");
+        let primary = eventually(async || {
+            self.status(reported_by).await.primary.ok_or(format!("member {reported_by} knows no primary"))
+        })
+        .await;
         self.members.iter().position(|member| member.id == primary).expect("the primary is a member")
     }
 
