@@ -257,12 +257,6 @@ pub fn tool(path: &str) -> String {
     profile.parent().unwrap_or(&profile).join("tools").join(path).display().to_string()
 }
 
-/// A free port of 127.0.0.1 for a server.
-pub fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a port is free");
-    listener.local_addr().expect("has an address").port()
-}
-
 /// Starts a program whose output is written to these files. Panics if it does not exist, because a missing
 /// program must not be skipped.
 pub fn start(mut command: Command, out: &Path, err: &Path) -> Child {

@@ -11,6 +11,7 @@ pub mod logs; // waits for lines in the logs of members
 pub mod member_faults; // faults that programs must not notice
 pub mod network; // network namespaces
 pub mod packet_capture; // captures network traffic
+mod ports; // ports for servers
 pub mod releases; // what earlier releases wrote
 pub mod replication; // runs tests with an SMK or with cloning
 pub mod requests; // requests to programs during faults, and their results

@@ -1,10 +1,9 @@
 //! OpenSSL with the PKCS#11 engine of libp11: signatures, certificates, and TLS servers and clients whose
 //! keys are in the token.
 
-use keyraft_tests::clients::{
-    StepRunner, check_equal, check_output, check_success, compare, finish, free_port, start,
-};
+use keyraft_tests::clients::{StepRunner, check_equal, check_output, check_success, compare, finish, start};
 use keyraft_tests::group::CommandOutput;
+use keyraft_tests::group::free_port;
 use std::path::Path;
 use std::time::Duration;
 
