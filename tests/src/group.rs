@@ -6,9 +6,9 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::Exit;
-use keyraft_node::member_client::status;
+use keyraft_node::member_client::{request, status};
 use keyraft_node::process::{children, kill_member};
-use keyraft_protocol::GroupStatus;
+use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::Write;
@@ -472,6 +472,21 @@ impl Group {
         status(socket, STEP_LIMIT).await.unwrap_or_else(|e| panic!("status at {index}: {e}"))
     }
 
+    /// A plain status may be from before the member's restart, or lack a change that another member has answered.
+    async fn status_at_read_index(&self, index: usize) -> Result<GroupStatus, String> {
+        match request(&self.members[index].socket, STEP_LIMIT, ClientRequest::StatusAtReadIndex).await {
+            Ok(Answer::Status(status)) => Ok(*status),
+            other => Err(format!("status at {index}: {other:?}")),
+        }
+    }
+
+    /// Waits until every running member has applied all acknowledged changes.
+    pub async fn wait_applied(&self) {
+        for index in (0..self.members.len()).filter(|index| self.members[*index].is_running()) {
+            eventually(async || self.status_at_read_index(index).await).await;
+        }
+    }
+
     /// The primary, according to a member. Waits during an election, which a busy machine can cause at any time.
     pub async fn primary(&self, reported_by: usize) -> usize {
         let primary = eventually(async || {
@@ -499,8 +514,7 @@ impl Group {
     pub async fn wait_members_report(&self, indexes: &[usize], count: usize) {
         for index in indexes.iter().copied() {
             eventually(async || {
-                let status =
-                    status(&self.members[index].socket, STEP_LIMIT).await.map_err(|e| e.to_string())?;
+                let status = self.status_at_read_index(index).await?;
                 let in_sync = status.members.iter().filter(|m| m.in_sync).count();
                 if in_sync == count && status.pending == 0 && status.primary.is_some() {
                     return Ok(());

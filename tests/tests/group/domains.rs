@@ -53,8 +53,6 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
     assert!(!String::from_utf8_lossy(&stored).contains(EAST_SECRET));
     group.kill(1);
     group.start(1).await;
-    // This waits for the read index, so that the next status is not from before the crash.
-    run(&group, 0, "operator list", Exit::Done).await;
     group.wait_count_in_sync(2).await;
     let joined = join(&group, 2).await;
     assert!(joined.code == 0 && joined.stderr.contains(WARNING), "{}", joined.text());
