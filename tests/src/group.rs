@@ -4,6 +4,7 @@ use crate::replication::replication;
 use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
+use keyraft_core::limits::VOTERS_MAX;
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::Exit;
 use keyraft_node::member_client::{request, status};
@@ -217,11 +218,12 @@ impl Group {
         }
         self.wait_in_sync().await;
         for index in 0..self.members.len() {
-            // With cloning, every join starts a rotation.
+            // With cloning, every join starts a rotation. A member can be in sync before it votes.
             self.members[index].id = eventually(async || {
                 let status = self.status(index).await;
-                if status.smk.is_rotating() {
-                    Err(format!("{:?}", status.smk))
+                let voters = status.members.iter().filter(|member| member.voter).count();
+                if status.smk.is_rotating() || voters < status.members.len().min(VOTERS_MAX) {
+                    Err(format!("{status:#?}"))
                 } else {
                     Ok(status.answered_by)
                 }
