@@ -25,6 +25,8 @@ pub(super) async fn add_client(group: &Group) -> std::path::PathBuf {
     set_user_pin(group).await;
     let dir = group.path("web");
     group.json(1, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
+    // A member refuses a client that it does not know yet.
+    group.wait_applied().await;
     dir
 }
 
@@ -94,6 +96,7 @@ async fn removed_application_is_refused_at_once_and_permanently() {
     // The same name can be used with another key. The old key is still refused.
     let new_dir = group.path("fresh");
     group.json(0, &["client", "add", "web", "--out", &new_dir.display().to_string()]).await;
+    group.wait_applied().await;
     let mut returned = TestApplication::start(client_command(Command::new(program()), &new_dir, "commands"));
     let session = returned.request_ok("open");
     returned.request_ok(&format!("login {session}"));

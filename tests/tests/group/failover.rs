@@ -103,6 +103,7 @@ async fn stopped_member_delays_calls_briefly_over_tcp() {
     let (group, _) = group_of(3).await;
     let dir = group.path("web");
     group.json(1, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
+    group.wait_applied().await;
     stop_each_member(&dir.join("client.toml"), &group, "over TCP").await;
 }
 

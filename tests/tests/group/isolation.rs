@@ -106,6 +106,7 @@ async fn fenced_member_does_not_use_a_deleted_key() {
     let victim = (group.primary(0).await + 1) % 3;
     let other = (victim + 1) % 3;
     let deleted = create_key(&group, other, "doomed").await;
+    group.wait_applied().await;
     network.isolate(victim);
     let set = ["--deadline", "15", "option", "set", "isolated_service", "fence"];
     let refused = group.run(other, &set).await;

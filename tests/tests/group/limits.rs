@@ -358,6 +358,7 @@ async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() 
     let mut group = Group::form(&[Embedded; 3]).await;
     set_user_pin(&group).await;
     let (web, mut thief) = (Client::add(&group, "web").await, Client::add(&group, "thief").await);
+    group.wait_applied().await;
     let mut idle = web.start_application();
     let session = idle.login();
     let key = idle.request_ok(&format!("ec {session} token idle"));
@@ -425,6 +426,7 @@ async fn others_are_served_during_a_pin_storm_from_100_clients() {
         })
     };
     let (persistent, web) = (Client::add(&group, "persistent").await, Client::add(&group, "web").await);
+    group.wait_applied().await;
     let mut application = web.start_application();
     let session = application.login();
     let key = application.request_ok(&format!("ec {session} token served"));

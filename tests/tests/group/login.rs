@@ -99,12 +99,7 @@ async fn login_attempts_and_logins_survive_the_loss_of_the_primary() {
     assert_eq!(nobody, Err(CKR_USER_PIN_NOT_INITIALIZED));
     set_pin(&group, "user", "right-1").await;
     // An acknowledged change is committed. This member shows it once it has applied it.
-    let agreed = group.status(primary).await.applied;
-    eventually(async || match group.status(follower).await.applied {
-        applied if applied >= agreed => Ok(()),
-        applied => Err(format!("the follower is at {applied}, not at {agreed}")),
-    })
-    .await;
+    group.wait_applied().await;
     assert!(group.status(follower).await.user_pin);
 
     let ticket = login(&group.members[follower].socket, Role::User, "right-1", 2).await.expect("logs in");
@@ -170,6 +165,7 @@ async fn member_without_quorum_allows_few_login_attempts() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, Embedded, Embedded]).await;
     set_pin(&group, "user", "right-1").await;
+    group.wait_applied().await;
     group.kill(1);
     group.kill(2);
     let socket = &group.members[0].socket;

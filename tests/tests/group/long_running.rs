@@ -65,6 +65,7 @@ async fn a_login_lasts_as_long_as_its_session() {
     signs_everywhere(&mut application);
     let late_dir = group.path("late");
     group.json(0, &["client", "add", "late", "--out", &late_dir.display().to_string()]).await;
+    group.wait_applied().await;
     let mut late_application =
         TestApplication::start(client_command(Command::new(program()), &late_dir, "commands"));
     let session = late_application.login();
@@ -261,6 +262,7 @@ async fn new_process_works_without_a_quorum() {
     let mut first = start();
     let session = first.login();
     let key = first.request_ok(&format!("ec {session} token new"));
+    group.wait_applied().await;
     let run_new_process = || {
         let begin = Clock.now();
         let mut application = start();
