@@ -118,19 +118,30 @@ async fn login_attempts_and_logins_survive_the_loss_of_the_primary() {
     let repeats = (0..30).map(|_| login(socket, Role::User, "wrong", 3));
     assert_eq!(join_all(repeats).await, vec![Err(CKR_PIN_INCORRECT); 30]);
     assert!(start.elapsed() < PIN_DELAY_MIN * 20, "{:?}", start.elapsed());
-    // An attempt whose caller has stopped waiting is neither checked nor counted.
+    assert_eq!(failed_attempts(socket).await, 1);
+    let guess = async |attempt: u64| {
+        let socket = &group.members[follower].socket;
+        assert_eq!(login(socket, Role::User, "wrong", attempt).await, Err(CKR_PIN_INCORRECT), "{attempt}");
+    };
+    for attempt in 4..=7 {
+        guess(attempt).await;
+    }
+    // An attempt whose caller has stopped waiting is neither checked nor counted. It waits for the sixth wrong
+    // PIN, whose answer is delayed by seconds after it was counted.
     let expired = async {
-        tokio::time::sleep(PIN_DELAY_MIN / 4).await;
+        eventually(async || match failed_attempts(socket).await {
+            6 => Ok(()),
+            tries => Err(format!("{tries} attempts are counted")),
+        })
+        .await;
         let request = SlotRequest::Login { role: Role::User, pin: secret("wrong"), attempt: request(99) };
         send_call(socket, SlotCall { tries: 1, time_left_ms: 1, ..SlotCall::new(request) }).await
     };
-    let (first, expired) = tokio::join!(login(socket, Role::User, "wrong", 3), expired);
-    assert_eq!(first, Err(CKR_PIN_INCORRECT));
+    let ((), expired) = tokio::join!(guess(8), expired);
     assert!(matches!(expired, Err(ApiError { kind: FailureKind::Deadline, .. })), "{expired:?}");
-    assert_eq!(failed_attempts(socket).await, 1);
-    for attempt in 4..=12 {
-        let socket = &group.members[follower].socket;
-        assert_eq!(login(socket, Role::User, "wrong", attempt).await, Err(CKR_PIN_INCORRECT), "{attempt}");
+    assert_eq!(failed_attempts(socket).await, 6);
+    for attempt in 9..=12 {
+        guess(attempt).await;
     }
     group.kill(primary);
     let socket = &group.members[follower].socket;
