@@ -8,6 +8,7 @@ use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::group::Member;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, objects, sign_once, wait_replicated};
 use keyraft_tests::network::Network;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually, root};
@@ -31,6 +32,15 @@ async fn can_sign(socket: &SocketClient, key: &CreatedKey, at: MemberId) -> bool
     sign_once(socket, key, Some(at), limits::ATTEMPT).await.is_ok()
 }
 
+/// A member requests its first lease in the background, and needs a new one after a slow election.
+async fn wait_for_lease(member: &Member, key: &CreatedKey) {
+    eventually(async || {
+        let signed = sign_once(&member.socket, key, Some(member.id), limits::ATTEMPT).await;
+        signed.map_err(|kind| format!("{kind:?}"))
+    })
+    .await;
+}
+
 /// Signs at one member repeatedly until `end`. Returns the start and the result of each attempt.
 async fn sign_until(path: PathBuf, key: CreatedKey, at: MemberId, end: Instant) -> Vec<(Instant, bool)> {
     let socket = SocketClient::new(path);
@@ -47,6 +57,7 @@ async fn sign_until(path: PathBuf, key: CreatedKey, at: MemberId, end: Instant) 
 async fn check_deletion_elsewhere(group: &Group, network: &Network, victim: usize, key: &CreatedKey) {
     let other = (victim + 1) % group.members.len();
     let member = &group.members[victim];
+    wait_for_lease(member, key).await;
     let end = Clock.now() + ISOLATION * 2;
     let signer = tokio::spawn(sign_until(member.socket.path().to_path_buf(), key.clone(), member.id, end));
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -138,7 +149,7 @@ async fn paused_fenced_member_refuses_a_key_deleted_meanwhile() {
     let victim = (primary + 1) % 3;
     let deleted = create_key(&group, primary, "doomed").await;
     let member = &group.members[victim];
-    assert!(can_sign(&member.socket, &deleted, member.id).await, "it has a lease");
+    wait_for_lease(member, &deleted).await;
     group.pause(victim);
     delete(&objects(&group.members[primary].socket, STEP_LIMIT), &deleted).await.expect("is deleted");
     // A request that arrives while the member is stopped is answered when it continues, before it receives
@@ -166,9 +177,10 @@ async fn key_missed_by_a_fenced_search_is_deleted_everywhere() {
     let key = deleted.clone();
     let deletion = tokio::spawn(async move { delete(&objects(&socket, STEP_LIMIT), &key).await });
     // The status of the primary is read, because another member may not know yet that the creation is finalized.
-    eventually(async || match group.status(primary).await.pending {
-        0 => Err("the deletion is not in progress".to_string()),
-        _ => Ok(()),
+    // The two keys of the pair are deleted by separate requests.
+    eventually(async || match group.status(primary).await {
+        status if status.objects == 0 && status.pending > 0 => Ok(()),
+        status => Err(format!("the deletion is not in progress: {status:?}")),
     })
     .await;
     let found = group.json(other, &["key", "list"]).await;
@@ -275,7 +287,11 @@ async fn rejoin_as_new(group: &mut Group, keys: &[CreatedKey]) {
     })
     .await;
     let message = "m2 was removed from the group and is still running";
-    assert!(group.members[0].log().contains(message), "{}", group.members[0].log());
+    eventually(async || {
+        let log = group.members[0].log();
+        if log.contains(message) { Ok(()) } else { Err(log) }
+    })
+    .await;
     group.stop(1).await;
     let output = group.join(1, 0, &[]).await;
     assert!(
