@@ -196,8 +196,8 @@ async fn permanently_hung_token_restarts_only_its_member() {
     let key = create_at(&group.members[0].socket, "used", EC).await.expect("is created");
     let process = group.members[FAULTY].process().expect("runs");
     let load = Load::begin(&group, &key, false).await;
-    group.members[FAULTY].set_token_faults("C_Sign hang");
     let start = Clock.now();
+    group.members[FAULTY].set_token_faults("C_Sign hang");
     eventually(async || match group.members[FAULTY].process() {
         Some(now) if now != process => Ok(()),
         now => Err(format!("process {now:?} still runs")),
@@ -320,7 +320,12 @@ async fn import_falsely_reported_as_failed_is_not_repeated() {
     group.members[FAULTY].set_token_faults("");
     group.wait_in_sync().await;
     wait_replicated(&group.members[0].socket, group.members.len()).await;
-    group.json(FAULTY, &["check"]).await;
+    // During an election, it reports that there is no quorum.
+    eventually(async || match group.run(FAULTY, &["check"]).await {
+        output if output.code == 0 => Ok(()),
+        output => Err(output.text()),
+    })
+    .await;
     let keys = list(&group.members[FAULTY].socket).await.len();
     assert_eq!(keys, 4, "two pairs");
     group.stop(FAULTY).await;

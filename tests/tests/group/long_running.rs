@@ -8,7 +8,7 @@ use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{Target, group, set_user_pin};
 use keyraft_tests::group::write_private;
 use keyraft_tests::test_application::{TestApplication, client_command, client_command_with_config, program};
-use keyraft_tests::{Group, acquire_group_permit, root};
+use keyraft_tests::{Group, acquire_group_permit, eventually, root};
 use std::process::Command;
 use std::time::Duration;
 
@@ -53,11 +53,14 @@ async fn a_login_lasts_as_long_as_its_session() {
         restart(&mut group, &[(1, offset)]).await;
         signs_everywhere(&mut application);
         let finding = format!("the clock of m2 ('b') is {deviation}");
-        let status = group.json(0, &["status"]).await;
-        let findings = status["findings"].to_string();
-        assert!(findings.contains(&finding), "{findings}");
-        let output = group.run(2, &["check"]).await;
-        assert!(output.text().contains(&finding), "{}", output.text());
+        // The clock is part of a health report, which is left out if it is late.
+        eventually(async || {
+            let findings = group.json(0, &["status"]).await["findings"].to_string();
+            let check = group.run(2, &["check"]).await.text();
+            let is_reported = findings.contains(&finding) && check.contains(&finding);
+            is_reported.then_some(()).ok_or(format!("{findings}\n{check}"))
+        })
+        .await;
     }
 
     // After 40 idle days. New certificates and tickets are also valid for machines whose clocks are behind.
@@ -79,7 +82,7 @@ async fn unanswered_login_is_executed_later() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 2]).await;
     set_user_pin(&group).await;
-    let target = Target::group_as("short waits", &group, "client.toml", 0..2, "timeout_ms = 1500");
+    let target = Target::group_as("short waits", &group, "client.toml", 0..2, "timeout_ms = 3000");
     let start = || {
         TestApplication::start(client_command_with_config(
             Command::new(program()),
@@ -117,6 +120,8 @@ async fn unanswered_login_is_executed_later() {
     // Each attempt waits for the members.
     let signed = (0..20).any(|_| correct.request(&format!("sign {} {key}", sessions[0])).starts_with("ok"));
     assert!(signed, "no member answers");
+    // The other applications have one attempt, which must not be spent on an election.
+    group.wait_in_sync().await;
     corrected.request_ok(&format!("sign {} {key}", sessions[3]));
     assert_eq!(wrong.request_error(&format!("find {} later", sessions[1])), NOT_LOGGED_IN);
     wrong.login();
