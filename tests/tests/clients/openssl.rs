@@ -2,8 +2,7 @@
 //! keys are in the token.
 
 use keyraft_tests::clients::{StepRunner, check_equal, check_output, check_success, compare, finish, start};
-use keyraft_tests::group::CommandOutput;
-use keyraft_tests::group::free_port;
+use keyraft_tests::group::{CommandOutput, free_port};
 use std::path::Path;
 use std::time::Duration;
 

@@ -161,6 +161,7 @@ async fn recovery_key_leaves_the_token_and_an_edited_store_redirects_no_key() {
 async fn operator_folder(group: &Group) -> String {
     let folder = group.path("operator").display().to_string();
     group.json(0, &["operator", "add", "copies", "--out", &folder]).await;
+    group.wait_applied().await;
     folder
 }
 

@@ -41,6 +41,7 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
 
     // An operator on another machine can invite, but cannot choose the domain.
     run(&group, 0, "operator add ann --out ann", Exit::Done).await;
+    group.wait_applied().await;
     run(&group, 0, &format!("--operator ann {ADD_EAST}"), Exit::Refused).await;
     let refused = join(&group, 2).await.text();
     assert!(refused.contains("no member in sync has the cloning domain 'east'"), "{refused}");
