@@ -25,12 +25,14 @@ use keyraft_protocol::{
 };
 use keyraft_state::store::Store;
 use keyraft_storage::Storage;
+use keyraft_tests::eventually;
+use keyraft_tests::group::free_port;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, initialize};
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -140,7 +142,7 @@ impl Group {
 
     pub fn add_config(&mut self, id: u64) {
         self.create_token(id);
-        let listen = free_address();
+        let listen = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let config = MemberConfig {
             dir: self.root.path().join(format!("member-{id}")),
             name: format!("member-{id}"),
@@ -318,8 +320,11 @@ impl Group {
         }
     }
 
+    /// Waits during an election.
     pub async fn primary(&self, at: u64) -> u64 {
-        self.status(at).await.primary.expect("one leads").0
+        eventually(async || self.status(at).await.primary.ok_or(format!("member {at} knows no primary")))
+            .await
+            .0
     }
 
     pub async fn wait_in_sync(&self, at: u64, count: usize) {
@@ -430,17 +435,6 @@ fn digest() -> Vec<u8> {
 
 fn domain(secret: &[u8]) -> Domain {
     Domain::new("home", Zeroizing::new(secret.to_vec())).expect("a domain")
-}
-
-/// A free port below the range that the kernel uses for outgoing connections, which could occupy it while the
-/// member is not running.
-fn free_address() -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 10_000 + (std::process::id() % 200) as u16 * 100;
-    let free = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed)).take(1000);
-    free.map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
-        .find(|address| TcpListener::bind(address).is_ok())
-        .expect("a free port")
 }
 
 /// Verifies a P-256 signature outside of the tokens with the public key's record.
