@@ -118,9 +118,11 @@ fn create_is_executed_once_wherever_the_primary_fails() {
     });
 }
 
-/// One step of the creation is slow, and its caller waits for only 300 ms.
+/// One step of the creation takes longer than its caller waits.
 #[test]
 fn expired_create_is_dropped_only_before_it_is_proposed() {
+    // The earlier steps must end within this time, and one of them writes to the disk.
+    const TIME_LEFT: Duration = Duration::from_millis(1500);
     with_pauses("expired_create_is_dropped_only_before_it_is_proposed", |dir| {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(async {
@@ -130,13 +132,13 @@ fn expired_create_is_dropped_only_before_it_is_proposed() {
             for (point, is_proposed) in points {
                 let creation = group.creation(KeyAlgorithm::Ec(Curve::P256), point).await;
                 let mut request = creation.request();
-                request.set_time_left(Duration::from_millis(300));
+                request.set_time_left(TIME_LEFT);
                 let (pause_file, reached) = (dir.join(point), dir.join(format!("{point}.reached")));
                 std::fs::write(&pause_file, b"").expect("requests the pause");
                 let engine = group.engine(1);
                 let call = tokio::spawn(async move { engine.call(request).await });
                 wait_for(&reached).await;
-                tokio::time::sleep(Duration::from_millis(600)).await;
+                tokio::time::sleep(TIME_LEFT + Duration::from_millis(300)).await;
                 std::fs::remove_file(&pause_file).expect("is removed");
                 std::fs::remove_file(&reached).expect("is removed");
                 let answer = call.await.expect("runs");
