@@ -3,8 +3,8 @@
 
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_node::exit::Exit;
-use keyraft_node::member_client::MemberClient;
-use keyraft_protocol::{ClientRequest, GroupStatus};
+use keyraft_node::member_client::{MemberClient, request};
+use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, list};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
@@ -12,6 +12,14 @@ use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventu
 async fn create_key(group: &Group, at: usize, label: &str) -> CreatedKey {
     let key = create_at(&group.members[at].socket, label, KeyAlgorithm::Ec(Curve::P256)).await;
     key.unwrap_or_else(|e| panic!("{label}: {e}"))
+}
+
+/// The status after a member has applied all acknowledged changes. A plain status of a follower may lack them.
+pub(super) async fn latest_status(group: &Group, at: usize) -> GroupStatus {
+    match request(&group.members[at].socket, STEP_LIMIT, ClientRequest::StatusAtReadIndex).await {
+        Ok(Answer::Status(status)) => *status,
+        other => panic!("status at {at}: {other:?}"),
+    }
 }
 
 /// Waits until a member reports this number of members, all of which vote.
@@ -170,8 +178,8 @@ async fn last_member_keeps_its_quorum_when_the_others_are_removed_at_once() {
     let mut group = Group::form(&[Embedded; 3]).await;
     group.json(0, &["step-down", "--to", "m1"]).await;
     for member in &group.members[1..] {
-        let request = ClientRequest::RemoveMember(member.id);
-        group.members[0].socket.call(request, STEP_LIMIT).await.expect("is removed");
+        let removal = ClientRequest::RemoveMember(member.id);
+        group.members[0].socket.call(removal, STEP_LIMIT).await.expect("is removed");
     }
     (1..3).for_each(|index| group.kill(index));
     group.json(0, &["option", "set", "weak_keys", "allow"]).await;

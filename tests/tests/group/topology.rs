@@ -1,6 +1,7 @@
 //! Applications that fetch their host configurations from the group, and follow their changes.
 
 use super::clients::add_client;
+use super::members::latest_status;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::Network;
@@ -82,6 +83,8 @@ async fn running_applications_follow_their_own_host_configurations() {
         &format!("client add mail --host-config one --out {}", mail_dir.display()),
     ];
     run(&group, 0, &setup).await;
+    // Its only server refuses a client that it does not know yet.
+    latest_status(&group, 2).await;
     let mut mail = Application::start(&mail_dir);
     web.wait_served_by(&group, &[0, 1]).await;
     mail.wait_served_by(&group, &[2]).await;
