@@ -1,6 +1,7 @@
 //! The commands for host configurations, operators on other machines, and `settings push`.
 
 use super::audit::wait_for_record;
+use super::members::remove_member;
 use super::rotation::wait_for_event;
 use keyraft_client::operator_folder::OperatorFolder;
 use keyraft_client::{CallError, Connection};
@@ -9,7 +10,7 @@ use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{ClientRequest, FailureKind};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -79,8 +80,7 @@ warning: the servers without a cluster are unused until 'keyraft host-config rem
 "#;
     assert_eq!(group.run(1, &["host-config", "show", "web"]).await.stdout, expected);
 
-    run(&group, "step-down --to m1").await;
-    run(&group, "member remove m2").await;
+    remove_member(&group, "m2").await;
     let shown = run(&group, "host-config remove-servers web").await;
     assert_eq!(shown["warnings"], json!(["the cluster 'berlin' has no server, so it is never chosen"]));
     assert_eq!(run(&group, "host-config remove-clusters web").await["clusters"], json!([]));
@@ -147,14 +147,11 @@ async fn group_with_a_member_that_knows_of_its_removal() -> (Group, String, Stri
     for _ in 0..10 {
         let group = Group::form(&[Embedded; 3]).await;
         let ann = add(&group, "operator add ann", "ann").await;
-        let status = group.status(0).await;
-        let index =
-            status.members.iter().rposition(|row| Some(row.member) != status.primary).expect("has three");
-        let removed = &status.members[index];
-        run(&group, &format!("member remove {}", removed.member)).await;
+        let address = group.status(0).await.members[2].address.clone();
+        remove_member(&group, "m3").await;
         run(&group, &format!("--operator {ann} operator list")).await;
-        if group.status(index).await.members.len() == 2 {
-            return (group, ann, removed.address.clone());
+        if group.status(2).await.members.len() == 2 {
+            return (group, ann, address);
         }
     }
     panic!("ten removed members in a row did not learn of their removal");
@@ -168,8 +165,13 @@ async fn member_that_knows_of_its_removal_does_not_answer_operators() {
     assert_fails(&group, &at_removed, Exit::Unreachable, "operator refresh").await;
     // Each command begins at a random member of the folder.
     for _ in 0..6 {
-        let status = run(&group, &format!("--operator {ann} status")).await;
-        assert_eq!(status["can_change"], true, "{status}");
+        eventually(async || {
+            let status = run(&group, &format!("--operator {ann} status")).await;
+            assert!(status["answered_by"] == "m1" || status["answered_by"] == "m2", "{status}");
+            // No change is possible during an election.
+            if status["can_change"] == true { Ok(()) } else { Err(status.to_string()) }
+        })
+        .await;
     }
 }
 

@@ -9,6 +9,9 @@ use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, list};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
 
+/// Part of the refusal to remove the primary.
+const IS_PRIMARY: &str = "is the primary: transfer leadership";
+
 async fn create_key(group: &Group, at: usize, label: &str) -> CreatedKey {
     let key = create_at(&group.members[at].socket, label, KeyAlgorithm::Ec(Curve::P256)).await;
     key.unwrap_or_else(|e| panic!("{label}: {e}"))
@@ -20,6 +23,19 @@ pub(super) async fn latest_status(group: &Group, at: usize) -> GroupStatus {
         Ok(Answer::Status(status)) => *status,
         other => panic!("status at {at}: {other:?}"),
     }
+}
+
+/// Removes a member other than the first. An election can make it the primary, whose removal is refused.
+pub(super) async fn remove_member(group: &Group, member: &str) {
+    let output = eventually(async || {
+        let output = group.run(0, &["member", "remove", member]).await;
+        if output.stderr.contains(IS_PRIMARY) {
+            return Err(group.run(0, &["step-down", "--to", "m1"]).await.text());
+        }
+        Ok(output)
+    })
+    .await;
+    assert_eq!(output.code, 0, "{}", output.text());
 }
 
 /// Waits until a member reports this number of members, all of which vote.
@@ -64,7 +80,7 @@ async fn removed_members_are_refused_and_the_quorum_shrinks() {
 
     // A running member.
     let alive = group.members[3].id.to_string();
-    group.json(0, &["member", "remove", &alive]).await;
+    remove_member(&group, &alive).await;
     wait_for_voters(&group, 0, 3).await;
     let repeated = group.run(0, &["member", "remove", &alive]).await;
     assert_eq!(repeated.code, i32::from(Exit::NotFound.code()), "{}", repeated.text());
@@ -178,8 +194,16 @@ async fn last_member_keeps_its_quorum_when_the_others_are_removed_at_once() {
     let mut group = Group::form(&[Embedded; 3]).await;
     group.json(0, &["step-down", "--to", "m1"]).await;
     for member in &group.members[1..] {
-        let removal = ClientRequest::RemoveMember(member.id);
-        group.members[0].socket.call(removal, STEP_LIMIT).await.expect("is removed");
+        let answer = eventually(async || {
+            match group.members[0].socket.call(ClientRequest::RemoveMember(member.id), STEP_LIMIT).await {
+                Err(failure) if failure.message.contains(IS_PRIMARY) => {
+                    Err(group.run(0, &["step-down", "--to", "m1"]).await.text())
+                }
+                answer => Ok(answer),
+            }
+        })
+        .await;
+        answer.expect("is removed");
     }
     (1..3).for_each(|index| group.kill(index));
     group.json(0, &["option", "set", "weak_keys", "allow"]).await;

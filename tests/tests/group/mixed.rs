@@ -1,6 +1,6 @@
 //! SoftHSM and the embedded token in one group. Keys that both support are equal on both. Others are refused.
 
-use super::members::latest_status;
+use super::members::{latest_status, remove_member};
 use super::unresponsive::call;
 use cryptoki_sys::{CKM_AES_CBC, CKM_AES_OFB, CKR_MECHANISM_INVALID};
 use keyraft_client::objects::NamedMechanism;
@@ -250,6 +250,6 @@ async fn applications_see_mechanisms_of_the_current_members() {
     }
 
     let id = group.status(1).await.answered_by.to_string();
-    group.json(0, &["member", "remove", &id]).await;
+    remove_member(&group, &id).await;
     assert_eq!(second.request_ok(&sha3), "64", "all members support it again");
 }

@@ -1,6 +1,7 @@
 //! The rotation of the SMK: under load, with crashes and absent members, and against attackers.
 
 use super::clients::add_client;
+use super::members::remove_member;
 use super::recovery::new_key;
 use futures::{StreamExt, stream};
 use keyraft_core::clock::Clock;
@@ -380,7 +381,7 @@ pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
     let retirement = group.path("rotation.unused");
     fs::write(&retirement, "").expect("requests the pause");
     // It keeps running, and receives whatever the others still send.
-    group.json(0, &["member", "remove", "m3"]).await;
+    remove_member(&group, "m3").await;
     let new = new_key_at(&group, 0, AES).await;
     wait_for_generations(&group, 0, &[first.0, next.0]).await;
     group.kill(2);
