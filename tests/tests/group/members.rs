@@ -25,6 +25,17 @@ pub(super) async fn latest_status(group: &Group, at: usize) -> GroupStatus {
     }
 }
 
+/// Transfers the leadership, and waits until the member has it.
+pub(super) async fn make_primary(group: &Group, index: usize) {
+    let id = group.members[index].id;
+    eventually(async || {
+        let output = group.run(index, &["step-down", "--to", &id.to_string()]).await;
+        let primary = group.status(index).await.primary;
+        if primary == Some(id) { Ok(()) } else { Err(format!("{primary:?}: {}", output.text())) }
+    })
+    .await;
+}
+
 /// Removes a member other than the first. An election can make it the primary, whose removal is refused.
 pub(super) async fn remove_member(group: &Group, member: &str) {
     let output = eventually(async || {
@@ -121,8 +132,8 @@ async fn removed_members_are_refused_and_the_quorum_shrinks() {
     create_key(&group, 1, "undisturbed").await;
 }
 
-/// Replaces a member's data directory by an older copy. The member has acknowledged more to the primary,
-/// which is the first member. Returns the keys that were created in between.
+/// Replaces a member's data directory by an older copy. Returns the keys that were created in between. Only a
+/// primary learns what a member has acknowledged, so both others take that role: either may be elected later.
 async fn restore_old_disk(group: &mut Group, index: usize) -> Vec<CreatedKey> {
     let (data, old) = (group.members[index].data(), group.path("old"));
     let mut keys = vec![create_key(group, 0, "before").await];
@@ -130,15 +141,11 @@ async fn restore_old_disk(group: &mut Group, index: usize) -> Vec<CreatedKey> {
     copy_folder(&data, &old);
     group.start(index).await;
     group.wait_in_sync().await;
-    let first = group.members[0].id;
-    eventually(async || {
-        let output = group.run(0, &["step-down", "--to", &first.to_string()]).await;
-        let primary = group.status(0).await.primary;
-        if primary == Some(first) { Ok(()) } else { Err(format!("{primary:?}: {}", output.text())) }
-    })
-    .await;
-    for number in 0..5 {
-        keys.push(create_key(group, 0, &format!("acknowledged {number}")).await);
+    for primary in [1, 0] {
+        make_primary(group, primary).await;
+        for number in 0..3 {
+            keys.push(create_key(group, primary, &format!("acknowledged {primary} {number}")).await);
+        }
     }
     group.wait_in_sync().await;
     group.stop(index).await;
@@ -162,12 +169,16 @@ async fn member_with_a_restored_old_disk_is_detected_and_removed() {
     keys.push(absent);
     wait_for_voters(&group, 0, 2).await;
     wait_for_voters(&group, 1, 2).await;
-    let logs: String = group.members[..2].iter().map(|m| m.log()).collect();
     for text in [
         "backup or a snapshot: it acknowledged entry",
         "empty its data directory and let it join as a new member",
     ] {
-        assert!(logs.contains(text), "'{text}' is not logged: {logs}");
+        // The removal is logged after it was applied.
+        eventually(async || {
+            let logs: String = group.members[..2].iter().map(|m| m.log()).collect();
+            if logs.contains(text) { Ok(()) } else { Err(format!("'{text}' is not logged: {logs}")) }
+        })
+        .await;
     }
     check_refused(&group, 2, 0).await;
     keys.push(create_key(&group, 0, "continues").await);

@@ -1,6 +1,7 @@
 //! An attacker changes the store of a stopped member. The storage crate writes the changes, so their checksums
 //! are valid.
 
+use crate::members::make_primary;
 use crate::recovery::new_key;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::events::Event;
@@ -95,7 +96,10 @@ async fn rolled_back_store_is_expelled_and_brings_no_key_back() {
     copy_folder(&data, &copy);
     group.start(2).await;
     group.wait_in_sync().await;
+    // Only a primary learns what a member has acknowledged, and either of the others may be elected later.
+    make_primary(&group, 1).await;
     delete(&objects(&group.members[0].socket, STEP_LIMIT), &deleted).await.expect("is deleted");
+    make_primary(&group, 0).await;
     let kept = create(&group, "kept").await;
     let before = list(&group.members[0].socket).await;
     group.stop(2).await;
