@@ -3,7 +3,7 @@
 use super::failover::{Application, KILLED_MAX, group_with};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::write_private;
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, acquire_group_permit};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -25,6 +25,30 @@ async fn serving(group: &Group, reported_by: usize) -> BTreeSet<usize> {
     let signatures = operations.filter(|row| row["what"] == "sign" && row["result"] == "CKR_OK");
     let by = |id: &str| group.members.iter().position(|member| member.id.to_string() == id);
     signatures.map(|row| row["by"].as_str().and_then(by).expect("is a member")).collect()
+}
+
+/// Signs for some seconds, and checks that only the primary has served. Returns the primary. A period with an
+/// election is repeated, because several members serve in it.
+async fn check_only_primary_serves(
+    group: &Group,
+    application: &mut Application,
+    at: usize,
+    seconds: u64,
+) -> usize {
+    for _ in 0..10 {
+        let before = group.status(at).await;
+        work(application, seconds);
+        let members = serving(group, at).await;
+        let after = group.status(at).await;
+        let primary = group.members.iter().position(|member| Some(member.id) == after.primary);
+        if (before.term, before.primary) == (after.term, after.primary)
+            && let Some(primary) = primary
+        {
+            assert_eq!(members, BTreeSet::from([primary]));
+            return primary;
+        }
+    }
+    panic!("there was an election in each of ten periods");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,26 +91,14 @@ async fn only_the_primary_serves_in_active_passive_mode() {
     let (mut group, config) = group_with(&[Embedded; 3]).await;
     group.json(0, &["option", "set", "service_mode", "active-passive"]).await;
     let mut application = Application::start(&config);
-    let first = group.primary(0).await;
-    work(&mut application, 1);
-    assert_eq!(serving(&group, first).await, BTreeSet::from([first]));
+    let first = check_only_primary_serves(&group, &mut application, 0, 1).await;
     application.work_for(Duration::from_secs(4));
     tokio::time::sleep(Duration::from_secs(1)).await;
     group.kill(first);
     let (count, longest) = application.finish_work();
     println!("the primary killed: {count} signatures, the longest pause {longest:?}");
     assert!(count > 50 && longest < KILLED_MAX, "{count} signatures, the longest pause {longest:?}");
-    let survivor = (first + 1) % 3;
-    let second = eventually(async || match group.status(survivor).await.primary {
-        Some(primary) if primary != group.members[first].id => {
-            let is_primary = |member: &keyraft_tests::group::Member| member.id == primary;
-            group.members.iter().position(is_primary).ok_or("an unknown primary".to_string())
-        }
-        other => Err(format!("the primary is {other:?}")),
-    })
-    .await;
-    work(&mut application, 2);
-    assert_eq!(serving(&group, second).await, BTreeSet::from([second]), "the new primary");
+    let second = check_only_primary_serves(&group, &mut application, (first + 1) % 3, 2).await;
     group.kill(second);
     let last = 3 - first - second;
     work(&mut application, 3);

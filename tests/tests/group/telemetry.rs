@@ -2,10 +2,12 @@
 //! status that reports problems, and a drill without losses.
 
 use super::clients::add_client;
+use super::rotation::wait_for_event;
 use super::unresponsive::call;
 use keyraft_core::domain::{
     Fingerprint, InviteId, LogIndex, MemberInfo, Residency, TokenCapabilities, TokenIdentity,
 };
+use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::admission::Invitation;
 use keyraft_engine::transport::{JoinConnector, Pinned};
@@ -95,6 +97,15 @@ fn signs(port: SocketAddr) -> f64 {
     scrape(port)["keyraft_operations_total{kind=\"sign\",result=\"ok\"}"]
 }
 
+/// There is none during an election, and scrapes before and after one may show two.
+async fn wait_for_one_primary(ports: &[SocketAddr]) {
+    eventually(async || {
+        let primaries: f64 = ports.iter().map(|port| scrape(*port)["keyraft_is_primary"]).sum();
+        if primaries == 1.0 { Ok(()) } else { Err(format!("{primaries} primaries")) }
+    })
+    .await;
+}
+
 async fn sign(group: &Group, at: usize, key: &str) {
     let data = group.path("data");
     std::fs::write(&data, "data").expect("writes");
@@ -172,8 +183,7 @@ async fn metrics_and_health_endpoints_report_the_state() {
     assert_eq!(after["keyraft_objects"], 2.0);
     assert!(after["keyraft_token_calls_total"] > 2.0 && after["keyraft_imports_total{result=\"ok\"}"] >= 1.0);
     assert!(after["keyraft_applied_index"] > 1.0 && after["keyraft_term"] >= 1.0);
-    let primaries: f64 = ports.iter().map(|port| scrape(*port)["keyraft_is_primary"]).sum();
-    assert_eq!(primaries, 1.0);
+    wait_for_one_primary(&ports).await;
     let text = http_request(ports[1], "GET /metrics").expect("answers").1;
     assert!(!text.contains("secret-label"), "metrics do not contain labels of keys: {text}");
     for (line, status) in
@@ -185,8 +195,11 @@ async fn metrics_and_health_endpoints_report_the_state() {
     assert_eq!((status, &body["serving"]), (200, &Value::Bool(true)), "{body}");
     assert_eq!(body["standby"], false, "{body}");
     assert_eq!(readiness(ports[1]), Ok(200));
-    let shown = group.json(0, &["status"]).await;
-    assert_eq!(shown["well"], true, "{shown}");
+    let shown = eventually(async || {
+        let shown = group.json(0, &["status"]).await;
+        if shown["well"] == true { Ok(shown) } else { Err(shown.to_string()) }
+    })
+    .await;
     let second = group.members[1].id.to_string();
     group.json(0, &["member", "standby", &second]).await;
     eventually(async || match (readiness(ports[1])?, health(ports[1])?.0) {
@@ -207,14 +220,14 @@ async fn metrics_and_health_endpoints_report_the_state() {
     })
     .await;
     assert_eq!(scrape(ports[1])["keyraft_token_healthy"], 0.0);
-    assert!(group.members[1].log().contains("KR1201"), "{}", group.members[1].log());
-    let output = group.run(0, &["status"]).await;
-    assert_eq!(output.code, i32::from(keyraft_node::exit::Exit::Degraded.code()), "{}", output.text());
-    assert!(
-        output.stdout.starts_with("DEGRADED: 2 of 3 members serve; keys can be used and changed"),
-        "{}",
-        output.stdout
-    );
+    wait_for_event(&group, 1, Event::TokenFailed, "").await;
+    let summary = "DEGRADED: 2 of 3 members serve; keys can be used and changed";
+    let output = eventually(async || {
+        let output = group.run(0, &["status"]).await;
+        if output.stdout.starts_with(summary) { Ok(output) } else { Err(output.text()) }
+    })
+    .await;
+    assert_eq!(output.code, i32::from(Exit::Degraded.code()), "{}", output.text());
     let lost = group.members[1].id;
     assert!(output.stdout.contains(&format!("the token of {lost} ('b') failed")), "{}", output.stdout);
 
@@ -240,7 +253,10 @@ async fn explain_shows_the_last_operations() {
     let dir = add_client(&group).await;
     let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
     let session = application.request_ok("open");
+    let primary_before = group.primary(0).await;
     application.request_ok(&format!("login {session}"));
+    // They differ only if there was an election.
+    let primaries = [primary_before, group.primary(0).await].map(|index| group.members[index].id.to_string());
     let key = application.request_ok(&format!("ec {session} token web-key"));
     application.request_ok(&format!("sign {session} {key}"));
     sign(&group, 1, "web-key").await;
@@ -265,8 +281,10 @@ async fn explain_shows_the_last_operations() {
         );
         assert_eq!(signed["object"].to_string(), key, "{report}");
         assert!(signed["micros"].as_u64().is_some_and(|micros| micros > 0), "{report}");
-        let primary = group.status(at).await.primary.map(|m| m.to_string()).expect("there is a primary");
-        assert_eq!(find_operation("login")["by"], primary.as_str(), "{report}");
+        assert!(
+            primaries.iter().any(|primary| find_operation("login")["by"] == primary.as_str()),
+            "{report}"
+        );
         assert_eq!(report["silent"], Value::Array(vec![]), "{report}");
     }
     let report = group.json(0, &["explain"]).await;
@@ -308,13 +326,19 @@ async fn drill_loses_no_operation() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let before = group.status(0).await;
-    let report = group.json(0, &["drill", "--seconds", "6"]).await;
-    assert_eq!((&report["lost"], &report["moved"]), (&0.into(), &true.into()), "{report}");
-    assert_ne!(report["primary"], report["primary_before"], "{report}");
-    for load in ["signatures", "changes"] {
-        assert!(report[load]["done"].as_u64().is_some_and(|done| done > 10), "{report}");
+    // An election after the transfer can return the leadership to the first primary.
+    for attempt in 1.. {
+        let report = group.json(0, &["drill", "--seconds", "6"]).await;
+        assert_eq!((&report["lost"], &report["moved"]), (&0.into(), &true.into()), "{report}");
+        for load in ["signatures", "changes"] {
+            assert!(report[load]["done"].as_u64().is_some_and(|done| done > 10), "{report}");
+        }
+        println!("drill: {report}");
+        if report["primary"] != report["primary_before"] {
+            break;
+        }
+        assert!(attempt < 3, "the primary is the same after each drill: {report}");
     }
-    println!("drill: {report}");
     let after = group.status(1).await;
     assert_eq!(after.objects, before.objects, "the drill's keys were deleted");
     assert!(after.term > before.term, "the primary moved");
@@ -342,7 +366,7 @@ async fn primary_without_a_quorum_is_not_reported_as_one() {
     group.kill(1 - primary);
     eventually(async || {
         let log = group.members[primary].log().split_off(logged_before);
-        let is_logged = log.contains(keyraft_core::events::Event::PrimaryUnknown.code());
+        let is_logged = log.contains(Event::PrimaryUnknown.code());
         if is_logged && scrape(ports[primary])["keyraft_is_primary"] == 0.0 { Ok(()) } else { Err(log) }
     })
     .await;
