@@ -3,8 +3,8 @@
 
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_node::exit::Exit;
-use keyraft_node::member_client::{MemberClient, request};
-use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
+use keyraft_node::member_client::MemberClient;
+use keyraft_protocol::{ClientRequest, GroupStatus};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, list};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
@@ -15,14 +15,6 @@ const IS_PRIMARY: &str = "is the primary: transfer leadership";
 async fn create_key(group: &Group, at: usize, label: &str) -> CreatedKey {
     let key = create_at(&group.members[at].socket, label, KeyAlgorithm::Ec(Curve::P256)).await;
     key.unwrap_or_else(|e| panic!("{label}: {e}"))
-}
-
-/// The status after a member has applied all acknowledged changes. A plain status of a follower may lack them.
-pub(super) async fn latest_status(group: &Group, at: usize) -> GroupStatus {
-    match request(&group.members[at].socket, STEP_LIMIT, ClientRequest::StatusAtReadIndex).await {
-        Ok(Answer::Status(status)) => *status,
-        other => panic!("status at {at}: {other:?}"),
-    }
 }
 
 /// Transfers the leadership, and waits until the member has it.

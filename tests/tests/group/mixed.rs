@@ -1,6 +1,6 @@
 //! SoftHSM and the embedded token in one group. Keys that both support are equal on both. Others are refused.
 
-use super::members::{latest_status, remove_member};
+use super::members::remove_member;
 use super::unresponsive::call;
 use cryptoki_sys::{CKM_AES_CBC, CKM_AES_OFB, CKR_MECHANISM_INVALID};
 use keyraft_client::objects::NamedMechanism;
@@ -165,7 +165,8 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
             assert_eq!(failure.kind, FailureKind::Refused, "{failure}");
             assert!(failure.to_string().contains("allow_inmemory_import true"), "{failure}");
         }
-        let cannot = &latest_status(group, 1).await.members[0].cannot;
+        group.wait_applied().await;
+        let cannot = &group.status(1).await.members[0].cannot;
         assert_eq!(cannot[..], [(ed, UnsupportedReason::InMemoryOnly)]);
     };
     check_refused(&group).await;
@@ -178,7 +179,8 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
         "{}",
         output.text()
     );
-    assert!(latest_status(&group, 0).await.members.iter().all(|member| member.cannot.is_empty()));
+    group.wait_applied().await;
+    assert!(group.status(0).await.members.iter().all(|member| member.cannot.is_empty()));
     let mut keys = Vec::new();
     for primary in [0, 1] {
         let id = group.members[primary].id.to_string();

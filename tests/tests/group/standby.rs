@@ -4,7 +4,6 @@
 //! intervention as is convenient".
 
 use super::failover::{Application, group_with};
-use super::members::latest_status;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, ServingRole};
 use keyraft_core::limits;
@@ -204,7 +203,7 @@ async fn manual_recovery_waits_for_the_operator() {
         (recovery_mode["mode"].as_str(), recovery_mode["retries"].as_i64()),
         (Some("manual"), Some(0))
     );
-    latest_status(&group, 2).await;
+    group.wait_applied().await;
     let status = group.json(2, &["status"]).await;
     assert_eq!(status["options"]["auto_recovery"]["mode"], "manual");
     let before = create_at(&group.members[0].socket, "before", KIND).await.expect("is created");

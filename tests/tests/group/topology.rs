@@ -1,7 +1,6 @@
 //! Applications that fetch their host configurations from the group, and follow their changes.
 
 use super::clients::add_client;
-use super::members::latest_status;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::Network;
@@ -84,7 +83,7 @@ async fn running_applications_follow_their_own_host_configurations() {
     ];
     run(&group, 0, &setup).await;
     // Its only server refuses a client that it does not know yet.
-    latest_status(&group, 2).await;
+    group.wait_applied().await;
     let mut mail = Application::start(&mail_dir);
     web.wait_served_by(&group, &[0, 1]).await;
     mail.wait_served_by(&group, &[2]).await;

@@ -217,9 +217,7 @@ async fn add_host_config(group: &Group) {
 async fn add_client(group: &Group, name: &str, options: &str) -> PathBuf {
     run(group, &format!("client add {name} --out {} {options}", group.path(name).display())).await;
     // An application may know a single address, whose member refuses it until it has applied the change.
-    for member in &group.members {
-        request(&member.socket, STEP_LIMIT, ClientRequest::StatusAtReadIndex).await.expect("has a quorum");
-    }
+    group.wait_applied().await;
     group.path(name).join("client.toml")
 }
 
