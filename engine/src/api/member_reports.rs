@@ -21,13 +21,22 @@ pub struct LastReport {
     pub token: TokenHealth,
     /// True if it repeatedly fails to update its token.
     pub stuck: bool,
+    /// True if the process that sent it has ended.
+    pub has_ended: bool,
 }
 
 impl LastReport {
     /// Creates the entry for a report that arrived now.
     pub fn new(report: Report, at: Instant) -> Self {
         let objects = report.objects.into_iter().map(|row| (row.object, row.status)).collect();
-        Self { at, reached: report.reached, objects, token: report.token, stuck: report.stuck }
+        Self {
+            at,
+            reached: report.reached,
+            objects,
+            token: report.token,
+            stuck: report.stuck,
+            has_ended: false,
+        }
     }
 }
 
@@ -57,6 +66,14 @@ impl MemberReports {
     /// after a loss, but without a quorum.
     pub(super) fn needs_vote(&self, member: MemberId) -> bool {
         !self.voters.contains(&member) && self.voters.len() < limits::VOTERS_MAX
+    }
+
+    /// Records on whose machines no process listens now.
+    pub fn set_absent(&mut self, absent: BTreeSet<MemberId>) {
+        for member in absent.difference(&self.absent) {
+            self.latest.entry(*member).and_modify(|report| report.has_ended = true);
+        }
+        self.absent = absent;
     }
 
     /// Records which requests are pending and since when, and removes what is outdated.

@@ -88,8 +88,9 @@ async fn finalize_round(core: &Core) {
             if let Some(voters) = voters {
                 reports.voters = voters;
             }
-            reports.absent =
-                state.members().map(|(id, _)| id).filter(|id| core.links.is_absent(*id)).collect();
+            reports.set_absent(
+                state.members().map(|(id, _)| id).filter(|id| core.links.is_absent(*id)).collect(),
+            );
             if reports.since.is_none() {
                 info!(code = Event::BecamePrimary.code(), member = %core.me, "this member is the primary");
                 reports.since = Some(now);

@@ -22,9 +22,10 @@ pub(super) fn readmit_to_in_sync_set(
     let interval = Duration::from_secs(recovery.interval_seconds.into());
     let departed = reports.departed.0.get(&id);
     let due = departed.is_none_or(|(_, since)| now.saturating_duration_since(*since) >= interval);
-    // A member whose token works but accepts no keys would delay the next change and leave again.
+    // A member that is still starting, or whose token works but accepts no keys, would delay the next change and leave
+    // again.
     let is_healthy = |report: &&LastReport| {
-        is_recent(report, now) && report.token == TokenHealth::Healthy && !report.stuck
+        is_recent(report, now) && !report.has_ended && report.token == TokenHealth::Healthy && !report.stuck
     };
     let healthy_report = reports.latest.get(&id).filter(is_healthy);
     let Some(report) = healthy_report.filter(|_| !reports.absent.contains(&id)) else {

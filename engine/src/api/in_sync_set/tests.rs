@@ -237,15 +237,17 @@ fn stopped_member_leaves_at_once_and_reenters_when_it_returns() {
     let mut group = TestGroup::new();
     group.create_object(1, 1);
     group.report_imported(1, 1);
-    group.reports.absent = [MemberId(2), MemberId(3)].into();
+    group.receive_report(2, &[], TokenHealth::Healthy);
+    group.reports.set_absent([MemberId(2), MemberId(3)].into());
     group.receive_report(3, &[], TokenHealth::Healthy);
     let leave = Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable };
     assert_eq!(group.decide(), std::slice::from_ref(&leave));
     group.apply(leave);
     assert_eq!(group.results().len(), 1);
-    group.reports.absent.clear();
+    group.reports.set_absent([].into());
+    assert!(!group.decide().contains(&ENTER), "only its former process has reported");
     group.receive_report(2, &[], TokenHealth::Healthy);
-    assert!(group.decide().contains(&Command::EnterInSync { member: MemberId(2) }));
+    assert!(group.decide().contains(&ENTER));
 }
 
 fn set_recovery(group: &mut TestGroup, retries: i32) {
