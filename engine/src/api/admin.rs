@@ -295,7 +295,7 @@ impl Core {
             findings.push(format!("the token's health check failed: {error}"));
         }
         // An election is no finding.
-        if let Err(failure) = self.retry_read_index(limits::ATTEMPT).await {
+        if let Err(failure) = self.retry_read_index(self.quorum_patience(limits::ATTEMPT)).await {
             findings.push(format!("no quorum has confirmed this member's state: {failure}"));
         }
         if let Err(failure) = self.check_may_answer() {

@@ -492,7 +492,10 @@ impl Core {
         let new = LastReport::new(report, now);
         let mut reports = self.primary.reports.lock();
         let is_changed = reports.latest.get(&from).is_none_or(|old| {
-            old.objects != new.objects || old.token != new.token || old.reached != new.reached
+            old.has_ended
+                || old.objects != new.objects
+                || old.token != new.token
+                || old.reached != new.reached
         });
         let failed = |report: &LastReport| matches!(report.token, TokenHealth::Failed(_));
         let has_recovered = !failed(&new) && reports.latest.get(&from).is_some_and(failed);

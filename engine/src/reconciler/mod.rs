@@ -13,6 +13,6 @@ mod token_monitor; // detects a token that fails
 pub use compare::Replica;
 pub use import_progress::{Progress, ReconcileFailure};
 pub use object_index::ObjectIndex;
-pub use plan::{Step, held_before_restart, plan};
+pub use plan::held_before_restart;
 pub use task::{Reconciler, Reporter};
 pub use token_monitor::watch_token;
