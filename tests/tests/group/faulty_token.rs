@@ -320,12 +320,7 @@ async fn import_falsely_reported_as_failed_is_not_repeated() {
     group.members[FAULTY].set_token_faults("");
     group.wait_in_sync().await;
     wait_replicated(&group.members[0].socket, group.members.len()).await;
-    // During an election, it reports that there is no quorum.
-    eventually(async || match group.run(FAULTY, &["check"]).await {
-        output if output.code == 0 => Ok(()),
-        output => Err(output.text()),
-    })
-    .await;
+    group.json(FAULTY, &["check"]).await;
     let keys = list(&group.members[FAULTY].socket).await.len();
     assert_eq!(keys, 4, "two pairs");
     group.stop(FAULTY).await;

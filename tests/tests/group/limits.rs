@@ -28,6 +28,7 @@ use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, StepRunner, Target, check_success, finish, module, set_user_pin};
 use keyraft_tests::group::Member;
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::search::SecretPatterns;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::token::open_embedded;
@@ -156,15 +157,6 @@ async fn used_objects(group: &Group, client: &str) -> Value {
     run(group, "client quota list").await["quotas"][client]["used"]["objects"].clone()
 }
 
-async fn wait_for_event(group: &Group, event: Event, text: &str) {
-    eventually(async || {
-        let logs: String = group.members.iter().map(|member| member.log()).collect();
-        let is_logged = logs.lines().any(|line| line.contains(event.code()) && line.contains(text));
-        is_logged.then_some(()).ok_or(format!("{event:?} with '{text}' is not logged"))
-    })
-    .await;
-}
-
 /// Opens connections until the member refuses one.
 fn open_all(connect: impl Fn() -> Result<Connection, CallError>, expected: usize) -> Vec<Connection> {
     let (mut open, end) = (Vec::new(), Clock.now() + STEP_LIMIT);
@@ -193,7 +185,7 @@ async fn client_changes_nothing_without_a_login_or_beyond_its_quotas() {
     for result in [web.create(10).map(drop), web.set_label(foreign, 1), web.destroy(foreign)] {
         assert_eq!(result, Err(CKR_USER_NOT_LOGGED_IN));
     }
-    wait_for_event(&group, Event::ChangeWithoutLogin, "client:web").await;
+    wait_logged(&group.members, &[Event::ChangeWithoutLogin.code(), "client:web"]).await;
     assert_eq!(group.status(0).await.objects, 1);
     run(&group, "option set login_for_changes optional").await;
     let own = web.create(10).expect("needs no login");
@@ -204,7 +196,7 @@ async fn client_changes_nothing_without_a_login_or_beyond_its_quotas() {
     for result in [web.create(250).map(drop), web.set_label(own, 250), web.set_label(foreign, 250)] {
         assert_eq!(result, Err(CKR_DEVICE_MEMORY));
     }
-    wait_for_event(&group, Event::QuotaReached, "quota of 250 bytes").await;
+    wait_logged(&group.members, &[Event::QuotaReached.code(), "quota of 250 bytes"]).await;
     run(&group, "client quota set web --objects 4 --bytes 5000").await;
     let results = std::thread::scope(|scope| {
         [(); 12].map(|()| scope.spawn(|| web.create(10))).map(|thread| thread.join().expect("ends"))
@@ -235,7 +227,7 @@ async fn client_that_takes_all_its_connections_and_calls_locks_nobody_out() {
     let (web, other) = (Client::add(&group, "web").await, Client::add(&group, "other").await);
     run(&group, "client quota set web --connections 3 --calls 5").await;
     let mut remote = open_all(|| web.connect(), 3);
-    wait_for_event(&group, Event::ConnectionRefused, "3 connections of client 'web'").await;
+    wait_logged(&group.members, &[Event::ConnectionRefused.code(), "3 connections of client 'web'"]).await;
     // These applications run as the same user as the operator.
     let socket = group.members[0].dir.join("sock");
     let mut local = open_all(|| Connection::open(&socket, STEP_LIMIT), CONNECTIONS_EACH_APPLICATION_MAX);
@@ -250,7 +242,7 @@ async fn client_that_takes_all_its_connections_and_calls_locks_nobody_out() {
             connection.call(&web.request(SlotRequest::Info), STEP_LIMIT).expect("is only delayed");
         }
         assert!(start.elapsed() >= Duration::from_secs(2), "5 calls at once, then 5 per second");
-        wait_for_event(&group, Event::QuotaReached, name).await;
+        wait_logged(&group.members, &[Event::QuotaReached.code(), name]).await;
     }
 }
 
@@ -294,7 +286,7 @@ async fn certificate_replaces_the_pin_only_for_the_chosen_client_and_only_as_the
         Client { ticket: Some(Ticket { role: Role::SecurityOfficer, ..ticket.clone() }), ..web.clone() };
     let init_pin = SlotRequest::InitPin { change: change(), pin: secret("stolen") };
     assert_eq!(officer.call(init_pin).err(), Some(CKR_USER_NOT_LOGGED_IN));
-    wait_for_event(&group, Event::TicketNotVerified, "client:web").await;
+    wait_logged(&group.members, &[Event::TicketNotVerified.code(), "client:web"]).await;
 
     assert_eq!(other.login(Role::User, ""), Err(CKR_PIN_INCORRECT));
     other.login(Role::User, PIN).expect("the PIN is unchanged");
@@ -386,7 +378,7 @@ async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() 
     );
     thief.ticket = forge("a guess", 1);
     assert_eq!(thief.create(1), Err(CKR_USER_NOT_LOGGED_IN));
-    wait_for_event(&group, Event::TicketNotVerified, "client:thief").await;
+    wait_logged(&group.members, &[Event::TicketNotVerified.code(), "client:thief"]).await;
     assert_eq!(group.status(0).await.objects, 2);
     thief.ticket = forge(PIN, 1);
     thief.create(1).expect("nothing but the PIN was missing");
@@ -454,7 +446,7 @@ async fn others_are_served_during_a_pin_storm_from_100_clients() {
     }
 
     let mut locked = persistent.join().expect("every guess is refused");
-    wait_for_event(&group, Event::LoginLocked, "client:persistent").await;
+    wait_logged(&group.members, &[Event::LoginLocked.code(), "client:persistent"]).await;
     let before = group.status(0).await.applied;
     for _ in 0..50 {
         assert_eq!(locked.login(Role::User, PIN), Err(CKR_PIN_LOCKED));

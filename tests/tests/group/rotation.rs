@@ -25,6 +25,7 @@ use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{PIN, Target, module};
 use keyraft_tests::keys::{CreatedKey, check_usable, create, create_at, objects};
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::replication::expected_smks;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::token::{embedded_objects, open_embedded, softhsm_objects};
@@ -66,12 +67,7 @@ async fn first_generations(group: &Group) -> (Generation, Generation) {
 }
 
 pub async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
-    eventually(async || {
-        let is_logged =
-            group.members[at].log().lines().any(|line| line.contains(event.code()) && line.contains(text));
-        is_logged.then_some(()).ok_or(format!("member {at} has not logged {event:?} with '{text}'"))
-    })
-    .await;
+    wait_logged([&group.members[at]], &[event.code(), text]).await;
 }
 
 /// Uses each key at every running member.
