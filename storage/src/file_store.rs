@@ -17,11 +17,17 @@ pub struct FileStore {
     shared: Arc<SharedStorage>,
     /// Checkpoints are written one at a time.
     checkpoint_lock: Mutex<()>,
+    /// The checkpoint that was read while the store was opened, until it is loaded or replaced.
+    preloaded: Mutex<Option<Checkpoint>>,
 }
 
 impl FileStore {
-    pub(crate) fn new(shared: Arc<SharedStorage>, envelopes: EnvelopeFiles) -> Self {
-        Self { envelopes, shared, checkpoint_lock: Mutex::new(()) }
+    pub(crate) fn new(
+        shared: Arc<SharedStorage>,
+        envelopes: EnvelopeFiles,
+        preloaded: Option<Checkpoint>,
+    ) -> Self {
+        Self { envelopes, shared, checkpoint_lock: Mutex::new(()), preloaded: Mutex::new(preloaded) }
     }
 }
 
@@ -66,6 +72,7 @@ impl Store for FileStore {
 
     fn save_checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<()> {
         let (_lock, data_dir) = (self.checkpoint_lock.lock(), &self.shared.data_dir);
+        *self.preloaded.lock() = None;
         let bytes = checkpoint::encode(checkpoint)?;
         data_dir.check_free_space(bytes.len())?;
         self.sync()?;
@@ -75,7 +82,8 @@ impl Store for FileStore {
     fn load_checkpoint(&self) -> io::Result<Option<Checkpoint>> {
         let data_dir = &self.shared.data_dir;
         data_dir.check()?;
-        let checkpoint = checkpoint::load(data_dir.path())?;
+        let preloaded = self.preloaded.lock().take();
+        let checkpoint = if preloaded.is_some() { preloaded } else { checkpoint::load(data_dir.path())? };
         let mut contents = checkpoint.iter().flat_map(|checkpoint| checkpoint.state.contents());
         // A lost file of envelopes looks like one that was rewritten.
         if let Some(missing) = contents.find(|key| !self.envelopes.contains(*key)) {

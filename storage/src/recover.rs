@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use std::cmp::Ordering;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
 
 /// The parts of a storage, without its lock and its reserve.
 pub const PARTS: [&str; 5] = ["log", "envelopes", "store", "marks", "snapshots"];
@@ -56,7 +57,15 @@ fn open_all(dir: &Path) -> Result<Storage, StorageError> {
     let is_new = vote.is_none() && !data_dir.path().join("log").exists();
     let (marks_file, mut marks) = WatermarksFile::open(&data_dir, is_new)?;
     let (appender, tail) = recover_log(&data_dir, &mut marks, vote)?;
-    let envelopes = EnvelopeFiles::open(data_dir.clone(), marks.envelopes_end)?;
+    // In a large group, each of these takes seconds.
+    let (envelopes, checkpoint) = thread::scope(|threads| {
+        let reader = thread::Builder::new().name("checkpoint".into());
+        let reader = reader.spawn_scoped(threads, || checkpoint::load(data_dir.path()));
+        let envelopes = EnvelopeFiles::open(data_dir.clone(), marks.envelopes_end);
+        // After a failure, `load_checkpoint` reads the file again and returns the error.
+        (envelopes, reader.ok().and_then(|reader| reader.join().ok()?.ok()?))
+    });
+    let envelopes = envelopes?;
     data_dir.sync().map_err(io("sync the directory"))?;
     let (files, tail) = (appender.files().clone(), Arc::new(Mutex::new(tail)));
     let worker =
@@ -64,7 +73,7 @@ fn open_all(dir: &Path) -> Result<Storage, StorageError> {
     let writer = LogWriter::start(worker).map_err(io("start the writer"))?;
     let disk_full = data_dir.refused();
     let shared = Arc::new(SharedStorage { writer, data_dir, files, tail });
-    let store = Arc::new(FileStore::new(shared.clone(), envelopes));
+    let store = Arc::new(FileStore::new(shared.clone(), envelopes, checkpoint));
     Ok(Storage { log: RaftLog::new(shared), store, disk_full })
 }
 

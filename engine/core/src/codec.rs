@@ -2,7 +2,10 @@
 //! Decoding limits its input, checks the version and refuses trailing bytes.
 
 use bincode::enc::write::SizeWriter;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::{DeserializeOwned, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::fmt;
+use std::marker::PhantomData;
 use zeroize::Zeroizing;
 
 /// Version of every stored and transmitted value. A value with another version is refused.
@@ -104,6 +107,34 @@ const SMALL_BYTES: usize = crate::limits::FRAME_UNPROVEN_MAX_BYTES;
 const MIDDLE_BYTES: usize = crate::limits::FRAME_MAX_BYTES;
 /// Bytes that a decoded value may claim to contain.
 const DECODE_CLAIM_MAX_BYTES: usize = 1024 * 1024 * 1024;
+
+/// For `#[serde(deserialize_with)]` of a map: collects its entries as they are read, so a forged length allocates nothing.
+/// A `BTreeMap` is built faster this way than by one insertion for each entry.
+pub fn collect_map<'de, K, V, M, D>(deserializer: D) -> Result<M, D::Error>
+where
+    K: Deserialize<'de>,
+    V: Deserialize<'de>,
+    M: FromIterator<(K, V)>,
+    D: Deserializer<'de>,
+{
+    struct Entries<K, V, M>(PhantomData<(K, V, M)>);
+
+    impl<'de, K: Deserialize<'de>, V: Deserialize<'de>, M: FromIterator<(K, V)>> Visitor<'de>
+        for Entries<K, V, M>
+    {
+        type Value = M;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a map")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<M, A::Error> {
+            std::iter::from_fn(|| entries.next_entry().transpose()).collect()
+        }
+    }
+
+    deserializer.deserialize_map(Entries::<K, V, M>(PhantomData))
+}
 
 /// For `#[serde(with = "crate::codec::bytes")]`: the same encoding as a plain `Vec<u8>`, but copied at once
 /// instead of byte by byte.

@@ -94,7 +94,9 @@ impl Replica {
         std::thread::scope(|threads| {
             if objects.len() >= limits::INDEX_PARALLEL_MIN {
                 let processors = std::thread::available_parallelism().map_or(1, usize::from);
-                for _ in 1 + usize::from(is_importing)..processors {
+                // The threads insert one at a time, so it takes one more to keep all processors busy.
+                let count = if is_importing { processors - 1 } else { processors + 1 };
+                for _ in 1..count {
                     // If a thread cannot be started, the others do its work.
                     let _ = std::thread::Builder::new().name("index".into()).spawn_scoped(threads, work);
                 }

@@ -12,7 +12,7 @@ where
     V: Deserialize<'de> + Clone,
     D: Deserializer<'de>,
 {
-    Ok(BTreeMap::deserialize(deserializer)?.into_iter().collect())
+    keyraft_core::codec::collect_map::<K, V, _, D>(deserializer)
 }
 
 /// For `#[serde(deserialize_with)]` of a set.

@@ -14,6 +14,7 @@ pub struct AttributeRecord {
     pub algorithm: Option<KeyAlgorithm>,
     /// The attributes that applications see, except CKA_CLASS and CKA_KEY_TYPE. CKA_VALUE is only present for
     /// certificates, data objects, and keys with CKA_SENSITIVE=false and CKA_EXTRACTABLE=true.
+    #[serde(deserialize_with = "crate::codec::collect_map")]
     pub attributes: Attributes,
 }
 
