@@ -1,8 +1,9 @@
-// Checks a history of `jepsen-lite generate` with Porcupine, and prints the verdict as `jepsen-lite check` does.
+// Checks a history of a key-value store with Porcupine, and prints the verdict as `jepsen-lite check` does.
 package main
 
 import (
 	"fmt"
+	"hash/maphash"
 	"log"
 	"os"
 	"strings"
@@ -16,9 +17,12 @@ const timeout = 20 * time.Second
 
 type operation struct{ function, key, text string }
 
+var seed = maphash.MakeSeed()
+
 var model = porcupine.Model{
 	PartitionEvent: partitionByKey,
 	Init:           func() interface{} { return "" },
+	Hash:           func(state interface{}) uint64 { return maphash.String(seed, state.(string)) },
 	Step: func(state, call, end interface{}) (bool, interface{}) {
 		switch op := end.(operation); op.function {
 		case "get":

@@ -16,7 +16,16 @@ use tokio::process::Command;
 /// The Go program that calls Porcupine. Its go.mod pins the version.
 const PORCUPINE_FILES: [(&str, &str); 2] =
     [("go.mod", include_str!("../porcupine/go.mod")), ("main.go", include_str!("../porcupine/main.go"))];
+const PORCUPINE_MODULE: &str = "github.com/anishathalye/porcupine";
+/// The hardest history without an order in that module.
+const HISTORY: &str = "test_data/kv/c50-bad.txt";
 const VERDICT: &str = "not-linearizable";
+
+/// The program that calls Porcupine, and the path of [`HISTORY`].
+struct Porcupine {
+    program: PathBuf,
+    history: PathBuf,
+}
 
 /// Prints the table, and records the goal.
 pub async fn run(options: &Options) -> Result<(), CommandError> {
@@ -24,29 +33,31 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let dir = TempDirectory::new(&options.dir, "checker", options.log.is_some())?;
     print_progress("checker: building Porcupine");
     let porcupine = build_porcupine(dir.path()).await;
-    let (seeds, rounds) = if options.quick { (1, 1) } else { (5, 5) };
-    let mut medians = Vec::new();
-    for seed in 1..=seeds {
-        let history = generate_history(&jepsen_lite, dir.path(), seed).await?;
+    let (seeds, rounds) = if options.quick { (1, 1) } else { (5, 9) };
+    let measure = async |history: &Path| {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
-            ours.push(time_check(Command::new(&jepsen_lite).arg("check").arg(&history)).await?);
+            ours.push(time_check(Command::new(&jepsen_lite).arg("check").arg(history)).await?);
             if let Ok(porcupine) = &porcupine {
-                theirs.push(time_check(Command::new(porcupine).arg(&history)).await?);
+                theirs.push(time_check(Command::new(&porcupine.program).arg(history)).await?);
             }
         }
-        medians.push((median(ours), if theirs.is_empty() { f64::NAN } else { median(theirs) }));
-    }
-    let row = |(seed, (ours, theirs)): (u64, &(f64, f64))| {
-        vec![seed.to_string(), format_millis(*ours), format_millis(*theirs)]
+        Ok::<_, CommandError>((median(ours), if theirs.is_empty() { f64::NAN } else { median(theirs) }))
     };
-    let rows: Vec<_> = (1..).zip(&medians).map(row).collect();
+    let row = |history: String, (ours, theirs)| vec![history, format_millis(ours), format_millis(theirs)];
+    let (ours, theirs) = match &porcupine {
+        Ok(porcupine) => measure(&porcupine.history).await?,
+        Err(_) => (f64::NAN, f64::NAN),
+    };
+    let mut rows = vec![row(format!("Porcupine's {HISTORY}"), (ours, theirs))];
+    for seed in 1..=seeds {
+        let history = generate_history(&jepsen_lite, dir.path(), seed).await?;
+        rows.push(row(format!("generated, seed {seed}"), measure(&history).await?));
+    }
     let heading = format!("Verdict on a history of 50 clients that is not linearizable, median of {rounds}");
-    table::print(&heading, &["seed", "jepsen-lite", "Porcupine"], &rows);
-    let (ours, theirs) = medians.iter().copied().unzip();
-    let (ours, theirs) = (median(ours), median(theirs));
+    table::print(&heading, &["history", "jepsen-lite", "Porcupine"], &rows);
     Goal {
-        what: "verdict on a history of 50 clients that has no order, median of the seeds".into(),
+        what: "verdict on a history of 50 clients that has no order".into(),
         measured: format_millis(ours),
         other_side: match porcupine {
             Ok(_) => format!("Porcupine {}", format_millis(theirs)),
@@ -74,19 +85,24 @@ fn find_jepsen_lite() -> Result<PathBuf, CommandError> {
 }
 
 /// Downloads Porcupine and builds the program that calls it. The error is one line that says why that failed.
-async fn build_porcupine(dir: &Path) -> Result<PathBuf, String> {
+async fn build_porcupine(dir: &Path) -> Result<Porcupine, String> {
     for (name, text) in PORCUPINE_FILES {
         write_private(&dir.join(name), text).map_err(|error| error.message)?;
     }
-    let mut go = Command::new("go");
-    go.args(["build", "-mod=mod", "-buildvcs=false", "-o", "porcupine"]).current_dir(dir);
-    let output =
-        run_to_end(&mut go).await.map_err(|e| format!("{} (apt-get install golang-go)", e.message))?;
+    run_go(dir, &["build", "-mod=mod", "-buildvcs=false", "-o", "porcupine"]).await?;
+    let module = run_go(dir, &["list", "-m", "-f", "{{.Dir}}", PORCUPINE_MODULE]).await?;
+    Ok(Porcupine { program: dir.join("porcupine"), history: Path::new(module.trim()).join(HISTORY) })
+}
+
+/// Returns the output, or the error in one line.
+async fn run_go(dir: &Path, arguments: &[&str]) -> Result<String, String> {
+    let output = run_to_end(Command::new("go").args(arguments).current_dir(dir)).await;
+    let output = output.map_err(|e| format!("{} (apt-get install golang-go)", e.message))?;
     if output.status.success() {
-        return Ok(dir.join("porcupine"));
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
-    Err(format!("go build failed: {}", stderr.split_whitespace().collect::<Vec<_>>().join(" ")))
+    Err(format!("go {} failed: {}", arguments[0], stderr.split_whitespace().collect::<Vec<_>>().join(" ")))
 }
 
 async fn generate_history(jepsen_lite: &Path, dir: &Path, seed: u64) -> Result<PathBuf, CommandError> {
