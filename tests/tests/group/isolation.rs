@@ -10,6 +10,7 @@ use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::group::Member;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, objects, sign_once, wait_replicated};
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::network::Network;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually, root};
 use std::fs;
@@ -281,17 +282,8 @@ async fn survivor_continues_alone_and_others_rejoin_as_new_members() {
 /// one.
 async fn rejoin_as_new(group: &mut Group, keys: &[CreatedKey]) {
     group.start(1).await;
-    eventually(async || {
-        let log = group.members[1].log();
-        if log.contains("the older member must join again as a new one") { Ok(()) } else { Err(log) }
-    })
-    .await;
-    let message = "m2 was removed from the group and is still running";
-    eventually(async || {
-        let log = group.members[0].log();
-        if log.contains(message) { Ok(()) } else { Err(log) }
-    })
-    .await;
+    wait_logged([&group.members[1]], &["the older member must join again as a new one"]).await;
+    wait_logged([&group.members[0]], &["m2 was removed from the group and is still running"]).await;
     group.stop(1).await;
     let output = group.join(1, 0, &[]).await;
     assert!(

@@ -7,6 +7,7 @@ use keyraft_node::member_client::MemberClient;
 use keyraft_protocol::{ClientRequest, GroupStatus};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, list};
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
 
 /// Part of the refusal to remove the primary.
@@ -166,11 +167,7 @@ async fn member_with_a_restored_old_disk_is_detected_and_removed() {
         "empty its data directory and let it join as a new member",
     ] {
         // The removal is logged after it was applied.
-        eventually(async || {
-            let logs: String = group.members[..2].iter().map(|m| m.log()).collect();
-            if logs.contains(text) { Ok(()) } else { Err(format!("'{text}' is not logged: {logs}")) }
-        })
-        .await;
+        wait_logged(&group.members[..2], &[text]).await;
     }
     check_refused(&group, 2, 0).await;
     keys.push(create_key(&group, 0, "continues").await);
