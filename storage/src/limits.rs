@@ -8,6 +8,8 @@ pub const RECORD_MAX_BYTES: usize = 16 * 1024 * 1024;
 pub const QUEUE_MAX_BYTES: usize = 8 * 1024 * 1024;
 /// Log entries that are written with one sync.
 pub const BATCH_MAX_BYTES: usize = 1024 * 1024;
+/// How often an idle writer of the log checks whether more entries are committed than it has recorded.
+pub const COMMITTED_POLL: Duration = Duration::from_millis(100);
 /// Latest log entries that are kept in memory for replication.
 pub const TAIL_MAX_BYTES: usize = 1024 * 1024;
 /// Log entries that one read returns at most, if it may return a part of the range.

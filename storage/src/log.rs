@@ -186,8 +186,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         Ok(())
     }
 
-    /// Written together with the next entry. After a power cut the value may be older, so that some entries
-    /// are applied again.
+    /// Written together with the next entry, or when the writer is idle. After a power cut the value may be older,
+    /// so that some entries are applied again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.0.data_dir.check()?;
         self.0.tail.lock().committed = committed;

@@ -2,7 +2,7 @@
 
 use crate::data_dir::DataDir;
 use crate::error::StorageError;
-use crate::limits::{BATCH_MAX_BYTES, QUEUE_MAX_BYTES};
+use crate::limits::{BATCH_MAX_BYTES, COMMITTED_POLL, QUEUE_MAX_BYTES};
 use crate::log_files::{EncodedEntries, LogAppender};
 use crate::log_tail::LogTail;
 use crate::vote_store::VoteStore;
@@ -14,7 +14,7 @@ use keyraft_state::raft::{LogId, Vote};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -125,7 +125,7 @@ pub struct Worker {
 impl Worker {
     fn run(mut self, queue: &Receiver<QueuedOperation>) {
         let mut next_job = None;
-        while let Some(first) = next_job.take().or_else(|| queue.recv().ok()) {
+        while let Some(first) = next_job.take().or_else(|| self.wait_for_job(queue)) {
             let mut bytes = first.bytes;
             let mut accepts_more = !first.operation.needs_own_sync();
             let mut batch = vec![first];
@@ -149,6 +149,22 @@ impl Worker {
             && let Err(error) = self.marks_file.write_durable(&self.marks)
         {
             tracing::warn!(code = Event::MarksNotWritten.code(), %error, "the marks could not be written on closing");
+        }
+    }
+
+    /// No entry may follow the last change for months. A member that was killed and starts without a quorum must still
+    /// know that it was committed, or it cannot use the newest key.
+    fn wait_for_job(&mut self, queue: &Receiver<QueuedOperation>) -> Option<QueuedOperation> {
+        loop {
+            match queue.recv_timeout(COMMITTED_POLL) {
+                Err(RecvTimeoutError::Timeout) => {}
+                received => return received.ok(),
+            }
+            let committed = self.tail.lock().committed;
+            if committed != self.marks.committed {
+                // The data directory keeps the error, and the next call returns it.
+                let _ = self.finish(None);
+            }
         }
     }
 
