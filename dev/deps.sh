@@ -31,6 +31,8 @@ for group in "${@:-build}"; do
             # Recipes for signatures and VPNs, and the programs that verify their results.
             packages+=(openssh-server osslsigncode gcab poppler-utils curl openvpn iputils-ping strongswan-charon strongswan-starter)
             packages+=(strongswan-swanctl libstrongswan-standard-plugins libstrongswan-extra-plugins libcharon-extra-plugins)
+            # The recipe for ML-DSA unpacks a newer OpenSSL with it.
+            packages+=(mmdebstrap)
             ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
         fresh) packages+=(mmdebstrap git) ;;

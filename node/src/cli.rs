@@ -30,8 +30,8 @@ pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
 pub use keys::{
-    Bytes, Format, ImportKind, Key, KeyCipher, KeyCreate, KeyImport, KeySign, KeyTraits, KeyUse, KeyVerify,
-    Streams, Usage,
+    Bytes, Format, ImportKind, Key, KeyCipher, KeyCreate, KeyDecapsulate, KeyEncapsulate, KeyImport, KeyKem,
+    KeySign, KeyTraits, KeyUse, KeyVerify, Streams, Usage,
 };
 pub use names::MemberName;
 pub use operators::{OperatorCommand, SettingsCommand};

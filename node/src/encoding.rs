@@ -41,6 +41,17 @@ impl Encoding {
             )
         })
     }
+
+    /// Decodes input that is raw by default. Without `--encoding`, base64 or hexadecimal is a usage error rather than
+    /// a wrong value.
+    pub fn decode_or_raw(encoding: Option<Self>, input: &[u8], name: &str) -> Result<Vec<u8>, CommandError> {
+        let is_text = input.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
+        if encoding.is_none() && is_text && !input.is_empty() {
+            let remedy = "add --encoding base64 or --encoding hex";
+            return Err(CommandError::usage(format!("{name} is text, not raw bytes"), remedy));
+        }
+        encoding.unwrap_or(Self::Raw).decode(input, name)
+    }
 }
 
 /// Encodes bytes in lower-case hexadecimal.

@@ -12,10 +12,11 @@ pub fn default_for(
     algorithm.and_then(|algorithm| NamedMechanism::default_for(algorithm, purpose)).ok_or_else(|| {
         let kind = algorithm.map_or("an object that is not a key".into(), |k| format!("a key of type {k}"));
         let verb = if purpose == Purpose::Sign { "sign" } else { "encrypt" };
-        CommandError::usage(
-            format!("{kind} cannot {verb}"),
-            "use another key, or a --mechanism that suits it",
-        )
+        let remedy = match algorithm {
+            Some(KeyAlgorithm::MlKem(_)) => "use another key, or 'keyraft key encapsulate'",
+            _ => "use another key, or a --mechanism that suits it",
+        };
+        CommandError::usage(format!("{kind} cannot {verb}"), remedy)
     })
 }
 

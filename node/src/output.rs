@@ -25,7 +25,8 @@ pub use status::{status, status_exit};
 
 use crate::encoding::hex;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, Fingerprint, Name, OPTIONS, ObjectClass, OptionValue,
+    AttributeType, AttributeValue, Attributes, Fingerprint, KeyAlgorithm, Name, OPTIONS, ObjectClass,
+    OptionValue,
 };
 use keyraft_protocol::{ClientRow, CoverageRow, CoverageState, GroupStatus, ObjectRow};
 use serde_json::{Map, Value, json};
@@ -144,14 +145,14 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
         ]
     });
     let tokens = status.members.iter().map(|m| {
-        let cannot: Vec<String> = m.cannot.iter().map(|(kind, _)| kind.to_string()).collect();
+        let cannot: Vec<KeyAlgorithm> = m.cannot.iter().map(|(kind, _)| *kind).collect();
         vec![
             m.member.to_string(),
             m.priority.to_string(),
             m.weight.to_string(),
             m.reached.map(|i| i.to_string()).unwrap_or_default(),
             printable(&m.token),
-            cannot.join(" "),
+            key_type_names(&cannot),
         ]
     });
     let json = status.members.iter().map(|m| {
@@ -178,6 +179,22 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
     let roles = table(&["MEMBER", "NAME", "ADDRESS", "ROLE", "MODE", "SYNC"], roles);
     let tokens = table(&["MEMBER", "PRIORITY", "WEIGHT", "LOG INDEX", "TOKEN", "UNSUPPORTED KEYS"], tokens);
     CommandOutput { json: json.collect(), text: format!("{roles}\n\n{tokens}") }
+}
+
+/// The names of key types. All parameter sets of a post-quantum type are named as one, such as `ml-dsa`.
+fn key_type_names(kinds: &[KeyAlgorithm]) -> String {
+    let name = |kind: &KeyAlgorithm| {
+        let mut sets = KeyAlgorithm::post_quantum().filter(|set| set.key_type() == kind.key_type());
+        let has_all_sets = kind.is_post_quantum() && sets.all(|set| kinds.contains(&set));
+        let name = kind.to_string();
+        match name.split_once(':') {
+            Some((family, _)) if has_all_sets => family.to_string(),
+            _ => name,
+        }
+    };
+    let mut names: Vec<String> = kinds.iter().map(name).collect();
+    names.dedup();
+    names.join(" ")
 }
 
 /// `option show`.
@@ -260,8 +277,15 @@ pub fn object(row: &ObjectRow) -> CommandOutput {
         ["class".into(), row.class.to_string()],
         ["kind".into(), row.algorithm.map(|k| k.to_string()).unwrap_or_default()],
     ];
+    // A post-quantum public key would fill up to a hundred lines.
+    let is_post_quantum = row.algorithm.is_some_and(KeyAlgorithm::is_post_quantum);
+    let is_public_key = |name: &str| name == "CKA_PUBLIC_KEY_INFO" || (name == "CKA_VALUE" && !is_key);
     let shown = attributes.iter().map(|(name, v)| {
-        let text = v.as_str().map_or_else(|| v.to_string(), printable);
+        let text = match v.as_str() {
+            Some(_) if is_post_quantum && is_public_key(name) => "<use --pem or --json>".to_string(),
+            Some(text) => printable(text),
+            None => v.to_string(),
+        };
         [name.clone(), text]
     });
     let text = name_value_table(first_rows.into_iter().chain(shown));
@@ -434,6 +458,25 @@ mod tests {
             assert!(text.contains("<6 bytes>"), "{text}");
             assert!(!text.contains(&hex(b"secret")) && !text.contains("\"secret\",\"v"), "{text}");
         }
+    }
+
+    #[test]
+    fn post_quantum_public_key_is_only_in_the_json() {
+        let value = AttributeValue::Bytes(vec![0xAB; 1952]);
+        let attributes = [AttributeType::VALUE, AttributeType::PUBLIC_KEY_INFO].map(|a| (a, value.clone()));
+        let (class, algorithm) = (ObjectClass::PublicKey, "ml-dsa:65".parse().ok());
+        let view = object(&ObjectRow { class, algorithm, attributes: attributes.into(), ..row() });
+        assert!(!view.text.contains("abab"), "{}", view.text);
+        assert_eq!(view.json["attributes"]["CKA_VALUE"], "ab".repeat(1952));
+    }
+
+    #[test]
+    fn unsupported_key_types_are_named_by_family() {
+        let mut kinds = vec![KeyAlgorithm::Aes { bits: 192 }];
+        kinds.extend(KeyAlgorithm::post_quantum());
+        assert_eq!(key_type_names(&kinds), "aes:192 ml-dsa ml-kem slh-dsa");
+        kinds.retain(|kind| *kind != KeyAlgorithm::MlDsa(MlDsa::MlDsa65));
+        assert_eq!(key_type_names(&kinds), "aes:192 ml-dsa:44 ml-dsa:87 ml-kem slh-dsa");
     }
 
     #[test]

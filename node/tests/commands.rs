@@ -3,6 +3,9 @@
 
 #[path = "commands/openssl.rs"]
 mod openssl;
+#[cfg(feature = "post-quantum")]
+#[path = "commands/post_quantum.rs"]
+mod post_quantum;
 #[path = "../../tests/src/root.rs"]
 mod root;
 #[path = "commands/two_members.rs"]
@@ -165,6 +168,8 @@ fn single_member_works_from_init_to_shutdown() {
     sign_and_verify(&member);
     encrypt_and_decrypt(&member);
     import(&member);
+    #[cfg(feature = "post-quantum")]
+    post_quantum::check_keys(&member);
     check_errors_change_nothing(&member);
     member.expect_error("serve", 4, "in use by another process");
 

@@ -3,6 +3,7 @@
 use crate::rv::{Result, Rv};
 use cryptoki_sys::{CKA_JAVA_MIDP_SECURITY_DOMAIN, CKR_ATTRIBUTE_VALUE_INVALID};
 use keyraft_client::domain::{AttributeRecord, AttributeType as A, AttributeValue, Attributes};
+use zeroize::Zeroizing;
 
 /// The type of an attribute's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +18,7 @@ pub(crate) enum ValueType {
     Bytes,
 }
 
-/// The type of an attribute's value (PKCS#11 v3.1 section 4). Unknown attributes are sent as byte arrays, and
+/// The type of an attribute's value (PKCS#11 v3.2 section 4). Unknown attributes are sent as byte arrays, and
 /// members refuse them.
 pub(crate) fn value_type(attribute: A) -> ValueType {
     match attribute {
@@ -34,6 +35,8 @@ pub(crate) fn value_type(attribute: A) -> ValueType {
         | A::VERIFY
         | A::VERIFY_RECOVER
         | A::DERIVE
+        | A::ENCAPSULATE
+        | A::DECAPSULATE
         | A::EXTRACTABLE
         | A::LOCAL
         | A::NEVER_EXTRACTABLE
@@ -48,11 +51,12 @@ pub(crate) fn value_type(attribute: A) -> ValueType {
         | A::KEY_TYPE
         | A::MODULUS_BITS
         | A::VALUE_LEN
+        | A::PARAMETER_SET
         | A::KEY_GEN_MECHANISM => ValueType::Number,
         A::CERTIFICATE_CATEGORY | A::NAME_HASH_ALGORITHM | A(CKA_JAVA_MIDP_SECURITY_DOMAIN) => {
             ValueType::Number
         }
-        A::WRAP_TEMPLATE | A::UNWRAP_TEMPLATE | A::DERIVE_TEMPLATE => ValueType::Template,
+        _ if A::TEMPLATES.contains(&attribute) => ValueType::Template,
         _ => ValueType::Bytes,
     }
 }
@@ -94,23 +98,28 @@ pub(crate) fn read(
     if let Some(value) = record.attributes.get(&attribute) {
         return Ok(value.clone());
     }
-    let secret = record.class.is_resident() && is_key_part(attribute);
-    Err(if secret { Unreadable::Sensitive } else { Unreadable::Unknown })
+    Err(if is_hidden(record, attribute) { Unreadable::Sensitive } else { Unreadable::Unknown })
 }
 
-/// The attributes that contain the secret part of a key.
-fn is_key_part(attribute: A) -> bool {
-    attribute == A::VALUE || (A::PRIVATE_EXPONENT..=A::COEFFICIENT).contains(&attribute)
+/// True if an attribute is missing from a record because it is a secret part of the key.
+fn is_hidden(record: &AttributeRecord, attribute: A) -> bool {
+    if !record.class.is_resident() || !attribute.is_secret_part() {
+        return false;
+    }
+    // A readable key shows its seed, unless it was imported without one.
+    let may_hide_seed = record.algorithm.is_some_and(|key| key.value_attributes().contains(&A::SEED))
+        && !record.attributes.contains_key(&A::VALUE);
+    attribute != A::SEED || may_hide_seed
 }
 
 /// Converts a value to C. Templates are converted by the caller.
-pub(crate) fn bytes(value: &AttributeValue) -> Vec<u8> {
-    match value {
+pub(crate) fn bytes(value: &AttributeValue) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(match value {
         AttributeValue::Bool(flag) => vec![u8::from(*flag)],
         AttributeValue::Number(number) => number.to_ne_bytes().to_vec(),
         AttributeValue::Bytes(bytes) => bytes.clone(),
         AttributeValue::Template(_) => Vec::new(),
-    }
+    })
 }
 
 /// True if a record has every attribute of a template.
@@ -138,6 +147,35 @@ mod tests {
         assert_eq!(value(A::LABEL, b"x"), Ok(AttributeValue::Bytes(b"x".to_vec())));
         for (attribute, bytes) in [(A::TOKEN, &[][..]), (A::TOKEN, &[0, 0]), (A::CLASS, &[1])] {
             assert_eq!(value(attribute, bytes), Err(Rv(CKR_ATTRIBUTE_VALUE_INVALID)), "{attribute}");
+        }
+    }
+
+    #[test]
+    fn attributes_of_post_quantum_keys_have_their_types() {
+        assert_eq!(value_type(A::PARAMETER_SET), ValueType::Number);
+        assert_eq!(value_type(A::SEED), ValueType::Bytes);
+        assert_eq!([A::ENCAPSULATE, A::DECAPSULATE].map(value_type), [ValueType::Flag; 2]);
+        let templates = [A::ENCAPSULATE_TEMPLATE, A::DECAPSULATE_TEMPLATE];
+        assert_eq!(templates.map(value_type), [ValueType::Template; 2]);
+    }
+
+    #[test]
+    fn seed_is_sensitive_only_where_a_key_may_hide_one() {
+        use ObjectClass::{PrivateKey, PublicKey, SecretKey};
+        let shown = || AttributeValue::Bytes(vec![7]);
+        for (class, key, readable, expected) in [
+            (PrivateKey, "ml-dsa:44", &[][..], Err(Unreadable::Sensitive)),
+            (PrivateKey, "ml-kem:768", &[], Err(Unreadable::Sensitive)),
+            (PrivateKey, "ml-dsa:44", &[A::VALUE, A::SEED], Ok(shown())),
+            (PrivateKey, "ml-dsa:44", &[A::VALUE], Err(Unreadable::Unknown)),
+            (PublicKey, "ml-dsa:44", &[], Err(Unreadable::Unknown)),
+            (PrivateKey, "slh-dsa:sha2-128s", &[], Err(Unreadable::Unknown)),
+            (SecretKey, "aes:256", &[], Err(Unreadable::Unknown)),
+        ] {
+            let algorithm = Some(key.parse().expect("is a key type"));
+            let attributes = readable.iter().map(|attribute| (*attribute, shown())).collect();
+            let record = AttributeRecord { class, algorithm, attributes };
+            assert_eq!(read(&record, A::SEED), expected, "{class:?} {key} {readable:?}");
         }
     }
 

@@ -3,12 +3,15 @@
 use crate::attribute;
 use crate::module::{key, object};
 use crate::object::{Object, ObjectContent};
+use crate::output::{Output, OutputBuffer};
+use crate::precheck;
 use crate::rv::{Result, Rv, debug_log};
 use crate::session::Session;
 use cryptoki_sys::{
-    CKR_DEVICE_ERROR, CKR_SESSION_READ_ONLY, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
+    CK_INVALID_HANDLE, CKF_DECAPSULATE, CKF_ENCAPSULATE, CKR_DEVICE_ERROR, CKR_KEY_TYPE_INCONSISTENT,
+    CKR_SESSION_READ_ONLY, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
 };
-use keyraft_client::domain::{AttributeType as A, Attributes, Mechanism};
+use keyraft_client::domain::{AttributeType as A, Attributes, KeyAlgorithm, Mechanism, ObjectClass};
 use keyraft_client::limits;
 use keyraft_client::protocol::{CreateMethod, CreatedObject, KeyRef, Persistence, SlotAnswer, SlotRequest};
 use std::io::Write;
@@ -30,12 +33,21 @@ fn create_at_member(
     keys: &[&Object],
     method: impl Fn(Vec<KeyRef>) -> CreateMethod,
 ) -> Result<Vec<u64>> {
+    let created = request_objects(session, persistence, keys, method)?;
+    created.into_iter().map(|created| store_created(session, created)).collect()
+}
+
+/// The same, but returns the member's answer. Session objects are not stored yet.
+fn request_objects(
+    session: &Session,
+    persistence: Persistence,
+    keys: &[&Object],
+    method: impl Fn(Vec<KeyRef>) -> CreateMethod,
+) -> Result<Vec<CreatedObject>> {
     let request =
         |change, keys| SlotRequest::Create { change, keep: persistence, by: Box::new(method(keys)) };
     match session.slot.change_with_keys(keys, request)? {
-        SlotAnswer::Created(created) => {
-            created.into_iter().map(|created| store_created(session, created)).collect()
-        }
+        SlotAnswer::Created(created) => Ok(created),
         _ => Err(Rv(CKR_DEVICE_ERROR)),
     }
 }
@@ -153,4 +165,60 @@ pub(crate) fn derive_key(
         template: template.clone(),
     };
     single_handle(&create_at_member(session, persistence, &[&base], method)?)
+}
+
+/// C_EncapsulateKey. Returns the ciphertext and the handle of the new key. If the buffer is missing or too short,
+/// no key is created, and the handle is CK_INVALID_HANDLE.
+pub(crate) fn encapsulate_key(
+    session: &Session,
+    mechanism: &Mechanism,
+    public: u64,
+    template: &Attributes,
+    buffer: OutputBuffer,
+) -> Result<(Output, u64)> {
+    let slot = &session.slot;
+    let public = key(session, public)?;
+    precheck::offered_mechanism(slot, mechanism, CKF_ENCAPSULATE)?;
+    let record = precheck::usable_key(slot, &public, ObjectClass::PublicKey, A::ENCAPSULATE, mechanism)?;
+    let set = record.algorithm.and_then(KeyAlgorithm::parameter_set).ok_or(Rv(CKR_KEY_TYPE_INCONSISTENT))?;
+    if let Some(length) = buffer.length_answer(set.output_bytes) {
+        return Ok((length, CK_INVALID_HANDLE));
+    }
+    let persistence = persistence(session, template, false)?;
+    let method = |mut keys: Vec<KeyRef>| CreateMethod::Encapsulate {
+        mechanism: mechanism.clone(),
+        public: keys.remove(0),
+        template: template.clone(),
+    };
+    let created =
+        request_objects(session, persistence, &[&public], method)?.pop().ok_or(Rv(CKR_DEVICE_ERROR))?;
+    // There is no record if another application has already deleted the new key.
+    let ciphertext = match created.record.as_ref().map(|record| record.bytes(A::CIPHERTEXT)) {
+        Some(ciphertext) if ciphertext.len() == set.output_bytes => ciphertext.to_vec(),
+        _ => return Err(Rv(CKR_DEVICE_ERROR)),
+    };
+    Ok((Output::Bytes(ciphertext.into()), store_created(session, created)?))
+}
+
+/// C_DecapsulateKey.
+pub(crate) fn decapsulate_key(
+    session: &Session,
+    mechanism: &Mechanism,
+    private: u64,
+    template: &Attributes,
+    ciphertext: &[u8],
+) -> Result<u64> {
+    if ciphertext.len() > limits::WRAPPED_KEY_MAX_BYTES {
+        return Err(Rv(CKR_WRAPPED_KEY_LEN_RANGE));
+    }
+    let private = key(session, private)?;
+    precheck::offered_mechanism(&session.slot, mechanism, CKF_DECAPSULATE)?;
+    let persistence = persistence(session, template, false)?;
+    let method = |mut keys: Vec<KeyRef>| CreateMethod::Decapsulate {
+        mechanism: mechanism.clone(),
+        private: keys.remove(0),
+        ciphertext: ciphertext.to_vec(),
+        template: template.clone(),
+    };
+    single_handle(&create_at_member(session, persistence, &[&private], method)?)
 }

@@ -20,15 +20,17 @@ use keyraft_client::limits;
 use std::ffi::{CStr, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use zeroize::Zeroizing;
+use zeroize::{Zeroize, Zeroizing};
 
 type ObjectHandle = CK_OBJECT_HANDLE;
 type BytePtr = *mut CK_BYTE;
 type LengthPtr = *mut CK_ULONG;
 
 const BAD: Rv = Rv(CKR_ARGUMENTS_BAD);
+const NOT_SUPPORTED: Rv = Rv(CKR_FUNCTION_NOT_SUPPORTED);
 const VERSION_2_40: CK_VERSION = CK_VERSION { major: 2, minor: 40 };
 const VERSION_3_0: CK_VERSION = CK_VERSION { major: 3, minor: 0 };
+const VERSION_3_2: CK_VERSION = CK_VERSION { major: 3, minor: 2 };
 
 /// Executes the body of a function, and converts its result into a CK_RV. A panic becomes CKR_GENERAL_ERROR.
 fn catch_panic(work: impl FnOnce() -> Result<()>) -> CK_RV {
@@ -203,16 +205,33 @@ unsafe fn copy_bytes(pointer: *const CK_BYTE, length: CK_ULONG) -> Result<Vec<u8
     unsafe { bytes(pointer, length) }.map(<[u8]>::to_vec).map_err(|_| Rv(CKR_MECHANISM_PARAM_INVALID))
 }
 
-/// Converts a mechanism with its parameter.
+/// The same for the context of an ML-DSA or SLH-DSA signature.
+///
+/// # Safety
+/// Like [`bytes`].
+unsafe fn copy_context(pointer: *const CK_BYTE, length: CK_ULONG) -> Result<Vec<u8>> {
+    if length > limits::SIGNATURE_CONTEXT_MAX_BYTES as CK_ULONG {
+        return Err(Rv(CKR_MECHANISM_PARAM_INVALID));
+    }
+    // SAFETY: by this function's contract.
+    unsafe { copy_bytes(pointer, length) }
+}
+
+/// Converts the mechanism of a function that creates or wraps a key, with its parameter.
 ///
 /// # Safety
 /// `raw` is NULL or points to a mechanism with the parameter that its number requires.
 unsafe fn mechanism(raw: *const CK_MECHANISM) -> Result<Mechanism> {
     // SAFETY: by this function's contract.
-    unsafe { optional_mechanism(raw)? }.ok_or(BAD)
+    let mechanism = unsafe { optional_mechanism(raw)? }.ok_or(BAD)?;
+    // These are only for signatures. A member of an older release could not decode them in order to refuse.
+    if matches!(mechanism.parameters, Parameters::SignContext { .. } | Parameters::HashSignContext { .. }) {
+        return Err(Rv(CKR_MECHANISM_INVALID));
+    }
+    Ok(mechanism)
 }
 
-/// The same. None if it is NULL, which cancels an operation in PKCS#11 v3.0.
+/// Converts any mechanism with its parameter. None if it is NULL, which cancels an operation in PKCS#11 v3.0.
 ///
 /// # Safety
 /// Like [`mechanism`].
@@ -244,7 +263,11 @@ unsafe fn parameters(raw: &CK_MECHANISM) -> Result<Parameters> {
         match shape {
             // Hashes, and mechanisms that are refused later. pParameter is ignored.
             ParameterShape::None => Parameters::None,
-            ParameterShape::OptionalIv(_) | ParameterShape::Eddsa if length == 0 => Parameters::None,
+            ParameterShape::OptionalIv(_) | ParameterShape::Eddsa | ParameterShape::SignContext
+                if length == 0 =>
+            {
+                Parameters::None
+            }
             ParameterShape::Iv(_) | ParameterShape::OptionalIv(_) => {
                 Parameters::Bytes(copy_bytes(pointer.cast(), length)?)
             }
@@ -300,6 +323,16 @@ unsafe fn parameters(raw: &CK_MECHANISM) -> Result<Parameters> {
             ParameterShape::StringData => {
                 let string: CK_KEY_DERIVATION_STRING_DATA = parameter(pointer, length)?;
                 Parameters::StringData(copy_bytes(string.pData, string.ulLen)?)
+            }
+            ParameterShape::SignContext => {
+                let sign: CK_SIGN_ADDITIONAL_CONTEXT = parameter(pointer, length)?;
+                let context = copy_context(sign.pContext, sign.ulContextLen)?;
+                Parameters::SignContext { hedge: sign.hedgeVariant, context }
+            }
+            ParameterShape::HashSignContext => {
+                let sign: CK_HASH_SIGN_ADDITIONAL_CONTEXT = parameter(pointer, length)?;
+                let context = copy_context(sign.pContext, sign.ulContextLen)?;
+                Parameters::HashSignContext { hedge: sign.hedgeVariant, context, hash: sign.hash }
             }
         }
     })
@@ -523,18 +556,22 @@ unsafe fn write_random(random: Zeroizing<Vec<u8>>, out: BytePtr, length: CK_ULON
 /// # Safety
 /// `list` points to `count` writable attributes. The buffer of each is NULL or has its length.
 unsafe fn write_attributes(
-    values: Vec<std::result::Result<V, Unreadable>>,
+    mut values: Vec<std::result::Result<V, Unreadable>>,
     list: *mut CK_ATTRIBUTE,
     count: CK_ULONG,
 ) -> Result<()> {
     let mut result = Ok(());
-    for (index, value) in values.iter().enumerate().take(to_usize(count)?) {
+    for (index, value) in values.iter_mut().enumerate().take(to_usize(count)?) {
         // SAFETY: within the list, by this function's contract.
         let place = unsafe { list.add(index) };
         // SAFETY: as above.
         let mut raw = unsafe { place.read_unaligned() };
         // SAFETY: as above.
         let (length, written) = unsafe { write_attribute(value, &raw) };
+        // It may be a copy of the value or the seed of a readable key.
+        if let Ok(V::Bytes(bytes)) = value {
+            bytes.zeroize();
+        }
         raw.ulValueLen = length;
         // SAFETY: as above.
         unsafe { place.write_unaligned(raw) };
@@ -722,15 +759,15 @@ macro_rules! function {
         // SAFETY: as above.
         unsafe { $write(result?, $($place),*) }
     }};
-    (@return [[$write:ident $one:ident] [$again:ident $other:ident]] $body:expr) => {{
-        let (first, second) = $body?;
+    (@return [[$write:ident $($one:ident),*] [$again:ident $other:ident]] $body:expr) => {{
+        let results = $body?;
         // SAFETY: as above.
-        unsafe { $write(first, $one).and($again(second, $other)) }
+        unsafe { $write(results.0, $($one),*).and($again(results.1, $other)) }
     }};
 }
 
-/// Defines all functions of PKCS#11, and the lists of them for versions 2.40 and 3.0. Each line has the
-/// arguments in the order of PKCS#11, and an expression that returns the result.
+/// Defines all functions of PKCS#11, and the lists of them for versions 2.40, 3.0 and 3.2. Each line has
+/// the arguments in the order of PKCS#11, and an expression that returns the result.
 ///
 /// | argument | in C | in the expression |
 /// | --- | --- | --- |
@@ -749,14 +786,22 @@ macro_rules! functions {
     (
         2.40: { $($old:ident($($old_arguments:tt)*) => $old_body:expr;)* }
         3.0: { $($new:ident($($new_arguments:tt)*) => $new_body:expr;)* }
+        3.2: { $($newest:ident($($newest_arguments:tt)*) => $newest_body:expr;)* }
     ) => {
         $(function!($old [$($old_arguments)*,] $old_body);)*
         $(function!($new [$($new_arguments)*,] $new_body);)*
+        $(function!($newest [$($newest_arguments)*,] $newest_body);)*
 
         static LIST_2_40: CK_FUNCTION_LIST =
             CK_FUNCTION_LIST { version: VERSION_2_40, $($old: Some($old),)* };
         static LIST_3_0: CK_FUNCTION_LIST_3_0 =
             CK_FUNCTION_LIST_3_0 { version: VERSION_3_0, $($old: Some($old),)* $($new: Some($new),)* };
+        static LIST_3_2: CK_FUNCTION_LIST_3_2 = CK_FUNCTION_LIST_3_2 {
+            version: VERSION_3_2,
+            $($old: Some($old),)*
+            $($new: Some($new),)*
+            $($newest: Some($newest),)*
+        };
     };
 }
 
@@ -765,7 +810,8 @@ functions! {
         C_Initialize(arguments: Option<InitializeArguments>) => initialization::initialize(arguments);
         C_Finalize(_module: Module, reserved: *mut c_void) =>
             if reserved.is_null() { initialization::finalize() } else { Err(BAD) };
-        C_GetInfo(_module: Module, info: Out<CK_INFO>) => Ok(info::module(VERSION_3_0));
+        // This is the version of the module in every list. A list's own version says which functions it has.
+        C_GetInfo(_module: Module, info: Out<CK_INFO>) => Ok(info::module(VERSION_3_2));
         C_GetFunctionList(list: Out<*mut CK_FUNCTION_LIST>) => Ok((&raw const LIST_2_40).cast_mut());
 
         C_GetSlotList(module: Module, present: CK_BBOOL, slots: List<CK_SLOT_ID>) =>
@@ -849,9 +895,11 @@ functions! {
             module::single(session, Kind::SignRecover, data, out);
         C_VerifyInit(session: Session, mechanism: Option<Mechanism>, key: ObjectHandle) =>
             module::begin(session, Kind::Verify, mechanism, key);
-        C_Verify(session: Session, data: Bytes, signature: Bytes) => module::verify(session, data, signature);
+        C_Verify(session: Session, data: Bytes, signature: Bytes) =>
+            module::verify(session, Kind::Verify, data, Some(signature));
         C_VerifyUpdate(session: Session, part: Bytes) => module::update(session, Kind::Verify, part);
-        C_VerifyFinal(session: Session, signature: Bytes) => module::finish_verify(session, signature);
+        C_VerifyFinal(session: Session, signature: Bytes) =>
+            module::finish_verify(session, Kind::Verify, Some(signature));
         C_VerifyRecoverInit(session: Session, mechanism: Option<Mechanism>, key: ObjectHandle) =>
             module::begin(session, Kind::VerifyRecover, mechanism, key);
         C_VerifyRecover(session: Session, signature: Bytes, out: Buffer) =>
@@ -949,6 +997,44 @@ functions! {
             message::verify_next(session, part, signature);
         C_MessageVerifyFinal(session: Session) => session.end_message_operation(Kind::Verify);
     }
+    3.2: {
+        C_EncapsulateKey(session: Session, mechanism: Mechanism, public: ObjectHandle, template: Template,
+            ciphertext: Buffer, key: Out<ObjectHandle>) =>
+            create::encapsulate_key(session, &mechanism, public, &template, ciphertext);
+        C_DecapsulateKey(session: Session, mechanism: Mechanism, private: ObjectHandle, template: Template,
+            ciphertext: Bytes, key: Out<ObjectHandle>) =>
+            create::decapsulate_key(session, &mechanism, private, &template, ciphertext);
+
+        C_VerifySignatureInit(session: Session, mechanism: Option<Mechanism>, key: ObjectHandle,
+            signature: Bytes) =>
+            module::begin_verify_signature(session, mechanism, key, signature);
+        C_VerifySignature(session: Session, data: Bytes) =>
+            module::verify(session, Kind::VerifySignature, data, None);
+        C_VerifySignatureUpdate(session: Session, part: Bytes) =>
+            module::update(session, Kind::VerifySignature, part);
+        C_VerifySignatureFinal(session: Session) =>
+            module::finish_verify(session, Kind::VerifySignature, None);
+
+        // Each flag stands for a validation object, and a group has none.
+        C_GetSessionValidationFlags(_session: Session, kind: CK_SESSION_VALIDATION_FLAGS_TYPE,
+            flags: Out<CK_FLAGS>) =>
+            if kind == CKS_LAST_VALIDATION_OK { Ok(0) } else { Err(BAD) };
+
+        // A list has no empty entries: PKCS#11 requires this result from functions that a module lacks.
+        C_AsyncComplete(_session: Session, _function: BytePtr, _result: *mut CK_ASYNC_DATA) =>
+            Err(NOT_SUPPORTED);
+        C_AsyncGetID(_session: Session, _function: BytePtr, _id: *mut CK_ULONG) => Err(NOT_SUPPORTED);
+        C_AsyncJoin(_session: Session, _function: BytePtr, _id: CK_ULONG, _data: BytePtr,
+            _length: CK_ULONG) =>
+            Err(NOT_SUPPORTED);
+        C_WrapKeyAuthenticated(_session: Session, _mechanism: *mut CK_MECHANISM, _wrapping: ObjectHandle,
+            _key: ObjectHandle, _aad: BytePtr, _aad_length: CK_ULONG, _out: BytePtr, _length: LengthPtr) =>
+            Err(NOT_SUPPORTED);
+        C_UnwrapKeyAuthenticated(_session: Session, _mechanism: *mut CK_MECHANISM, _unwrapping: ObjectHandle,
+            _wrapped: BytePtr, _length: CK_ULONG, _template: *mut CK_ATTRIBUTE, _count: CK_ULONG,
+            _aad: BytePtr, _aad_length: CK_ULONG, _key: *mut ObjectHandle) =>
+            Err(NOT_SUPPORTED);
+    }
 }
 
 fn encrypt_message(
@@ -1023,18 +1109,19 @@ fn decrypt_next(
 const NAME: &CStr = c"PKCS 11";
 
 /// Constant structures that refer to constant function lists.
-struct Interfaces([CK_INTERFACE; 2]);
+struct Interfaces([CK_INTERFACE; 3]);
 
 // SAFETY: nothing in it is ever written. The pointer types in PKCS#11 are only missing a const.
 unsafe impl Sync for Interfaces {}
 
 /// The latest version first, which a caller receives that does not specify any.
 static INTERFACES: Interfaces = Interfaces([
+    interface((&raw const LIST_3_2).cast_mut().cast()),
     interface((&raw const LIST_3_0).cast_mut().cast()),
     interface((&raw const LIST_2_40).cast_mut().cast()),
 ]);
 
-/// Both interfaces are fork-safe, because a forked child does not use any resource of its parent.
+/// All interfaces are fork-safe, because a forked child does not use any resource of its parent.
 const fn interface(list: *mut c_void) -> CK_INTERFACE {
     CK_INTERFACE {
         pInterfaceName: NAME.as_ptr().cast_mut().cast(),
@@ -1053,7 +1140,7 @@ fn find_interface(
         version
             .is_none_or(|requested| (requested.major, requested.minor) == (supported.major, supported.minor))
     };
-    let found = [VERSION_3_0, VERSION_2_40]
+    let found = [VERSION_3_2, VERSION_3_0, VERSION_2_40]
         .iter()
         .position(matches)
         .filter(|_| name.is_none_or(|name| name == NAME) && flags & !CKF_INTERFACE_FORK_SAFE == 0)

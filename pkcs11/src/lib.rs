@@ -15,6 +15,7 @@ mod multipart_message; // messages in several parts
 mod object; // session objects
 mod operation; // operations with a key
 mod output; // output buffers of callers
+mod precheck; // checks of mechanisms and keys before a request
 mod rv; // return values
 mod session; // sessions with their operations
 mod slot; // the state of a group: identity, login, session objects

@@ -83,6 +83,9 @@ pub(crate) fn sign(session: &Session, data: &[u8]) -> Result<Zeroizing<Vec<u8>>>
 
 /// The same, with the output for a buffer.
 pub(crate) fn sign_to(session: &Session, data: &[u8], buffer: OutputBuffer) -> Result<Output> {
+    if let Some(length) = session.message_operation(OperationKind::Sign)?.known_length(buffer) {
+        return Ok(length);
+    }
     let (Ok(output) | Err((output, _))) = Output::fit(sign(session, data)?, buffer);
     Ok(output)
 }

@@ -10,13 +10,13 @@ use crate::rv::{Result, Rv};
 use crate::session::{OperationCategory, Search, Session};
 use crate::slot::{Slot, unexpected_answer};
 use cryptoki_sys::{
-    CKF_DIGEST, CKF_DONT_BLOCK, CKF_FIND_OBJECTS, CKF_RW_SESSION, CKF_SERIAL_SESSION,
+    CKF_ASYNC_SESSION, CKF_DIGEST, CKF_DONT_BLOCK, CKF_FIND_OBJECTS, CKF_RW_SESSION, CKF_SERIAL_SESSION,
     CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR, CKR_FUNCTION_NOT_SUPPORTED, CKR_NO_EVENT,
-    CKR_OBJECT_HANDLE_INVALID, CKR_OPERATION_ACTIVE, CKR_OPERATION_NOT_INITIALIZED, CKR_SESSION_CLOSED,
-    CKR_SESSION_COUNT, CKR_SESSION_EXISTS, CKR_SESSION_HANDLE_INVALID, CKR_SESSION_PARALLEL_NOT_SUPPORTED,
-    CKR_SESSION_READ_ONLY, CKR_SESSION_READ_ONLY_EXISTS, CKR_SESSION_READ_WRITE_SO_EXISTS,
-    CKR_SLOT_ID_INVALID, CKR_USER_NOT_LOGGED_IN, CKR_USER_TYPE_INVALID, CKU_CONTEXT_SPECIFIC, CKU_SO,
-    CKU_USER,
+    CKR_OBJECT_HANDLE_INVALID, CKR_OPERATION_ACTIVE, CKR_OPERATION_NOT_INITIALIZED,
+    CKR_SESSION_ASYNC_NOT_SUPPORTED, CKR_SESSION_CLOSED, CKR_SESSION_COUNT, CKR_SESSION_EXISTS,
+    CKR_SESSION_HANDLE_INVALID, CKR_SESSION_PARALLEL_NOT_SUPPORTED, CKR_SESSION_READ_ONLY,
+    CKR_SESSION_READ_ONLY_EXISTS, CKR_SESSION_READ_WRITE_SO_EXISTS, CKR_SLOT_ID_INVALID,
+    CKR_USER_NOT_LOGGED_IN, CKR_USER_TYPE_INVALID, CKU_CONTEXT_SPECIFIC, CKU_SO, CKU_USER,
 };
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId};
@@ -98,6 +98,9 @@ impl Module {
         let slot = self.slot(slot)?.clone();
         if flags & CKF_SERIAL_SESSION == 0 {
             return Err(Rv(CKR_SESSION_PARALLEL_NOT_SUPPORTED));
+        }
+        if flags & CKF_ASYNC_SESSION != 0 {
+            return Err(Rv(CKR_SESSION_ASYNC_NOT_SUPPORTED));
         }
         let read_write = flags & CKF_RW_SESSION != 0;
         slot.check_present()?;
@@ -393,6 +396,7 @@ pub(crate) fn operation_category(kind: OperationKind) -> OperationCategory {
         OperationKind::Sign
         | OperationKind::SignRecover
         | OperationKind::Verify
+        | OperationKind::VerifySignature
         | OperationKind::VerifyRecover => OperationCategory::Hash,
     }
 }
@@ -410,6 +414,19 @@ pub(crate) fn begin(
     let key = key(session, key_handle)?;
     session.put(operation_category(kind), KeyedOperation::begin(&session.slot, kind, key, mechanism)?);
     Ok(())
+}
+
+/// C_VerifySignatureInit. No operation is started if the signature is refused.
+pub(crate) fn begin_verify_signature(
+    session: &Session,
+    mechanism: Option<Mechanism>,
+    key_handle: u64,
+    signature: &[u8],
+) -> Result<()> {
+    let kind = OperationKind::VerifySignature;
+    let Some(mechanism) = mechanism else { return cancel(session, kind) };
+    begin(session, kind, Some(mechanism), key_handle)?;
+    run_step(session, kind, Result::is_ok, |operation| operation.keep_signature(signature))
 }
 
 /// Executes a step of the current operation. The operation stays active if `continues` returns true for the
@@ -471,17 +488,17 @@ pub(crate) fn single(
     run_step(session, kind, is_length_answer, |operation| operation.single(&session.slot, data, buffer))
 }
 
-/// C_Verify.
-pub(crate) fn verify(session: &Session, data: &[u8], signature: &[u8]) -> Result<()> {
-    run_step(
-        session,
-        OperationKind::Verify,
-        |_| false,
-        |operation| operation.verify(&session.slot, data, signature),
-    )
+/// C_Verify (with a signature) and C_VerifySignature (without one).
+pub(crate) fn verify(
+    session: &Session,
+    kind: OperationKind,
+    data: &[u8],
+    signature: Option<&[u8]>,
+) -> Result<()> {
+    run_step(session, kind, |_| false, |operation| operation.verify(&session.slot, data, signature))
 }
 
-/// C_SignUpdate and C_VerifyUpdate.
+/// C_SignUpdate, C_VerifyUpdate and C_VerifySignatureUpdate.
 pub(crate) fn update(session: &Session, kind: OperationKind, part: &[u8]) -> Result<()> {
     run_step(session, kind, Result::is_ok, |operation| operation.update(&session.slot, part).map(|_| ()))
 }
@@ -523,14 +540,9 @@ pub(crate) fn finish(session: &Session, kind: OperationKind, buffer: OutputBuffe
     run_step(session, kind, is_length_answer, |operation| operation.finish(&session.slot, buffer))
 }
 
-/// C_VerifyFinal.
-pub(crate) fn finish_verify(session: &Session, signature: &[u8]) -> Result<()> {
-    run_step(
-        session,
-        OperationKind::Verify,
-        |_| false,
-        |operation| operation.finish_verify(&session.slot, signature),
-    )
+/// C_VerifyFinal (with a signature) and C_VerifySignatureFinal (without one).
+pub(crate) fn finish_verify(session: &Session, kind: OperationKind, signature: Option<&[u8]>) -> Result<()> {
+    run_step(session, kind, |_| false, |operation| operation.finish_verify(&session.slot, signature))
 }
 
 /// C_GenerateRandom.

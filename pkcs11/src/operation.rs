@@ -2,22 +2,25 @@
 //! can execute the operation, and the loss of a member is not noticed. The result is kept until the caller's
 //! buffer is large enough.
 
+mod kind; // the kinds of operations
+
+pub(crate) use kind::OperationKind;
+
 use crate::cipher_stream::{CipherStream, Direction, StreamPiece};
 use crate::hash::{HashAndSign, Hasher, split_mechanism};
 use crate::mechanism;
 use crate::object::Object;
 use crate::output::{Output, OutputBuffer};
+use crate::precheck;
 use crate::rv::{Result, Rv};
-use crate::slot::{GroupInfo, Slot};
+use crate::slot::Slot;
 use cryptoki_sys::{
-    CKF_DECRYPT, CKF_ENCRYPT, CKF_MESSAGE_DECRYPT, CKF_MESSAGE_ENCRYPT, CKF_MESSAGE_SIGN, CKF_MESSAGE_VERIFY,
-    CKF_SIGN, CKF_SIGN_RECOVER, CKF_VERIFY, CKF_VERIFY_RECOVER, CKM_AES_CBC, CKM_RSA_X_509,
-    CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_KEY_FUNCTION_NOT_PERMITTED, CKR_KEY_HANDLE_INVALID,
-    CKR_KEY_TYPE_INCONSISTENT, CKR_MECHANISM_INVALID, CKR_OPERATION_NOT_INITIALIZED, CKR_USER_NOT_LOGGED_IN,
+    CKM_AES_CBC, CKM_RSA_X_509, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_KEY_HANDLE_INVALID,
+    CKR_MECHANISM_INVALID, CKR_OPERATION_NOT_INITIALIZED, CKR_SIGNATURE_LEN_RANGE, CKR_USER_NOT_LOGGED_IN,
 };
 use keyraft_client::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue, KeyAlgorithm, Mechanism, ObjectClass, Parameters,
-    UseKind,
+    AttributeRecord, AttributeType as A, AttributeValue, KeyAlgorithm, Mechanism, Parameters, UseKind,
+    is_slow_signature,
 };
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
@@ -27,66 +30,6 @@ use zeroize::Zeroizing;
 
 /// Operations with more data than this count as long.
 const MUCH_DATA_BYTES: usize = 64 * 1024;
-
-/// The kind of an operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OperationKind {
-    Sign,
-    SignRecover,
-    Verify,
-    VerifyRecover,
-    Encrypt,
-    Decrypt,
-}
-
-impl OperationKind {
-    /// All kinds.
-    pub const ALL: [Self; 6] =
-        [Self::Sign, Self::SignRecover, Self::Verify, Self::VerifyRecover, Self::Encrypt, Self::Decrypt];
-
-    /// The attribute that the key must have.
-    fn usage(self) -> A {
-        match self {
-            Self::Sign => A::SIGN,
-            Self::SignRecover => A::SIGN_RECOVER,
-            Self::Verify => A::VERIFY,
-            Self::VerifyRecover => A::VERIFY_RECOVER,
-            Self::Encrypt => A::ENCRYPT,
-            Self::Decrypt => A::DECRYPT,
-        }
-    }
-
-    /// The CKF_ flag that the mechanism must have. C_SessionCancel uses the same one.
-    pub fn flag(self) -> u64 {
-        match self {
-            Self::Sign => CKF_SIGN,
-            Self::SignRecover => CKF_SIGN_RECOVER,
-            Self::Verify => CKF_VERIFY,
-            Self::VerifyRecover => CKF_VERIFY_RECOVER,
-            Self::Encrypt => CKF_ENCRYPT,
-            Self::Decrypt => CKF_DECRYPT,
-        }
-    }
-
-    /// The same for message-based operations. None if there is none.
-    pub fn message_flag(self) -> Option<u64> {
-        match self {
-            Self::Sign => Some(CKF_MESSAGE_SIGN),
-            Self::Verify => Some(CKF_MESSAGE_VERIFY),
-            Self::Encrypt => Some(CKF_MESSAGE_ENCRYPT),
-            Self::Decrypt => Some(CKF_MESSAGE_DECRYPT),
-            Self::SignRecover | Self::VerifyRecover => None,
-        }
-    }
-
-    /// The class of the key, unless it is a secret key.
-    fn class(self) -> ObjectClass {
-        match self {
-            Self::Sign | Self::SignRecover | Self::Decrypt => ObjectClass::PrivateKey,
-            Self::Verify | Self::VerifyRecover | Self::Encrypt => ObjectClass::PublicKey,
-        }
-    }
-}
 
 /// The data collected so far.
 #[derive(Clone)]
@@ -121,6 +64,8 @@ pub(crate) struct KeyedOperation {
     mechanism: Mechanism,
     collected: CollectedData,
     pending_output: Option<PendingOutput>,
+    /// The signature that C_VerifySignatureInit has received.
+    signature: Vec<u8>,
     /// True if the mechanism that signs a digest may be used with this key.
     may_hash_locally: bool,
     /// True if CKM_AES_CBC may be used with this key.
@@ -141,29 +86,8 @@ impl KeyedOperation {
         key: Object,
         mechanism: Mechanism,
     ) -> Result<Self> {
-        let is_supported = |group_info: &GroupInfo| {
-            group_info.mechanism(mechanism.number).is_some_and(|info| info.flags & flag != 0)
-        };
-        let mut group_info = slot.group_info()?;
-        if !is_supported(&group_info) {
-            // The group may support the mechanism by now, because its members can change.
-            group_info = slot.refresh_group_info()?;
-        }
-        if !is_supported(&group_info) {
-            return Err(Rv(CKR_MECHANISM_INVALID));
-        }
-        let cached = match &key {
-            Object::Replicated(id) => slot.attribute_cache.get(*id),
-            Object::Session(_) => None,
-        };
-        let record = match cached.filter(|record| check_key(kind, record, &mechanism).is_ok()) {
-            Some(record) => record,
-            None => {
-                let record = slot.record(&key).map_err(Rv::as_key_handle_error)?;
-                check_key(kind, &record, &mechanism)?;
-                record
-            }
-        };
+        let group_info = precheck::offered_mechanism(slot, &mechanism, flag)?;
+        let record = precheck::usable_key(slot, &key, kind.class(), kind.usage(), &mechanism)?;
         let is_restricted = has_allowed_mechanisms(&record);
         let is_shared = |number| {
             let mut mechanisms = group_info.info.mechanisms.iter();
@@ -178,10 +102,18 @@ impl KeyedOperation {
             mechanism,
             collected: CollectedData::Empty,
             pending_output: None,
+            signature: Vec::new(),
             may_hash_locally,
             plain_cbc: group_info.mechanism(CKM_AES_CBC).is_some() && !is_restricted,
             record,
         })
+    }
+
+    /// Keeps the signature of C_VerifySignatureInit until the data is complete.
+    pub fn keep_signature(&mut self, signature: &[u8]) -> Result<()> {
+        self.check_signature_length(signature)?;
+        self.signature = signature.to_vec();
+        Ok(())
     }
 
     /// True after the first part.
@@ -206,12 +138,35 @@ impl KeyedOperation {
         Ok(())
     }
 
+    /// The length of all signatures of a post-quantum key. None for other keys.
+    fn signature_bytes(&self) -> Option<usize> {
+        Some(self.record.algorithm?.parameter_set()?.output_bytes)
+    }
+
+    /// The answer for a buffer that is known to be too short without a call to a member. Post-quantum keys
+    /// have no other output than signatures, and one of these can take seconds.
+    pub fn known_length(&self, buffer: OutputBuffer) -> Option<Output> {
+        buffer.length_answer(self.signature_bytes()?)
+    }
+
+    /// Refuses a signature that cannot be valid because of its length, before it is copied.
+    fn check_signature_length(&self, signature: &[u8]) -> Result<()> {
+        let is_possible = match self.signature_bytes() {
+            Some(bytes) => signature.len() == bytes,
+            None => signature.len() <= limits::OPERATION_DATA_MAX_BYTES,
+        };
+        if is_possible { Ok(()) } else { Err(Rv(CKR_SIGNATURE_LEN_RANGE)) }
+    }
+
     /// A single-part operation. The result is kept if it does not fit in the buffer.
     pub fn single(&mut self, slot: &Slot, data: &[u8], buffer: OutputBuffer) -> Result<Output> {
         if self.is_multipart() {
             return Err(Rv(CKR_OPERATION_NOT_INITIALIZED));
         }
         self.check_authenticated()?;
+        if let Some(length) = self.known_length(buffer) {
+            return Ok(length);
+        }
         let bytes = match self.pending_output.take() {
             Some(pending) if pending.input.as_ref().is_some_and(|input| input.as_slice() == data) => {
                 pending.bytes
@@ -221,13 +176,13 @@ impl KeyedOperation {
         Ok(self.return_or_keep(bytes, Some(data), buffer))
     }
 
-    /// A single-part verification.
-    pub fn verify(&mut self, slot: &Slot, data: &[u8], signature: &[u8]) -> Result<()> {
+    /// A single-part verification. Without a signature, the kept one is verified.
+    pub fn verify(&mut self, slot: &Slot, data: &[u8], signature: Option<&[u8]>) -> Result<()> {
         if self.is_multipart() {
             return Err(Rv(CKR_OPERATION_NOT_INITIALIZED));
         }
         self.check_authenticated()?;
-        self.run_complete(slot, data, Some(signature)).map(|_| ())
+        self.run_complete(slot, data, signature).map(|_| ())
     }
 
     fn return_or_keep(
@@ -282,9 +237,7 @@ impl KeyedOperation {
         signature: Option<&[u8]>,
     ) -> Result<Zeroizing<Vec<u8>>> {
         let input = parts.signing_input(&hasher.finish());
-        let mechanism =
-            Mechanism { number: parts.sign_mechanism, parameters: self.mechanism.parameters.clone() };
-        self.run(slot, &mechanism, &input, signature)
+        self.run(slot, &parts.signing_mechanism(&self.mechanism.parameters), &input, signature)
     }
 
     /// An ECDSA signature with its full length. PKCS#11 allows a caller to shorten both numbers equally (v3.1
@@ -313,11 +266,11 @@ impl KeyedOperation {
     }
 
     /// The expected duration of the call, for load balancing.
-    fn call_class(&self, data_bytes: usize) -> CallClass {
+    fn call_class(&self, kind: &UseKind, data_bytes: usize) -> CallClass {
         let uses_private_key =
             matches!(self.kind, OperationKind::Sign | OperationKind::SignRecover | OperationKind::Decrypt);
         match self.record.algorithm {
-            _ if data_bytes > MUCH_DATA_BYTES => CallClass::Heavy,
+            _ if data_bytes > MUCH_DATA_BYTES || is_slow_signature(kind, &self.mechanism) => CallClass::Heavy,
             Some(KeyAlgorithm::Rsa { bits }) if uses_private_key && bits > 2048 => CallClass::Heavy,
             Some(key) if uses_private_key && key.is_pair() => CallClass::Signing,
             _ => CallClass::Quick,
@@ -335,21 +288,23 @@ impl KeyedOperation {
         let kind = match self.kind {
             OperationKind::Sign => UseKind::Sign,
             OperationKind::SignRecover => UseKind::SignRecover,
-            OperationKind::Verify => {
-                UseKind::Verify(self.full_width(mechanism, signature.unwrap_or_default()))
+            OperationKind::Verify | OperationKind::VerifySignature => {
+                let signature = signature.unwrap_or(&self.signature);
+                self.check_signature_length(signature)?;
+                UseKind::Verify(self.full_width(mechanism, signature))
             }
             OperationKind::VerifyRecover => UseKind::VerifyRecover,
             OperationKind::Encrypt => UseKind::Encrypt,
             OperationKind::Decrypt => UseKind::Decrypt,
         };
         let data = self.padded(mechanism, data);
-        let answer =
-            slot.request_with_keys(self.call_class(data.len()), &[&self.key], |mut keys| SlotRequest::Use {
-                key: keys.remove(0),
-                kind: kind.clone(),
-                mechanism: mechanism.clone(),
-                data: SecretBytes(data.clone()),
-            });
+        let class = self.call_class(&kind, data.len());
+        let answer = slot.request_with_keys(class, &[&self.key], |mut keys| SlotRequest::Use {
+            key: keys.remove(0),
+            kind: kind.clone(),
+            mechanism: mechanism.clone(),
+            data: SecretBytes(data.clone()),
+        });
         let answer = answer.map_err(Rv::as_key_handle_error).inspect_err(|rv| {
             if let (CKR_KEY_HANDLE_INVALID, Object::Replicated(id)) = (rv.0, &self.key) {
                 slot.attribute_cache.remove(*id);
@@ -403,9 +358,10 @@ impl KeyedOperation {
         self.pending_output = None;
         if !self.is_multipart() {
             self.collected = match (self.kind, self.hash_and_sign()) {
-                (OperationKind::Sign | OperationKind::Verify, Some(parts)) => {
-                    CollectedData::Digest(parts, Box::new(parts.hash.begin()))
-                }
+                (
+                    OperationKind::Sign | OperationKind::Verify | OperationKind::VerifySignature,
+                    Some(parts),
+                ) => CollectedData::Digest(parts, Box::new(parts.hash.begin())),
                 (OperationKind::Encrypt | OperationKind::Decrypt, _) => {
                     CipherStream::new(&self.mechanism, self.direction(), self.plain_cbc)
                         .map_or_else(|| CollectedData::Buffered(Zeroizing::default()), CollectedData::Stream)
@@ -433,6 +389,9 @@ impl KeyedOperation {
     /// Ends a multi-part operation. The result is kept if it does not fit in the buffer.
     pub fn finish(&mut self, slot: &Slot, buffer: OutputBuffer) -> Result<Output> {
         self.check_authenticated()?;
+        if let Some(length) = self.known_length(buffer) {
+            return Ok(length);
+        }
         let bytes = match self.pending_output.take() {
             Some(pending) if pending.input.is_none() => pending.bytes,
             // The collected data is kept until the result was returned, because more data may be added after
@@ -442,10 +401,10 @@ impl KeyedOperation {
         Ok(self.return_or_keep(bytes, None, buffer))
     }
 
-    /// The end of a multi-part verification.
-    pub fn finish_verify(&mut self, slot: &Slot, signature: &[u8]) -> Result<()> {
+    /// The end of a multi-part verification. Without a signature, the kept one is verified.
+    pub fn finish_verify(&mut self, slot: &Slot, signature: Option<&[u8]>) -> Result<()> {
         self.check_authenticated()?;
-        self.finish_collected(slot, Some(signature)).map(|_| ())
+        self.finish_collected(slot, signature).map(|_| ())
     }
 
     fn finish_collected(&mut self, slot: &Slot, signature: Option<&[u8]>) -> Result<Zeroizing<Vec<u8>>> {
@@ -495,25 +454,6 @@ impl KeyedOperation {
 fn has_allowed_mechanisms(record: &AttributeRecord) -> bool {
     let list = record.attributes.get(&A::ALLOWED_MECHANISMS);
     list.is_some_and(|list| !matches!(list, AttributeValue::Bytes(list) if list.is_empty()))
-}
-
-/// Checks whether a key may be used for an operation, according to its attributes.
-fn check_key(kind: OperationKind, record: &AttributeRecord, mechanism: &Mechanism) -> Result<()> {
-    let class = record.class;
-    if class != ObjectClass::SecretKey && class != kind.class() {
-        return Err(Rv(CKR_KEY_TYPE_INCONSISTENT));
-    }
-    let expected = crate::mechanism::key_type(mechanism.number);
-    let actual = record.attributes.get(&A::KEY_TYPE);
-    if let (Some(expected), Some(AttributeValue::Number(actual))) = (expected, actual)
-        && expected != *actual
-    {
-        return Err(Rv(CKR_KEY_TYPE_INCONSISTENT));
-    }
-    if !record.flag(kind.usage()) {
-        return Err(Rv(CKR_KEY_FUNCTION_NOT_PERMITTED));
-    }
-    Ok(())
 }
 
 /// Adds leading zeros up to this length. Longer data does not change.

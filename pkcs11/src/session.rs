@@ -73,7 +73,7 @@ impl Search {
 pub(crate) enum HashOperation {
     /// C_DigestInit
     Digest(Hasher),
-    /// C_SignInit, C_VerifyInit, and the functions with recovery.
+    /// C_SignInit, C_VerifyInit, C_VerifySignatureInit, and the functions with recovery.
     Keyed(KeyedOperation),
 }
 

@@ -50,6 +50,8 @@ mod members; // removed members
 mod mixed; // different tokens in one group
 #[path = "group/on_demand.rs"]
 mod on_demand; // small tokens
+#[path = "group/post_quantum/mod.rs"]
+mod post_quantum; // ML-DSA, ML-KEM and SLH-DSA
 #[path = "group/recovery.rs"]
 mod recovery; // the offline recovery key
 #[path = "group/rotation.rs"]

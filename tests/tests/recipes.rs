@@ -1,4 +1,4 @@
-//! Runs the pages in docs/recipes to the letter, with one group of three whose members fail. It needs root.
+//! Runs the pages in docs/recipes to the letter, with a group of three whose members fail. It needs root.
 //!
 //! ```text
 //! cargo test --workspace --test recipes -- --nocapture
@@ -24,7 +24,8 @@
 //! Each page has its own mount, process and network namespaces, so it may use any path and any port. What it
 //! writes to the system's directories goes to an overlay in memory. It finds what the packages and `keyraft
 //! setup` install: the program, the module, its registration with p11-kit, and `/etc/keyraft`. The token's
-//! label is `keyraft`. All pages use the same group, so labels and ids of keys must be unique.
+//! label is `keyraft`. All pages but [`POST_QUANTUM`] use the same group, so labels and ids of keys must
+//! be unique.
 //!
 //! The members are at 10.77.0.1 to 10.77.0.3, with port 7400 and the monitoring port 9464. `client.toml`
 //! reaches them over TLS through the page's `eth0`. So the program that loads the module stays in the page's
@@ -41,6 +42,10 @@ mod run; // repeats the checks while members fail
 use page::Page;
 use std::path::{Path, PathBuf};
 
+/// The page that has a group of its own: Debian 12's OpenSSL engine, which other pages use, finds no key in a group
+/// that has an ML-DSA key.
+const POST_QUANTUM: &str = "ml-dsa-ca";
+
 #[test]
 fn recipes_work_while_members_fail() {
     if !keyraft_tests::root("a recipe that configures the system's servers") {
@@ -55,13 +60,15 @@ fn recipes_work_while_members_fail() {
         None => page::names(&dir),
     };
     assert!(!names.is_empty(), "{} has no recipes", dir.display());
-    let pages: Vec<Page> = names.iter().map(|name| Page::read(&dir, name)).collect();
+    let pages = names.iter().map(|name| Page::read(&dir, name));
+    let (separate, shared): (Vec<Page>, Vec<Page>) = pages.partition(|page| page.name == POST_QUANTUM);
     let source = dir.ancestors().nth(2).unwrap_or(&dir);
     let with_faults = variable("KEYRAFT_RECIPES_FAULTS").as_deref() != Some("0");
     let update = variable("KEYRAFT_UPDATE_RECIPES").as_deref() == Some("1");
 
     let mut problems = Vec::new();
-    for (page, outcome) in pages.iter().zip(run::run(&pages, source, with_faults)) {
+    let groups = [&shared, &separate].into_iter().filter(|pages| !pages.is_empty());
+    for (page, outcome) in groups.flat_map(|pages| pages.iter().zip(run::run(pages, source, with_faults))) {
         match outcome {
             Ok(None) => println!("{}: its first check passed; no fault was caused", page.name),
             Ok(Some(table)) => {

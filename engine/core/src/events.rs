@@ -267,6 +267,8 @@ events! {
     BackupRefused = "2303";
     /// `key adopt` has examined an object of the token.
     ForeignObjectExamined = "2304";
+    /// A group of embedded tokens is restored into another token.
+    RestoredByValue = "2305";
 
     // 24: members in FIPS mode, and keys on demand
     /// A key was created that some members do not get.

@@ -1,11 +1,11 @@
 //! Keys in DER: SubjectPublicKeyInfo (RFC 5280), PKCS#8 (RFC 5958), and the corresponding PKCS#11 attributes.
 
-use crate::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm};
+use crate::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, MlKem};
 use pkcs8::PrivateKeyInfoRef;
 use sec1::EcPrivateKey;
 use spki::SubjectPublicKeyInfoRef;
-use spki::der::asn1::{BitStringRef, OctetStringRef, UintRef};
-use spki::der::{Decode, Encode};
+use spki::der::asn1::{AnyRef, BitStringRef, OctetStringRef, UintRef};
+use spki::der::{Decode, Encode, Tag, TagNumber, Tagged};
 use zeroize::Zeroizing;
 
 /// Removes leading zeros.
@@ -59,6 +59,13 @@ impl PublicKey {
         Self::new(algorithm, point.to_vec())
     }
 
+    /// A post-quantum key from its CKA_VALUE. None unless it is valid for the parameter set.
+    pub fn from_value(algorithm: KeyAlgorithm, value: &[u8]) -> Option<Self> {
+        let is_valid = value.len() == algorithm.parameter_set()?.public_bytes
+            && (!matches!(algorithm, KeyAlgorithm::MlKem(_)) || MlKem::passes_modulus_check(value));
+        is_valid.then(|| Self::new(algorithm, value.to_vec()))?
+    }
+
     /// Reads a SubjectPublicKeyInfo. None if it is invalid, or of an unsupported type.
     pub fn parse(spki: &[u8]) -> Option<Self> {
         let info = SubjectPublicKeyInfoRef::from_der(spki).ok()?;
@@ -68,6 +75,7 @@ impl PublicKey {
                 let [modulus, exponent] = numbers(key)?;
                 Self::from_numbers(modulus, exponent)
             }
+            algorithm if algorithm.is_post_quantum() => Self::from_value(algorithm, key),
             algorithm => Self::from_point(algorithm, key),
         }
     }
@@ -81,6 +89,9 @@ impl PublicKey {
         algorithm: KeyAlgorithm,
         read: impl Fn(A) -> Result<B, E>,
     ) -> Result<Option<Self>, E> {
+        if algorithm.is_post_quantum() {
+            return Ok(Self::from_value(algorithm, read(A::VALUE)?.as_ref()));
+        }
         let Some(length) = algorithm.point_bytes() else {
             let (modulus, exponent) = (read(A::MODULUS)?, read(A::PUBLIC_EXPONENT)?);
             return Ok(Self::from_numbers(modulus.as_ref(), exponent.as_ref()));
@@ -99,7 +110,8 @@ impl PublicKey {
         self.algorithm
     }
 
-    /// The key in the SubjectPublicKeyInfo: the numbers of an RSA key in DER, otherwise the point.
+    /// The key in the SubjectPublicKeyInfo: the numbers of an RSA key in DER, a point, or the CKA_VALUE of a
+    /// post-quantum key.
     pub fn key(&self) -> &[u8] {
         &self.key
     }
@@ -114,7 +126,8 @@ impl PublicKey {
         matches!(self.algorithm, KeyAlgorithm::Rsa { .. }).then(|| numbers(&self.key))?
     }
 
-    /// Its PKCS#11 attributes.
+    /// Its PKCS#11 attributes. They are also stored with the private key, so CKA_VALUE is not among them: see
+    /// [`PublicKey::value`].
     pub fn attributes(&self) -> Attributes {
         let mut attributes = Attributes::from([(A::PUBLIC_KEY_INFO, V::Bytes(self.spki.clone()))]);
         let mut add = |attribute, value: &[u8]| attributes.insert(attribute, V::Bytes(value.to_vec()));
@@ -126,7 +139,15 @@ impl PublicKey {
             add(A::EC_PARAMS, &params);
             add(A::EC_POINT, &octet_string(&self.key));
         }
+        if self.algorithm.is_post_quantum() {
+            attributes.extend(self.algorithm.size_attributes());
+        }
         attributes
+    }
+
+    /// CKA_VALUE, which only post-quantum public keys have.
+    pub fn value(&self) -> Option<(A, V)> {
+        self.algorithm.is_post_quantum().then(|| (A::VALUE, V::Bytes(self.key.clone())))
     }
 }
 
@@ -139,7 +160,7 @@ pub fn octet_string(bytes: &[u8]) -> Vec<u8> {
 pub struct PrivateKey {
     /// Its type.
     pub algorithm: KeyAlgorithm,
-    /// The values of its [`KeyAlgorithm::value_attributes`].
+    /// The values of its [`KeyAlgorithm::value_attributes`]. A missing CKA_SEED or CKA_VALUE is empty.
     pub values: Vec<Zeroizing<Vec<u8>>>,
 }
 
@@ -153,9 +174,36 @@ impl PrivateKey {
             KeyAlgorithm::Rsa { .. } => return Self::from_pkcs1(key),
             KeyAlgorithm::Ec(_) => EcPrivateKey::from_der(key).ok()?.private_key,
             KeyAlgorithm::Ed25519 => <&OctetStringRef>::from_der(key).ok()?.as_bytes(),
+            KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) => {
+                let (seed, value) = read_seed_and_value(key)?;
+                return Self::post_quantum(algorithm, seed, value);
+            }
+            KeyAlgorithm::SlhDsa(_) => return Self::post_quantum(algorithm, &[], key),
             KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => return None,
         };
         Some(Self { algorithm, values: vec![Zeroizing::new(value.to_vec())] })
+    }
+
+    /// A post-quantum key from its CKA_SEED and its CKA_VALUE, of which one may be empty. None if a length is
+    /// not that of the parameter set.
+    pub fn post_quantum(algorithm: KeyAlgorithm, seed: &[u8], value: &[u8]) -> Option<Self> {
+        let set = algorithm.parameter_set()?;
+        let is_valid = (seed.is_empty() || Some(seed.len()) == set.seed_bytes)
+            && (value.len() == set.private_bytes || value.is_empty() && !seed.is_empty());
+        let values = set.seed_bytes.map(|_| seed).into_iter().chain([value]);
+        is_valid
+            .then(|| Self { algorithm, values: values.map(|part| Zeroizing::new(part.to_vec())).collect() })
+    }
+
+    /// The same key without a CKA_VALUE that can be computed from its seed.
+    #[must_use]
+    pub fn seed_only(mut self) -> Self {
+        if let (true, [seed, value]) = (self.algorithm.is_post_quantum(), &mut self.values[..])
+            && !seed.is_empty()
+        {
+            *value = Zeroizing::default();
+        }
+        self
     }
 
     /// Reads an RSA key in PKCS#1.
@@ -177,6 +225,10 @@ impl PrivateKey {
                 EcPrivateKey { private_key: scalar, parameters: None, public_key: None }.to_der()
             }
             (KeyAlgorithm::Ed25519, [seed]) => OctetStringRef::new(seed).and_then(|seed| seed.to_der()),
+            (KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_), [seed, value]) => {
+                write_seed_and_value(seed, value)
+            }
+            (KeyAlgorithm::SlhDsa(_), [value]) => Ok(value.to_vec()),
             _ => return None,
         };
         let key = Zeroizing::new(key.ok()?);
@@ -191,6 +243,31 @@ impl PrivateKey {
             .iter()
             .copied()
             .zip(self.values.iter().map(|value| value.as_slice()))
+            .filter(|(_, value)| !value.is_empty() || !self.algorithm.is_post_quantum())
+    }
+}
+
+/// Marks a seed in the private key of ML-DSA and ML-KEM.
+const SEED_TAG: Tag = Tag::ContextSpecific { constructed: false, number: TagNumber(0) };
+
+/// Reads the choice between a seed, an expanded key, and both (RFC 9881, section 6). What is missing is empty.
+fn read_seed_and_value(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    let choice = AnyRef::from_der(der).ok()?;
+    match choice.tag() {
+        SEED_TAG => Some((choice.value(), &[])),
+        Tag::OctetString => Some((&[], choice.value())),
+        _ => {
+            let [seed, value]: [&OctetStringRef; 2] = Vec::from_der(der).ok()?.try_into().ok()?;
+            Some((seed.as_bytes(), value.as_bytes()))
+        }
+    }
+}
+
+fn write_seed_and_value(seed: &[u8], value: &[u8]) -> spki::der::Result<Vec<u8>> {
+    match (seed, value) {
+        (seed, []) => AnyRef::new(SEED_TAG, seed)?.to_der(),
+        ([], value) => OctetStringRef::new(value)?.to_der(),
+        (seed, value) => [OctetStringRef::new(seed)?, OctetStringRef::new(value)?].to_der(),
     }
 }
 
@@ -223,6 +300,26 @@ mod tests {
             let again = PrivateKey::parse(&private.pkcs8().unwrap()).unwrap();
             assert!(again.algorithm == algorithm && again.values == private.values);
         }
+    }
+
+    #[test]
+    fn post_quantum_private_keys_have_a_seed_or_a_value_or_both() {
+        let algorithm: KeyAlgorithm = "ml-dsa:44".parse().unwrap();
+        let (seed, value): (Vec<u8>, _) = ((0..32).collect(), [7; 2560]);
+        // RFC 9881, C.1.1.1.
+        let header =
+            b"\x30\x34\x02\x01\x00\x30\x0B\x06\x09\x60\x86\x48\x01\x65\x03\x04\x03\x11\x04\x22\x80\x20";
+        let both = PrivateKey::post_quantum(algorithm, &seed, &value).unwrap();
+        assert_eq!(*both.seed_only().pkcs8().unwrap(), [&header[..], &seed].concat());
+        for (seed, value) in [(&seed[..], &[][..]), (&[], &value), (&seed, &value)] {
+            let key = PrivateKey::post_quantum(algorithm, seed, value).unwrap();
+            let again = PrivateKey::parse(&key.pkcs8().unwrap()).unwrap();
+            assert!(again.algorithm == algorithm && *again.values[0] == seed && *again.values[1] == value);
+        }
+        for (seed, value) in [(&[][..], &[][..]), (&seed[1..], &value), (&seed, &value[1..])] {
+            assert!(PrivateKey::post_quantum(algorithm, seed, value).is_none());
+        }
+        assert!(PrivateKey::post_quantum("slh-dsa:sha2-128s".parse().unwrap(), &seed, &[7; 64]).is_none());
     }
 
     #[test]

@@ -104,8 +104,10 @@ pub const PARAMETER_MAX_BYTES: usize = 64 * 1024;
 pub const PSS_SALT_MAX_BYTES: u64 = 512;
 /// The initialisation vector of AES-GCM, bytes.
 pub const GCM_IV_MAX_BYTES: usize = 128;
-/// The context of an EdDSA signature (RFC 8032), bytes.
-pub const EDDSA_CONTEXT_MAX_BYTES: usize = 255;
+/// The longest signature, bytes: SLH-DSA with a parameter set 256f (FIPS 205).
+pub const SIGNATURE_MAX_BYTES: usize = 49_856;
+/// The context of a signature (RFC 8032, FIPS 204, FIPS 205), bytes.
+pub const SIGNATURE_CONTEXT_MAX_BYTES: usize = 255;
 /// The other party's public point of an ECDH derivation, bytes (P-521 in DER takes 136).
 pub const PEER_POINT_MAX_BYTES: usize = 256;
 /// Shortest derived key, in bytes, whose value is hidden from its application. A shorter value can be
@@ -255,6 +257,8 @@ pub const LOG_KEPT_ENTRIES: u64 = 5_000;
 pub const TOKEN_QUEUE_MAX: usize = 1024;
 /// Worker threads of one token. Each owns a session.
 pub const TOKEN_THREADS: usize = 4;
+/// How many of them may compute an SLH-DSA signature.
+pub const TOKEN_SLOW_SIGNATURES_MAX: usize = 2;
 /// A task may exceed its timeout by this factor while other tasks still return from the token. Some tokens
 /// process one call at a time, so the factor covers as many tasks as can be queued there.
 pub const TOKEN_TURNS_MAX: u32 = 8;

@@ -240,7 +240,8 @@ impl Key {
     }
 
     /// Signs a message of at most 1 MiB with the usual mechanism of its type: ECDSA with the hash of the curve's size, Ed25519, RSA-PSS
-    /// with SHA-256, or HMAC with SHA-256. ECDSA signatures are in DER, as X.509 and TLS use them.
+    /// with SHA-256, HMAC with SHA-256, or ML-DSA or SLH-DSA with an empty context. ECDSA signatures are in DER, as X.509 and TLS
+    /// use them.
     ///
     /// # Errors
     /// See [`Error`].
@@ -270,6 +271,27 @@ impl Key {
     /// Like [`Key::verify`].
     pub fn verify_with(&self, mechanism: Mechanism, message: &[u8], signature: &[u8]) -> Result<(), Error> {
         self.verify_input(mechanism.mechanism(&[], &[]), mechanism.token_input(message.to_vec()), signature)
+    }
+
+    /// Signs a message with an ML-DSA or SLH-DSA key, for one purpose: the signature is valid only with the same
+    /// `context`, which has at most 255 bytes.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn sign_with_context(&self, context: &[u8], message: &[u8]) -> Result<Vec<u8>, Error> {
+        let mechanism = self.mechanism(Purpose::Sign)?;
+        let token_mechanism = mechanism.with_context(Some(self.data.key_type), context)?;
+        self.sign_input(token_mechanism, mechanism.token_input(message.to_vec()))
+    }
+
+    /// Checks a signature of [`Key::sign_with_context`].
+    ///
+    /// # Errors
+    /// Like [`Key::verify`].
+    pub fn verify_with_context(&self, context: &[u8], message: &[u8], signature: &[u8]) -> Result<(), Error> {
+        let mechanism = self.mechanism(Purpose::Sign)?;
+        let token_mechanism = mechanism.with_context(Some(self.data.key_type), context)?;
+        self.verify_input(token_mechanism, mechanism.token_input(message.to_vec()), signature)
     }
 
     /// Signs the digest of a message that is too large for [`Key::sign`]. `mechanism` names the hash function of the
@@ -318,6 +340,26 @@ impl Key {
         self.operate(self.data.object, UseKind::Decrypt, mechanism.mechanism(prefix, &[]), data.to_vec())
     }
 
+    /// Creates a secret of 32 bytes with an ML-KEM key. Returns the ciphertext for [`Key::decapsulate`], and the secret,
+    /// which is wiped from memory when it is dropped. The group stores neither.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn encapsulate(&self) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), Error> {
+        let shared = run_blocking(self.group.0.encapsulate(self.public_object()?, Some(self.data.key_type)))?;
+        Ok((shared.ciphertext, shared.secret.0))
+    }
+
+    /// Recovers the secret that a sender has encapsulated with the public key. A ciphertext that was changed, or is for
+    /// another key of the same type, is not an error: ML-KEM then returns another secret.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn decapsulate(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
+        let (object, key_type) = (self.data.object, Some(self.data.key_type));
+        Ok(run_blocking(self.group.0.decapsulate(object, key_type, ciphertext))?.secret.0)
+    }
+
     /// Deletes the key in all tokens.
     ///
     /// # Errors
@@ -338,7 +380,7 @@ impl Key {
         found.ok_or_else(|| Error::Refused(format!("a key of type {} cannot do this", self.data.key_type)))
     }
 
-    /// The object that verifies and encrypts.
+    /// The object that verifies, encrypts and encapsulates.
     fn public_object(&self) -> Result<ObjectId, Error> {
         if !self.data.key_type.is_pair() {
             return Ok(self.data.object);

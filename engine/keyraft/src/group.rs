@@ -179,6 +179,34 @@ impl Key {
         spawn_blocking(move || key.verify_with(mechanism, &message, &signature)).await
     }
 
+    /// See [`blocking::Key::sign_with_context`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn sign_with_context(
+        &self,
+        context: impl Into<Vec<u8>>,
+        message: impl Into<Vec<u8>>,
+    ) -> Result<Vec<u8>, Error> {
+        let (key, context, message) = (self.0.clone(), context.into(), message.into());
+        spawn_blocking(move || key.sign_with_context(&context, &message)).await
+    }
+
+    /// See [`blocking::Key::verify_with_context`].
+    ///
+    /// # Errors
+    /// Like [`Key::verify`].
+    pub async fn verify_with_context(
+        &self,
+        context: impl Into<Vec<u8>>,
+        message: impl Into<Vec<u8>>,
+        signature: impl Into<Vec<u8>>,
+    ) -> Result<(), Error> {
+        let (key, context, message, signature) =
+            (self.0.clone(), context.into(), message.into(), signature.into());
+        spawn_blocking(move || key.verify_with_context(&context, &message, &signature)).await
+    }
+
     /// See [`blocking::Key::sign_digest`].
     ///
     /// # Errors
@@ -222,6 +250,24 @@ impl Key {
     pub async fn decrypt(&self, data: impl Into<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, Error> {
         let (key, data) = (self.0.clone(), data.into());
         spawn_blocking(move || key.decrypt(&data)).await
+    }
+
+    /// See [`blocking::Key::encapsulate`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn encapsulate(&self) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), Error> {
+        let key = self.0.clone();
+        spawn_blocking(move || key.encapsulate()).await
+    }
+
+    /// See [`blocking::Key::decapsulate`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn decapsulate(&self, ciphertext: impl Into<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, Error> {
+        let (key, ciphertext) = (self.0.clone(), ciphertext.into());
+        spawn_blocking(move || key.decapsulate(&ciphertext)).await
     }
 
     /// See [`blocking::Key::delete`].

@@ -1,6 +1,8 @@
 //! Descriptions of new keys.
 
-use keyraft_client::domain::{AttributeType as A, AttributeValue, Attributes, Curve, KeyAlgorithm};
+use keyraft_client::domain::{
+    AttributeType as A, AttributeValue, Attributes, Curve, KeyAlgorithm, MlDsa, MlKem, SlhDsa,
+};
 
 /// Describes a new key. By default it is sensitive and cannot be extracted, and it may be used for everything that
 /// its type supports.
@@ -48,6 +50,42 @@ impl KeySpec {
         Self::new(KeyAlgorithm::Rsa { bits })
     }
 
+    /// An ML-DSA-44 key pair, for post-quantum signatures (FIPS 204).
+    pub fn ml_dsa_44() -> Self {
+        Self::new(KeyAlgorithm::MlDsa(MlDsa::MlDsa44))
+    }
+
+    /// An ML-DSA-65 key pair, for post-quantum signatures (FIPS 204).
+    pub fn ml_dsa_65() -> Self {
+        Self::new(KeyAlgorithm::MlDsa(MlDsa::MlDsa65))
+    }
+
+    /// An ML-DSA-87 key pair, for post-quantum signatures (FIPS 204).
+    pub fn ml_dsa_87() -> Self {
+        Self::new(KeyAlgorithm::MlDsa(MlDsa::MlDsa87))
+    }
+
+    /// An ML-KEM-512 key pair, for post-quantum key encapsulation (FIPS 203).
+    pub fn ml_kem_512() -> Self {
+        Self::new(KeyAlgorithm::MlKem(MlKem::MlKem512))
+    }
+
+    /// An ML-KEM-768 key pair, for post-quantum key encapsulation (FIPS 203).
+    pub fn ml_kem_768() -> Self {
+        Self::new(KeyAlgorithm::MlKem(MlKem::MlKem768))
+    }
+
+    /// An ML-KEM-1024 key pair, for post-quantum key encapsulation (FIPS 203).
+    pub fn ml_kem_1024() -> Self {
+        Self::new(KeyAlgorithm::MlKem(MlKem::MlKem1024))
+    }
+
+    /// An SLH-DSA key pair, for post-quantum signatures that rely only on a hash function (FIPS 205). With a parameter
+    /// set that ends in `s`, a signature can take seconds.
+    pub fn slh_dsa(parameter_set: SlhDsa) -> Self {
+        Self::new(KeyAlgorithm::SlhDsa(parameter_set))
+    }
+
     /// An AES key of 128, 192 or 256 bits.
     pub fn aes(bits: u16) -> Self {
         Self::new(KeyAlgorithm::Aes { bits })
@@ -79,13 +117,13 @@ impl KeySpec {
     /// The key only signs and verifies. By default, an RSA key also decrypts, and an EC key also agrees on secrets (ECDH).
     #[must_use]
     pub fn sign_only(self) -> Self {
-        self.without(&[A::ENCRYPT, A::DECRYPT, A::WRAP, A::UNWRAP, A::DERIVE])
+        self.without(&[A::ENCRYPT, A::DECRYPT, A::WRAP, A::UNWRAP, A::DERIVE, A::DECAPSULATE])
     }
 
     /// The key only encrypts and decrypts. By default, an RSA key also signs, and every key also wraps other keys.
     #[must_use]
     pub fn encrypt_only(self) -> Self {
-        self.without(&[A::SIGN, A::VERIFY, A::WRAP, A::UNWRAP, A::DERIVE])
+        self.without(&[A::SIGN, A::VERIFY, A::WRAP, A::UNWRAP, A::DERIVE, A::DECAPSULATE])
     }
 
     fn without(self, usages: &[A]) -> Self {

@@ -48,6 +48,29 @@
 //! [`SigningKey`] is a key for rustls, rcgen, and for code that accepts the traits of the crate `signature`. The directory `examples`
 //! has a TLS server whose key stays in the group, and a small certificate authority.
 //!
+//! # Post-quantum keys
+//!
+//! ML-DSA and SLH-DSA keys sign like any other key. An ML-KEM key agrees on a secret with another party:
+//!
+//! ```no_run
+//! # async fn example(group: &keyraft::Group) -> Result<(), keyraft::Error> {
+//! use keyraft::KeySpec;
+//!
+//! let signer = group.find_or_generate("releases", KeySpec::ml_dsa_65()).await?;
+//! let signature = signer.sign("message").await?;
+//! signer.verify("message", signature).await?;
+//!
+//! let recipient = group.find_or_generate("inbox", KeySpec::ml_kem_768()).await?;
+//! // A sender can also do this with the public key and any implementation of ML-KEM.
+//! let (ciphertext, secret) = recipient.encapsulate().await?;
+//! assert!(recipient.decapsulate(ciphertext).await? == secret);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The tokens of the group must support these types. The embedded token does with the feature `post-quantum`, which is a
+//! default.
+//!
 //! # Manage a group
 //!
 //! [`HostConfig`] says which members and sites applications use. [`ConnectOptions::operator`] connects as an operator from
@@ -85,7 +108,7 @@ pub use group::{Group, Key};
 pub use host_config::{Cluster, HostConfig};
 pub use key_spec::KeySpec;
 pub use keyraft_client::Credentials;
-pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports};
+pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
 pub use keyraft_client::objects::NamedMechanism as Mechanism;
 #[cfg(feature = "member")]
 pub use member::{Member, MemberOptions};

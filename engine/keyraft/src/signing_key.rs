@@ -1,7 +1,8 @@
 //! Lets libraries sign with a key of the group.
 
 use crate::{Error, Key, Mechanism, blocking};
-use keyraft_client::domain::{Curve, KeyAlgorithm};
+use keyraft_client::domain::{Curve, KeyAlgorithm, MlDsa};
+use keyraft_client::key_encoding::PublicKey;
 use rcgen::PublicKeyData;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::{SignatureAlgorithm, SignatureScheme};
@@ -9,6 +10,7 @@ use rustls::{SignatureAlgorithm, SignatureScheme};
 /// A key pair for libraries that sign: it implements [`signature::Signer`], [`rustls::sign::SigningKey`] and
 /// [`rcgen::SigningKey`]. The private key stays in the tokens. Each signature blocks its thread for as long as a token
 /// needs, and up to the timeout of the group if no member can be reached. With an RSA key, `signature` uses RSA-PSS, and `rcgen` PKCS#1 v1.5.
+/// Of the post-quantum keys it accepts ML-DSA, because neither rustls nor rcgen supports SLH-DSA.
 ///
 /// ```no_run
 /// use keyraft::{Signature, SigningKey, blocking::Group};
@@ -80,6 +82,27 @@ static RSA: Kind = Kind {
     certificate: &rcgen::PKCS_RSA_SHA256,
     certificate_mechanism: Mechanism::RsaPkcsSha256,
 };
+static ML_DSA_44: Kind = Kind {
+    tls: ONLY_TLS_1_3,
+    schemes: &[(SignatureScheme::ML_DSA_44, Mechanism::MlDsa)],
+    certificate: &rcgen::PKCS_ML_DSA_44,
+    certificate_mechanism: Mechanism::MlDsa,
+};
+static ML_DSA_65: Kind = Kind {
+    tls: ONLY_TLS_1_3,
+    schemes: &[(SignatureScheme::ML_DSA_65, Mechanism::MlDsa)],
+    certificate: &rcgen::PKCS_ML_DSA_65,
+    certificate_mechanism: Mechanism::MlDsa,
+};
+static ML_DSA_87: Kind = Kind {
+    tls: ONLY_TLS_1_3,
+    schemes: &[(SignatureScheme::ML_DSA_87, Mechanism::MlDsa)],
+    certificate: &rcgen::PKCS_ML_DSA_87,
+    certificate_mechanism: Mechanism::MlDsa,
+};
+
+/// ML-DSA has no number among the algorithms of TLS 1.2. rustls uses this value for its own ML-DSA keys.
+const ONLY_TLS_1_3: SignatureAlgorithm = SignatureAlgorithm::Unknown(0);
 
 impl TryFrom<Key> for SigningKey {
     type Error = Error;
@@ -99,14 +122,22 @@ impl TryFrom<blocking::Key> for SigningKey {
             KeyAlgorithm::Ec(Curve::P521) => &P521,
             KeyAlgorithm::Ed25519 => &ED25519,
             KeyAlgorithm::Rsa { .. } => &RSA,
+            KeyAlgorithm::MlDsa(MlDsa::MlDsa44) => &ML_DSA_44,
+            KeyAlgorithm::MlDsa(MlDsa::MlDsa65) => &ML_DSA_65,
+            KeyAlgorithm::MlDsa(MlDsa::MlDsa87) => &ML_DSA_87,
+            other @ (KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_)) => {
+                let label = key.label();
+                return Err(Error::Refused(format!(
+                    "rustls and rcgen cannot sign with '{label}', a key of type {other}"
+                )));
+            }
             KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => {
                 return Err(Error::Refused(format!("'{}' is a secret key, not a key pair", key.label())));
             }
         };
         let unreadable = || Error::Refused(format!("the public key of '{}' cannot be read", key.label()));
         let spki = key.public_key().ok_or_else(unreadable)?.to_vec();
-        let parsed = rcgen::SubjectPublicKeyInfo::from_der(&spki).map_err(|_| unreadable())?;
-        let public = parsed.der_bytes().to_vec();
+        let public = PublicKey::parse(&spki).ok_or_else(unreadable)?.key().to_vec();
         Ok(Self { key, spki, public, kind })
     }
 }

@@ -1,5 +1,9 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
+#[cfg(feature = "post-quantum")]
+#[path = "library/post_quantum.rs"]
+mod post_quantum;
+
 use keyraft::{
     ConnectOptions, Error, Group, HostSettings, KeySpec, Mechanism, Member, MemberOptions, Signature,
     SigningKey,
@@ -153,6 +157,8 @@ async fn libraries_sign_with_a_key() {
     }
     let secret = member.group().generate(KeySpec::aes(128)).await.expect("generates");
     assert!(SigningKey::try_from(secret.blocking().clone()).is_err());
+    #[cfg(feature = "post-quantum")]
+    post_quantum::check_libraries(member.group()).await;
 }
 
 #[tokio::test]
@@ -192,6 +198,8 @@ async fn keys_stay_available_while_members_fail() {
         key.sign_with(Mechanism::EcdsaSha256, "message").await.expect("another member signs");
     }
     group.generate(KeySpec::aes(256)).await.expect("two of three members are a majority");
+    #[cfg(feature = "post-quantum")]
+    post_quantum::check_keys(&group).await;
 }
 
 #[tokio::test]
@@ -285,6 +293,8 @@ async fn certificate_authority_signs_with_a_key_of_the_group() {
     let verified =
         Command::new("openssl").arg("verify").arg("-CAfile").args([&ca, &leaf]).output().expect("runs");
     assert!(verified.status.success(), "{verified:?}");
+    #[cfg(feature = "post-quantum")]
+    post_quantum::check_certificate_authority(&dir.path().join("a/keyraft.sock"));
 }
 
 #[tokio::test]

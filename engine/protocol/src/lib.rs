@@ -9,6 +9,7 @@ mod addresses; // leases for virtual addresses
 mod audit; // the heads of audit logs
 mod backup; // reading a backup
 mod client; // requests of clients
+mod create; // requests that create objects
 mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
@@ -16,6 +17,7 @@ mod key_adoption; // `key adopt`
 mod key_copy; // copies between groups
 mod management; // host configurations and operators
 mod member; // requests between members
+mod older_releases; // answers for callers of an older release
 mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
@@ -31,6 +33,7 @@ pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, CoverageCell, CoverageRow, CoverageState,
     GroupStatus, MemberStatus, ObjectRow,
 };
+pub use create::{CreateMethod, Persistence};
 pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
@@ -45,8 +48,8 @@ pub use service::{
     Callers, ClientProcesses, ElectionRank, SeenProcesses, ServiceState, SourceBatch, SourceEntry,
 };
 pub use slot::{
-    Change, CreateMethod, CreatedObject, KeyRef, OperatorCall, Persistence, PinMark, PinProof, PinState,
-    Principal, Role, Sealed, SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
+    Change, CreatedObject, KeyRef, OperatorCall, PinMark, PinProof, PinState, Principal, Role, Sealed,
+    SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,

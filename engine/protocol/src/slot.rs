@@ -2,10 +2,11 @@
 //! CKR_ constant, the error contains it ([`FailureKind::Pkcs11`](super::FailureKind::Pkcs11)).
 //! The order of the variants is the wire format.
 
+use super::create::{CreateMethod, Persistence};
 use super::failure::InDoubt;
 use super::secret_bytes::SecretBytes;
 use super::topology::TopologyHint;
-use cryptoki_sys::{CKF_DERIVE, CKF_UNWRAP, CKF_WRAP};
+use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ClientId, ClusterEpoch, Envelope, Generation, GroupId, LogIndex,
     LoginMethod, Mechanism, MechanismInfo, MemberId, ObjectId, RequestId, ServiceMode, SessionObjectId,
@@ -356,7 +357,9 @@ impl SlotRequest {
                 CreateMethod::Generate { mechanism, .. }
                 | CreateMethod::GeneratePair { mechanism, .. }
                 | CreateMethod::Unwrap { mechanism, .. }
-                | CreateMethod::Derive { mechanism, .. } => Some(mechanism.number),
+                | CreateMethod::Derive { mechanism, .. }
+                | CreateMethod::Encapsulate { mechanism, .. }
+                | CreateMethod::Decapsulate { mechanism, .. } => Some(mechanism.number),
                 CreateMethod::Create { .. } | CreateMethod::Copy { .. } => None,
             },
             Self::Info
@@ -383,6 +386,8 @@ impl SlotRequest {
             Self::Create { by, .. } => match &**by {
                 CreateMethod::Unwrap { mechanism, .. } => Some((mechanism.number, CKF_UNWRAP)),
                 CreateMethod::Derive { mechanism, .. } => Some((mechanism.number, CKF_DERIVE)),
+                CreateMethod::Encapsulate { mechanism, .. } => Some((mechanism.number, CKF_ENCAPSULATE)),
+                CreateMethod::Decapsulate { mechanism, .. } => Some((mechanism.number, CKF_DECAPSULATE)),
                 CreateMethod::Generate { .. }
                 | CreateMethod::GeneratePair { .. }
                 | CreateMethod::Create { .. }
@@ -391,68 +396,6 @@ impl SlotRequest {
             _ => None,
         }
     }
-}
-
-/// Where a new object is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Persistence {
-    /// CKA_TOKEN = true: replicated in the group.
-    Replicated,
-    /// CKA_TOKEN = false: encrypted, and stored by the module.
-    Session,
-}
-
-/// The functions that create objects. The templates are those of the application, including CKA_TOKEN.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum CreateMethod {
-    /// C_GenerateKey.
-    Generate {
-        /// The generating mechanism.
-        mechanism: Mechanism,
-        /// The key's template.
-        template: Attributes,
-    },
-    /// C_GenerateKeyPair. The result is the public key, then the private key.
-    GeneratePair {
-        /// The generating mechanism.
-        mechanism: Mechanism,
-        /// The public key's template.
-        public: Attributes,
-        /// The private key's template.
-        private: Attributes,
-    },
-    /// C_CreateObject.
-    Create {
-        /// The object.
-        template: Attributes,
-    },
-    /// C_CopyObject.
-    Copy {
-        /// The original object.
-        of: KeyRef,
-        /// The attributes that differ.
-        template: Attributes,
-    },
-    /// C_UnwrapKey.
-    Unwrap {
-        /// The mechanism.
-        mechanism: Mechanism,
-        /// The unwrapping key.
-        unwrapping: KeyRef,
-        /// The wrapped key.
-        wrapped: Vec<u8>,
-        /// The new key's template.
-        template: Attributes,
-    },
-    /// C_DeriveKey.
-    Derive {
-        /// The mechanism.
-        mechanism: Mechanism,
-        /// The base key.
-        base: KeyRef,
-        /// The new key's template.
-        template: Attributes,
-    },
 }
 
 /// The answer to a [`SlotCall`].

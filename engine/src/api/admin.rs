@@ -1,5 +1,6 @@
 //! Requests of operators: status, coverage, invitations, members, options, leadership transfer.
 
+use super::exclusions::may_pass_by_value;
 use super::{Core, consensus_failure};
 use crate::admission::Invitation;
 use crate::transport::{find_inaccessible_directory, random_bytes};
@@ -27,7 +28,10 @@ impl Core {
         self.update_known_members();
         let removed = self.telemetry.removed.last(limits::REMOVED_MEMBERS_MAX, |_| true);
         Answer::Status(Box::new(self.state.read(|state| {
-            let in_memory = state.options().allow_inmemory_import;
+            // Members at a lower level could not decode the newer types.
+            let kinds =
+                KeyAlgorithm::supported().filter(|kind| kind.feature_level() <= state.feature_level());
+            let kinds: Vec<_> = kinds.map(|kind| (kind, may_pass_by_value(state, kind))).collect();
             let members = state
                 .members()
                 .map(|(member, row)| MemberStatus {
@@ -51,9 +55,12 @@ impl Core {
                         let mode = if row.info.profile.fips { ", FIPS mode" } else { "" };
                         format!("{} {} ({}){mode}", id.manufacturer, id.model, id.label)
                     },
-                    cannot: KeyAlgorithm::supported()
-                        .into_iter()
-                        .filter_map(|kind| Some((kind, row.info.profile.supports(kind, in_memory).err()?)))
+                    cannot: kinds
+                        .iter()
+                        .filter(|(kind, _)| !row.info.profile.has_not_announced(*kind))
+                        .filter_map(|(kind, by_value)| {
+                            Some((*kind, row.info.profile.supports(*kind, *by_value).err()?))
+                        })
                         .collect(),
                     serving_role: self.current_role(state, member, row),
                     awaits_operator: row.awaits_operator(&state.options()),

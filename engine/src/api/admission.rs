@@ -3,6 +3,7 @@
 //! [`crate::admission`] implements the handshake. Here its steps are combined with the log, the token and the CA.
 
 use super::domains::{derive, in_sync_domains};
+use super::exclusions::{check_joining_token, passes_by_value_implicitly};
 use super::{Core, consensus_failure, token_failure};
 use crate::admission::{
     DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, JoinerIdentity, MemberIdentity,
@@ -10,7 +11,9 @@ use crate::admission::{
 };
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
-use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, InviteId, KeyAlgorithm, LeaveReason, MemberId, MemberInfo,
+};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -265,6 +268,25 @@ impl Core {
         Ok(member)
     }
 
+    /// See [`check_joining_token`].
+    fn check_post_quantum_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> Result<(), ApiError> {
+        self.state.read(|state| {
+            let is_needed = |object| match kind {
+                JoinKind::NewMember(_) => true,
+                JoinKind::NewToken(member) => state.object(object).is_some_and(|row| row.is_held_by(member)),
+            };
+            let exists = |key: &KeyAlgorithm| {
+                let class = [(A::CLASS, V::Number(key.resident_class().number()))];
+                let key_type = [(A::KEY_TYPE, V::Number(key.key_type()))];
+                let template = class.into_iter().chain(key_type).chain(key.size_attributes()).collect();
+                !self.local.index.search(&template, true, None, 1, is_needed).objects.is_empty()
+            };
+            let needed: Vec<_> = KeyAlgorithm::post_quantum().filter(exists).collect();
+            let needs_option = passes_by_value_implicitly(state);
+            check_joining_token(&joiner.name, &joiner.profile, &needed, needs_option)
+        })
+    }
+
     /// Commits a join, at the primary. Repeating it returns the same member.
     pub(super) async fn commit_join(
         &self,
@@ -274,10 +296,14 @@ impl Core {
         match kind {
             JoinKind::NewMember(invite) => match self.admitted_before(&info) {
                 Some(member) => Ok(member),
-                None => self.admit(invite, info).await,
+                None => {
+                    self.check_post_quantum_keys(kind, &info)?;
+                    self.admit(invite, info).await
+                }
             },
             JoinKind::NewToken(member) => {
                 self.check_silent(member).await?;
+                self.check_post_quantum_keys(kind, &info)?;
                 let name = info.name.clone();
                 // The content of its old token is lost, so it has to be readmitted to the in-sync set.
                 let reason = LeaveReason::TokenFailed("its token was replaced".into());

@@ -1,7 +1,7 @@
 //! Creates objects: the primary's token generates a key, the log replicates it, all in-sync members import
 //! it, and only then is the request acknowledged.
 
-use super::exclusions::excluded_members;
+use super::exclusions::{check_feature_level, excluded_members, may_pass_by_value};
 use super::slot::{self, ObjectSource};
 use super::{Core, consensus_failure, failpoints};
 use crate::envelope;
@@ -17,7 +17,7 @@ use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
 use keyraft_state::{Command, CommandResult, NewObject, Refusal, Rejection, RequestState};
 use keyraft_token::TransferMode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 impl Core {
@@ -155,11 +155,18 @@ impl Core {
     /// How new keys are exported from this member's token, so that every member that can import them does.
     pub(super) fn transfer_mode(&self, generation: Generation) -> Result<TransferMode, ApiError> {
         let in_memory = self.state.read(|state| {
-            let allowed = state.options().allow_inmemory_import;
-            let members = state.members().filter(|_| allowed);
-            members.flat_map(|(_, row)| row.info.profile.supported_in_memory.iter().copied()).collect()
+            let listed =
+                state.members().flat_map(|(_, row)| row.info.profile.supported_in_memory.iter().copied());
+            let listed: BTreeSet<_> = listed.collect();
+            listed.into_iter().filter(|algorithm| may_pass_by_value(state, *algorithm)).collect()
         });
         Ok(TransferMode { generation, in_memory, cloning: self.clone_recipients(generation)? })
+    }
+
+    /// Refuses content that a member of an older release could not decode, such as a public key of a newer type.
+    pub(super) fn check_decodable(&self, content: &EnvelopeContent) -> Result<(), ApiError> {
+        let check = |algorithm| self.state.read(|state| check_feature_level(state, algorithm));
+        content.record.algorithm.map_or(Ok(()), check)
     }
 
     pub(super) fn seal(
@@ -169,6 +176,7 @@ impl Core {
         excluded: &BTreeMap<MemberId, Refusal>,
     ) -> Result<NewObject, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
+        self.check_decodable(body)?;
         let generation = content.generation;
         let class = body.record.class;
         let key = self.envelope_key(generation)?;

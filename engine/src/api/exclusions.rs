@@ -1,9 +1,39 @@
-//! Decides which members do not get a new key, and whether the group allows that. Pure.
+//! Decides which members do not get a key, how it reaches the others, and whether the group allows that. Pure.
 
-use keyraft_core::domain::{FipsMixed, KeyAlgorithm, MemberId, PartialKeys, UnsupportedReason};
+use keyraft_core::domain::{
+    FipsMixed, KeyAlgorithm, MemberId, PartialKeys, TokenCapabilities, UnsupportedReason,
+};
 use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_state::{Refusal, State};
 use std::collections::BTreeMap;
+
+/// True if new keys of this type may be replicated by value (decisions 10 and 24).
+pub(super) fn may_pass_by_value(state: &State, algorithm: KeyAlgorithm) -> bool {
+    state.options().allow_inmemory_import || algorithm.is_post_quantum() && has_only_embedded_tokens(state)
+}
+
+/// True if post-quantum keys are replicated by value although no operator has allowed it.
+pub fn passes_by_value_implicitly(state: &State) -> bool {
+    !state.options().allow_inmemory_import && has_only_embedded_tokens(state)
+}
+
+/// True if every member has its keys in the memory of its own process.
+fn has_only_embedded_tokens(state: &State) -> bool {
+    state.members().all(|(_, row)| row.info.profile.is_embedded())
+}
+
+/// Refuses a key type that a member of an older release could not decode.
+pub(super) fn check_feature_level(state: &State, algorithm: KeyAlgorithm) -> Result<(), ApiError> {
+    let (needed, level) = (algorithm.feature_level(), state.feature_level());
+    if level >= needed {
+        return Ok(());
+    }
+    let text = format!(
+        "keys of type {algorithm} need feature level {needed}, and the group is at level {level}. Nothing was \
+         created. Upgrade all members: 'keyraft status' shows their versions"
+    );
+    Err(ApiError::new(FailureKind::Refused, text))
+}
 
 /// The members whose tokens do not support a key type, or an error if the group's options refuse the key.
 /// Unreachable members count, because they need the key when they are back. Members that may not hold it in FIPS
@@ -12,12 +42,21 @@ pub(super) fn excluded_members(
     state: &State,
     algorithm: KeyAlgorithm,
 ) -> Result<BTreeMap<MemberId, Refusal>, ApiError> {
-    let options = state.options();
+    check_feature_level(state, algorithm)?;
+    if let Some((member, row)) =
+        state.members().find(|(_, row)| row.info.profile.has_not_announced(algorithm))
+    {
+        let text = format!(
+            "{member} ('{}') has not reported yet whether it supports keys of type {algorithm}. Nothing was \
+             created. Start that member, or remove it with 'keyraft member remove {member}'",
+            row.info.name
+        );
+        return Err(ApiError::new(FailureKind::Busy, text));
+    }
+    let (options, by_value) = (state.options(), may_pass_by_value(state, algorithm));
     let support: Vec<_> = state
         .members()
-        .map(|(id, row)| {
-            (id, &row.info.name, row.info.profile.supports(algorithm, options.allow_inmemory_import))
-        })
+        .map(|(id, row)| (id, &row.info.name, row.info.profile.supports(algorithm, by_value)))
         .collect();
     let has_holder = support.iter().any(|(_, _, support)| support.is_ok());
     let mut excluded = BTreeMap::new();
@@ -42,4 +81,59 @@ pub(super) fn excluded_members(
         return Err(ApiError::new(FailureKind::Refused, text));
     }
     Ok(excluded)
+}
+
+/// Checks a joining token against the post-quantum keys that it would `need`. `needs_option` is true if they were
+/// replicated by value only because all tokens are embedded.
+pub(super) fn check_joining_token(
+    name: &str,
+    token: &TokenCapabilities,
+    need: &[KeyAlgorithm],
+    needs_option: bool,
+) -> Result<(), ApiError> {
+    // It would never be in sync, and the slot would stop offering the mechanisms of these keys.
+    let text = if let Some(missing) = need.iter().find(|key| !token.generates(**key)) {
+        format!(
+            "the token of '{name}' does not support keys of type {missing}, which the group has. Choose another \
+             token, or delete these keys: 'keyraft key list' shows them"
+        )
+    } else if needs_option && !need.is_empty() && !token.is_embedded() {
+        format!(
+            "'{name}' does not have the embedded token, and the group's post-quantum keys would pass through its \
+             memory. Allow that with 'keyraft option set allow_inmemory_import true', and try again"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(FailureKind::Refused, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::domain::{MechanismInfo, MlDsa, MlKem, Residency, WrapAlgorithm};
+
+    #[test]
+    fn other_token_joins_only_if_it_supports_the_keys_and_may_see_their_values() {
+        let (signing, kem) = (KeyAlgorithm::MlDsa(MlDsa::MlDsa65), KeyAlgorithm::MlKem(MlKem::MlKem768));
+        let mut token = TokenCapabilities {
+            identity: Default::default(),
+            wrap_formats: [WrapAlgorithm::Rfc5649].into(),
+            supported_key_types: [].into(),
+            supported_in_memory: [].into(),
+            exact_lengths: true,
+            unwrap_template: true,
+            residency: Residency::Token,
+            fips: false,
+            mechanisms: vec![MechanismInfo { number: signing.generator(), min_key: 0, max_key: 0, flags: 0 }],
+        };
+        let refusal = |token: &TokenCapabilities, need: &[KeyAlgorithm], needs_option| {
+            check_joining_token("b", token, need, needs_option).err().map(|error| error.message)
+        };
+        assert_eq!((refusal(&token, &[], true), refusal(&token, &[signing], false)), (None, None));
+        assert!(refusal(&token, &[signing], true).is_some_and(|text| text.contains("allow_inmemory_import")));
+        assert!(refusal(&token, &[signing, kem], false).is_some_and(|text| text.contains("ml-kem:768")));
+        token.wrap_formats.insert(WrapAlgorithm::InEnvelope);
+        assert_eq!(refusal(&token, &[signing], true), None);
+    }
 }

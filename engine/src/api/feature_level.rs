@@ -19,21 +19,26 @@ impl Core {
         self.state.read(State::feature_level)
     }
 
-    /// Resolves if the level is raised above this member's. That happens if it was downgraded while the
-    /// primary decided.
-    pub async fn unsupported_level(&self) -> UnsupportedLevel {
+    /// Resolves with the group's level when it is higher than `level`.
+    pub async fn level_above(&self, level: FeatureLevel) -> FeatureLevel {
         let mut applied = self.state.last_non_routine();
         loop {
             applied.mark_unchanged();
-            let level = self.feature_level();
-            // A lower level is that of a log which is still being applied.
-            if level > Release::current().newest_level {
-                return UnsupportedLevel { release: Release::current(), level };
+            let current = self.feature_level();
+            if current > level {
+                return current;
             }
             if applied.changed().await.is_err() {
                 return std::future::pending().await;
             }
         }
+    }
+
+    /// Resolves if the level is raised above this member's. That happens if it was downgraded while the
+    /// primary decided.
+    pub async fn unsupported_level(&self) -> UnsupportedLevel {
+        let release = Release::current();
+        UnsupportedLevel { release, level: self.level_above(release.newest_level).await }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `key copy`: clones objects for another group, and creates those that another group has cloned. Runs at the
 //! primary. [`crate::admission::key_copy`] authenticates the groups.
 
+use super::exclusions::may_pass_by_value;
 use super::slot::ObjectSource;
 use super::{Core, token_failure};
 use crate::admission::key_copy::{self, CopiedObjects};
@@ -130,12 +131,14 @@ impl Core {
         self.check_key_type(content.record.algorithm.filter(|_| content.record.class.is_resident()))?;
         // Only the security officer of this group decides which keys may export its others.
         content.record.attributes.entry(A::TRUSTED).and_modify(|trusted| *trusted = V::Bool(false));
+        let is_allowed = |algorithm| self.state.read(|state| may_pass_by_value(state, algorithm));
+        let by_value = content.record.algorithm.is_some_and(is_allowed);
         let Some(key) = &mut content.wrapped else { return Ok(content) };
         match key.algorithm {
             WrapAlgorithm::Cloned => {
                 *key = self.rewrap_here(generation, generation, &content.record, key).await?;
             }
-            WrapAlgorithm::InEnvelope if self.state.read(|state| state.options().allow_inmemory_import) => {}
+            WrapAlgorithm::InEnvelope if by_value => {}
             WrapAlgorithm::InEnvelope => {
                 let text = "the source group replicates this key by value. The target group accepts such keys after \
                             'keyraft option set allow_inmemory_import true'";

@@ -19,7 +19,7 @@ mod distributor; // sends uses of keys where the service mode wants them
 mod domain_store; // stores this member's cloning domains
 mod domains; // changes cloning domains, and warns about them
 mod evict; // removes members whose data was rolled back
-mod exclusions; // the members that do not get a new key (pure)
+pub mod exclusions; // the members that do not get a new key (pure)
 mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
 mod fallback; // the result of a request that is tried at several members (pure)

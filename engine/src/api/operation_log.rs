@@ -194,6 +194,8 @@ fn creation_kind(by: &CreateMethod) -> Kind {
         CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => Kind::Create,
         CreateMethod::Unwrap { .. }
         | CreateMethod::Derive { .. }
+        | CreateMethod::Encapsulate { .. }
+        | CreateMethod::Decapsulate { .. }
         | CreateMethod::Create { .. }
         | CreateMethod::Copy { .. } => Kind::Import,
     }

@@ -43,7 +43,8 @@ impl Core {
             Some(member) if member != self.me => {
                 self.check_known(member).await?;
                 *by = member;
-                self.forward_to(member, ClientRequest::Operator(Box::new(call)), limits::ATTEMPT).await
+                let limit = slot::attempt_limit(&call.request);
+                self.forward_to(member, ClientRequest::Operator(Box::new(call)), limit).await
             }
             None if is_change || call.request.key_use().is_some() => {
                 self.operator_call_anywhere(slot_call(call), by).await

@@ -161,6 +161,8 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
                 CreateMethod::Copy { of, .. } => with_keys(class, "copy", &[of]),
                 CreateMethod::Unwrap { unwrapping, .. } => with_keys(class, "unwrap", &[unwrapping]),
                 CreateMethod::Derive { base, .. } => with_keys(class, "derive", &[base]),
+                CreateMethod::Encapsulate { public, .. } => with_keys(class, "encapsulate", &[public]),
+                CreateMethod::Decapsulate { private, .. } => with_keys(class, "decapsulate", &[private]),
             }
         }
         SlotRequest::SetAttributes { key, attributes, .. } => {

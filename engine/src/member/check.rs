@@ -5,7 +5,7 @@ use super::{MemberConfig, StartError, check_member_name, check_same_epoch, data_
 use crate::local_changes::LocalChanges;
 use crate::raft;
 use crate::transport::find_inaccessible_directory;
-use keyraft_core::domain::{KeyAlgorithm, UnsupportedReason};
+use keyraft_core::domain::{KeyAlgorithm, TokenCapabilities, UnsupportedReason};
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub async fn check(config: &MemberConfig) -> Findings {
         "token: {} {} '{}'",
         token_identity.manufacturer, token_identity.model, token_identity.label
     ));
-    let kinds = KeyAlgorithm::supported().map(|kind| (kind, format!("keys of type {kind}")));
+    let kinds = KeyAlgorithm::classical().map(|kind| (kind, format!("keys of type {kind}")));
     let odd_secret =
         (KeyAlgorithm::ODD_SECRET, "secrets whose length is not a multiple of 8 bytes".to_string());
     for (kind, description) in kinds.into_iter().chain([odd_secret]) {
@@ -77,6 +77,7 @@ pub async fn check(config: &MemberConfig) -> Findings {
             Err(reason) => findings.notes.push(format!("{description} cannot be imported here: {reason}")),
         }
     }
+    findings.notes.extend(post_quantum_notes(&profile));
     if profile.fips {
         findings.notes.push("FIPS mode: the token gets only approved keys and mechanisms".to_string());
     }
@@ -112,4 +113,25 @@ pub async fn check(config: &MemberConfig) -> Findings {
     }
     token.close().await;
     findings
+}
+
+/// Says which post-quantum keys a token lacks, and which it can only import by value.
+fn post_quantum_notes(profile: &TokenCapabilities) -> Vec<String> {
+    if profile.is_embedded() && !keyraft_token::HAS_POST_QUANTUM {
+        let note = "this build's embedded token has no post-quantum keys: it was built without the feature \
+                    'post-quantum', which needs OpenSSL 3.5";
+        return vec![note.into()];
+    }
+    let note = |reason: UnsupportedReason| {
+        let is_affected = |kind: &KeyAlgorithm| profile.supports(*kind, profile.is_embedded()) == Err(reason);
+        let names: Vec<String> =
+            KeyAlgorithm::post_quantum().filter(is_affected).map(|kind| kind.to_string()).collect();
+        let keys = match names.len() {
+            0 => return None,
+            count if count == KeyAlgorithm::post_quantum().count() => "post-quantum keys".into(),
+            _ => format!("keys of the types {}", names.join(", ")),
+        };
+        Some(format!("{keys} cannot be imported here: {reason}"))
+    };
+    [UnsupportedReason::Kind, UnsupportedReason::InMemoryOnly].into_iter().filter_map(note).collect()
 }

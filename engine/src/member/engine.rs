@@ -491,11 +491,11 @@ async fn own_member_info(
     token: &Token,
 ) -> Result<keyraft_core::domain::MemberInfo, StartError> {
     let keys = token.get_or_create_member_keys().await?;
-    Ok(member_info(config, pki::fingerprint(&identity.certificate)?, &keys, token))
+    Ok(member_info(config, pki::fingerprint(&identity.certificate)?, &keys, token, identity.feature_level))
 }
 
 /// Reports this member's current data to the primary: its address or its token's capabilities may have changed
-/// since its last start, and its cloning domains can change at any time.
+/// since its last start, and its cloning domains and the group's level can change at any time.
 async fn announce(
     core: Arc<Core>,
     mut info: keyraft_core::domain::MemberInfo,
@@ -504,12 +504,16 @@ async fn announce(
     let mut domains = core.admission.domains.subscribe();
     while !*stop.borrow() {
         info.domains = domains.borrow_and_update().ids();
+        // While the log is applied after a start, the state has a lower level than the identity file.
+        let level = core.feature_level().max(info.profile.feature_level());
+        info.profile = core.local.token.profile().at_level(level);
         // A state that no quorum has confirmed may lack the entry of a `recover`, which has replaced the data.
         let is_confirmed = *core.readiness.confirmed.borrow();
         let is_announced = core.announce_self(&info).await && is_confirmed;
         tokio::select! {
             () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if !is_announced => {}
             Ok(()) = domains.changed() => {}
+            _ = core.level_above(level) => {}
             _ = stop.changed() => {}
         }
     }

@@ -151,7 +151,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
         group: id,
         epoch: ClusterEpoch(1),
         label: group.label,
-        info: member_info(config, tls, &keys, &token),
+        info: member_info(config, tls, &keys, &token, Release::current().newest_level),
         smk: smk.clone(),
         authority: Authority { certificate: authority, generation: FIRST_GENERATION, sealed_key },
         options: group.options,

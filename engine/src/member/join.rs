@@ -10,7 +10,7 @@ use crate::admission::{
 use crate::api::roster_of;
 use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
-use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, MemberId, Release};
+use keyraft_core::domain::{ClusterEpoch, FeatureLevel, Fingerprint, GroupId, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -21,6 +21,9 @@ use keyraft_state::store::Store;
 use keyraft_token::{MemberKeys, Token};
 use std::sync::Arc;
 use zeroize::Zeroizing;
+
+/// A joining member does not know the group's level yet. It announces its newer key types when it starts.
+const JOIN_LEVEL: FeatureLevel = Release::BUILT.oldest_level;
 
 /// The result of a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +95,7 @@ async fn join_with(
         let open_request = JoinRequest::Open {
             invite: Some(invitation.id),
             proof: invite_proof(&invitation.secret, &hello).to_vec(),
-            info: Box::new(member_info(config, tls, &keys, token)),
+            info: Box::new(member_info(config, tls, &keys, token, JOIN_LEVEL)),
             signing_request: signing_request.clone(),
             hello,
         };
@@ -185,7 +188,7 @@ async fn request_secrets_from(
 ) -> Result<(ExpectDelivery, Delivery), StartError> {
     let joiner = JoinerIdentity { group: old.group, transport_key: keys.transport_key.clone(), tls };
     let (handshake, hello) = begin_handshake(config, joiner).await?;
-    let info = Box::new(member_info(config, tls, keys, token));
+    let info = Box::new(member_info(config, tls, keys, token, JOIN_LEVEL));
     let open_request =
         JoinRequest::Open { invite: None, proof: Vec::new(), info, signing_request: Vec::new(), hello };
     let challenge = into_challenge(send_join_request(links, to, open_request).await?)?;

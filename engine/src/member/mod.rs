@@ -30,7 +30,7 @@ use crate::admission::Domain;
 use crate::blocking;
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::pki;
-use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, UnsupportedLevel};
+use keyraft_core::domain::{FeatureLevel, Generation, MemberId, MemberInfo, Release, UnsupportedLevel};
 use keyraft_state::State;
 use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError};
 use std::net::SocketAddr;
@@ -278,12 +278,13 @@ fn check_same_epoch(identity: &Identity, state: &State) -> Result<(), StartError
     }
 }
 
-/// This member's data, as it reports them.
+/// This member's data, as it reports them to a group at this level.
 fn member_info(
     config: &MemberConfig,
     tls: keyraft_core::domain::Fingerprint,
     keys: &MemberKeys,
     token: &Token,
+    level: FeatureLevel,
 ) -> MemberInfo {
     MemberInfo {
         name: config.name.clone(),
@@ -291,7 +292,7 @@ fn member_info(
         domains: vec![config.domain.id()],
         tls,
         transport_key: keys.transport_key.clone(),
-        profile: token.profile().clone(),
+        profile: token.profile().at_level(level),
         release: Release::current(),
     }
 }

@@ -6,11 +6,13 @@ use super::data_dir::{self, Identity, LockedGeneration};
 use super::force_quorum::{RecoveryPlan, check_recovery};
 use super::{MemberConfig, StartError, member_info, open_token};
 use crate::api::authority_context;
+use crate::api::exclusions::passes_by_value_implicitly;
 use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
 use crate::raft;
 use crate::transport::{JoinConnector, Pinned, pki};
 use futures::future::join_all;
 use keyraft_core::domain::{MemberId, MemberInfo, Release};
+use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::Roster;
 use keyraft_state::raft::LogStorage;
@@ -99,6 +101,13 @@ impl RestoredMember<'_> {
     ) -> Result<(Identity, MemberInfo), StartError> {
         let Group { id, epoch, authority, .. } = &self.group;
         let member = self.member;
+        if passes_by_value_implicitly(self.state) && !token.profile().is_embedded() {
+            tracing::warn!(
+                code = Event::RestoredByValue.code(),
+                "the group had only embedded tokens: its post-quantum keys, if any, are imported by value, through \
+                 this member's memory"
+            );
+        }
         token.set_group(*id);
         let member_keys = token.get_or_create_member_keys().await?;
         let mut generations = Vec::new();
@@ -124,7 +133,13 @@ impl RestoredMember<'_> {
         let tls_key = pki::new_tls_key()?;
         let request = pki::signing_request(&tls_key)?;
         let certificate = pki::sign(&authority.certificate, &authority_key, &request, member, *id)?;
-        let info = member_info(config, pki::fingerprint(&certificate)?, &member_keys, token);
+        let info = member_info(
+            config,
+            pki::fingerprint(&certificate)?,
+            &member_keys,
+            token,
+            self.state.feature_level(),
+        );
         let identity = Identity {
             feature_level: self.state.feature_level(),
             group: *id,

@@ -60,9 +60,9 @@ pub fn held_before_restart<'a>(
     token: &TokenCapabilities,
 ) -> impl Fn(ContentKey) -> bool + use<'a> {
     let was_in_sync = token.residency == Residency::Session
-        && before
-            .member(me)
-            .is_some_and(|row| row.sync_state == SyncState::InSync && row.info.profile == *token);
+        && before.member(me).is_some_and(|row| {
+            row.sync_state == SyncState::InSync && row.info.profile == token.at_level(before.feature_level())
+        });
     move |name| {
         was_in_sync
             && before.object(name.object).is_some_and(|object| {

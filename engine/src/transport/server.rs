@@ -17,6 +17,7 @@ use crate::envelope::EnvelopeKeys;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::tcp;
+use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame;
@@ -101,6 +102,8 @@ struct Peer {
     subject: Option<CertSubject>,
     origin: Origin,
     slot: ConnectionSlot,
+    /// The highest feature level that it supports.
+    level: FeatureLevel,
 }
 
 /// Why a connection has ended.
@@ -243,7 +246,12 @@ impl Server {
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), failure, origin);
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;
-        Some((reader, writer, activity, Peer { caller, subject, origin: origin.clone(), slot }))
+        Some((
+            reader,
+            writer,
+            activity,
+            Peer { caller, subject, origin: origin.clone(), slot, level: theirs.release.newest_level },
+        ))
     }
 
     async fn serve_local(
@@ -269,7 +277,13 @@ impl Server {
                 reader,
                 writer,
                 theirs.channel,
-                Peer { caller, subject: None, origin: origin.clone(), slot },
+                Peer {
+                    caller,
+                    subject: None,
+                    origin: origin.clone(),
+                    slot,
+                    level: theirs.release.newest_level,
+                },
             ))
         };
         let opened = tokio::select! {
@@ -283,7 +297,15 @@ impl Server {
             let connection = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
             let caller = peer.caller.clone();
             let (stream, handler) = (reader.unsplit(writer), self.handler.clone());
-            slot_server::serve(stream, connection, caller, handler, &self.connection_table, shutdown).await;
+            slot_server::serve(
+                stream,
+                connection,
+                (caller, peer.level),
+                handler,
+                &self.connection_table,
+                shutdown,
+            )
+            .await;
             drop(peer);
             return;
         }
@@ -413,7 +435,7 @@ impl Server {
         &self,
         reader: &mut R,
         connection: ConnectionId,
-        Peer { caller, origin, .. }: &Peer,
+        Peer { caller, origin, level, .. }: &Peer,
         calls: &mut JoinSet<()>,
         queue: &mpsc::Sender<Frame>,
     ) -> String {
@@ -463,11 +485,12 @@ impl Server {
                 continue;
             }
             let handler = self.handler.clone();
-            let caller = caller.clone();
+            let (caller, level) = (caller.clone(), *level);
             let queue = queue.clone();
             calls.spawn(async move {
-                let handled =
-                    AssertUnwindSafe(async { handler.handle(connection, caller.clone(), request).await });
+                let handled = AssertUnwindSafe(async {
+                    handler.handle(connection, caller.clone(), request).await.at_level(level)
+                });
                 let response = answer_with_keepalives(id, &caller, &queue, handled.catch_unwind())
                     .await
                     .unwrap_or_else(|_| {

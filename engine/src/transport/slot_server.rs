@@ -5,6 +5,7 @@ use super::keepalive::{ConnectionTable, Keepalive};
 use super::permissions::may_send;
 use super::reply::encode;
 use super::{Caller, ConnectionId, Handler};
+use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::FrameStream;
@@ -27,7 +28,7 @@ const STACK_BYTES: usize = 1024 * 1024;
 pub(super) async fn serve(
     stream: UnixStream,
     connection: ConnectionId,
-    caller: Caller,
+    (caller, level): (Caller, FeatureLevel),
     handler: Arc<dyn Handler>,
     connections: &ConnectionTable,
     mut shutdown: watch::Receiver<bool>,
@@ -53,6 +54,7 @@ pub(super) async fn serve(
             let application = ApplicationConnection {
                 connection,
                 caller: caller.clone(),
+                level,
                 handler: &*handler,
                 keepalive,
                 runtime,
@@ -97,6 +99,8 @@ impl Drop for CloseGuard {
 struct ApplicationConnection<'a> {
     connection: ConnectionId,
     caller: Caller,
+    /// The highest feature level that the application supports.
+    level: FeatureLevel,
     handler: &'a dyn Handler,
     keepalive: Arc<Keepalive>,
     runtime: Handle,
@@ -122,7 +126,7 @@ impl ApplicationConnection<'_> {
             };
             let response = if may_send(&self.caller, &request) {
                 self.keepalive.begin(id);
-                self.answer(request)
+                self.answer(request).at_level(self.level)
             } else {
                 Response::Failed(ApiError::new(
                     FailureKind::Forbidden,

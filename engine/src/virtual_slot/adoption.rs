@@ -3,9 +3,10 @@
 
 use super::attribute_rules::{has_attribute, is_value_part};
 use super::template::{self, ImportedObject, KeyPlan, Provenance};
+use super::value;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
-    WrapAlgorithm, WrappedKey,
+    WrapAlgorithm, WrappedKey, usages_of,
 };
 use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_token::ForeignRecord;
@@ -57,7 +58,7 @@ pub fn reference(original: &AttributeRecord, name: Fingerprint) -> Result<Envelo
     plan.attributes.extend([A::MODIFIABLE, A::COPYABLE, A::DESTROYABLE].map(|flag| (flag, V::Bool(false))));
     plan.attributes.insert(A::SENSITIVE, V::Bool(true));
     let public = match plan.algorithm.is_pair() {
-        true => select(original, &[A::MODULUS, A::PUBLIC_EXPONENT, A::EC_PARAMS]),
+        true => select(original, &[A::MODULUS, A::PUBLIC_EXPONENT, A::EC_PARAMS, A::PARAMETER_SET]),
         false => Attributes::from_iter(plan.algorithm.size_attributes()),
     };
     let wrapped = Some(WrappedKey { algorithm: WrapAlgorithm::InToken, bytes: name.0.to_vec() });
@@ -81,7 +82,8 @@ fn template_of(original: &AttributeRecord) -> Attributes {
     template.retain(|attribute, _| has_attribute(class, *attribute));
     template.insert(A::CLASS, V::Number(class.number()));
     // The defaults of the group would grant a usage that the token does not report.
-    template.extend(class.usages().iter().map(|usage| (*usage, V::Bool(original.flag(*usage)))));
+    let usages = usages_of(class, value::number(&template, A::KEY_TYPE).unwrap_or_default());
+    template.extend(usages.map(|usage| (usage, V::Bool(original.flag(usage)))));
     template
 }
 

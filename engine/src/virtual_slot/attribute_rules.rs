@@ -1,4 +1,4 @@
-//! The attributes of each object class, and the types of their values (PKCS#11 v3.1 section 4).
+//! The attributes of each object class, and the types of their values (PKCS#11 v3.2 section 4).
 
 use super::object_flags::FLAGS;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectClass, RSA_NUMBERS};
@@ -11,7 +11,11 @@ pub(super) const READ_ONLY: [A; 5] =
 const STORAGE: [A; 7] =
     [A::CLASS, A::TOKEN, A::PRIVATE, A::MODIFIABLE, A::COPYABLE, A::DESTROYABLE, A::LABEL];
 const KEY: [A; 6] = [A::KEY_TYPE, A::ID, A::START_DATE, A::END_DATE, A::DERIVE, A::ALLOWED_MECHANISMS];
-const PUBLIC: [A; 13] = [
+const PUBLIC: [A; 17] = [
+    A::ENCAPSULATE,
+    A::ENCAPSULATE_TEMPLATE,
+    A::PARAMETER_SET,
+    A::VALUE,
     A::SUBJECT,
     A::ENCRYPT,
     A::VERIFY,
@@ -26,7 +30,11 @@ const PUBLIC: [A; 13] = [
     A::EC_PARAMS,
     A::EC_POINT,
 ];
-const PRIVATE: [A; 14] = [
+const PRIVATE: [A; 18] = [
+    A::DECAPSULATE,
+    A::DECAPSULATE_TEMPLATE,
+    A::PARAMETER_SET,
+    A::SEED,
     A::SUBJECT,
     A::SENSITIVE,
     A::DECRYPT,
@@ -81,7 +89,7 @@ const CERTIFICATE: [A; 16] = [
 const DATA: [A; 3] = [A::APPLICATION, A::OBJECT_ID, A::VALUE];
 
 /// Attributes that contain a key's value or define its type. They are not stored as attributes of the plan.
-const VALUE_PARTS: [A; 9] = [
+const VALUE_PARTS: [A; 11] = [
     A::CLASS,
     A::KEY_TYPE,
     A::VALUE,
@@ -91,6 +99,8 @@ const VALUE_PARTS: [A; 9] = [
     A::MODULUS_BITS,
     A::EC_PARAMS,
     A::EC_POINT,
+    A::PARAMETER_SET,
+    A::SEED,
 ];
 
 pub(super) fn is_value_part(attribute: A) -> bool {
@@ -120,12 +130,13 @@ pub(super) fn has_valid_type(attribute: A, value: &V) -> bool {
         | A::NAME_HASH_ALGORITHM
         | A::MODULUS_BITS
         | A::VALUE_LEN
+        | A::PARAMETER_SET
         | A::KEY_GEN_MECHANISM => matches!(value, V::Number(_)),
         A::START_DATE | A::END_DATE => {
             matches!(value, V::Bytes(date) if date.is_empty() || date.len() == 8 && date.iter().all(u8::is_ascii_digit))
         }
         A::ALLOWED_MECHANISMS => matches!(value, V::Bytes(list) if list.len() % 8 == 0),
-        A::WRAP_TEMPLATE | A::UNWRAP_TEMPLATE | A::DERIVE_TEMPLATE => {
+        template if A::TEMPLATES.contains(&template) => {
             matches!(value, V::Template(inner) if inner.len() <= limits::ATTRIBUTES_MAX
                 && !inner.values().any(|inner| matches!(inner, V::Template(_))))
         }

@@ -3,7 +3,7 @@
 //! collisions on purpose.
 
 use super::object_flags::{FLAGS, Flags, ObjectFlags};
-use super::visible;
+use super::redact::{has_public_value, visible};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ObjectClass, ObjectId, Version,
 };
@@ -249,7 +249,8 @@ impl EntryHasher {
     /// The entry of a record.
     pub fn entry_of(&self, version: Version, record: &AttributeRecord) -> Entry {
         // Without a value, the record is visible as it is, and need not be copied.
-        let with_value = record.attributes.contains_key(&A::VALUE).then(|| visible(record));
+        let has_value = record.attributes.contains_key(&A::VALUE) || has_public_value(record);
+        let with_value = has_value.then(|| visible(record));
         let readable = with_value.as_ref().unwrap_or(record).attributes.iter();
         let others =
             readable.filter(|(a, v)| **a != A::CLASS && !is_flag(**a, v)).map(|(a, v)| self.hash(*a, v));

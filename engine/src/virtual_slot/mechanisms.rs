@@ -2,15 +2,26 @@
 
 use cryptoki_sys::CKM_RSA_PKCS_KEY_PAIR_GEN;
 use keyraft_core::domain::{
-    MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS, fips,
+    FeatureLevel, MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS, fips,
 };
 
-/// The mechanisms of a slot with these members. See [`offered_one`].
-pub fn offered<'a>(members: impl Iterator<Item = &'a TokenCapabilities>) -> Vec<MechanismInfo> {
+/// The mechanisms of a slot with these members, in a group at this level. See [`offered_one`].
+pub fn offered<'a>(
+    members: impl Iterator<Item = &'a TokenCapabilities>,
+    level: FeatureLevel,
+) -> Vec<MechanismInfo> {
     let members: Vec<_> = members.collect();
     let candidates =
         members.iter().min_by_key(|member| member.fips).map_or(&[][..], |member| &member.mechanisms);
-    candidates.iter().filter_map(|info| offered_one(|| members.iter().copied(), info.number)).collect()
+    let is_usable = |info: &&MechanismInfo| {
+        level >= FeatureLevel::POST_QUANTUM
+            || SupportedMechanism::find(info.number).is_some_and(|row| !row.is_post_quantum())
+    };
+    candidates
+        .iter()
+        .filter(is_usable)
+        .filter_map(|info| offered_one(|| members.iter().copied(), info.number))
+        .collect()
 }
 
 /// What the members have in common of one mechanism. Members in FIPS mode delegate what is not approved, so for
@@ -87,8 +98,8 @@ mod tests {
         let [md5, ecdsa, hashed] =
             [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
         let members = [token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false)];
-        assert_eq!(offered(members.iter()), [md5, ecdsa]);
-        assert_eq!(offered(members[..1].iter()), [ecdsa]);
+        assert_eq!(offered(members.iter(), FeatureLevel::FIRST), [md5, ecdsa]);
+        assert_eq!(offered(members[..1].iter(), FeatureLevel::FIRST), [ecdsa]);
     }
 
     #[test]
@@ -108,9 +119,9 @@ mod tests {
             info(0x291, 0, 0, CKF_SIGN),
             info(0x8000_0001, 0, 0, 0x8_0000),
         ];
-        let found = offered([token(&one, false), token(&two, false)].iter());
+        let found = offered([token(&one, false), token(&two, false)].iter(), FeatureLevel::FIRST);
         assert_eq!(found, [info(0, 2048, 4096, 0x1_0000), info(1, 1024, 4096, CKF_SIGN)]);
-        assert_eq!(offered([].iter()), []);
+        assert_eq!(offered([].iter(), FeatureLevel::FIRST), []);
         assert_eq!(with_weak_keys(found), [info(0, 1024, 4096, 0x1_0000), info(1, 1024, 4096, CKF_SIGN)]);
     }
 }

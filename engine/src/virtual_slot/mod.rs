@@ -15,5 +15,5 @@ mod value; // converts the parts of a key into its encoded form
 
 pub use index::Entry;
 pub use object_flags::{Flags, ObjectFlags};
-pub use redact::visible;
+pub use redact::{visible, visible_to_creator};
 pub use value::check_usable;

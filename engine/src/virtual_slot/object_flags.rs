@@ -6,7 +6,7 @@ use keyraft_core::domain::{
 };
 
 /// The boolean attributes. Each is a bit of a mask.
-pub const FLAGS: [A; 22] = [
+pub const FLAGS: [A; 24] = [
     A::TOKEN,
     A::PRIVATE,
     A::MODIFIABLE,
@@ -29,6 +29,8 @@ pub const FLAGS: [A; 22] = [
     A::VERIFY,
     A::VERIFY_RECOVER,
     A::DERIVE,
+    A::ENCAPSULATE,
+    A::DECAPSULATE,
 ];
 
 /// Boolean attributes as two masks over [`FLAGS`]: which ones are present, and which of those are true.

@@ -42,6 +42,10 @@ pub enum KeyUsage {
     Unwrap,
     /// C_DeriveKey
     Derive,
+    /// C_EncapsulateKey
+    Encapsulate,
+    /// C_DecapsulateKey
+    Decapsulate,
 }
 
 impl From<&UseKind> for KeyUsage {
@@ -70,6 +74,8 @@ impl KeyUsage {
             Self::Wrap => A::WRAP,
             Self::Unwrap => A::UNWRAP,
             Self::Derive => A::DERIVE,
+            Self::Encapsulate => A::ENCAPSULATE,
+            Self::Decapsulate => A::DECAPSULATE,
         }
     }
 

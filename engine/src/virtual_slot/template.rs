@@ -12,7 +12,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass,
-    RSA_EXPONENT, can_have_usage, has_usage,
+    RSA_EXPONENT, can_have_usage, has_usage, usages_of,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, Role};
@@ -137,8 +137,8 @@ pub fn defaults(class: ObjectClass, key_type: Option<u64>) -> Attributes {
     if let Some(key_type) = key_type {
         attributes.insert(A::KEY_TYPE, V::Number(key_type));
         attributes.extend([A::ID, A::START_DATE, A::END_DATE, A::ALLOWED_MECHANISMS].map(|a| (a, empty())));
-        let usage = |usage: &A| (*usage, V::Bool(has_usage(class, key_type, *usage)));
-        attributes.extend(class.usages().iter().map(usage));
+        let usage = |usage| (usage, V::Bool(has_usage(class, key_type, usage)));
+        attributes.extend(usages_of(class, key_type).map(usage));
     }
     if class.is_resident() {
         attributes.insert(A::SENSITIVE, V::Bool(true));
@@ -177,7 +177,7 @@ fn key_attributes(class: ObjectClass, key_type: u64, template: &Attributes) -> A
     // Many programs request the same usages for every key. Those that the key type does not support are not
     // granted.
     for usage in class.usages().iter().filter(|usage| !can_have_usage(class, key_type, **usage)) {
-        attributes.insert(*usage, V::Bool(false));
+        attributes.entry(*usage).and_modify(|granted| *granted = V::Bool(false));
     }
     // A caller that requests a non-sensitive key wants to read it. PKCS#11 allows that only for extractable
     // keys.
@@ -203,8 +203,7 @@ fn check_no_value(template: &Attributes, allowed: &[A]) -> Result<(), ApiError> 
 /// # Errors
 /// MECHANISM_INVALID, or an error in the template.
 pub fn generate(mechanism: u64, template: &Attributes) -> Result<KeyPlan, ApiError> {
-    let kind =
-        KeyAlgorithm::supported().into_iter().find(|kind| !kind.is_pair() && kind.generator() == mechanism);
+    let kind = KeyAlgorithm::supported().find(|kind| !kind.is_pair() && kind.generator() == mechanism);
     let none = || refuse(CKR_MECHANISM_INVALID, "the group generates AES keys and generic secrets");
     let key_type = kind.ok_or_else(none)?.key_type();
     check(ObjectClass::SecretKey, template)?;
@@ -227,7 +226,7 @@ pub fn generate_pair(
 ) -> Result<PairPlan, ApiError> {
     check(ObjectClass::PublicKey, public)?;
     check(ObjectClass::PrivateKey, private)?;
-    let kind = KeyAlgorithm::supported().into_iter().find(|kind| kind.generator() == mechanism);
+    let kind = KeyAlgorithm::supported().find(|kind| kind.generator() == mechanism);
     let algorithm = match kind {
         Some(KeyAlgorithm::Rsa { .. }) => {
             check_no_value(public, &[A::MODULUS_BITS, A::PUBLIC_EXPONENT])?;
@@ -247,11 +246,21 @@ pub fn generate_pair(
             }
             algorithm
         }
-        Some(KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. }) | None => {
-            return Err(refuse(CKR_MECHANISM_INVALID, "the group generates RSA, EC and Ed25519 pairs"));
+        Some(kind) if kind.is_post_quantum() => {
+            check_no_value(public, &[A::PARAMETER_SET])?;
+            value::parameter_set_kind(kind.key_type(), public)?
+        }
+        _ => {
+            return Err(refuse(
+                CKR_MECHANISM_INVALID,
+                "the group generates no key pairs with this mechanism",
+            ));
         }
     };
-    check_no_value(private, &[A::EC_PARAMS, A::MODULUS_BITS, A::PUBLIC_EXPONENT])?;
+    if private.get(&A::PARAMETER_SET).is_some_and(|set| public.get(&A::PARAMETER_SET) != Some(set)) {
+        return Err(refuse(CKR_TEMPLATE_INCONSISTENT, "the two keys differ in CKA_PARAMETER_SET"));
+    }
+    check_no_value(private, &[A::EC_PARAMS, A::MODULUS_BITS, A::PUBLIC_EXPONENT, A::PARAMETER_SET])?;
     check_kind(public, algorithm)?;
     check_kind(private, algorithm)?;
     let key_type = algorithm.key_type();
@@ -511,13 +520,14 @@ fn check_change(
 }
 
 /// True if a usage may be added to an existing key. It cannot be added to keys with CKA_TRUSTED,
-/// CKA_UNWRAP_TEMPLATE or CKA_DERIVE_TEMPLATE: with CKA_DECRYPT, for example, such a key could decrypt the
+/// or a template for the keys that they create: with CKA_DECRYPT, for example, such a key could decrypt the
 /// keys that it has wrapped.
 fn can_add_usage(original: &AttributeRecord, usage: A) -> bool {
     let kind = original.algorithm.map(KeyAlgorithm::key_type);
     let is_restricted = original.flag(A::TRUSTED)
-        || original.has_requirements(A::UNWRAP_TEMPLATE)
-        || original.has_requirements(A::DERIVE_TEMPLATE);
+        || [A::UNWRAP_TEMPLATE, A::DERIVE_TEMPLATE, A::DECAPSULATE_TEMPLATE]
+            .into_iter()
+            .any(|template| original.has_requirements(template));
     !is_restricted && kind.is_some_and(|kind| can_have_usage(original.class, kind, usage))
 }
 

@@ -3,7 +3,8 @@
 use aws_lc_rs::signature::ParsedPublicKey;
 use cryptoki_sys::{
     CKM_RSA_PKCS, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS, CKM_RSA_X_509, CKR_ATTRIBUTE_VALUE_INVALID,
-    CKR_CURVE_NOT_SUPPORTED, CKR_KEY_SIZE_RANGE, CKR_TEMPLATE_INCOMPLETE, CKR_TEMPLATE_INCONSISTENT,
+    CKR_CURVE_NOT_SUPPORTED, CKR_KEY_SIZE_RANGE, CKR_PARAMETER_SET_NOT_SUPPORTED, CKR_TEMPLATE_INCOMPLETE,
+    CKR_TEMPLATE_INCONSISTENT,
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, MechanismInfo,
@@ -59,6 +60,14 @@ pub(super) fn curve_kind(params: &[u8]) -> Result<KeyAlgorithm, ApiError> {
     })
 }
 
+/// The type of a post-quantum key that CKA_PARAMETER_SET defines.
+pub(super) fn parameter_set_kind(key_type: u64, template: &Attributes) -> Result<KeyAlgorithm, ApiError> {
+    let set = number(template, A::PARAMETER_SET)?;
+    KeyAlgorithm::of_parameter_set(key_type, set).ok_or_else(|| {
+        ApiError::pkcs11(CKR_PARAMETER_SET_NOT_SUPPORTED, format!("this key type has no parameter set {set}"))
+    })
+}
+
 /// The type of a key pair, from the attributes that define it. The size of an RSA key is not among them.
 fn pair_kind(key_type: u64, template: &Attributes) -> Result<KeyAlgorithm, ApiError> {
     match KeyAlgorithm::of_type(key_type) {
@@ -70,6 +79,9 @@ fn pair_kind(key_type: u64, template: &Attributes) -> Result<KeyAlgorithm, ApiEr
             }
             let text = "CKA_KEY_TYPE and CKA_EC_PARAMS name different key types";
             Err(ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, text))
+        }
+        Some(KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_)) => {
+            parameter_set_kind(key_type, template)
         }
         Some(KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. }) | None => {
             Err(invalid(A::KEY_TYPE, "the group supports no key pairs of this type"))
@@ -90,6 +102,7 @@ pub(super) fn private(key_type: u64, template: &Attributes) -> Result<(KeyAlgori
     let algorithm = match pair_kind(key_type, template)? {
         KeyAlgorithm::Rsa { .. } => KeyAlgorithm::of_rsa(bits(required_bytes(template, A::MODULUS)?))
             .ok_or_else(|| invalid(A::MODULUS, RSA_SIZES))?,
+        other if other.is_post_quantum() => return Ok((other, post_quantum_private(other, template)?)),
         other => other,
     };
     let value = |attribute: &A| {
@@ -99,6 +112,16 @@ pub(super) fn private(key_type: u64, template: &Attributes) -> Result<(KeyAlgori
     let values = algorithm.value_attributes().iter().map(value).collect::<Result<_, ApiError>>()?;
     let pkcs8 = PrivateKey { algorithm, values }.pkcs8();
     Ok((algorithm, pkcs8.ok_or_else(|| invalid(A::VALUE, "no private key of this type"))?))
+}
+
+/// The PKCS#8 of a post-quantum key, from its CKA_SEED or its CKA_VALUE or both.
+fn post_quantum_private(algorithm: KeyAlgorithm, template: &Attributes) -> Result<Value, ApiError> {
+    let (seed, value) = match (required_bytes(template, A::SEED), required_bytes(template, A::VALUE)) {
+        (Err(_), Err(missing)) => return Err(missing),
+        (seed, value) => (seed.unwrap_or_default(), value.unwrap_or_default()),
+    };
+    let pkcs8 = PrivateKey::post_quantum(algorithm, seed, value).and_then(|key| key.pkcs8());
+    pkcs8.ok_or_else(|| invalid(A::VALUE, &format!("it or CKA_SEED has the wrong length for {algorithm}")))
 }
 
 /// One of the values of a private key, with the length that PKCS#8 requires.
@@ -122,7 +145,7 @@ fn private_value(algorithm: KeyAlgorithm, attribute: A, value: &[u8]) -> Result<
 
 /// The type and the attributes of a public key, from its attributes or its SubjectPublicKeyInfo.
 pub(super) fn public(key_type: u64, template: &Attributes) -> Result<(KeyAlgorithm, Attributes), ApiError> {
-    let parts = [A::MODULUS, A::EC_POINT].iter().any(|part| template.contains_key(part));
+    let parts = [A::MODULUS, A::EC_POINT, A::VALUE].iter().any(|part| template.contains_key(part));
     let key = match template.get(&A::PUBLIC_KEY_INFO) {
         Some(V::Bytes(spki)) if !parts => PublicKey::parse(spki),
         _ => {
@@ -133,6 +156,10 @@ pub(super) fn public(key_type: u64, template: &Attributes) -> Result<(KeyAlgorit
         .filter(|key| key.algorithm().key_type() == key_type)
         .ok_or_else(|| invalid(A::KEY_TYPE, "the attributes do not form a public key of this type"))?;
     check_numbers(&key)?;
+    if template.contains_key(&A::PARAMETER_SET) && parameter_set_kind(key_type, template)? != key.algorithm()
+    {
+        return Err(ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, "CKA_PARAMETER_SET is not that of the key"));
+    }
     Ok((key.algorithm(), key.attributes()))
 }
 

@@ -39,10 +39,9 @@ impl Command {
     /// command. A new variant, also of a type within a command, gets the level of the next release.
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
+            Self::Admit { info, .. } | Self::Announce { info, .. } => info.profile.feature_level(),
             Self::Bootstrap(_)
             | Self::Invite { .. }
-            | Self::Admit { .. }
-            | Self::Announce { .. }
             | Self::RemoveMember { .. }
             | Self::EnterInSync { .. }
             | Self::ReachInSync { .. }
@@ -101,6 +100,16 @@ mod tests {
         let member = MemberId(member);
         let info = MemberInfo { release, ..state.member(member).expect("is a member").info.clone() };
         apply(state, Command::Announce { member, info: Box::new(info) })
+    }
+
+    #[test]
+    fn post_quantum_key_types_of_a_member_need_their_level() {
+        let level = |info| Command::Announce { member: MemberId(1), info: Box::new(info) }.feature_level();
+        let mut info = info("a");
+        info.profile.supported_in_memory.insert("ml-dsa:65".parse().expect("is a key type"));
+        assert_eq!(level(info.clone()), FeatureLevel::POST_QUANTUM);
+        info.profile = info.profile.at_level(FeatureLevel::FIRST);
+        assert_eq!(level(info), FeatureLevel::FIRST);
     }
 
     #[test]

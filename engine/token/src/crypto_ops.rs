@@ -2,6 +2,7 @@
 
 use super::backend::{Handle, Operation, Session};
 use super::fips::check_mechanism;
+use super::raw::RawMechanism;
 use super::slot::{ObjectState, classify_object};
 use super::smk::{Purpose, oaep};
 use super::tag::Tag;
@@ -9,7 +10,9 @@ use super::template::Template;
 use super::token_state::TokenInner;
 use super::{Inventory, TokenError, UsedKey, trim};
 use cryptoki_sys::{CKF_WRAP, CKR_SIGNATURE_INVALID};
-use keyraft_core::domain::{AttributeType as A, Mechanism, MechanismError, UseKind, oaep_overhead_bytes};
+use keyraft_core::domain::{
+    AttributeType as A, Mechanism, MechanismError, UseKind, is_slow_signature, oaep_overhead_bytes,
+};
 use keyraft_core::limits;
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
@@ -28,6 +31,13 @@ impl TokenInner {
             return Err(TokenError::TooLong(data.len()));
         }
         check_mechanism(&self.state.profile, mechanism, kind.function(), data)?;
+        if is_slow_signature(kind, mechanism) && self.state.profile.is_embedded() {
+            // This token copies the key in C_SignInit. So imports, and the calls behind them, need not wait for seconds.
+            let mut raw = RawMechanism::new(mechanism);
+            self.with_keys([key], |[handle]| Ok(session.begin(Operation::Sign, &mut raw, handle)?))?;
+            let signed = session.finish(Operation::Sign, mechanism.number, data);
+            return signed.map_err(|fault| self.classify(fault.into()).into_caller_error());
+        }
         self.with_keys([key], |[handle]| {
             check_modulus_length(session, mechanism, handle)?;
             operate(session, handle, kind, mechanism, data)

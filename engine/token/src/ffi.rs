@@ -7,18 +7,19 @@ use super::error::Fault;
 use super::raw::{RawMechanism, RawTemplate, length};
 use super::template::Template;
 use cryptoki_sys::{
-    CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_MECHANISM_INFO, CK_TOKEN_INFO, CK_ULONG,
-    CKF_OS_LOCKING_OK, CKF_RW_SESSION, CKF_SERIAL_SESSION, CKR_CRYPTOKI_ALREADY_INITIALIZED,
-    CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID, CKU_SO, CKU_USER,
+    CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_FUNCTION_LIST_3_2, CK_INTERFACE,
+    CK_MECHANISM_INFO, CK_TOKEN_INFO, CK_ULONG, CK_VERSION, CKF_OS_LOCKING_OK, CKF_RW_SESSION,
+    CKF_SERIAL_SESSION, CKR_CRYPTOKI_ALREADY_INITIALIZED, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID,
+    CKU_SO, CKU_USER,
 };
 use keyraft_core::domain::pkcs11_names::return_value;
-use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
+use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo, SupportedMechanism};
 use std::ffi::CString;
 use std::path::Path;
 use std::ptr::{NonNull, null_mut};
 use zeroize::Zeroizing;
 
-/// Maximum that an operation adds to its input: an RSA-4096 block, a GCM tag, padding.
+/// Maximum that an operation adds to its input: an RSA-4096 block, a GCM tag, padding, an ML-KEM ciphertext.
 const OUTPUT_OVERHEAD_BYTES: usize = 4096;
 /// Maximum length of an attribute's value.
 const ATTRIBUTE_MAX_BYTES: usize = 8192;
@@ -34,6 +35,8 @@ pub(super) type Handle = u64;
 /// calls crashes some libraries.
 pub(super) struct Module {
     list: NonNull<CK_FUNCTION_LIST>,
+    /// Only for the functions that `list` does not have.
+    list_3_2: Option<NonNull<CK_FUNCTION_LIST_3_2>>,
     _library: Option<libloading::Library>,
 }
 
@@ -43,11 +46,15 @@ unsafe impl Send for Module {}
 // SAFETY: as above.
 unsafe impl Sync for Module {}
 
-/// Calls a function of the list. The error is a [`Fault`] with the name of the function.
+/// Calls a function of the first list, or of the specified one. The error is a [`Fault`] with the name of the
+/// function.
 macro_rules! call {
-    ($module:expr, $name:ident ( $($argument:expr),* $(,)? )) => {{
-        // SAFETY: `list` was returned by C_GetFunctionList of a library that is never unloaded.
-        let function = unsafe { $module.list.as_ref() }.$name;
+    ($module:expr, $name:ident ( $($argument:expr),* $(,)? )) => {
+        call!(in Some($module.list), $name($($argument),*))
+    };
+    (in $list:expr, $name:ident ( $($argument:expr),* $(,)? )) => {{
+        // SAFETY: the list was returned by a library that is never unloaded.
+        let function = $list.and_then(|list| unsafe { list.as_ref() }.$name);
         match function {
             None => Err(Fault { call: stringify!($name), code: CKR_FUNCTION_NOT_SUPPORTED }),
             Some(function) => {
@@ -77,7 +84,14 @@ impl Module {
         let code = unsafe { get(&raw mut list) };
         let list = NonNull::new(list).filter(|_| code == 0);
         let list = list.ok_or_else(|| format!("C_GetFunctionList returned {code:#x}"))?;
-        let module = Self { list, _library: Some(library) };
+        type GetInterface =
+            unsafe extern "C" fn(*mut u8, *mut CK_VERSION, *mut *mut CK_INTERFACE, CK_ULONG) -> CK_ULONG;
+        // SAFETY: C_GetInterface has this type since PKCS#11 3.0.
+        let get = unsafe { library.get::<GetInterface>(b"C_GetInterface\0") }.ok();
+        // SAFETY: the arguments are those that `list_3_2` passes.
+        let list_3_2 =
+            get.and_then(|get| list_3_2(|name, version, found| unsafe { get(name, version, found, 0) }));
+        let module = Self { list, list_3_2, _library: Some(library) };
         match module.initialize(None) {
             Ok(()) | Err(Fault { code: CKR_CRYPTOKI_ALREADY_INITIALIZED, .. }) => Ok(module),
             Err(fault) => Err(format!("{} returned {}", fault.call, return_value(fault.code))),
@@ -99,7 +113,10 @@ impl Module {
         // header.
         let list = NonNull::new(list.cast::<CK_FUNCTION_LIST>()).filter(|_| code == 0);
         let list = list.ok_or_else(|| format!("C_GetFunctionList returned {code:#x}"))?;
-        Ok(Self { list, _library: None })
+        let list_3_2 = list_3_2(|name, version, found| {
+            kryoptic_lib::fns::general::fn_get_interface(name, version.cast(), found.cast(), 0)
+        });
+        Ok(Self { list, list_3_2, _library: None })
     }
 
     /// C_Initialize with OS locking. `reserved` is a string for libraries that accept one.
@@ -188,6 +205,21 @@ impl Module {
         call!(self, C_OpenSession(slot, flags, null_mut(), None, &raw mut handle))?;
         Ok(Session { module: self, handle })
     }
+}
+
+/// The function list of PKCS#11 3.2, if a library's C_GetInterface has one. `get` receives pointers to the name,
+/// the version and the result, which are valid during the call.
+fn list_3_2(
+    get: impl FnOnce(*mut u8, *mut CK_VERSION, *mut *mut CK_INTERFACE) -> CK_ULONG,
+) -> Option<NonNull<CK_FUNCTION_LIST_3_2>> {
+    let (mut name, mut version, mut found) = (*b"PKCS 11\0", CK_VERSION { major: 3, minor: 2 }, null_mut());
+    let code = get(name.as_mut_ptr(), &raw mut version, &raw mut found);
+    let found = NonNull::new(found).filter(|_| code == 0)?;
+    // SAFETY: the library has returned this interface.
+    let list = NonNull::new(unsafe { found.as_ref() }.pFunctionList)?;
+    // SAFETY: every function list begins with its version. A library may have ignored the requested one.
+    let CK_VERSION { major, minor } = unsafe { list.cast().read() };
+    (major == 3 && minor >= 2).then(|| list.cast())
 }
 
 /// The information that a token returns about itself.
@@ -348,6 +380,43 @@ impl Session {
         Ok(key)
     }
 
+    /// C_EncapsulateKey. Returns the secret key and the ciphertext.
+    pub fn encapsulate(
+        &self,
+        mechanism: &Mechanism,
+        public: Handle,
+        template: &Template,
+    ) -> Result<(Handle, Vec<u8>), Fault> {
+        let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
+        let ((list, count), mechanism) = (template.parts(), mechanism.pointer());
+        let mut out = vec![0; OUTPUT_OVERHEAD_BYTES];
+        let (output, mut used, mut key) = (out.as_mut_ptr(), OUTPUT_OVERHEAD_BYTES as CK_ULONG, 0);
+        call!(
+            in self.module.list_3_2,
+            C_EncapsulateKey(self.handle, mechanism, public, list, count, output, &raw mut used, &raw mut key)
+        )?;
+        out.truncate(to_usize(used));
+        Ok((key, out))
+    }
+
+    /// C_DecapsulateKey.
+    pub fn decapsulate(
+        &self,
+        mechanism: &Mechanism,
+        private: Handle,
+        ciphertext: &[u8],
+        template: &Template,
+    ) -> Result<Handle, Fault> {
+        let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
+        let ((list, count), mechanism) = (template.parts(), mechanism.pointer());
+        let (input, bytes, mut key) = (ciphertext.as_ptr().cast_mut(), length(ciphertext), 0);
+        call!(
+            in self.module.list_3_2,
+            C_DecapsulateKey(self.handle, mechanism, private, list, count, input, bytes, &raw mut key)
+        )?;
+        Ok(key)
+    }
+
     /// C_GenerateRandom.
     pub fn random(&self, bytes: usize) -> Result<Zeroizing<Vec<u8>>, Fault> {
         let mut out = Zeroizing::new(vec![0; bytes]);
@@ -439,34 +508,61 @@ impl Session {
         key: Handle,
         data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, Fault> {
-        let mut mechanism = RawMechanism::new(mechanism);
+        // Some tokens read the parameter only when they get the data, so it lives until then.
+        let mut raw = RawMechanism::new(mechanism);
+        self.begin(operation, &mut raw, key)?;
+        self.finish(operation, mechanism.number, data)
+    }
+
+    /// The first half of [`Session::run`].
+    pub fn begin(
+        &self,
+        operation: Operation,
+        mechanism: &mut RawMechanism,
+        key: Handle,
+    ) -> Result<(), Fault> {
         let mechanism = mechanism.pointer();
+        match operation {
+            Operation::Sign => call!(self.module, C_SignInit(self.handle, mechanism, key)),
+            Operation::SignRecover => call!(self.module, C_SignRecoverInit(self.handle, mechanism, key)),
+            Operation::VerifyRecover => call!(self.module, C_VerifyRecoverInit(self.handle, mechanism, key)),
+            Operation::Encrypt => call!(self.module, C_EncryptInit(self.handle, mechanism, key)),
+            Operation::Decrypt => call!(self.module, C_DecryptInit(self.handle, mechanism, key)),
+        }
+    }
+
+    /// The second half of [`Session::run`], for the mechanism with this number.
+    pub fn finish(
+        &self,
+        operation: Operation,
+        mechanism: u64,
+        data: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, Fault> {
+        let capacity = match SupportedMechanism::find(mechanism) {
+            Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
+            _ => data.len() + OUTPUT_OVERHEAD_BYTES,
+        };
         // A token never receives the caller's own buffer: if it is too short, kryoptic terminates the
         // operation.
-        let mut out = Zeroizing::new(vec![0; data.len() + OUTPUT_OVERHEAD_BYTES]);
+        let mut out = Zeroizing::new(vec![0; capacity]);
         let mut count = length(&out);
         let (input, input_length) = (data.as_ptr().cast_mut(), length(data));
         let (output, capacity) = (out.as_mut_ptr(), &raw mut count);
         match operation {
             Operation::Sign => {
-                call!(self.module, C_SignInit(self.handle, mechanism, key))?;
-                call!(self.module, C_Sign(self.handle, input, input_length, output, capacity))?;
+                call!(self.module, C_Sign(self.handle, input, input_length, output, capacity))?
             }
             Operation::SignRecover => {
-                call!(self.module, C_SignRecoverInit(self.handle, mechanism, key))?;
-                call!(self.module, C_SignRecover(self.handle, input, input_length, output, capacity))?;
+                call!(self.module, C_SignRecover(self.handle, input, input_length, output, capacity))?
             }
             Operation::VerifyRecover => {
-                call!(self.module, C_VerifyRecoverInit(self.handle, mechanism, key))?;
-                call!(self.module, C_VerifyRecover(self.handle, input, input_length, output, capacity))?;
+                call!(self.module, C_VerifyRecover(self.handle, input, input_length, output, capacity))?
             }
             Operation::Encrypt => {
-                call!(self.module, C_EncryptInit(self.handle, mechanism, key))?;
-                call!(self.module, C_Encrypt(self.handle, input, input_length, output, capacity))?;
+                call!(self.module, C_Encrypt(self.handle, input, input_length, output, capacity))?
             }
             Operation::Decrypt => {
-                call!(self.module, C_DecryptInit(self.handle, mechanism, key))?;
-                call!(self.module, C_Decrypt(self.handle, input, input_length, output, capacity))?;
+                call!(self.module, C_Decrypt(self.handle, input, input_length, output, capacity))?
             }
         }
         out.truncate(to_usize(count));

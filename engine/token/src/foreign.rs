@@ -14,7 +14,7 @@ use aws_lc_rs::digest;
 use cryptoki_sys::{CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
-    ForeignObject, Generation, KeyAlgorithm, Mechanism, ObjectClass,
+    ForeignObject, Generation, KeyAlgorithm, Mechanism, ObjectClass, usages_of,
 };
 use keyraft_core::key_encoding::PublicKey;
 
@@ -127,7 +127,7 @@ impl TokenInner {
             session.create(&key_wrap::with_value(incoming.template(), algorithm, &value)?)?
         };
         temporary.add(copy);
-        if algorithm == KeyAlgorithm::Ed25519
+        if (algorithm == KeyAlgorithm::Ed25519 || algorithm.is_post_quantum())
             && let Some(public) = find_public_key(session, copy, algorithm)?
         {
             incoming.requested.insert(A::PUBLIC_KEY_INFO, V::Bytes(public.spki().to_vec()));
@@ -212,9 +212,19 @@ fn read_optional(session: &Session, handle: Handle, attribute: A) -> Result<Opti
 }
 
 fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<ForeignRecord, TokenError> {
-    let value: &[A] = if class == ObjectClass::Certificate { &[A::VALUE] } else { &[] };
+    let key_type = session.read_number(handle, A::KEY_TYPE).unwrap_or_default();
+    let is_post_quantum = KeyAlgorithm::of_type(key_type).is_some_and(KeyAlgorithm::is_post_quantum);
+    // Older tokens are not asked for the attributes of PKCS#11 v3.2.
+    let further: &[A] = match class {
+        ObjectClass::Certificate => &[A::VALUE],
+        ObjectClass::PublicKey if is_post_quantum => &[A::PARAMETER_SET, A::VALUE, A::ENCAPSULATE_TEMPLATE],
+        ObjectClass::PrivateKey if is_post_quantum => &[A::PARAMETER_SET, A::DECAPSULATE_TEMPLATE],
+        _ => &[],
+    };
     let (mut attributes, mut unreadable) = (Attributes::new(), None);
-    for attribute in [class.usages(), &FLAGS, &NUMBERS, &BYTES, &TEMPLATES, value].concat() {
+    for attribute in
+        usages_of(class, key_type).chain([&FLAGS[..], &NUMBERS, &BYTES, &TEMPLATES, further].concat())
+    {
         let value = match read_optional(session, handle, attribute) {
             Ok(None) => continue,
             Ok(Some(bytes)) => typed_value(attribute, bytes),
@@ -231,11 +241,13 @@ fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<
 
 fn typed_value(attribute: A, bytes: Vec<u8>) -> Option<V> {
     match attribute {
-        template if TEMPLATES.contains(&template) => None,
+        template if A::TEMPLATES.contains(&template) => None,
         flag if flag.is_usage() || FLAGS.contains(&flag) => {
             Some(V::Bool(bytes.iter().any(|byte| *byte != 0)))
         }
-        number if NUMBERS.contains(&number) => Some(V::Number(u64::from_ne_bytes(bytes.try_into().ok()?))),
+        number if NUMBERS.contains(&number) || number == A::PARAMETER_SET => {
+            Some(V::Number(u64::from_ne_bytes(bytes.try_into().ok()?)))
+        }
         _ => Some(V::Bytes(bytes)),
     }
 }

@@ -3,11 +3,16 @@
 
 use super::TokenError;
 use super::backend::{Handle, Operation, Session};
-use aws_lc_rs::digest;
+use super::temp_objects::TempObjects;
+use super::{key_wrap, template};
 use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use aws_lc_rs::{digest, kem};
 use const_oid::db::rfc5912::ID_SHA_256;
-use cryptoki_sys::{CKM_AES_ECB, CKM_ECDSA, CKM_EDDSA, CKM_RSA_PKCS, CKM_SHA_1_HMAC, CKM_SHA256_HMAC};
-use keyraft_core::domain::{AttributeType as A, Curve, KeyAlgorithm, Mechanism, digest_info};
+use cryptoki_sys::{
+    CKM_AES_ECB, CKM_ECDSA, CKM_EDDSA, CKM_ML_DSA, CKM_ML_KEM, CKM_RSA_PKCS, CKM_SHA_1_HMAC, CKM_SHA256_HMAC,
+    CKM_SLH_DSA,
+};
+use keyraft_core::domain::{AttributeType as A, Curve, KeyAlgorithm, Mechanism, MlDsa, MlKem, digest_info};
 use keyraft_core::key_encoding::PublicKey;
 
 /// The message that is signed for the check. It describes itself, so that the signature cannot be mistaken
@@ -30,7 +35,10 @@ pub(super) fn usage(algorithm: KeyAlgorithm) -> A {
         KeyAlgorithm::GenericSecret { .. }
         | KeyAlgorithm::Rsa { .. }
         | KeyAlgorithm::Ec(_)
-        | KeyAlgorithm::Ed25519 => A::SIGN,
+        | KeyAlgorithm::Ed25519
+        | KeyAlgorithm::MlDsa(_)
+        | KeyAlgorithm::SlhDsa(_) => A::SIGN,
+        KeyAlgorithm::MlKem(_) => A::DECAPSULATE,
     }
 }
 
@@ -55,14 +63,13 @@ pub(super) fn fingerprint(
         KeyAlgorithm::Aes { .. } => return encrypt_zeros(session, key),
         KeyAlgorithm::GenericSecret { bytes } if bytes < 32 => CKM_SHA_1_HMAC,
         KeyAlgorithm::GenericSecret { .. } => CKM_SHA256_HMAC,
-        KeyAlgorithm::Rsa { .. } | KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 => {
-            return Err(TokenError::BadInput("a key pair is checked by its signature"));
-        }
+        _ => return Err(TokenError::BadInput("a key pair is checked with its public key")),
     };
     Ok(session.run(Operation::Sign, &Mechanism::plain(mac), key, MESSAGE)?.to_vec())
 }
 
-/// Signs with a private key, and verifies the signature outside of the token.
+/// Checks that a private key belongs to a public key: it signs, and the signature is verified outside of the token.
+/// The caller holds the exclusive lock.
 pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) -> Result<(), TokenError> {
     let hash = |algorithm| digest::digest(algorithm, MESSAGE).as_ref().to_vec();
     let (mechanism, data, scheme): (_, _, &'static dyn VerificationAlgorithm) = match public.algorithm() {
@@ -82,6 +89,16 @@ pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) 
             (CKM_ECDSA, hash(algorithm), ecdsa(curve))
         }
         KeyAlgorithm::Ed25519 => (CKM_EDDSA, MESSAGE.to_vec(), &signature::ED25519),
+        KeyAlgorithm::MlDsa(set) => {
+            let scheme = match set {
+                MlDsa::MlDsa44 => &signature::ML_DSA_44,
+                MlDsa::MlDsa65 => &signature::ML_DSA_65,
+                MlDsa::MlDsa87 => &signature::ML_DSA_87,
+            };
+            (CKM_ML_DSA, MESSAGE.to_vec(), scheme)
+        }
+        KeyAlgorithm::MlKem(set) => return check_ml_kem(session, key, set, public),
+        KeyAlgorithm::SlhDsa(_) => return check_slh_dsa(session, key, public),
         KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => {
             return Err(TokenError::BadInput("a secret key does not sign"));
         }
@@ -90,4 +107,37 @@ pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) 
     UnparsedPublicKey::new(scheme, public.key())
         .verify(MESSAGE, &signature)
         .map_err(|_| TokenError::Differs("its signature does not verify with the recorded public key"))
+}
+
+/// Encapsulates a secret outside of the token, and lets the token decapsulate it.
+fn check_ml_kem(session: &Session, key: Handle, set: MlKem, public: &PublicKey) -> Result<(), TokenError> {
+    const DIFFERS: TokenError = TokenError::Differs("it does not decapsulate for the recorded public key");
+    let scheme = match set {
+        MlKem::MlKem512 => &kem::ML_KEM_512,
+        MlKem::MlKem768 => &kem::ML_KEM_768,
+        MlKem::MlKem1024 => &kem::ML_KEM_1024,
+    };
+    let public = kem::EncapsulationKey::new(scheme, public.key()).map_err(|_| DIFFERS)?;
+    let (ciphertext, expected) = public.encapsulate().map_err(|_| DIFFERS)?;
+    // This secret protects nothing, so this process may read it.
+    let template =
+        template::key(KeyAlgorithm::GenericSecret { bytes: MlKem::SECRET_BYTES }, false, false, true);
+    let mut temporary = TempObjects::new(session);
+    let secret = session.decapsulate(&Mechanism::plain(CKM_ML_KEM), key, ciphertext.as_ref(), &template)?;
+    let is_same = session.read(temporary.add(secret), A::VALUE)?.as_slice() == expected.as_ref();
+    if is_same { Ok(()) } else { Err(DIFFERS) }
+}
+
+/// A signature can block the token for seconds. So the public key that is part of the private key is compared, if
+/// the token returns it.
+fn check_slh_dsa(session: &Session, key: Handle, public: &PublicKey) -> Result<(), TokenError> {
+    if let Ok(contained) = key_wrap::read_public(session, key, public.algorithm()) {
+        let differs = TokenError::Differs("it contains another public key than the recorded one");
+        return if contained == *public { Ok(()) } else { Err(differs) };
+    }
+    let mechanism = Mechanism::plain(CKM_SLH_DSA);
+    let signature = session.run(Operation::Sign, &mechanism, key, MESSAGE)?;
+    let mut temporary = TempObjects::new(session);
+    let public = temporary.add(key_wrap::create_public(session, public, &[A::VERIFY])?);
+    Ok(session.verify(&mechanism, public, MESSAGE, &signature)?)
 }

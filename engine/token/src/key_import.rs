@@ -49,7 +49,7 @@ impl IncomingKey {
         Self { transfer, class, key_type, requested, overrides, readable: false }
     }
 
-    fn check(&self) -> Result<(), TokenError> {
+    pub fn check(&self) -> Result<(), TokenError> {
         match KeyAlgorithm::of_type(self.key_type) {
             Some(kind) if kind.resident_class() == self.class => Ok(()),
             _ => Err(TokenError::UnknownKind(self.key_type)),
@@ -176,7 +176,7 @@ impl TokenInner {
 
     /// Creates the temporary key. If its value has to be read, which is only known once the type is, creates
     /// it again as a readable one.
-    fn create_and_wrap_incoming(
+    pub fn create_and_wrap_incoming(
         &self,
         session: &Session,
         mut incoming: IncomingKey,
@@ -262,6 +262,10 @@ impl TokenInner {
             }
             Some(KeyAlgorithm::Ec(_)) => KeyAlgorithm::of_ec_params(&session.read(key, A::EC_PARAMS)?),
             Some(KeyAlgorithm::Ed25519) => Some(KeyAlgorithm::Ed25519),
+            Some(KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_)) => {
+                let set = session.read_number(key, A::PARAMETER_SET);
+                set.and_then(|set| KeyAlgorithm::of_parameter_set(incoming.key_type, set))
+            }
             None => None,
         }
         .filter(|algorithm| algorithm.key_type() == incoming.key_type)

@@ -65,7 +65,7 @@ fn generate_as(
         .number(A::CLASS, ObjectClass::PublicKey.number())
         .number(A::KEY_TYPE, algorithm.key_type())
         .flag(A::TOKEN, false)
-        .flag(A::VERIFY, true)
+        .flag(if key_check::usage(algorithm) == A::DECAPSULATE { A::ENCAPSULATE } else { A::VERIFY }, true)
         .extend(algorithm.size_attributes());
     let (public, key) = session.generate_pair(&mechanism, &public, &base)?;
     temporary.add(public);
@@ -147,22 +147,34 @@ pub(super) fn from_value(
     temporary: &mut TempObjects<'_>,
     algorithm: KeyAlgorithm,
     value: &[u8],
+    sensitive: bool,
 ) -> Result<GeneratedKey, TokenError> {
-    let public = if algorithm.is_pair() { Some(public_of(algorithm, value)?) } else { None };
+    let is_classical_pair = algorithm.is_pair() && !algorithm.is_post_quantum();
+    let mut public = if is_classical_pair { Some(public_of(algorithm, value)?) } else { None };
     let class = algorithm.resident_class();
-    let base = template::key(algorithm, false, true, true)
+    let base = template::key(algorithm, false, sensitive, true)
         .usages(class, |usage| is_needed(algorithm, &Attributes::new(), usage));
-    let key = session.create(&with_value(base, algorithm, value)?)?;
-    Ok(GeneratedKey { key: temporary.add(key), public })
+    let key = temporary.add(session.create(&with_value(base, algorithm, value)?)?);
+    if algorithm.is_post_quantum() {
+        // The token expands the seed anyway, so it also computes the public key.
+        public = Some(read_public(session, key, algorithm)?);
+    }
+    Ok(GeneratedKey { key, public })
 }
 
-/// A value in its shortest form, as returned by [`read_value`].
+/// A value in the shortest form that [`with_value`] accepts.
 pub(super) fn bare_value(algorithm: KeyAlgorithm, value: &[u8]) -> Zeroizing<Vec<u8>> {
     let bare = match algorithm {
         KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 => {
             PrivateKey::parse(value).and_then(|mut key| key.values.pop())
         }
-        KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Rsa { .. } => None,
+        KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) => {
+            PrivateKey::parse(value).and_then(|key| key.seed_only().pkcs8())
+        }
+        KeyAlgorithm::Aes { .. }
+        | KeyAlgorithm::GenericSecret { .. }
+        | KeyAlgorithm::Rsa { .. }
+        | KeyAlgorithm::SlhDsa(_) => None,
     };
     bare.unwrap_or_else(|| Zeroizing::new(value.to_vec()))
 }
@@ -176,12 +188,16 @@ pub(super) fn with_value(
     let bare_fits = match algorithm {
         KeyAlgorithm::Aes { bits } => value.len() == usize::from(bits / 8),
         KeyAlgorithm::GenericSecret { bytes } => value.len() == usize::from(bytes),
-        KeyAlgorithm::Rsa { .. } => false,
+        KeyAlgorithm::Rsa { .. }
+        | KeyAlgorithm::MlDsa(_)
+        | KeyAlgorithm::MlKem(_)
+        | KeyAlgorithm::SlhDsa(_) => false,
         KeyAlgorithm::Ec(curve) => value.len() <= curve.coordinate_bytes(),
         KeyAlgorithm::Ed25519 => value.len() == 32,
     };
     let params = algorithm.ec_params().map(|params| (A::EC_PARAMS, V::Bytes(params)));
-    let template = template.extend(params);
+    let set = algorithm.parameter_set().map(|set| (A::PARAMETER_SET, V::Number(set.number)));
+    let template = template.extend(params).extend(set);
     match PrivateKey::parse(value).filter(|_| algorithm.is_pair()) {
         Some(key) if key.algorithm == algorithm => {
             Ok(key.attributes().fold(template, |template, (part, value)| template.bytes(part, value)))
@@ -191,7 +207,7 @@ pub(super) fn with_value(
     }
 }
 
-/// The public key of a PKCS#8 private key.
+/// The public key of an RSA, EC or Ed25519 key in PKCS#8.
 fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey, TokenError> {
     const INVALID: TokenError = TokenError::BadInput("the value is no PKCS#8 private key of this type");
     let spki = match algorithm {
@@ -214,7 +230,7 @@ fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey, TokenEr
         KeyAlgorithm::Ed25519 => Ed25519KeyPair::from_pkcs8_maybe_unchecked(value)
             .ok()
             .and_then(|pair| pair.public_key().as_der().ok()),
-        KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => None,
+        _ => None,
     };
     let spki: PublicKeyX509Der<'_> = spki.ok_or(INVALID)?;
     PublicKey::parse(spki.as_ref()).filter(|key| key.algorithm() == algorithm).ok_or(INVALID)
@@ -226,21 +242,37 @@ pub(super) fn read_value(
     key: Handle,
     algorithm: KeyAlgorithm,
 ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    const INVALID: TokenError = TokenError::Differs("its value is not a key of this type");
+    if algorithm.is_post_quantum() {
+        // A token may keep only one of the two.
+        let (seed, value) = match (session.read(key, A::SEED), session.read(key, A::VALUE)) {
+            (Err(_), Err(fault)) => return Err(fault.into()),
+            (seed, value) => (seed.unwrap_or_default(), value.unwrap_or_default()),
+        };
+        return PrivateKey::post_quantum(algorithm, &seed, &value).and_then(|key| key.pkcs8()).ok_or(INVALID);
+    }
     if !matches!(algorithm, KeyAlgorithm::Rsa { .. }) {
         return Ok(session.read(key, A::VALUE)?);
     }
     let numbers = algorithm.value_attributes().iter().map(|number| session.read(key, *number));
     let values = numbers.collect::<Result<_, _>>()?;
-    PrivateKey { algorithm, values }.pkcs8().ok_or(TokenError::Differs("its value is not a key of this type"))
+    PrivateKey { algorithm, values }.pkcs8().ok_or(INVALID)
 }
 
-/// The public attributes of a key pair, read from its public key (for RSA from its private key).
+/// The public attributes of a key pair, read from its public key, or from a private key that has them.
 pub(super) fn read_public(
     session: &Session,
     key: Handle,
     algorithm: KeyAlgorithm,
 ) -> Result<PublicKey, TokenError> {
-    PublicKey::from_attributes(algorithm, |attribute| session.read(key, attribute))?
+    // The CKA_VALUE of a private key is not its public key.
+    let is_private = || session.read_number(key, A::CLASS) != Some(ObjectClass::PublicKey.number());
+    let public = if algorithm.is_post_quantum() && is_private() {
+        PublicKey::parse(&session.read(key, A::PUBLIC_KEY_INFO)?)
+    } else {
+        PublicKey::from_attributes(algorithm, |attribute| session.read(key, attribute))?
+    };
+    public
         .filter(|public| public.algorithm() == algorithm)
         .ok_or(TokenError::Differs("its public attributes are not those of this key type"))
 }
@@ -259,6 +291,7 @@ pub(super) fn create_public(
         .flag(A::TOKEN, false)
         .flag(A::PRIVATE, false)
         .usages(ObjectClass::PublicKey, |usage| usages.contains(&usage))
-        .extend(public_attributes);
+        .extend(public_attributes)
+        .extend(public.value());
     Ok(session.create(&template)?)
 }

@@ -6,7 +6,8 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{Copies, TokenInner};
-use super::{TokenError, TransferMode, WrappedNewKey, key_check};
+use super::{TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check};
+use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_DEVICE_ERROR, CKR_GENERAL_ERROR, CKR_KEY_INDIGESTIBLE};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, Generation,
@@ -29,7 +30,7 @@ impl TokenInner {
         self.check_supported(algorithm, transfer.by_value(algorithm))?;
         let sensitive = is_sensitive(requested) && !transfer.by_value(algorithm);
         let mut temporary = TempObjects::new(session);
-        // Generating an RSA key takes long, but creates only a session object: other operations may continue.
+        // Generating an RSA or SLH-DSA key takes long, but creates only a session object: other operations may continue.
         let generated = if algorithm.is_slow_to_generate() {
             let _shared = self.object_lock.read();
             Some(key_wrap::generate(session, &mut temporary, algorithm, sensitive)?)
@@ -61,8 +62,24 @@ impl TokenInner {
         self.check_supported(algorithm, transfer.by_value(algorithm))?;
         let _exclusive = self.object_lock.write();
         let mut temporary = TempObjects::new(session);
-        let generated = key_wrap::from_value(session, &mut temporary, algorithm, value)?;
-        self.wrap_for_replication(session, transfer, algorithm, requested, &generated, Some(value))
+        // A readable key that is imported by its seed also shows the value that the token computes from it.
+        let is_read_back = algorithm.is_post_quantum() && !is_sensitive(requested);
+        let generated = key_wrap::from_value(session, &mut temporary, algorithm, value, !is_read_back);
+        let generated = generated.map_err(|error| self.blame_value(error))?;
+        let value = (!is_read_back).then_some(value);
+        self.wrap_for_replication(session, transfer, algorithm, requested, &generated, value)
+    }
+
+    /// A healthy token that does not create a key from a value of the right length has found it inconsistent.
+    fn blame_value(&self, error: TokenError) -> TokenError {
+        match self.diagnose(error) {
+            error @ TokenError::Call {
+                call: "C_CreateObject",
+                code: CKR_KEY_INDIGESTIBLE | CKR_DEVICE_ERROR | CKR_GENERAL_ERROR,
+                cause: TokenErrorCause::Refused,
+            } => error.with_cause(TokenErrorCause::Caller(CKR_ATTRIBUTE_VALUE_INVALID)),
+            error => error,
+        }
     }
 
     pub fn check_supported(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<(), TokenError> {
@@ -109,7 +126,9 @@ impl TokenInner {
         if transfer.by_value(algorithm) {
             let mut value = match value {
                 Some(value) => key_wrap::bare_value(algorithm, value),
-                None => key_wrap::read_value(session, generated.key, algorithm)?,
+                None => {
+                    key_wrap::bare_value(algorithm, &key_wrap::read_value(session, generated.key, algorithm)?)
+                }
             };
             key_wrap::recreate_and_verify(session, algorithm, requested, generated, &value)?;
             let bytes = std::mem::take(&mut *value);
@@ -453,10 +472,13 @@ impl<'a> ImportedKey<'a> {
                 let modulus = session.read(copy, A::MODULUS);
                 modulus.is_ok_and(|m| trim(&m) == trim(record.bytes(A::MODULUS)))
             }
-            KeyAlgorithm::Rsa { .. } | KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 => {
-                PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
-                    .is_some_and(|public| key_check::check_private(&session, copy, &public).is_ok())
-            }
+            KeyAlgorithm::Rsa { .. }
+            | KeyAlgorithm::Ec(_)
+            | KeyAlgorithm::Ed25519
+            | KeyAlgorithm::MlDsa(_)
+            | KeyAlgorithm::MlKem(_)
+            | KeyAlgorithm::SlhDsa(_) => PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
+                .is_some_and(|public| key_check::check_private(&session, copy, &public).is_ok()),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::token_state::{Copies, TokenInner};
 use super::{TokenError, key_wrap};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, ObjectId, Residency,
-    SessionObjectId, WrapAlgorithm, WrappedKey,
+    SessionObjectId, UnsupportedReason, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_core::limits;
@@ -170,7 +170,12 @@ impl TokenInner {
     fn import_public_key(&self, record: &AttributeRecord) -> Result<Handle, TokenError> {
         let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
             .ok_or(TokenError::BadInput("the record contains no supported public key"))?;
-        self.check_approved(public.algorithm())?;
+        let algorithm = public.algorithm();
+        self.check_approved(algorithm)?;
+        // Every member has the public key of a partial pair. This error lets another member use it.
+        if algorithm.is_post_quantum() && !self.state.profile.generates(algorithm) {
+            return Err(TokenError::UnsupportedReason { algorithm, why: UnsupportedReason::Kind });
+        }
         self.evict_if_full()?;
         let usages: Vec<A> = PUBLIC_USAGES.into_iter().filter(|usage| record.flag(*usage)).collect();
         key_wrap::create_public(&self.owner_session, &public, &usages)

@@ -10,6 +10,7 @@ mod cloning_key; // the key with which the token agrees on keys
 mod crypto_ops; // operations with keys
 #[cfg(feature = "embedded")]
 mod embedded; // kryoptic's slots
+mod encapsulation; // secrets that applications encapsulate or decapsulate
 mod error; // errors, and who caused them
 mod ffi; // the interface to C
 mod fips; // FIPS mode
@@ -166,6 +167,9 @@ pub enum SmkPresence {
     Foreign,
 }
 
+/// True if this build's embedded token has ML-DSA, ML-KEM and SLH-DSA.
+pub const HAS_POST_QUANTUM: bool = cfg!(feature = "post-quantum");
+
 /// How new keys are exported from the token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferMode {
@@ -200,7 +204,7 @@ pub struct WrappedNewKey {
     pub wrapped: Option<WrappedKey>,
     /// Its public attributes: MODULUS, PUBLIC_EXPONENT, EC_PARAMS, EC_POINT (a DER OCTET STRING) and
     /// PUBLIC_KEY_INFO for pairs, VALUE_LEN for secrets, CHECK_VALUE for AES. For a key with SENSITIVE=false
-    /// also VALUE: a secret's bytes, an EC scalar, an Ed25519 seed, or PKCS#8 for RSA. SENSITIVE=true if the
+    /// also VALUE: a secret's bytes, an EC scalar, an Ed25519 seed, or PKCS#8 for all other keys. SENSITIVE=true if the
     /// token made a derived key sensitive because its base key is, whatever was requested.
     pub public_attributes: Attributes,
 }

@@ -7,10 +7,10 @@ use super::token_state::Abilities;
 use super::{TokenError, key_wrap};
 use cryptoki_sys::{CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN};
 use keyraft_core::domain::{
-    AttributeType as A, Attributes, KeyAlgorithm, Mechanism, ObjectClass, RSA_BITS, Residency,
-    TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm, fips,
+    AttributeType as A, Attributes, KeyAlgorithm, Mechanism, MechanismInfo, ObjectClass, RSA_BITS, Residency,
+    SlhDsa, SupportedMechanism, TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm, fips,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The mechanism of RFC 5649 in PKCS#11 3.x (kryoptic, NSS), and in SoftHSM. NSS uses the second number for
 /// another format, so the first one is tried first.
@@ -44,22 +44,31 @@ pub(super) fn probe(
     };
     let is_rsa = |algorithm: &KeyAlgorithm| matches!(algorithm, KeyAlgorithm::Rsa { .. });
     let mut key_types: BTreeSet<_> =
-        KeyAlgorithm::supported().into_iter().filter(|kind| !is_rsa(kind) && is_supported(*kind)).collect();
+        KeyAlgorithm::classical().into_iter().filter(|kind| !is_rsa(kind) && is_supported(*kind)).collect();
     key_types.extend(rsa_keys(module.key_sizes(slot, CKM_RSA_PKCS_KEY_PAIR_GEN), is_supported));
     let exact_lengths = keeps_lengths(session, &rfc5649, smk).unwrap_or(false);
-    let supported_in_memory = KeyAlgorithm::supported()
+    let mut supported_in_memory: BTreeSet<_> = KeyAlgorithm::classical()
         .into_iter()
         // Every token that generates RSA keys can wrap them.
         .filter(|kind| !key_types.contains(kind) && !is_rsa(kind))
         .chain((!exact_lengths).then_some(KeyAlgorithm::ODD_SECRET))
         .filter(|kind| check_transfer_by_value(session, *kind).is_ok())
         .collect();
+    let mut mechanisms = module.mechanisms(slot)?;
+    let by_value = |kind| check_transfer_by_value(session, kind).is_ok();
+    let wrapped = post_quantum_keys(&mechanisms, is_supported);
+    supported_in_memory.extend(&post_quantum_keys(&mechanisms, by_value) - &wrapped);
+    key_types.extend(wrapped);
+    // Until the member has announced its post-quantum key types, this list says whether it has any.
+    mechanisms.retain(|info| {
+        let row = SupportedMechanism::find(info.number).filter(|row| row.is_post_quantum());
+        row.is_none_or(|row| key_types.union(&supported_in_memory).any(|key| key.key_type() == row.key_type))
+    });
     let abilities = Abilities {
         unwrap_template: enforces_template(session, &rfc5649),
         copyable: supports_copyable(session),
         rfc5649,
     };
-    let mut mechanisms = module.mechanisms(slot)?;
     if is_fips {
         mechanisms = mechanisms.into_iter().filter_map(fips::approved_part).collect();
     }
@@ -90,6 +99,29 @@ fn rsa_keys(sizes: Option<(u64, u64)>, is_supported: impl Fn(KeyAlgorithm) -> bo
     sizes.map(|bits| KeyAlgorithm::Rsa { bits }).collect()
 }
 
+/// The post-quantum key types that a token claims to generate, and that pass a test. For SLH-DSA, the fastest
+/// parameter set of each hash function represents the others, because generating all of them takes seconds.
+fn post_quantum_keys(
+    mechanisms: &[MechanismInfo],
+    passes: impl Fn(KeyAlgorithm) -> bool,
+) -> BTreeSet<KeyAlgorithm> {
+    let generator = |key: KeyAlgorithm| mechanisms.iter().find(|info| info.number == key.generator());
+    let mut results = BTreeMap::new();
+    let mut is_working = |key| *results.entry(key).or_insert_with(|| passes(key));
+    let is_supported = |key: &KeyAlgorithm| match (*key, generator(*key)) {
+        (_, None) => false,
+        (KeyAlgorithm::SlhDsa(set), Some(info)) => {
+            // PKCS#11 specifies the sizes of these keys as the bytes of the public key.
+            let is_in_range =
+                (info.min_key..=info.max_key).contains(&(set.parameter_set().public_bytes as u64));
+            let tested = if set.uses_shake() { SlhDsa::Shake128f } else { SlhDsa::Sha2_128f };
+            (is_in_range || set == tested) && is_working(KeyAlgorithm::SlhDsa(tested))
+        }
+        (key, Some(_)) => is_working(key),
+    };
+    KeyAlgorithm::post_quantum().filter(is_supported).collect()
+}
+
 fn generator(algorithm: KeyAlgorithm) -> Mechanism {
     Mechanism::plain(algorithm.generator())
 }
@@ -115,7 +147,7 @@ fn round_trip(
 fn check_transfer_by_value(session: &Session, algorithm: KeyAlgorithm) -> Result<(), TokenError> {
     let mut temporary = TempObjects::new(session);
     let generated = key_wrap::generate(session, &mut temporary, algorithm, false)?;
-    let value = key_wrap::read_value(session, generated.key, algorithm)?;
+    let value = key_wrap::bare_value(algorithm, &key_wrap::read_value(session, generated.key, algorithm)?);
     key_wrap::recreate_and_verify(session, algorithm, &Attributes::new(), &generated, &value)
 }
 
@@ -164,6 +196,20 @@ fn supports_copyable(session: &Session) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cryptoki_sys::{CKM_ML_DSA_KEY_PAIR_GEN, CKM_SLH_DSA_KEY_PAIR_GEN};
+
+    #[test]
+    fn only_advertised_and_working_post_quantum_types_are_supported() {
+        let advertised = |number, max_key| MechanismInfo { number, min_key: 32, max_key, flags: 0 };
+        let mechanisms =
+            [advertised(CKM_ML_DSA_KEY_PAIR_GEN, 2592), advertised(CKM_SLH_DSA_KEY_PAIR_GEN, 48)];
+        let works = ["ml-dsa:65", "ml-kem:768", "slh-dsa:sha2-128f"];
+        let found = post_quantum_keys(&mechanisms, |key| works.contains(&key.to_string().as_str()));
+        assert_eq!(
+            found.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            "ml-dsa:65 slh-dsa:sha2-128s slh-dsa:sha2-128f slh-dsa:sha2-192s slh-dsa:sha2-192f"
+        );
+    }
 
     #[test]
     fn one_tested_rsa_size_covers_all_larger_sizes() {

@@ -3,9 +3,10 @@
 use super::template::Template;
 use cryptoki_sys::{
     CK_AES_CBC_ENCRYPT_DATA_PARAMS, CK_AES_CTR_PARAMS, CK_ATTRIBUTE, CK_BBOOL, CK_CCM_PARAMS,
-    CK_ECDH1_DERIVE_PARAMS, CK_EDDSA_PARAMS, CK_GCM_PARAMS, CK_HKDF_PARAMS, CK_KEY_DERIVATION_STRING_DATA,
-    CK_MECHANISM, CK_RSA_AES_KEY_WRAP_PARAMS, CK_RSA_PKCS_OAEP_PARAMS, CK_RSA_PKCS_PSS_PARAMS, CK_ULONG,
-    CKF_HKDF_SALT_DATA, CKF_HKDF_SALT_NULL, CKZ_DATA_SPECIFIED,
+    CK_ECDH1_DERIVE_PARAMS, CK_EDDSA_PARAMS, CK_GCM_PARAMS, CK_HASH_SIGN_ADDITIONAL_CONTEXT, CK_HKDF_PARAMS,
+    CK_KEY_DERIVATION_STRING_DATA, CK_MECHANISM, CK_RSA_AES_KEY_WRAP_PARAMS, CK_RSA_PKCS_OAEP_PARAMS,
+    CK_RSA_PKCS_PSS_PARAMS, CK_SIGN_ADDITIONAL_CONTEXT, CK_ULONG, CKF_HKDF_SALT_DATA, CKF_HKDF_SALT_NULL,
+    CKZ_DATA_SPECIFIED,
 };
 use keyraft_core::domain::{AttributeType, AttributeValue, Mechanism, Parameters};
 use std::ffi::c_void;
@@ -90,6 +91,8 @@ enum RawParameters {
     StringData(Box<CK_KEY_DERIVATION_STRING_DATA>),
     Number(Box<CK_ULONG>),
     RsaAesWrap(Box<CK_RSA_AES_KEY_WRAP_PARAMS>, Box<CK_RSA_PKCS_OAEP_PARAMS>),
+    SignContext(Box<CK_SIGN_ADDITIONAL_CONTEXT>),
+    HashSignContext(Box<CK_HASH_SIGN_ADDITIONAL_CONTEXT>),
 }
 
 impl RawMechanism {
@@ -157,6 +160,23 @@ fn raw_parameters(
                 phFlag: CK_BBOOL::from(*prehash),
                 ulContextDataLen: length(context),
                 pContextData: copy_to_buffer(buffers, context),
+            }
+        ),
+        Parameters::SignContext { hedge, context } => boxed!(
+            SignContext,
+            CK_SIGN_ADDITIONAL_CONTEXT {
+                hedgeVariant: *hedge,
+                pContext: copy_to_buffer(buffers, context),
+                ulContextLen: length(context),
+            }
+        ),
+        Parameters::HashSignContext { hedge, context, hash } => boxed!(
+            HashSignContext,
+            CK_HASH_SIGN_ADDITIONAL_CONTEXT {
+                hedgeVariant: *hedge,
+                pContext: copy_to_buffer(buffers, context),
+                ulContextLen: length(context),
+                hash: *hash,
             }
         ),
         Parameters::RsaAesWrap { aes_bits, hash, mgf, label } => {

@@ -37,7 +37,7 @@ pub trait KeySource: Send + Sync {
 }
 
 /// The usages of public keys, in the order of the bits in [`CachedObjectName::Public`].
-pub(super) const PUBLIC_USAGES: [A; 4] = [A::VERIFY, A::ENCRYPT, A::WRAP, A::VERIFY_RECOVER];
+pub(super) const PUBLIC_USAGES: [A; 5] = [A::VERIFY, A::ENCRYPT, A::WRAP, A::VERIFY_RECOVER, A::ENCAPSULATE];
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum CachedObjectName {

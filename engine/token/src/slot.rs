@@ -14,7 +14,7 @@ use cryptoki_sys::{
 use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
     AttributeType as A, Curve, KeyAlgorithm, Mechanism, ObjectClass, Residency, TokenCapabilities,
-    TokenIdentity,
+    TokenIdentity, WrapAlgorithm,
 };
 use keyraft_core::events::Event;
 use keyraft_core::key_encoding::PublicKey;
@@ -57,7 +57,10 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         label: info.label,
     };
     let is_fips = config.fips.map_or_else(|| fips::has_fips_validation(&owner_session), Ok)?;
-    let (abilities, profile) = probe_in_own_session(module, slot, identity, residency, is_fips)?;
+    let (abilities, mut profile) = probe_in_own_session(module, slot, identity, residency, is_fips)?;
+    if matches!(config.source, ModuleSource::Embedded { .. }) {
+        profile.wrap_formats.insert(WrapAlgorithm::InEnvelope);
+    }
     let key = health_check_key(&owner_session, &found)?;
     let expected = key_check::encrypt_zeros(&owner_session, key)?;
     let health_check_key = HealthCheckKey {

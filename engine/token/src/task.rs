@@ -15,7 +15,7 @@ use super::{
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ContentKey, EnvelopeContent, Generation, KeyAlgorithm, Mechanism,
-    ObjectClass, ObjectId, SessionObjectId, TokenCapabilities, UseKind, WrappedKey,
+    ObjectClass, ObjectId, SessionObjectId, TokenCapabilities, UseKind, WrappedKey, is_slow_signature,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -351,11 +351,18 @@ impl Token {
         mechanism: &Mechanism,
         data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+        let slow = is_slow_signature(kind, mechanism);
         let (kind, mechanism, data) = (kind.clone(), mechanism.clone(), Zeroizing::new(data.to_vec()));
-        self.run_task(Work::Use, move |inner, worker| {
+        let permit = match slow {
+            true => Some(self.workers.slow_signatures.clone().acquire_owned().await),
+            false => None,
+        };
+        let output = self.run_task(if slow { Work::Generate } else { Work::Use }, move |inner, worker| {
+            // Held until the token is done, even if the caller gives up.
+            let _permit = permit;
             worker.with(inner, |session| inner.operate(session, &key, &kind, &mechanism, &data))
-        })
-        .await
+        });
+        if slow { self.generating(output).await } else { output.await }
     }
 
     /// [`Token::operate`] with a private or secret key of the group.

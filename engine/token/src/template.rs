@@ -1,7 +1,7 @@
 //! Attribute templates for tokens: ordered, with all usage attributes set explicitly, and wiped when dropped.
 
 use super::tag::Tag;
-use keyraft_core::domain::{AttributeType, AttributeValue, KeyAlgorithm, ObjectClass};
+use keyraft_core::domain::{AttributeType, AttributeValue, KeyAlgorithm, ObjectClass, usages_of};
 use zeroize::Zeroize;
 
 /// An ordered list of attributes. SoftHSM applies them one by one, so CKA_MODIFIABLE=false must be the last
@@ -43,9 +43,13 @@ impl Template {
     }
 
     /// Sets all usage attributes of a class: those in `granted` to true, the others to false, because the
-    /// defaults of tokens differ.
+    /// defaults of tokens differ. Those for encapsulation are set only if CKA_KEY_TYPE was added before.
     pub fn usages(mut self, class: ObjectClass, granted: impl Fn(AttributeType) -> bool) -> Self {
-        for &usage in class.usages() {
+        let key_type = self.0.iter().find_map(|entry| match entry {
+            (AttributeType::KEY_TYPE, AttributeValue::Number(key_type)) => Some(*key_type),
+            _ => None,
+        });
+        for usage in usages_of(class, key_type.unwrap_or_default()) {
             self = self.flag(usage, granted(usage));
         }
         self

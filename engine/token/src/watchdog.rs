@@ -15,7 +15,7 @@ pub(super) enum Work {
     HealthCheck,
     /// Creating or deleting one object.
     Write,
-    /// Generating keys.
+    /// Generating keys, and signatures that take as long.
     Generate,
     /// Searching the whole token.
     Search,

@@ -14,15 +14,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 /// An open token and its worker threads. Dropping it closes the token and waits for the threads.
 pub(super) struct WorkerPool {
     pub queue: Arc<Queue>,
     pub caller_sessions: CallerSessions,
     pub state: Arc<TokenState>,
-    /// The number of keys being generated, which may block a token for seconds.
+    /// The number of key generations and slow signatures in progress, which may block a token for seconds.
     pub generating: AtomicUsize,
+    /// Keeps slow signatures from taking all threads, and from filling the queue ahead of imports.
+    pub slow_signatures: Arc<Semaphore>,
     /// The number of tasks and operations since it was opened.
     pub calls: AtomicU64,
     /// Closed when the last thread has closed its session.
@@ -65,6 +67,7 @@ impl WorkerPool {
             caller_sessions: CallerSessions::new(Arc::downgrade(&inner), state.calls.clone()),
             state,
             generating: AtomicUsize::new(0),
+            slow_signatures: Arc::new(Semaphore::new(limits::TOKEN_SLOW_SIGNATURES_MAX)),
             calls: AtomicU64::new(0),
             alive,
             threads: Mutex::default(),

@@ -63,6 +63,11 @@ pub enum Key {
     Encrypt(KeyCipher),
     /// Decrypt
     Decrypt(KeyCipher),
+    /// Create a secret and its ciphertext with an ML-KEM public key
+    Encapsulate(KeyEncapsulate),
+    /// Recover the secret of a ciphertext with an ML-KEM private key. A wrong ciphertext results in another
+    /// secret, not in an error
+    Decapsulate(KeyDecapsulate),
 }
 
 /// Attributes of a new key.
@@ -105,13 +110,19 @@ pub enum Usage {
     Unwrap,
     /// Derive other keys
     Derive,
+    /// Encapsulate secrets
+    Encapsulate,
+    /// Decapsulate secrets (and encapsulate them with the public key)
+    Decapsulate,
 }
 
 /// Options of `key create`.
 #[derive(Debug, Args)]
 pub struct KeyCreate {
     /// Key type: aes:128, aes:192, aes:256, secret:N (bytes), rsa:2048, rsa:3072, rsa:4096, ec:p256, ec:p384,
-    /// ec:p521 or ed25519. Also rsa:1024 if the group's option weak_keys is allow
+    /// ec:p521, ed25519, ml-dsa:44, ml-dsa:65, ml-dsa:87, ml-kem:512, ml-kem:768, ml-kem:1024, or
+    /// slh-dsa:HASH-SIZE with sha2 or shake, and 128s, 128f, 192s, 192f, 256s or 256f (s: smaller signatures, f:
+    /// faster). Also rsa:1024 if the group's option weak_keys is allow
     #[arg(value_name = "KIND")]
     pub algorithm: KeyAlgorithm,
     /// Its attributes.
@@ -174,7 +185,7 @@ pub struct KeyUse {
     /// Object id, or a label that is unique
     pub key: String,
     /// Mechanism. By default ecdsa-sha256, -384 or -512 depending on the curve, eddsa, rsa-pkcs-sha256,
-    /// hmac-sha256, aes-gcm or rsa-oaep
+    /// ml-dsa, slh-dsa, hmac-sha256, aes-gcm or rsa-oaep
     #[arg(long, value_parser = mechanism())]
     pub mechanism: Option<NamedMechanism>,
     /// Execute the operation on this member only (name or id)
@@ -203,6 +214,9 @@ pub struct KeySign {
     /// Format of an ECDSA signature
     #[arg(long, value_enum, default_value = "der")]
     pub format: Format,
+    /// Context of an ML-DSA or SLH-DSA signature, at most 255 bytes. The signature is valid only with the same one
+    #[arg(long, value_name = "TEXT")]
+    pub context: Option<String>,
     /// Encoding of the signature. By default raw, as openssl reads it, and base64 on a terminal
     #[arg(long, value_enum)]
     pub encoding: Option<Encoding>,
@@ -223,6 +237,9 @@ pub struct KeyVerify {
     /// Format of an ECDSA signature
     #[arg(long, value_enum, default_value = "der")]
     pub format: Format,
+    /// Context of an ML-DSA or SLH-DSA signature, at most 255 bytes. It must be the one that was signed
+    #[arg(long, value_name = "TEXT")]
+    pub context: Option<String>,
     /// Encoding of the signature. By default raw, as openssl writes it
     #[arg(long, value_enum)]
     pub encoding: Option<Encoding>,
@@ -243,6 +260,44 @@ pub struct KeyCipher {
     /// Encoding of the ciphertext, which starts with the nonce or IV for AES
     #[arg(long, value_enum, default_value = "base64")]
     pub encoding: Encoding,
+}
+
+/// The key and the secret of `key encapsulate` and `key decapsulate`.
+#[derive(Debug, Args)]
+pub struct KeyKem {
+    /// Object id, or a label that is unique
+    pub key: String,
+    /// File for the secret, which only its owner can read. Standard output by default
+    #[arg(long, value_name = "FILE")]
+    pub secret: Option<PathBuf>,
+    /// Encoding of the ciphertext and the secret. By default raw, as in openssl, and base64 on a terminal
+    #[arg(long, value_enum)]
+    pub encoding: Option<Encoding>,
+    /// Execute the operation on this member only (name or id)
+    #[arg(long, value_name = "MEMBER")]
+    pub at: Option<MemberName>,
+}
+
+/// Options of `key encapsulate`.
+#[derive(Debug, Args)]
+pub struct KeyEncapsulate {
+    /// File for the ciphertext. Standard output by default, if the secret goes to a file
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+    /// The key and the secret.
+    #[command(flatten)]
+    pub with: KeyKem,
+}
+
+/// Options of `key decapsulate`.
+#[derive(Debug, Args)]
+pub struct KeyDecapsulate {
+    /// File with the ciphertext. Standard input by default
+    #[arg(long = "in", value_name = "FILE")]
+    pub input: Option<PathBuf>,
+    /// The key and the secret.
+    #[command(flatten)]
+    pub with: KeyKem,
 }
 
 /// Bytes in hexadecimal notation.

@@ -38,10 +38,11 @@ fn help_names_every_key_type() {
     let mut command = Cli::command();
     let key = command.find_subcommand_mut("key").expect("exists");
     let help = key.find_subcommand_mut("create").expect("exists").render_long_help().to_string();
-    for algorithm in
-        KeyAlgorithm::supported().into_iter().filter(|key| *key != "secret:32".parse().expect("a type"))
-    {
-        assert!(help.contains(&algorithm.to_string()), "{algorithm}: {help}");
+    for algorithm in KeyAlgorithm::supported().filter(|key| *key != "secret:32".parse().expect("a type")) {
+        let name = algorithm.to_string();
+        // The twelve names of SLH-DSA are described by their parts.
+        let parts = name.strip_prefix("slh-dsa:").map_or(vec![name.as_str()], |set| set.split('-').collect());
+        assert!(parts.iter().all(|part| help.contains(part)), "{name}: {help}");
     }
 }
 
@@ -71,6 +72,9 @@ fn valid_command_lines_are_accepted() {
         "key verify x --signature s --in d",
         "key encrypt x --aad a",
         "key decrypt 3 --mechanism rsa-oaep",
+        "key sign x --mechanism ml-dsa --context invoices",
+        "key encapsulate x --out c --secret s --encoding hex --at m2",
+        "key decapsulate x --in c",
         "member list",
         "member remove m2",
         "member add-standby --life 60",

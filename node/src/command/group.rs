@@ -216,10 +216,10 @@ fn option_note(option: GroupOption) -> &'static str {
     match option {
         GroupOption::AllowInmemoryImport(true) => {
             ": new keys of types that some member's token cannot unwrap (on SoftHSM 2.6.1: Ed25519, and \
-             secrets whose length is not a multiple of 8 bytes) are in clear text in the memory of every \
-             member's process while they are created and imported. Their encrypted envelope contains the \
-             key's value, which the group's storage master key (SMK) does not protect. All other keys are \
-             created as before"
+             secrets whose length is not a multiple of 8 bytes; on the embedded token: post-quantum keys) \
+             are in clear text in the memory of every member's process while they are created and imported. \
+             Their encrypted envelope contains the key's value, which the group's storage master key (SMK) \
+             does not protect. All other keys are created as before"
         }
         GroupOption::AllowInmemoryImport(false) => {
             ": new keys no longer pass through the members' memory. Existing keys that did are kept, and new \

@@ -1,7 +1,7 @@
 //! Commands that create, import, list, show and delete keys.
 
 use super::key_lookup::{KeyLookup, KeyRole, with_label};
-use super::{key_copy, key_csr, key_operations, streams};
+use super::{key_copy, key_csr, key_encapsulation, key_operations, streams};
 use crate::cli::{ImportKind, Key, KeyImport, KeyTraits, Usage};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
@@ -54,6 +54,12 @@ pub(super) async fn run(
         Key::Verify(verify) => return key_operations::verify(client, limit, verify).await,
         Key::Encrypt(cipher) => return key_operations::encrypt(client, limit, cipher, json).await,
         Key::Decrypt(cipher) => return key_operations::decrypt(client, limit, cipher, json).await,
+        Key::Encapsulate(options) => {
+            return key_encapsulation::encapsulate(client, limit, options, json).await;
+        }
+        Key::Decapsulate(options) => {
+            return key_encapsulation::decapsulate(client, limit, options, json).await;
+        }
     };
     Ok(Some(view))
 }
@@ -95,7 +101,7 @@ fn pem_of(row: &ObjectRow) -> Result<String, CommandError> {
     })
 }
 
-const USAGES: [(Usage, AttributeType); 7] = [
+const USAGES: [(Usage, AttributeType); 9] = [
     (Usage::Sign, AttributeType::SIGN),
     (Usage::Verify, AttributeType::VERIFY),
     (Usage::Encrypt, AttributeType::ENCRYPT),
@@ -103,6 +109,8 @@ const USAGES: [(Usage, AttributeType); 7] = [
     (Usage::Wrap, AttributeType::WRAP),
     (Usage::Unwrap, AttributeType::UNWRAP),
     (Usage::Derive, AttributeType::DERIVE),
+    (Usage::Encapsulate, AttributeType::ENCAPSULATE),
+    (Usage::Decapsulate, AttributeType::DECAPSULATE),
 ];
 
 /// Only the specified attributes. The group adds the defaults.
@@ -144,7 +152,7 @@ fn read_import(import: &KeyImport) -> Result<NewObject, CommandError> {
     if import.public && class != ObjectClass::PublicKey {
         return Err(CommandError::usage(
             "--public requires a key type with a public key",
-            "omit it, or use an rsa, ec or ed25519 key type",
+            "omit it, or use the type of a key pair, such as ec:p256",
         ));
     }
     let value = decode_value(import, class, &streams::read(import.input.as_deref())?)?;

@@ -1,19 +1,23 @@
-//! `key csr`: a certificate signing request (PKCS#10) that a key of the group has signed.
+//! `key csr`: a certificate signing request (PKCS#10, RFC 2986) that a key of the group has signed.
 
 use super::key_lookup::{KeyLookup, KeyRole};
-use super::key_operations::{choose_mechanism, signature};
+use super::key_operations::{SignatureMethod, choose_mechanism, signature};
 use super::streams;
 use crate::cli::{Format, KeyCsr};
 use crate::encoding::to_pem;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, objects};
 use crate::output::CommandOutput;
+use const_oid::db::rfc5912;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::{AttributeType, Curve, KeyAlgorithm};
 use keyraft_core::key_encoding::PublicKey;
-use rcgen::{CertificateParams, SignatureAlgorithm};
+use rcgen::{CertificateParams, KeyPair};
 use serde_json::json;
-use std::cell::RefCell;
+use spki::AlgorithmIdentifierRef;
+use spki::der::asn1::{AnyRef, BitStringRef};
+use spki::der::{self, Decode, Encode, Tag};
+use std::fmt::Display;
 use std::time::Duration;
 
 pub(super) async fn run(
@@ -25,7 +29,7 @@ pub(super) async fn run(
     let public = row.bytes(AttributeType::PUBLIC_KEY_INFO).and_then(PublicKey::parse).ok_or_else(|| {
         CommandError::usage(
             format!("object {} has no public key", row.object),
-            "use an rsa, ec or ed25519 key",
+            "use an rsa, ec, ed25519, ml-dsa or slh-dsa key",
         )
     })?;
     let named = choose_mechanism(&options.with, &row, Purpose::Sign)?;
@@ -37,14 +41,13 @@ pub(super) async fn run(
     params.distinguished_name = options.subject.clone();
     params.subject_alt_names = options.san.clone();
 
-    // rcgen cannot wait for a signature. It encodes the request twice: to learn what to sign, and with the result.
-    let mut signer = Signer { public, algorithm, message: RefCell::default(), signature: Vec::new() };
-    let failed = |error| CommandError::new(Exit::Unexpected, format!("encoding the request: {error}"), "");
-    params.serialize_request(&signer).map_err(failed)?;
-    let message = signer.message.take();
-    (signer.signature, _) =
-        signature(client, limit, &options.with, row.object, named, &message, Format::Der).await?;
-    let pem = to_pem("CERTIFICATE REQUEST", params.serialize_request(&signer).map_err(failed)?.der());
+    // rcgen can neither wait for a signature nor encode an SLH-DSA key. So it encodes the names in a request for a
+    // temporary key, in which the key and the signature are then replaced.
+    let template = KeyPair::generate().and_then(|key| params.serialize_request(&key)).map_err(failed)?;
+    let info = request_info(template.der(), public.spki()).map_err(failed)?;
+    let method = SignatureMethod { named, context: &[], format: Format::Der };
+    let (signed, _) = signature(client, limit, &options.with, &row, method, &info).await?;
+    let pem = to_pem("CERTIFICATE REQUEST", &request(info, algorithm, &signed).map_err(failed)?);
 
     let json = json!({"csr": pem, "mechanism": named.name()});
     match streams::file(options.out.as_deref()) {
@@ -56,41 +59,42 @@ pub(super) async fn run(
     }
 }
 
-/// None if rcgen does not support this combination.
-fn signature_algorithm(key: KeyAlgorithm, named: NamedMechanism) -> Option<&'static SignatureAlgorithm> {
-    Some(match (key, named) {
-        (KeyAlgorithm::Rsa { .. }, NamedMechanism::RsaPkcsSha256) => &rcgen::PKCS_RSA_SHA256,
-        (KeyAlgorithm::Rsa { .. }, NamedMechanism::RsaPkcsSha384) => &rcgen::PKCS_RSA_SHA384,
-        (KeyAlgorithm::Rsa { .. }, NamedMechanism::RsaPkcsSha512) => &rcgen::PKCS_RSA_SHA512,
-        (KeyAlgorithm::Ec(Curve::P256), NamedMechanism::EcdsaSha256) => &rcgen::PKCS_ECDSA_P256_SHA256,
-        (KeyAlgorithm::Ec(Curve::P384), NamedMechanism::EcdsaSha384) => &rcgen::PKCS_ECDSA_P384_SHA384,
-        (KeyAlgorithm::Ec(Curve::P521), NamedMechanism::EcdsaSha512) => &rcgen::PKCS_ECDSA_P521_SHA512,
-        (KeyAlgorithm::Ed25519, NamedMechanism::Eddsa) => &rcgen::PKCS_ED25519,
+fn failed(error: impl Display) -> CommandError {
+    CommandError::new(Exit::Unexpected, format!("encoding the request: {error}"), "")
+}
+
+/// None if this combination is not supported.
+fn signature_algorithm(key: KeyAlgorithm, named: NamedMechanism) -> Option<AlgorithmIdentifierRef<'static>> {
+    use {KeyAlgorithm as K, NamedMechanism as M};
+    let oid = match (key, named) {
+        (K::Rsa { .. }, M::RsaPkcsSha256) => rfc5912::SHA_256_WITH_RSA_ENCRYPTION,
+        (K::Rsa { .. }, M::RsaPkcsSha384) => rfc5912::SHA_384_WITH_RSA_ENCRYPTION,
+        (K::Rsa { .. }, M::RsaPkcsSha512) => rfc5912::SHA_512_WITH_RSA_ENCRYPTION,
+        (K::Ec(Curve::P256), M::EcdsaSha256) => rfc5912::ECDSA_WITH_SHA_256,
+        (K::Ec(Curve::P384), M::EcdsaSha384) => rfc5912::ECDSA_WITH_SHA_384,
+        (K::Ec(Curve::P521), M::EcdsaSha512) => rfc5912::ECDSA_WITH_SHA_512,
+        // These keys and their signatures have the same identifier.
+        (K::Ed25519, M::Eddsa) | (K::MlDsa(_), M::MlDsa) | (K::SlhDsa(_), M::SlhDsa) => key.identifier()?.oid,
         _ => return None,
-    })
+    };
+    Some(AlgorithmIdentifierRef { oid, parameters: matches!(key, K::Rsa { .. }).then_some(AnyRef::NULL) })
 }
 
-/// Records the message that rcgen wants signed, and answers with a given signature.
-struct Signer {
-    public: PublicKey,
-    algorithm: &'static SignatureAlgorithm,
-    message: RefCell<Vec<u8>>,
-    signature: Vec<u8>,
+/// The CertificationRequestInfo of a request, with another public key.
+fn request_info(request: &[u8], spki: &[u8]) -> der::Result<Vec<u8>> {
+    let [info, _algorithm, _signature] = sequence(request)?;
+    let info = info.to_der()?;
+    let [version, subject, _key, attributes] = sequence(&info)?;
+    [version, subject, AnyRef::from_der(spki)?, attributes].to_der()
 }
 
-impl rcgen::PublicKeyData for Signer {
-    fn der_bytes(&self) -> &[u8] {
-        self.public.key()
-    }
-
-    fn algorithm(&self) -> &'static SignatureAlgorithm {
-        self.algorithm
-    }
+/// The fields of a SEQUENCE.
+fn sequence<const N: usize>(encoded: &[u8]) -> der::Result<[AnyRef<'_>; N]> {
+    Vec::from_der(encoded)?.try_into().map_err(|_| der::ErrorKind::Failed.into())
 }
 
-impl rcgen::SigningKey for Signer {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        self.message.replace(message.to_vec());
-        Ok(self.signature.clone())
-    }
+/// The CertificationRequest.
+fn request(info: Vec<u8>, algorithm: AlgorithmIdentifierRef<'_>, signature: &[u8]) -> der::Result<Vec<u8>> {
+    let fields = [info, algorithm.to_der()?, BitStringRef::from_bytes(signature)?.to_der()?].concat();
+    AnyRef::new(Tag::Sequence, &fields)?.to_der()
 }

@@ -14,7 +14,6 @@ use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
 use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_protocol::{ObjectRow, SecretBytes};
 use serde_json::json;
-use std::io::IsTerminal;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -64,20 +63,27 @@ pub(super) fn choose_mechanism(
     }
 }
 
-/// Signs data with the key `object`. Returns the signature and the member that made it.
+/// How a signature is made.
+pub(super) struct SignatureMethod<'a> {
+    pub named: NamedMechanism,
+    pub context: &'a [u8],
+    pub format: Format,
+}
+
+/// Signs data with a key. Returns the signature and the member that made it.
 pub(super) async fn signature(
     client: &dyn MemberClient,
     limit: Duration,
     with: &KeyUse,
-    object: ObjectId,
-    named: NamedMechanism,
+    key: &ObjectRow,
+    method: SignatureMethod<'_>,
     data: &[u8],
-    format: Format,
 ) -> Result<(Vec<u8>, MemberId), CommandError> {
+    let SignatureMethod { named, context, format } = method;
     let operation = KeyOperation {
-        object,
+        object: key.object,
         kind: UseKind::Sign,
-        mechanism: named.mechanism(&[], &[]),
+        mechanism: named.with_context(key.algorithm, context)?,
         data: Zeroizing::new(named.token_input(data.to_vec())),
         at: find_optional_member(client, limit, with.at.as_ref()).await?,
     };
@@ -98,14 +104,9 @@ struct OperationResult<'a> {
 impl OperationResult<'_> {
     /// Writes it to `--out` or to standard output. With `--json`, the JSON takes the place of standard output.
     fn write(&self, to: &Streams, json: bool) -> Result<Option<CommandOutput>, CommandError> {
-        let file = streams::file(to.out.as_deref());
         let mut fields = json!({"by": self.by.to_string(), "mechanism": self.named.name()});
-        if json && file.is_none() {
-            let encoding = if self.encoding == Encoding::Raw { Encoding::Base64 } else { self.encoding };
-            fields[self.name] = String::from_utf8_lossy(&encoding.encode(self.bytes)).into();
-        } else {
-            let encoded = Zeroizing::new(self.encoding.encode(self.bytes));
-            streams::write(file, &encoded, self.encoding != Encoding::Raw)?;
+        if let Some(text) = streams::write_result(to.out.as_deref(), self.bytes, self.encoding, json)? {
+            fields[self.name] = text.into();
         }
         Ok(json.then(|| CommandOutput::line("", fields)))
     }
@@ -120,20 +121,11 @@ pub(super) async fn sign(
     let row = KeyLookup::new(&objects(client, limit)?).find(&sign.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&sign.with, &row, Purpose::Sign)?;
     let data = streams::read(sign.streams.input.as_deref())?;
-    let (bytes, by) = signature(client, limit, &sign.with, row.object, named, &data, sign.format).await?;
-    let is_shown = streams::file(sign.streams.out.as_deref()).is_none() && std::io::stdout().is_terminal();
-    let encoding = sign.encoding.unwrap_or(if is_shown { Encoding::Base64 } else { Encoding::Raw });
+    let context = sign.context.as_deref().unwrap_or_default().as_bytes();
+    let method = SignatureMethod { named, context, format: sign.format };
+    let (bytes, by) = signature(client, limit, &sign.with, &row, method, &data).await?;
+    let encoding = sign.encoding.unwrap_or_else(|| streams::default_encoding(sign.streams.out.as_deref()));
     OperationResult { name: "signature", bytes: &bytes, encoding, named, by }.write(&sign.streams, json)
-}
-
-/// Without `--encoding`, a signature in base64 or hexadecimal is a usage error rather than an invalid signature.
-fn decode_signature(input: &[u8], encoding: Option<Encoding>) -> Result<Vec<u8>, CommandError> {
-    let is_text = input.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
-    if encoding.is_none() && is_text && !input.is_empty() {
-        let remedy = "add --encoding base64 or --encoding hex";
-        return Err(CommandError::usage("the signature is text, not raw bytes", remedy));
-    }
-    encoding.unwrap_or(Encoding::Raw).decode(input, "the signature")
 }
 
 pub(super) async fn verify(
@@ -144,15 +136,16 @@ pub(super) async fn verify(
     let row = KeyLookup::new(&objects(client, limit)?).find(&verify.with.key, KeyRole::Public).await?;
     let named = choose_mechanism(&verify.with, &row, Purpose::Sign)?;
     let input = streams::read(Some(&verify.signature))?;
-    let mut signature = decode_signature(&input, verify.encoding)?;
+    let mut signature = Encoding::decode_or_raw(verify.encoding, &input, "the signature")?;
     if named.is_ecdsa() && verify.format == Format::Der {
         signature = mechanism::signature_from_der(&signature, row.algorithm)?;
     }
     let data = streams::read(verify.input.as_deref())?;
+    let context = verify.context.as_deref().unwrap_or_default().as_bytes();
     let operation = KeyOperation {
         object: row.object,
         kind: UseKind::Verify(signature),
-        mechanism: named.mechanism(&[], &[]),
+        mechanism: named.with_context(row.algorithm, context)?,
         data: Zeroizing::new(named.token_input(data.to_vec())),
         at: find_optional_member(client, limit, verify.with.at.as_ref()).await?,
     };
@@ -164,7 +157,7 @@ pub(super) async fn verify(
         Err(problem) if problem.exit == Exit::BadSignature => Err(CommandError::new(
             Exit::BadSignature,
             "the signature is not valid",
-            "check the data, the key and --mechanism",
+            "check the data, the key, --mechanism and --context",
         )),
         Err(problem) => Err(problem),
     }

@@ -1,9 +1,11 @@
 //! Reads data from a file or standard input, and writes results to a file or standard output.
 
+use crate::encoding::Encoding;
 use crate::exit::CommandError;
 use keyraft_core::limits;
-use std::fs::File;
+use std::fs::{self, File, Permissions};
 use std::io::{self, IsTerminal, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -43,6 +45,41 @@ fn read_limited(from: impl Read, name: &str) -> Result<Zeroizing<Vec<u8>>, Comma
 /// The file that `--out` names. None for standard output.
 pub(crate) fn file(path: Option<&Path>) -> Option<&Path> {
     path.filter(|path| *path != Path::new("-"))
+}
+
+/// Raw bytes, as openssl reads them, unless they would be shown on a terminal.
+pub(crate) fn default_encoding(path: Option<&Path>) -> Encoding {
+    if file(path).is_none() && io::stdout().is_terminal() { Encoding::Base64 } else { Encoding::Raw }
+}
+
+/// Writes the result of an operation to a file or to standard output. With `--json`, the JSON takes the place of
+/// standard output: the text for it is returned.
+pub(crate) fn write_result(
+    path: Option<&Path>,
+    bytes: &[u8],
+    encoding: Encoding,
+    json: bool,
+) -> Result<Option<String>, CommandError> {
+    if json && file(path).is_none() {
+        let encoding = if encoding == Encoding::Raw { Encoding::Base64 } else { encoding };
+        return Ok(Some(String::from_utf8_lossy(&encoding.encode(bytes)).into_owned()));
+    }
+    let encoded = Zeroizing::new(encoding.encode(bytes));
+    write(path, &encoded, encoding != Encoding::Raw)?;
+    Ok(None)
+}
+
+/// Lets only its owner read an existing file, which would otherwise keep its mode when a secret is written to it.
+pub(crate) fn make_private(path: &Path) -> Result<(), CommandError> {
+    if !path.is_file() {
+        return Ok(());
+    }
+    fs::set_permissions(path, Permissions::from_mode(0o600)).map_err(|e| {
+        CommandError::usage(
+            format!("cannot set the mode of {} to 600: {e}", path.display()),
+            "use a new file",
+        )
+    })
 }
 
 /// Writes to a new file, which only its owner can read, or to standard output. Text ends with a line break.

@@ -17,10 +17,11 @@ fn all_pkcs11_functions_are_exported() {
     let text = run_tool("nm", "-D");
     let defined: Vec<&str> =
         text.lines().filter_map(|line| line.split_once(" T ")).map(|(_, name)| name).collect();
-    // 68 functions of PKCS#11 2.40, and 24 additional ones of 3.0.
+    // 68 functions of PKCS#11 2.40, 24 additional ones of 3.0, and 12 of 3.2.
     let ours = defined.iter().filter(|name| name.starts_with("C_")).count();
-    assert_eq!(ours, 68 + 24, "{defined:?}");
-    for name in ["C_Sign", "C_WaitForSlotEvent", "C_GetInterface", "C_VerifyMessageNext"] {
+    assert_eq!(ours, 68 + 24 + 12, "{defined:?}");
+    for name in ["C_Sign", "C_WaitForSlotEvent", "C_GetInterface", "C_VerifyMessageNext", "C_EncapsulateKey"]
+    {
         assert!(defined.contains(&name), "{name} is missing");
     }
     assert_eq!(defined.len(), ours, "the module exports more than PKCS#11: {defined:?}");

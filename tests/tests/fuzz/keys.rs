@@ -6,11 +6,13 @@ use crate::samples::{GENERATION, bytes, content, mechanisms, reads, secret, temp
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa;
 use aws_lc_rs::signature::{ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+use cryptoki_sys::{CKK_ML_KEM, CKP_ML_KEM_512};
 use keyraft_core::codec;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ClonedKey, CloningKey,
-    EnvelopeContent, GroupId, KeyAlgorithm, Mechanism, ObjectClass, SessionObjectId,
+    EnvelopeContent, GroupId, KeyAlgorithm, Mechanism, ObjectClass, ParameterSet, SessionObjectId,
 };
+use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys, seal_bytes};
 use keyraft_engine::fuzz_api;
@@ -40,15 +42,37 @@ fn pairs() -> [(Vec<u8>, Zeroizing<Vec<u8>>); 3] {
     ]
 }
 
+/// One parameter set of each post-quantum type.
+fn post_quantum_types() -> [(KeyAlgorithm, ParameterSet); 3] {
+    ["ml-dsa:44", "ml-kem:512", "slh-dsa:sha2-128s"].map(|name| {
+        let algorithm: KeyAlgorithm = name.parse().expect("is a key type");
+        (algorithm, algorithm.parameter_set().expect("has one"))
+    })
+}
+
+fn post_quantum_spki(algorithm: KeyAlgorithm, set: ParameterSet) -> Vec<u8> {
+    PublicKey::from_value(algorithm, &vec![1; set.public_bytes]).expect("is valid").spki().to_vec()
+}
+
 #[test]
 fn public_keys_in_der() {
-    let seeds = pairs().into_iter().map(|(public, _)| public).collect();
+    let post_quantum = post_quantum_types().map(|(algorithm, set)| post_quantum_spki(algorithm, set));
+    let seeds = pairs().into_iter().map(|(public, _)| public).chain(post_quantum).collect();
     fuzz(seeds, fuzz_api::public_key);
 }
 
 #[test]
 fn private_keys_in_der() {
-    fuzz(pairs().into_iter().map(|(_, private)| private.to_vec()).collect(), fuzz_api::private_key);
+    let mut seeds: Vec<_> = pairs().into_iter().map(|(_, private)| private.to_vec()).collect();
+    for (algorithm, set) in post_quantum_types() {
+        let (seed, value) = (vec![1; set.seed_bytes.unwrap_or(0)], vec![2; set.private_bytes]);
+        // SLH-DSA has no seed, so it has only one of these forms.
+        let forms = [(&seed[..], &[][..]), (&[][..], &value[..]), (&seed[..], &value[..])];
+        let keys =
+            forms.into_iter().filter_map(|(seed, value)| PrivateKey::post_quantum(algorithm, seed, value));
+        seeds.extend(keys.map(|key| key.pkcs8().expect("DER").to_vec()));
+    }
+    fuzz(seeds, fuzz_api::private_key);
 }
 
 #[test]
@@ -84,7 +108,7 @@ fn import_templates() -> Vec<Attributes> {
     let modulus = vec![(A::MODULUS, bytes(&[0xC1; 256])), (A::PUBLIC_EXPONENT, bytes(&[1, 0, 1]))];
     let curve = |attributes| vec![(A::EC_PARAMS, bytes(&P384)), attributes];
     let named_ed = vec![(A::EC_PARAMS, bytes(b"\x13\x0Cedwards25519")), (A::VALUE, bytes(&[3; 32]))];
-    vec![
+    let mut templates = vec![
         template(
             ObjectClass::SecretKey,
             0x1F,
@@ -97,7 +121,28 @@ fn import_templates() -> Vec<Attributes> {
         template(ObjectClass::PrivateKey, 0x00, private_rsa),
         template(ObjectClass::PrivateKey, 0x03, curve((A::VALUE, bytes(&[1; 48])))),
         template(ObjectClass::PrivateKey, 0x40, named_ed),
-    ]
+    ];
+    for (algorithm, set) in post_quantum_types() {
+        let value = |length: usize| (A::VALUE, bytes(&vec![1; length]));
+        let public =
+            [value(set.public_bytes), (A::PUBLIC_KEY_INFO, bytes(&post_quantum_spki(algorithm, set)))];
+        let seed = set.seed_bytes.map(|length| (A::SEED, bytes(&vec![1; length])));
+        let private = seed.into_iter().chain([value(set.private_bytes)]);
+        let public = public.into_iter().map(|part| (ObjectClass::PublicKey, part));
+        for (class, part) in public.chain(private.map(|part| (ObjectClass::PrivateKey, part))) {
+            let attributes = vec![part, (A::PARAMETER_SET, V::Number(set.number))];
+            templates.push(template(class, algorithm.key_type(), attributes));
+        }
+    }
+    let required = V::Template([(A::SENSITIVE, V::Bool(true))].into());
+    let restricted = vec![
+        (A::PARAMETER_SET, V::Number(CKP_ML_KEM_512)),
+        (A::SEED, bytes(&[1; 64])),
+        (A::DECAPSULATE, V::Bool(true)),
+        (A::DECAPSULATE_TEMPLATE, required),
+    ];
+    templates.push(template(ObjectClass::PrivateKey, CKK_ML_KEM, restricted));
+    templates
 }
 
 /// True if one of the functions that create objects accepts the template.
@@ -114,7 +159,7 @@ fn is_accepted(template: &Attributes) -> bool {
         let _ = plans::change(record, template, Some(Role::User));
         let _ = (visible(record), ObjectFlags::of(record));
     }
-    let generated = KeyAlgorithm::supported().map(KeyAlgorithm::generator).into_iter().any(|mechanism| {
+    let generated = KeyAlgorithm::supported().map(KeyAlgorithm::generator).any(|mechanism| {
         plans::generate(mechanism, template).is_ok()
             | plans::generate_pair(mechanism, template, template).is_ok()
     });
@@ -124,7 +169,9 @@ fn is_accepted(template: &Attributes) -> bool {
 
 #[test]
 fn application_templates() {
-    fuzz(import_templates().iter().map(bytes).collect(), |bytes| {
+    let generation =
+        post_quantum_types().map(|(_, set)| Attributes::from([(A::PARAMETER_SET, V::Number(set.number))]));
+    fuzz(import_templates().iter().chain(&generation).map(bytes).collect(), |bytes| {
         codec::decode::<Attributes>(bytes, FRAME_MAX_BYTES).is_ok_and(|template| is_accepted(&template))
     });
 }

@@ -4,13 +4,19 @@
 
 use crate::run::{ANSWER_MAX, time};
 use crate::samples::GENERATION;
-use cryptoki_sys::{CKK_AES, CKK_GENERIC_SECRET, CKM_HKDF_DATA};
+use cryptoki_sys::{
+    CKK_AES, CKK_GENERIC_SECRET, CKM_HASH_ML_DSA, CKM_HASH_ML_DSA_SHA256, CKM_HASH_SLH_DSA, CKM_HKDF_DATA,
+    CKM_ML_DSA, CKM_ML_KEM,
+};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Curve, EnvelopeContent, GroupId,
-    KeyAlgorithm, Mechanism, ObjectClass, Parameters, Residency, SessionObjectId, UseKind,
+    KeyAlgorithm, Mechanism, MlDsa, MlKem, ObjectClass, Parameters, Residency, SessionObjectId, SlhDsa,
+    UseKind, usages_of,
 };
-use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, UsedKey, WrappedNewKey, initialize};
+use keyraft_token::{
+    ModuleSource, Pin, SlotChoice, Token, TokenConfig, TransferMode, UsedKey, WrappedNewKey, initialize,
+};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use std::path::Path;
@@ -22,13 +28,16 @@ use tokio::runtime::Runtime;
 const MEMORY_MAX_BYTES: u64 = 8 * 1024 * 1024 * 1024;
 /// Calls between two checks of the time.
 const ROUND_COUNT: u32 = 64;
-const KINDS: [KeyAlgorithm; 6] = [
+const KINDS: [KeyAlgorithm; 9] = [
     KeyAlgorithm::Aes { bits: 256 },
     KeyAlgorithm::GenericSecret { bytes: 32 },
     KeyAlgorithm::Ec(Curve::P256),
     KeyAlgorithm::Ed25519,
     KeyAlgorithm::Rsa { bits: 2048 },
     KeyAlgorithm::Rsa { bits: 1024 },
+    KeyAlgorithm::MlDsa(MlDsa::MlDsa44),
+    KeyAlgorithm::MlKem(MlKem::MlKem512),
+    KeyAlgorithm::SlhDsa(SlhDsa::Sha2_128f),
 ];
 
 /// A call to the token.
@@ -38,6 +47,8 @@ enum Call {
     Wrap(usize),
     Unwrap(Vec<u8>, u64),
     Derive(u64, Option<u64>, bool),
+    /// A decapsulation of this ciphertext, or an encapsulation.
+    Encapsulation(Option<Vec<u8>>, u64),
 }
 
 fn number() -> impl Strategy<Value = u64> {
@@ -51,6 +62,16 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
         proptest::collection::vec(any::<u8>(), 1..140),
         (any::<u8>(), prop_oneof![Just(8usize), Just(12), Just(16), Just(32), Just(65)])
             .prop_map(|(byte, length)| vec![byte; length]),
+    ]
+}
+
+/// A signature or a ciphertext, which may have the length for one of the post-quantum keys.
+fn output() -> impl Strategy<Value = Vec<u8>> {
+    let lengths: Vec<usize> =
+        KINDS.iter().filter_map(|kind| Some(kind.parameter_set()?.output_bytes)).collect();
+    prop_oneof![
+        bytes(),
+        (any::<u8>(), proptest::sample::select(lengths)).prop_map(|(byte, length)| vec![byte; length])
     ]
 }
 
@@ -83,6 +104,12 @@ fn parameters(point: Vec<u8>) -> impl Strategy<Value = Parameters> {
             public
         }),
         (any::<bool>(), bytes()).prop_map(|(prehash, context)| Parameters::Eddsa { prehash, context }),
+        (number(), bytes()).prop_map(|(hedge, context)| Parameters::SignContext { hedge, context }),
+        (number(), bytes(), hash()).prop_map(|(hedge, context, hash)| Parameters::HashSignContext {
+            hedge,
+            context,
+            hash
+        }),
         (any::<[bool; 2]>(), hash(), proptest::option::of(bytes()), bytes()).prop_map(
             |([extract, expand], hash, salt, info)| Parameters::Hkdf { extract, expand, hash, salt, info }
         ),
@@ -105,6 +132,9 @@ fn valid_except_numbers(point: Vec<u8>) -> impl Strategy<Value = (usize, Mechani
     const RSA: usize = 7;
     /// The public and private keys of both RSA pairs.
     const EVERY_RSA: std::ops::Range<usize> = 6..10;
+    const ML_DSA_PAIR: std::ops::Range<usize> = 10..12;
+    const ML_KEM_PAIR: std::ops::Range<usize> = 12..14;
+    const SLH_DSA_PAIR: std::ops::Range<usize> = 14..16;
     let with = |key, number, parameters| (key, Mechanism { number, parameters });
     let (iv, block) = (vec![7; 12], any::<[u8; 16]>);
     let salt = || proptest::option::of(Just(b"salt".to_vec()));
@@ -148,13 +178,22 @@ fn valid_except_numbers(point: Vec<u8>) -> impl Strategy<Value = (usize, Mechani
         1 => number().prop_map(move |bytes| with(SECRET, 0x252, Parameters::Number(bytes))),
         1 => (hash(), number())
             .prop_map(move |(hash, salt_bytes)| with(RSA, 0x43, Parameters::Pss { hash, mgf: 2, salt_bytes })),
+        2 => (ML_DSA_PAIR, prop_oneof![Just(CKM_ML_DSA), Just(CKM_HASH_ML_DSA_SHA256)], 0u64..4, bytes())
+            .prop_map(move |(key, number, hedge, context)| with(key, number, Parameters::SignContext { hedge, context })),
+        1 => (ML_DSA_PAIR, 0u64..4, bytes(), hash()).prop_map(move |(key, hedge, context, hash)| {
+            with(key, CKM_HASH_ML_DSA, Parameters::HashSignContext { hedge, context, hash })
+        }),
+        1 => (SLH_DSA_PAIR, 0u64..4, bytes(), hash()).prop_map(move |(key, hedge, context, hash)| {
+            with(key, CKM_HASH_SLH_DSA, Parameters::HashSignContext { hedge, context, hash })
+        }),
+        2 => ML_KEM_PAIR.prop_map(move |key| with(key, CKM_ML_KEM, Parameters::None)),
     ]
 }
 
 fn call() -> impl Strategy<Value = Call> {
     let kind = prop_oneof![
         Just(UseKind::Sign),
-        bytes().prop_map(UseKind::Verify),
+        output().prop_map(UseKind::Verify),
         Just(UseKind::Encrypt),
         Just(UseKind::Decrypt),
         Just(UseKind::SignRecover),
@@ -165,6 +204,8 @@ fn call() -> impl Strategy<Value = Call> {
         2 => (kind, bytes()).prop_map(|(kind, data)| Call::Use(kind, data)),
         1 => (0..KINDS.len()).prop_map(Call::Wrap),
         1 => (bytes(), key_type.clone()).prop_map(|(wrapped, key_type)| Call::Unwrap(wrapped, key_type)),
+        1 => (proptest::option::of(output()), key_type.clone())
+            .prop_map(|(ciphertext, key_type)| Call::Encapsulation(ciphertext, key_type)),
         4 => (key_type, proptest::option::of(number()), any::<bool>())
             .prop_map(|(key_type, length, sensitive)| Call::Derive(key_type, length, sensitive)),
     ]
@@ -173,14 +214,17 @@ fn call() -> impl Strategy<Value = Call> {
 /// Keys of all types as session objects, and the public keys of pairs.
 async fn keys(token: &Token) -> Vec<UsedKey> {
     let mut keys = Vec::new();
+    let in_memory = token.profile().supported_in_memory.clone();
+    let transfer = TransferMode { generation: GENERATION, in_memory, cloning: None };
     for (number, algorithm) in (0u8..).zip(KINDS) {
         let class = algorithm.resident_class();
-        let mut attributes: Attributes = class.usages().iter().map(|usage| (*usage, V::Bool(true))).collect();
+        let all_usages = |class| usages_of(class, algorithm.key_type()).map(|usage| (usage, V::Bool(true)));
+        let mut attributes: Attributes = all_usages(class).collect();
         attributes.extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(true))]);
-        let new_key = token.generate_and_wrap(GENERATION, algorithm, &attributes).await.expect("a key");
+        let new_key = token.generate_and_wrap(transfer.clone(), algorithm, &attributes).await.expect("a key");
         let WrappedNewKey { wrapped, public_attributes } = new_key;
         if algorithm.is_pair() {
-            let usages = ObjectClass::PublicKey.usages().iter().map(|usage| (*usage, V::Bool(true)));
+            let usages = all_usages(ObjectClass::PublicKey);
             let public_key_attributes = public_attributes.clone().into_iter().chain(usages).collect();
             let (class, algorithm) = (ObjectClass::PublicKey, Some(algorithm));
             keys.push(UsedKey::Public(Arc::new(AttributeRecord {
@@ -208,6 +252,13 @@ async fn execute(token: &Token, keys: &[UsedKey], key: &UsedKey, mechanism: &Mec
             let unwrapped =
                 token.unwrap_and_rewrap(GENERATION, mechanism, key, wrapped, class, *key_type, &attributes);
             unwrapped.await.is_ok()
+        }
+        Call::Encapsulation(ciphertext, key_type) => {
+            let (ciphertext, attributes) = (ciphertext.clone(), Attributes::new());
+            token
+                .encapsulate_or_decapsulate(GENERATION, mechanism, key, ciphertext, *key_type, &attributes)
+                .await
+                .is_ok()
         }
         Call::Derive(_, length, _) if mechanism.number == CKM_HKDF_DATA => {
             token.derive_data(mechanism, key, *length).await.is_ok()

@@ -82,8 +82,8 @@ pub fn info() -> MemberInfo {
         profile: TokenCapabilities {
             identity: TokenIdentity { label: "token".into(), ..TokenIdentity::default() },
             wrap_formats: [WrapAlgorithm::Rfc5649].into(),
-            supported_key_types: KeyAlgorithm::supported().into(),
-            supported_in_memory: std::collections::BTreeSet::new(),
+            supported_key_types: KeyAlgorithm::classical().into(),
+            supported_in_memory: KeyAlgorithm::post_quantum().collect(),
             exact_lengths: true,
             unwrap_template: true,
             residency: Residency::Session,
@@ -122,6 +122,8 @@ pub fn mechanisms() -> Vec<Mechanism> {
         Parameters::StringData(vec![1; 16]),
         Parameters::Number(16),
         Parameters::RsaAesWrap { aes_bits: 256, hash: 0x250, mgf: 2, label: vec![] },
+        Parameters::SignContext { hedge: 2, context: vec![1] },
+        Parameters::HashSignContext { hedge: 2, context: vec![1], hash: 0x250 },
     ];
     parameters.map(|parameters| Mechanism { number: 0x1087, parameters }).into()
 }
@@ -172,7 +174,7 @@ pub fn status() -> GroupStatus {
         reason: Some(LeaveReason::Unreachable),
         reached: Some(LogIndex(299)),
         token: "SoftHSM".into(),
-        cannot: vec![(KeyAlgorithm::Ed25519, UnsupportedReason::Kind)],
+        cannot: KeyAlgorithm::supported().map(|kind| (kind, UnsupportedReason::Kind)).collect(),
         serving_role: ServingRole::Active,
         awaits_operator: false,
         priority: 128,

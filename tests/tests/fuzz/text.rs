@@ -38,7 +38,7 @@ fn client_toml() {
 #[test]
 fn key_type_names() {
     let names = KeyAlgorithm::supported().map(|kind| kind.to_string().into_bytes());
-    fuzz(names.into(), |bytes| {
+    fuzz(names.collect(), |bytes| {
         let Ok(kind) = text(bytes).parse::<KeyAlgorithm>() else { return false };
         assert_eq!(kind.to_string().parse(), Ok(kind));
         true

@@ -70,7 +70,18 @@ fn create_methods() -> Vec<CreateMethod> {
             wrapped: vec![1; 40],
             template: template(),
         },
-        CreateMethod::Derive { mechanism, base: KeyRef::Object(OBJECT), template: template() },
+        CreateMethod::Derive {
+            mechanism: mechanism.clone(),
+            base: KeyRef::Object(OBJECT),
+            template: template(),
+        },
+        CreateMethod::Encapsulate { mechanism: mechanism.clone(), public: session(), template: template() },
+        CreateMethod::Decapsulate {
+            mechanism,
+            private: session(),
+            ciphertext: vec![1; 40],
+            template: template(),
+        },
     ]
 }
 

@@ -29,11 +29,11 @@ pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
     let unsupported: Vec<KeyAlgorithm> =
         group.status(0).await.members.iter().flat_map(|m| m.cannot.iter().map(|(kind, _)| *kind)).collect();
     let supported: Vec<KeyAlgorithm> =
-        KeyAlgorithm::supported().into_iter().filter(|kind| !unsupported.contains(kind)).collect();
+        KeyAlgorithm::supported().filter(|kind| !unsupported.contains(kind)).collect();
     assert_eq!(
         supported.len(),
-        KeyAlgorithm::supported().len() - 1,
-        "all but ed25519 are supported: {unsupported:?}"
+        KeyAlgorithm::classical().len() - 1,
+        "all but ed25519 and the post-quantum types are supported: {unsupported:?}"
     );
 
     let mut count = 0;
@@ -159,15 +159,18 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
     let ed = KeyAlgorithm::Ed25519;
     // 33 bytes are sufficient for HMAC in SoftHSM, 21 are not.
     let kinds = [ed, KeyAlgorithm::GenericSecret { bytes: 33 }];
+    let unsupported_classical_types = async |group: &Group| {
+        group.wait_applied().await;
+        let cannot = group.status(1).await.members.into_iter().flat_map(|member| member.cannot);
+        cannot.filter(|(kind, _)| !kind.is_post_quantum()).collect::<Vec<_>>()
+    };
     let check_refused = async |group: &Group| {
         for (member, kind) in group.members.iter().zip(kinds) {
             let failure = create_at(&member.socket, "refused", kind).await.expect_err("is refused");
             assert_eq!(failure.kind, FailureKind::Refused, "{failure}");
             assert!(failure.to_string().contains("allow_inmemory_import true"), "{failure}");
         }
-        group.wait_applied().await;
-        let cannot = &group.status(1).await.members[0].cannot;
-        assert_eq!(cannot[..], [(ed, UnsupportedReason::InMemoryOnly)]);
+        assert_eq!(unsupported_classical_types(group).await, [(ed, UnsupportedReason::InMemoryOnly)]);
     };
     check_refused(&group).await;
     assert!(list(&group.members[0].socket).await.is_empty(), "a refused key leaves nothing behind");
@@ -179,8 +182,7 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
         "{}",
         output.text()
     );
-    group.wait_applied().await;
-    assert!(group.status(0).await.members.iter().all(|member| member.cannot.is_empty()));
+    assert!(unsupported_classical_types(&group).await.is_empty());
     let mut keys = Vec::new();
     for primary in [0, 1] {
         let id = group.members[primary].id.to_string();

@@ -2,6 +2,7 @@
 //! dev/previous-release.sh builds. Without it, this build is the older one, and also claims to be the next.
 
 use super::clients::add_client;
+use super::post_quantum::count_offered_types;
 use super::recovery::new_key;
 use keyraft_core::atomic_file;
 use keyraft_core::domain::{FeatureLevel, Release};
@@ -9,7 +10,7 @@ use keyraft_core::events::Event;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{PIN, module, set_user_pin};
+use keyraft_tests::clients::{PIN, StepRunner, Target, module, set_user_pin};
 use keyraft_tests::keys::{list, wait_replicated};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::releases::{recorded, recording};
@@ -32,6 +33,11 @@ impl Build {
 
     fn next() -> Self {
         Self { environment: vec![("KEYRAFT_NEXT_RELEASE".into(), "1".into())], ..Self::present() }
+    }
+
+    /// This build, which claims to support only the first feature level.
+    fn first() -> Self {
+        Self { environment: vec![("KEYRAFT_FIRST_RELEASE".into(), "1".into())], ..Self::present() }
     }
 
     /// The older and the newer build, with the release of the newer one.
@@ -105,6 +111,7 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     let mut group = old.create_group(3).await;
     let first = group.status(0).await;
     let (old_release, old_level) = (first.members[0].release, first.feature_level);
+    let adds_post_quantum = old_level < FeatureLevel::POST_QUANTUM;
     let config = add_client(&group).await.join("client.toml");
     let mut applications = [&old, &new].map(|build| {
         let (mut application, session) = build.application(&config);
@@ -128,12 +135,22 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
         }
         wait_for_signatures(&mut applications).await;
         assert_eq!(group.status(index).await.feature_level, old_level, "a member is not upgraded yet");
+        if adds_post_quantum {
+            new.select(&mut group);
+            let reason = refusal_of_post_quantum_key(&group, index).await;
+            // An old primary does not know the key type.
+            assert!(release == old_release || reason.contains("feature level"), "{reason}");
+        }
     }
     new.install(&mut group, 0, new_release).await;
     wait_for_level(&group, new_release.newest_level).await;
+    let mut objects = 0;
+    if adds_post_quantum {
+        group.json(0, CREATE_POST_QUANTUM).await;
+        objects += 2;
+    }
     wait_for_signatures(&mut applications).await;
 
-    let mut objects = 0;
     for application in &mut applications {
         let report = application.request_ok("stop-load");
         println!("uses, changes, failures: {report}");
@@ -147,6 +164,70 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     for member in &group.members {
         assert_eq!(wait_replicated(&member.socket, 3).await, objects, "{} has other keys", member.name);
     }
+    if adds_post_quantum {
+        check_old_clients_ignore_post_quantum_key(&mut group, &old).await;
+    }
+}
+
+const CREATE_POST_QUANTUM: &[&str] = &["key", "create", "ml-dsa:65", "--label", "quantum"];
+
+/// A member neither offers nor creates post-quantum keys. Returns the reason that the command prints.
+async fn refusal_of_post_quantum_key(group: &Group, index: usize) -> String {
+    assert_eq!(count_offered_types(&group.members[index]).await, 0);
+    let output = group.run(index, CREATE_POST_QUANTUM).await;
+    assert_ne!(output.code, 0, "{}", output.text());
+    println!("member {index}: {}", output.stderr);
+    output.stderr
+}
+
+/// A program and a module that do not know the key of [`CREATE_POST_QUANTUM`] list all keys, and sign with others.
+async fn check_old_clients_ignore_post_quantum_key(group: &mut Group, old: &Build) {
+    let count = list(&group.members[0].socket).await.len();
+    old.select(group);
+    group.json(0, &["status"]).await;
+    let listed = group.json(0, &["key", "list", "--limit", "1000000"]).await;
+    let rows = listed["objects"].as_array().expect("is a list");
+    assert_eq!(rows.len(), count);
+    let without_type = rows.iter().filter(|row| row["kind"].is_null()).map(|row| row["label"].as_str());
+    assert_eq!(without_type.collect::<Vec<_>>(), [Some("quantum"); 2]);
+
+    let mut target = Target { module: old.module.clone(), ..Target::group("the old module", group) };
+    target.environment.extend(old.environment.clone());
+    let arguments = format!("--module {} --login --pin {PIN} --list-objects", old.module.display());
+    let listed = StepRunner::new(&target).run_line("pkcs11-tool", &arguments).expect("lists");
+    assert_eq!(listed.stdout.matches("Key Object").count(), count, "{}", listed.text());
+
+    let (mut application, session) = old.application(&group.path("client.toml"));
+    let key = application.request_ok(&format!("ec {session} token kept"));
+    application.request_ok(&format!("sign {session} {key}"));
+    for command in [SIGN, VERIFY] {
+        run(group, command).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn post_quantum_keys_need_all_members_upgraded_but_no_client() {
+    let _permit = acquire_group_permit().await;
+    let (old, new) = (Build::first(), Build::present());
+    let mut group = old.create_group(3).await;
+    set_user_pin(&group).await;
+    for index in 0..3 {
+        new.select(&mut group);
+        let reason = refusal_of_post_quantum_key(&group, 0).await;
+        assert!(reason.contains("feature level"), "{reason}");
+        new.install(&mut group, index, Release::BUILT).await;
+    }
+    wait_for_level(&group, Release::BUILT.newest_level).await;
+    assert!(list(&group.members[0].socket).await.is_empty(), "a refused key leaves nothing behind");
+
+    // The members announce their new key types without another restart.
+    group.json(0, CREATE_POST_QUANTUM).await;
+    run(&group, &["key", "sign", "quantum", "--in", "domain-secret", "--out", "quantum.sig"]).await;
+    for member in &group.members {
+        assert_eq!(count_offered_types(member).await, 18);
+        assert_eq!(wait_replicated(&member.socket, 3).await, 2);
+    }
+    check_old_clients_ignore_post_quantum_key(&mut group, &old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Sets up all pages with one group, and repeats their checks while members fail.
+//! Sets up pages with one group, and repeats their checks while members fail.
 
 use crate::machine::Machine;
 use crate::page::{Page, TABLE_HEADER};

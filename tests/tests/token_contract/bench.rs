@@ -1,5 +1,6 @@
 //! New tokens for the tests, and the processes in which the tests run.
 
+use cryptoki_sys::{CKM_ML_DSA, CKM_SLH_DSA};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, Generation, GroupId,
     KeyAlgorithm, Mechanism, ObjectClass, ObjectId, Residency, UseKind, Version, WrappedKey,
@@ -143,7 +144,8 @@ pub fn key_attributes(algorithm: KeyAlgorithm) -> Attributes {
         KeyAlgorithm::GenericSecret { .. } => &[A::SIGN, A::VERIFY, A::DERIVE],
         KeyAlgorithm::Rsa { .. } => &[A::SIGN, A::DECRYPT, A::UNWRAP],
         KeyAlgorithm::Ec(_) => &[A::SIGN, A::DERIVE],
-        KeyAlgorithm::Ed25519 => &[A::SIGN],
+        KeyAlgorithm::Ed25519 | KeyAlgorithm::MlDsa(_) | KeyAlgorithm::SlhDsa(_) => &[A::SIGN],
+        KeyAlgorithm::MlKem(_) => &[A::DECAPSULATE],
     };
     let mut attributes: Attributes = usages.iter().map(|usage| (*usage, V::Bool(true))).collect();
     attributes.insert(A::SENSITIVE, V::Bool(true));
@@ -170,11 +172,13 @@ pub fn public_record(algorithm: KeyAlgorithm, new_key: &WrappedNewKey) -> Attrib
 /// The signing mechanism of a key type for 32 bytes of data. None if there is none.
 pub fn signing(algorithm: KeyAlgorithm) -> Option<Mechanism> {
     let number = match algorithm {
-        KeyAlgorithm::Aes { .. } => return None,
+        KeyAlgorithm::Aes { .. } | KeyAlgorithm::MlKem(_) => return None,
         KeyAlgorithm::GenericSecret { .. } => 0x251,
         KeyAlgorithm::Rsa { .. } => 0x40,
         KeyAlgorithm::Ec(_) => 0x1041,
         KeyAlgorithm::Ed25519 => 0x1057,
+        KeyAlgorithm::MlDsa(_) => CKM_ML_DSA,
+        KeyAlgorithm::SlhDsa(_) => CKM_SLH_DSA,
     };
     Some(Mechanism::plain(number))
 }

@@ -24,7 +24,7 @@ const ODD: KeyAlgorithm = KeyAlgorithm::ODD_SECRET;
 const ED: KeyAlgorithm = KeyAlgorithm::Ed25519;
 
 /// The key types that a group of these members exports by value.
-fn transfer_mode(tokens: &[Token]) -> TransferMode {
+pub fn transfer_mode(tokens: &[Token]) -> TransferMode {
     let in_memory = tokens.iter().flat_map(|t| t.profile().supported_in_memory.iter().copied()).collect();
     TransferMode { generation: G1, in_memory, cloning: None }
 }
@@ -74,7 +74,7 @@ case!(keys_imported_by_value_are_equal_on_all_tokens, |bench: Bench| async move 
     let Group { tokens, .. } = group(bench.all()).await;
     for token in &tokens {
         let soft = token.profile().identity.manufacturer.contains("SoftHSM");
-        let expected = if soft { vec![ODD, ED] } else { Vec::new() };
+        let expected = if soft { vec![ODD, ED] } else { KeyAlgorithm::post_quantum().collect() };
         assert_eq!(token.profile().supported_in_memory.iter().copied().collect::<Vec<_>>(), expected);
     }
     let transfer_mode = transfer_mode(&tokens);

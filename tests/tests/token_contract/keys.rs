@@ -4,6 +4,7 @@ use crate::bench::{
     Bench, G1, GROUP, Group, StoredKey, case, error_cause, group, key_attributes, name, public_record,
     record, sign, signing,
 };
+use crate::by_value::transfer_mode;
 use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
 use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use aws_lc_rs::{hmac, rsa::KeySize};
@@ -84,7 +85,7 @@ async fn check_equal_on_all_tokens(
 case!(keys_of_all_types_are_equal_on_all_tokens, |bench: Bench| async move {
     let Group { tokens, .. } = group(bench.all()).await;
     let mut object = 0;
-    for algorithm in KeyAlgorithm::supported() {
+    for algorithm in KeyAlgorithm::classical() {
         let supporting_tokens: Vec<&Token> =
             tokens.iter().filter(|t| t.profile().supports(algorithm, false).is_ok()).collect();
         let is_embedded_only = algorithm == KeyAlgorithm::Ed25519;
@@ -100,6 +101,32 @@ case!(keys_of_all_types_are_equal_on_all_tokens, |bench: Bench| async move {
             let new_key =
                 creator.generate_and_wrap(G1, algorithm, &key_attributes(algorithm)).await.expect("a key");
             check_equal_on_all_tokens(&supporting_tokens, object, algorithm, &new_key).await;
+        }
+    }
+    for token in tokens {
+        let stored_keys = token.inventory().await.expect("an inventory");
+        assert_eq!((stored_keys.ours.len(), stored_keys.foreign, stored_keys.partial_objects), (0, 0, 0));
+        token.close().await;
+    }
+});
+
+case!(post_quantum_keys_are_equal_on_embedded_tokens, |bench: Bench| async move {
+    let configs =
+        vec![bench.embedded("session", Residency::Session), bench.embedded("token", Residency::Token)];
+    let Group { tokens, .. } = group(configs).await;
+    let mut object = 0;
+    for kind in ["ml-dsa:44", "ml-kem:512", "slh-dsa:sha2-128f"] {
+        let algorithm: KeyAlgorithm = kind.parse().expect("is a key type");
+        let attributes = key_attributes(algorithm);
+        for creator in &tokens {
+            object += 1;
+            creator
+                .generate_and_wrap(G1, algorithm, &attributes)
+                .await
+                .expect_err("the token cannot wrap it");
+            let new_key = creator.generate_and_wrap(transfer_mode(&tokens), algorithm, &attributes).await;
+            check_equal_on_all_tokens(&[&tokens[0], &tokens[1]], object, algorithm, &new_key.expect("a key"))
+                .await;
         }
     }
     for token in tokens {

@@ -1,9 +1,9 @@
 //! The timeout of a call at one member, depending on the operation.
 
 use super::Class;
-use keyraft_core::domain::UseKind;
+use keyraft_core::domain::{UseKind, is_slow_signature};
 use keyraft_core::limits;
-use keyraft_protocol::{ClientRequest, SlotRequest};
+use keyraft_protocol::{ClientRequest, CreateMethod, Persistence, SlotRequest};
 use std::time::Duration;
 
 /// The kind of a call, which determines how long one member may take before another one is tried.
@@ -13,7 +13,7 @@ pub enum CallClass {
     Quick,
     /// An operation with a private key.
     Signing,
-    /// An operation that takes long: with a large key, or on much data.
+    /// An operation that takes long: with a large key, with SLH-DSA, or on much data.
     Heavy,
     /// Searches and reads. They stay at one member while it is healthy.
     Search,
@@ -35,6 +35,11 @@ impl CallClass {
             | SlotRequest::Find { .. }
             | SlotRequest::Read(_)
             | SlotRequest::ReadAhead { .. } => Self::Search,
+            SlotRequest::Use { kind, mechanism, .. } if is_slow_signature(kind, mechanism) => Self::Heavy,
+            SlotRequest::Create { keep: Persistence::Session, by, .. } => match **by {
+                CreateMethod::Encapsulate { .. } | CreateMethod::Decapsulate { .. } => Self::Signing,
+                _ => Self::Slow,
+            },
             SlotRequest::Use { kind: UseKind::Sign | UseKind::Decrypt, .. } => Self::Signing,
             SlotRequest::Use { .. }
             | SlotRequest::Wrap { .. }
@@ -61,5 +66,25 @@ impl CallClass {
             Self::Heavy => limits::GENERATE_ATTEMPT,
             Self::Slow => limits::GENERATE_ATTEMPT + limits::IMPORT,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cryptoki_sys::{CKM_ML_DSA, CKM_SLH_DSA};
+    use keyraft_core::domain::{Mechanism, ObjectId};
+    use keyraft_protocol::{KeyRef, SecretBytes, SlotCall};
+
+    #[test]
+    fn signing_with_slh_dsa_is_heavy() {
+        let class = |kind, number| {
+            let (key, data) = (KeyRef::Object(ObjectId(1)), SecretBytes(Vec::new().into()));
+            let request = SlotRequest::Use { key, kind, mechanism: Mechanism::plain(number), data };
+            CallClass::of(&ClientRequest::Slot(Box::new(SlotCall::new(request))))
+        };
+        assert_eq!(class(UseKind::Sign, CKM_SLH_DSA), CallClass::Heavy);
+        assert_eq!(class(UseKind::Verify(Vec::new()), CKM_SLH_DSA), CallClass::Quick);
+        assert_eq!(class(UseKind::Sign, CKM_ML_DSA), CallClass::Signing);
     }
 }

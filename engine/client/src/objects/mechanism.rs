@@ -3,13 +3,15 @@
 
 use const_oid::db::rfc5912::{ID_SHA_256, ID_SHA_384, ID_SHA_512};
 use cryptoki_sys::{
-    CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKG_MGF1_SHA384, CKG_MGF1_SHA512, CKM_AES_CBC_PAD, CKM_AES_GCM,
-    CKM_ECDSA, CKM_EDDSA, CKM_RSA_PKCS, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS, CKM_SHA_1, CKM_SHA256,
-    CKM_SHA256_HMAC, CKM_SHA256_RSA_PKCS, CKM_SHA256_RSA_PKCS_PSS, CKM_SHA384, CKM_SHA384_HMAC,
-    CKM_SHA384_RSA_PKCS, CKM_SHA384_RSA_PKCS_PSS, CKM_SHA512, CKM_SHA512_HMAC, CKM_SHA512_RSA_PKCS,
-    CKM_SHA512_RSA_PKCS_PSS,
+    CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKG_MGF1_SHA384, CKG_MGF1_SHA512, CKH_HEDGE_PREFERRED, CKM_AES_CBC_PAD,
+    CKM_AES_GCM, CKM_ECDSA, CKM_EDDSA, CKM_ML_DSA, CKM_RSA_PKCS, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS,
+    CKM_SHA_1, CKM_SHA256, CKM_SHA256_HMAC, CKM_SHA256_RSA_PKCS, CKM_SHA256_RSA_PKCS_PSS, CKM_SHA384,
+    CKM_SHA384_HMAC, CKM_SHA384_RSA_PKCS, CKM_SHA384_RSA_PKCS_PSS, CKM_SHA512, CKM_SHA512_HMAC,
+    CKM_SHA512_RSA_PKCS, CKM_SHA512_RSA_PKCS_PSS, CKM_SLH_DSA,
 };
 use keyraft_core::domain::{Curve, KeyAlgorithm, Mechanism, Parameters, digest_info};
+use keyraft_core::limits::SIGNATURE_CONTEXT_MAX_BYTES;
+use keyraft_protocol::{ApiError, FailureKind};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 use std::str::FromStr;
 
@@ -69,6 +71,8 @@ mechanisms! {
     AesCbcPad = "aes-cbc-pad", Encrypt, "AES";
     RsaOaep = "rsa-oaep", Encrypt, "RSA";
     RsaOaepSha256 = "rsa-oaep-sha256", Encrypt, "RSA";
+    MlDsa = "ml-dsa", Sign, "ML-DSA";
+    SlhDsa = "slh-dsa", Sign, "SLH-DSA";
 }
 
 /// Length of GCM's nonce, bytes. It is random for each message, and precedes the ciphertext.
@@ -96,12 +100,19 @@ impl NamedMechanism {
             (Purpose::Sign, KeyAlgorithm::Ed25519) => Some(Self::Eddsa),
             (Purpose::Sign, KeyAlgorithm::Rsa { .. }) => Some(Self::RsaPssSha256),
             (Purpose::Sign, KeyAlgorithm::GenericSecret { .. }) => Some(Self::HmacSha256),
+            (Purpose::Sign, KeyAlgorithm::MlDsa(_)) => Some(Self::MlDsa),
+            (Purpose::Sign, KeyAlgorithm::SlhDsa(_)) => Some(Self::SlhDsa),
             (Purpose::Encrypt, KeyAlgorithm::Aes { .. }) => Some(Self::AesGcm),
             (Purpose::Encrypt, KeyAlgorithm::Rsa { .. }) => Some(Self::RsaOaep),
-            (Purpose::Sign, KeyAlgorithm::Aes { .. })
+            (_, KeyAlgorithm::MlKem(_))
+            | (Purpose::Sign, KeyAlgorithm::Aes { .. })
             | (
                 Purpose::Encrypt,
-                KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 | KeyAlgorithm::GenericSecret { .. },
+                KeyAlgorithm::Ec(_)
+                | KeyAlgorithm::Ed25519
+                | KeyAlgorithm::GenericSecret { .. }
+                | KeyAlgorithm::MlDsa(_)
+                | KeyAlgorithm::SlhDsa(_),
             ) => None,
         }
     }
@@ -154,6 +165,36 @@ impl NamedMechanism {
         })
     }
 
+    /// The PKCS#11 mechanism of a signature by a key of the type `key`. The signature is valid only with the same
+    /// `context` (FIPS 204, FIPS 205). Most protocols, such as X.509 and TLS, use the empty one.
+    ///
+    /// # Errors
+    /// The context is too long, or it is not empty and the key is not an ML-DSA or SLH-DSA key.
+    pub fn with_context(self, key: Option<KeyAlgorithm>, context: &[u8]) -> Result<Mechanism, ApiError> {
+        let mechanism = self.mechanism(&[], &[]);
+        if context.is_empty() {
+            return Ok(mechanism);
+        }
+        // The key is checked too, because members of release 0.1.0 cannot decode this parameter.
+        let has_context = matches!(
+            (self, key),
+            (Self::MlDsa, Some(KeyAlgorithm::MlDsa(_))) | (Self::SlhDsa, Some(KeyAlgorithm::SlhDsa(_)))
+        );
+        if !has_context {
+            let text = format!(
+                "{} with this key has no context: only ML-DSA and SLH-DSA signatures have one",
+                self.name()
+            );
+            return Err(ApiError::new(FailureKind::BadRequest, text));
+        }
+        if context.len() > SIGNATURE_CONTEXT_MAX_BYTES {
+            let text = format!("the context of a signature has at most {SIGNATURE_CONTEXT_MAX_BYTES} bytes");
+            return Err(ApiError::new(FailureKind::BadRequest, text));
+        }
+        let parameters = Parameters::SignContext { hedge: CKH_HEDGE_PREFERRED, context: context.to_vec() };
+        Ok(Mechanism { parameters, ..mechanism })
+    }
+
     /// The PKCS#11 mechanism. `prefix` is the nonce or IV, `aad` the additional data for GCM.
     pub fn mechanism(self, prefix: &[u8], aad: &[u8]) -> Mechanism {
         let pss = |number, hash, mgf, salt_bytes| Mechanism {
@@ -189,6 +230,8 @@ impl NamedMechanism {
             }
             Self::RsaOaep => oaep(CKM_SHA_1, CKG_MGF1_SHA1),
             Self::RsaOaepSha256 => oaep(CKM_SHA256, CKG_MGF1_SHA256),
+            Self::MlDsa => Mechanism::plain(CKM_ML_DSA),
+            Self::SlhDsa => Mechanism::plain(CKM_SLH_DSA),
         }
     }
 }
@@ -218,6 +261,8 @@ mod tests {
             ("aes-cbc-pad", 0x1085),
             ("rsa-oaep", 0x9),
             ("rsa-oaep-sha256", 0x9),
+            ("ml-dsa", 0x1D),
+            ("slh-dsa", 0x2E),
         ];
         assert_eq!(table.len(), NamedMechanism::ALL.len());
         for (name, number) in table {
@@ -231,9 +276,23 @@ mod tests {
         for algorithm in KeyAlgorithm::supported() {
             let purposes = [Purpose::Sign, Purpose::Encrypt];
             let defaults = purposes.map(|purpose| (purpose, NamedMechanism::default_for(algorithm, purpose)));
-            assert!(defaults.iter().any(|(_, mechanism)| mechanism.is_some()), "{algorithm} can be used");
+            let only_encapsulates = matches!(algorithm, KeyAlgorithm::MlKem(_));
+            assert_eq!(defaults.iter().all(|(_, m)| m.is_none()), only_encapsulates, "{algorithm}");
             assert!(defaults.iter().all(|(purpose, m)| m.is_none_or(|m| m.purpose() == *purpose)));
         }
+    }
+
+    #[test]
+    fn only_post_quantum_signatures_have_a_context() {
+        let parameters = |named: NamedMechanism, key: &str, length| {
+            named.with_context(key.parse().ok(), &vec![7; length]).ok().map(|mechanism| mechanism.parameters)
+        };
+        let longest = Parameters::SignContext { hedge: CKH_HEDGE_PREFERRED, context: vec![7; 255] };
+        assert_eq!(parameters(NamedMechanism::MlDsa, "ml-dsa:44", 255), Some(longest));
+        assert_eq!(parameters(NamedMechanism::MlDsa, "ml-dsa:44", 256), None);
+        assert_eq!(parameters(NamedMechanism::MlDsa, "ed25519", 1), None);
+        assert_eq!(parameters(NamedMechanism::Eddsa, "ed25519", 1), None);
+        assert_eq!(parameters(NamedMechanism::Eddsa, "ed25519", 0), Some(Parameters::None));
     }
 
     #[test]

@@ -2,11 +2,13 @@
 //! operator or by a user who is logged in. It needs no async runtime: [`SendRequest`] does the waiting.
 
 pub mod ecdsa; // the formats of ECDSA signatures
+mod encapsulation; // ML-KEM
 mod key_copy; // copies between groups
 mod management; // host configurations
 mod mechanism; // mechanisms by name
 mod template; // the templates of new objects
 
+pub use encapsulation::SharedSecret;
 pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
 pub use template::NewObject;

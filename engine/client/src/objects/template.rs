@@ -4,17 +4,18 @@
 use cryptoki_sys::CKR_ARGUMENTS_BAD;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass, RequestId,
-    can_have_usage,
+    can_have_usage, usages_of,
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use keyraft_protocol::{ApiError, CreateMethod, FailureKind, SecretBytes};
 
 /// The usages that belong together in a key pair: of the private and of the public key.
-const PAIRED_USAGES: [(A, A); 4] = [
+const PAIRED_USAGES: [(A, A); 5] = [
     (A::SIGN, A::VERIFY),
     (A::SIGN_RECOVER, A::VERIFY_RECOVER),
     (A::DECRYPT, A::ENCRYPT),
     (A::UNWRAP, A::WRAP),
+    (A::DECAPSULATE, A::ENCAPSULATE),
 ];
 
 /// The attributes that both keys of a pair have in common.
@@ -89,15 +90,17 @@ impl NewObject {
     /// The template without the value.
     fn template(&self, attributes: &Attributes) -> Result<Attributes, ApiError> {
         let class = self.class();
+        let mut usages = Vec::new();
         if let Some(algorithm) = self.algorithm() {
             check_key(class, algorithm, attributes)?;
+            usages.extend(usages_of(class, algorithm.key_type()));
         }
         let mut template = Self::token_object(attributes.clone());
-        // Callers may name the usages of all classes.
-        template.retain(|attribute, _| !attribute.is_usage() || class.usages().contains(attribute));
+        // Callers may name the usages of all classes and key types.
+        template.retain(|attribute, _| !attribute.is_usage() || usages.contains(attribute));
         // Signatures with recovery are only permitted on request.
         for recovery in [A::SIGN_RECOVER, A::VERIFY_RECOVER] {
-            if class.usages().contains(&recovery) {
+            if usages.contains(&recovery) {
                 template.entry(recovery).or_insert(V::Bool(false));
             }
         }
@@ -118,8 +121,9 @@ impl NewObject {
                 let key =
                     key.ok_or_else(|| value_error("the value is no PKCS#8 private key of this type"))?;
                 let params = algorithm.ec_params().map(|params| (A::EC_PARAMS, V::Bytes(params)));
+                let set = algorithm.parameter_set().map(|set| (A::PARAMETER_SET, V::Number(set.number)));
                 let values = key.attributes().map(|(attribute, value)| (attribute, V::Bytes(value.to_vec())));
-                values.chain(params).collect()
+                values.chain(params).chain(set).collect()
             }
             Self::Key(algorithm, value) => {
                 let bytes = value.0.len() as u64;

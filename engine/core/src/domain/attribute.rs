@@ -147,14 +147,35 @@ attributes! {
     UNWRAP_TEMPLATE = CKA_UNWRAP_TEMPLATE;
     DERIVE_TEMPLATE = CKA_DERIVE_TEMPLATE;
     ALLOWED_MECHANISMS = CKA_ALLOWED_MECHANISMS;
+    PARAMETER_SET = CKA_PARAMETER_SET;
+    SEED = CKA_SEED;
+    ENCAPSULATE = CKA_ENCAPSULATE;
+    DECAPSULATE = CKA_DECAPSULATE;
+    ENCAPSULATE_TEMPLATE = CKA_ENCAPSULATE_TEMPLATE;
+    DECAPSULATE_TEMPLATE = CKA_DECAPSULATE_TEMPLATE;
+    CIPHERTEXT = CKA_KEYRAFT_CIPHERTEXT;
 }
 
+/// The ciphertext of a secret key that C_EncapsulateKey has created. It is stored with the key, so that a repeated
+/// request returns the same one, also at another primary.
+const CKA_KEYRAFT_CIPHERTEXT: u64 = CKA_VENDOR_DEFINED | 0x4B52_0001;
+
 impl AttributeType {
+    /// The attributes whose value is a template.
+    pub const TEMPLATES: [Self; 5] = [
+        Self::WRAP_TEMPLATE,
+        Self::UNWRAP_TEMPLATE,
+        Self::DERIVE_TEMPLATE,
+        Self::ENCAPSULATE_TEMPLATE,
+        Self::DECAPSULATE_TEMPLATE,
+    ];
+
     /// True for attributes that contain a secret part of a secret or private key.
     pub fn is_secret_part(self) -> bool {
         matches!(
             self,
             Self::VALUE
+                | Self::SEED
                 | Self::PRIVATE_EXPONENT
                 | Self::PRIME_1
                 | Self::PRIME_2
@@ -206,13 +227,15 @@ impl ObjectClass {
             .find(|class| class.number() == number)
     }
 
-    /// The usage attributes of objects of this class.
+    /// The usage attributes that objects of this class can have. See also [`usages_of`](super::usages_of).
     pub fn usages(self) -> &'static [AttributeType] {
         use AttributeType as A;
         match self {
             Self::SecretKey => &[A::ENCRYPT, A::DECRYPT, A::SIGN, A::VERIFY, A::WRAP, A::UNWRAP, A::DERIVE],
-            Self::PrivateKey => &[A::DECRYPT, A::SIGN, A::SIGN_RECOVER, A::UNWRAP, A::DERIVE],
-            Self::PublicKey => &[A::ENCRYPT, A::VERIFY, A::VERIFY_RECOVER, A::WRAP, A::DERIVE],
+            Self::PrivateKey => &[A::DECRYPT, A::SIGN, A::SIGN_RECOVER, A::UNWRAP, A::DERIVE, A::DECAPSULATE],
+            Self::PublicKey => {
+                &[A::ENCRYPT, A::VERIFY, A::VERIFY_RECOVER, A::WRAP, A::DERIVE, A::ENCAPSULATE]
+            }
             Self::Data | Self::Certificate => &[],
         }
     }

@@ -53,8 +53,10 @@ impl AttributeRecord {
 
 impl Drop for AttributeRecord {
     fn drop(&mut self) {
-        if let Some(AttributeValue::Bytes(bytes)) = self.attributes.get_mut(&AttributeType::VALUE) {
-            drop(Zeroizing::new(std::mem::take(bytes)));
+        for secret in [AttributeType::VALUE, AttributeType::SEED] {
+            if let Some(AttributeValue::Bytes(bytes)) = self.attributes.get_mut(&secret) {
+                drop(Zeroizing::new(std::mem::take(bytes)));
+            }
         }
     }
 }

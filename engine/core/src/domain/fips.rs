@@ -19,6 +19,8 @@ pub fn is_approved_key(algorithm: KeyAlgorithm) -> bool {
     match algorithm {
         // SP 800-131A 2; FIPS 186-5 6 and 7, with the curves of SP 800-186.
         KeyAlgorithm::Aes { .. } | KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 => true,
+        // FIPS 203, 204 and 205.
+        KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_) => true,
         // SP 800-131A 10: at least 112 bits.
         KeyAlgorithm::GenericSecret { bytes } => bytes >= 14,
         // FIPS 186-5 5.1.
@@ -65,7 +67,10 @@ fn approved_functions(number: u64) -> u64 {
         // Key agreement and derivation: SP 800-56A and C, IG D.F.
         CKM_ECDH1_DERIVE | CKM_ECDH1_COFACTOR_DERIVE | CKM_HKDF_DERIVE | CKM_HKDF_DATA => CKF_DERIVE,
 
-        _ => 0,
+        // All mechanisms of FIPS 203, 204 and 205.
+        _ => SupportedMechanism::find(number)
+            .filter(|row| row.is_post_quantum())
+            .map_or(0, |row| row.functions),
     }
 }
 
@@ -104,7 +109,7 @@ mod tests {
 
     #[test]
     fn keys_below_112_bits_of_strength_are_not_approved() {
-        assert!(KeyAlgorithm::supported().into_iter().all(is_approved_key));
+        assert!(KeyAlgorithm::supported().all(is_approved_key));
         for (key, is_approved) in [("rsa:1024", false), ("secret:13", false), ("secret:14", true)] {
             assert_eq!(is_approved_key(key.parse().expect("is a key type")), is_approved, "{key}");
         }

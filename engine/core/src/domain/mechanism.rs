@@ -11,7 +11,7 @@ pub struct Mechanism {
     pub parameters: Parameters,
 }
 
-/// The parameter structures of PKCS#11 v3.1. The order of the variants is the wire format: add new ones at
+/// The parameter structures of PKCS#11 v3.2. The order of the variants is the wire format: add new ones at
 /// the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Parameters {
@@ -114,6 +114,22 @@ pub enum Parameters {
         mgf: u64,
         /// pSourceData of pOAEPParams
         label: Vec<u8>,
+    },
+    /// CK_SIGN_ADDITIONAL_CONTEXT
+    SignContext {
+        /// hedgeVariant (CKH_)
+        hedge: u64,
+        /// pContext
+        context: Vec<u8>,
+    },
+    /// CK_HASH_SIGN_ADDITIONAL_CONTEXT
+    HashSignContext {
+        /// hedgeVariant (CKH_)
+        hedge: u64,
+        /// pContext
+        context: Vec<u8>,
+        /// hash (CKM_)
+        hash: u64,
     },
 }
 

@@ -9,6 +9,7 @@
 
 use super::attribute::{AttributeType, ObjectClass};
 use super::mechanism::{Mechanism, MechanismInfo, Parameters};
+use super::operation::UseKind;
 use crate::limits;
 use cryptoki_sys::*;
 
@@ -24,7 +25,9 @@ pub const FUNCTIONS: u64 = CKF_ENCRYPT
     | CKF_GENERATE_KEY_PAIR
     | CKF_WRAP
     | CKF_UNWRAP
-    | CKF_DERIVE;
+    | CKF_DERIVE
+    | CKF_ENCAPSULATE
+    | CKF_DECAPSULATE;
 
 /// The parameter of a mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +62,10 @@ pub enum ParameterShape {
     CbcEncryptData,
     /// CK_KEY_DERIVATION_STRING_DATA
     StringData,
+    /// CK_SIGN_ADDITIONAL_CONTEXT, optional.
+    SignContext,
+    /// CK_HASH_SIGN_ADDITIONAL_CONTEXT
+    HashSignContext,
 }
 
 /// A supported mechanism.
@@ -124,6 +131,34 @@ table! {
     CKM_RSA_PKCS_OAEP: CKK_RSA, P::Oaep, ENCRYPTS | WRAPS;
     CKM_RSA_PKCS_PSS: CKK_RSA, P::Pss, SIGNS;
     CKM_SHA1_RSA_PKCS_PSS: CKK_RSA, P::Pss, SIGNS;
+    CKM_ML_KEM_KEY_PAIR_GEN: CKK_ML_KEM, P::None, CKF_GENERATE_KEY_PAIR;
+    CKM_ML_KEM: CKK_ML_KEM, P::None, CKF_ENCAPSULATE | CKF_DECAPSULATE;
+    CKM_ML_DSA_KEY_PAIR_GEN: CKK_ML_DSA, P::None, CKF_GENERATE_KEY_PAIR;
+    CKM_ML_DSA: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA: CKK_ML_DSA, P::HashSignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA224: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA256: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA384: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA512: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA3_224: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA3_256: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA3_384: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHA3_512: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHAKE128: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_HASH_ML_DSA_SHAKE256: CKK_ML_DSA, P::SignContext, SIGNS;
+    CKM_SLH_DSA_KEY_PAIR_GEN: CKK_SLH_DSA, P::None, CKF_GENERATE_KEY_PAIR;
+    CKM_SLH_DSA: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA: CKK_SLH_DSA, P::HashSignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA224: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA256: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA384: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA512: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA3_224: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA3_256: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA3_384: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHA3_512: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHAKE128: CKK_SLH_DSA, P::SignContext, SIGNS;
+    CKM_HASH_SLH_DSA_SHAKE256: CKK_SLH_DSA, P::SignContext, SIGNS;
     CKM_SHA256_RSA_PKCS: CKK_RSA, P::None, SIGNS;
     CKM_SHA384_RSA_PKCS: CKK_RSA, P::None, SIGNS;
     CKM_SHA512_RSA_PKCS: CKK_RSA, P::None, SIGNS;
@@ -224,6 +259,11 @@ impl SupportedMechanism {
         TABLE.binary_search_by_key(&number, |row| row.number).ok().map(|at| &TABLE[at])
     }
 
+    /// True for the mechanisms of ML-DSA, ML-KEM and SLH-DSA.
+    pub fn is_post_quantum(&self) -> bool {
+        matches!(self.key_type, CKK_ML_DSA | CKK_ML_KEM | CKK_SLH_DSA)
+    }
+
     /// True if a part of a wrapped key can be unwrapped, as with CKM_AES_CBC_PAD, which checks only the
     /// padding.
     pub fn unwraps_partially(&self) -> bool {
@@ -264,6 +304,19 @@ pub fn oaep_overhead_bytes(mechanism: &Mechanism) -> Option<usize> {
     }
 }
 
+/// True for operations that can take seconds: signatures with SLH-DSA.
+pub fn is_slow_signature(kind: &UseKind, mechanism: &Mechanism) -> bool {
+    *kind == UseKind::Sign
+        && SupportedMechanism::find(mechanism.number).is_some_and(|row| row.key_type == CKK_SLH_DSA)
+}
+
+/// The usage attributes of keys of this class and CKK_ type. Only keys for encapsulation have those of PKCS#11
+/// v3.2, because older tokens refuse them in a template.
+pub fn usages_of(class: ObjectClass, key_type: u64) -> impl Iterator<Item = AttributeType> {
+    let is_new = |usage| matches!(usage, AttributeType::ENCAPSULATE | AttributeType::DECAPSULATE);
+    class.usages().iter().copied().filter(move |usage| !is_new(*usage) || key_type == CKK_ML_KEM)
+}
+
 /// True if keys of this class and CKK_ type can have a usage, because a supported mechanism exists for it.
 pub fn can_have_usage(class: ObjectClass, key_type: u64, usage: AttributeType) -> bool {
     let needed = function(usage);
@@ -292,6 +345,8 @@ fn function(usage: AttributeType) -> u64 {
         A::WRAP => CKF_WRAP,
         A::UNWRAP => CKF_UNWRAP,
         A::DERIVE => CKF_DERIVE,
+        A::ENCAPSULATE => CKF_ENCAPSULATE,
+        A::DECAPSULATE => CKF_DECAPSULATE,
         _ => 0,
     }
 }
@@ -300,8 +355,12 @@ fn function(usage: AttributeType) -> u64 {
 /// strings is checked by the token.
 fn is_valid_parameter(shape: ParameterShape, parameter: &Parameters) -> bool {
     let is_short = |bytes: &[u8]| bytes.len() <= limits::PARAMETER_MAX_BYTES;
+    let is_context = |hedge: &u64, context: &[u8]| {
+        matches!(*hedge, CKH_HEDGE_PREFERRED | CKH_HEDGE_REQUIRED | CKH_DETERMINISTIC_REQUIRED)
+            && context.len() <= limits::SIGNATURE_CONTEXT_MAX_BYTES
+    };
     match (shape, parameter) {
-        (P::None | P::OptionalIv(_) | P::Eddsa, Parameters::None) => true,
+        (P::None | P::OptionalIv(_) | P::Eddsa | P::SignContext, Parameters::None) => true,
         (P::Iv(length) | P::OptionalIv(length), Parameters::Bytes(iv)) => iv.len() == length,
         (P::MacLength(max), Parameters::Number(bytes)) => (1..=max).contains(bytes),
         (P::Pss, Parameters::Pss { hash, mgf, salt_bytes }) => {
@@ -326,7 +385,11 @@ fn is_valid_parameter(shape: ParameterShape, parameter: &Parameters) -> bool {
         (P::Ecdh, Parameters::Ecdh { kdf, shared, public }) => {
             is_kdf(*kdf) && is_short(shared) && (1..=limits::PEER_POINT_MAX_BYTES).contains(&public.len())
         }
-        (P::Eddsa, Parameters::Eddsa { context, .. }) => context.len() <= limits::EDDSA_CONTEXT_MAX_BYTES,
+        (P::Eddsa, Parameters::Eddsa { context, .. }) => context.len() <= limits::SIGNATURE_CONTEXT_MAX_BYTES,
+        (P::SignContext, Parameters::SignContext { hedge, context }) => is_context(hedge, context),
+        (P::HashSignContext, Parameters::HashSignContext { hedge, context, hash }) => {
+            is_context(hedge, context) && is_hash(*hash) && *hash != CKM_SHA_1
+        }
         (P::Hkdf, Parameters::Hkdf { extract, expand, hash, salt, info }) => {
             (*extract || *expand) && is_hash(*hash) && salt.as_deref().is_none_or(is_short) && is_short(info)
         }

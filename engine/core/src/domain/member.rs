@@ -6,7 +6,7 @@ use super::ids::Fingerprint;
 use super::key_types::KeyAlgorithm;
 use super::mechanism::MechanismInfo;
 use super::object::WrapAlgorithm;
-use super::release::Release;
+use super::release::{FeatureLevel, Release};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,7 +44,8 @@ pub enum Residency {
 pub struct TokenCapabilities {
     /// The token.
     pub identity: TokenIdentity,
-    /// Wrap formats that it can both create and read.
+    /// Wrap formats that it can both create and read. Only the embedded token lists
+    /// [`WrapAlgorithm::InEnvelope`].
     pub wrap_formats: BTreeSet<WrapAlgorithm>,
     /// Key types that can be generated, wrapped, unwrapped and used. One generic secret represents all
     /// lengths that are multiples of 8 bytes.
@@ -110,6 +111,42 @@ impl TokenCapabilities {
             _ if in_memory => Ok(()),
             _ => Err(UnsupportedReason::InMemoryOnly),
         }
+    }
+
+    /// True for the embedded token, whose keys are in the memory of the member's process anyway.
+    pub fn is_embedded(&self) -> bool {
+        self.wrap_formats.contains(&WrapAlgorithm::InEnvelope)
+    }
+
+    /// The lowest level at which members can decode these capabilities.
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.key_types().map(KeyAlgorithm::feature_level).max().unwrap_or_default()
+    }
+
+    /// Without the key types that members at this level cannot decode.
+    pub fn at_level(&self, level: FeatureLevel) -> Self {
+        let mut profile = self.clone();
+        profile.supported_key_types.retain(|key| key.feature_level() <= level);
+        profile.supported_in_memory.retain(|key| key.feature_level() <= level);
+        profile
+    }
+
+    /// True if it lists the mechanism that generates keys of this type. For a post-quantum type, a member does so
+    /// only if such a key has passed its test.
+    pub fn generates(&self, algorithm: KeyAlgorithm) -> bool {
+        self.mechanisms.iter().any(|info| info.number == algorithm.generator())
+    }
+
+    /// True if [`TokenCapabilities::at_level`] has removed this type, so that its support is unknown until the
+    /// member announces itself again.
+    pub fn has_not_announced(&self, algorithm: KeyAlgorithm) -> bool {
+        algorithm.is_post_quantum()
+            && self.generates(algorithm)
+            && self.feature_level() < algorithm.feature_level()
+    }
+
+    fn key_types(&self) -> impl Iterator<Item = KeyAlgorithm> {
+        self.supported_key_types.iter().chain(&self.supported_in_memory).copied()
     }
 
     /// Refuses a key type that is not approved, if this token is in FIPS mode.

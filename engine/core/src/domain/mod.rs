@@ -45,13 +45,16 @@ pub use ids::{
     ClientId, ClusterEpoch, Fingerprint, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId,
     Version,
 };
-pub use key_types::{Curve, KeyAlgorithm, RSA_BITS, RSA_EXPONENT, RSA_NUMBERS, WEAK_RSA_BITS};
+pub use key_types::{
+    Curve, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_NUMBERS, SlhDsa,
+    WEAK_RSA_BITS,
+};
 pub use login::{LoginForChanges, LoginMethod, Principal, Role};
 pub use management::ManagementChange;
 pub use mechanism::{Mechanism, MechanismInfo, Parameters};
 pub use mechanism_table::{
     FUNCTIONS, MechanismError, ParameterShape, SupportedMechanism, can_have_usage, has_usage,
-    oaep_overhead_bytes,
+    is_slow_signature, oaep_overhead_bytes, usages_of,
 };
 pub use member::{MemberInfo, Residency, TokenCapabilities, TokenIdentity, UnsupportedReason};
 pub use name::{ApplicationName, BadName, Name};

@@ -30,7 +30,7 @@ pub struct WrappedKey {
     /// The format of `bytes`.
     pub algorithm: WrapAlgorithm,
     /// The wrapped key, or the value: the bytes of a secret, an EC scalar, an Ed25519 seed, or PKCS#8 for
-    /// RSA. At most `limits::WRAPPED_KEY_MAX_BYTES`.
+    /// all other keys. At most `limits::WRAPPED_KEY_MAX_BYTES`.
     #[serde(with = "crate::codec::bytes")]
     pub bytes: Vec<u8>,
 }

@@ -11,6 +11,8 @@ pub struct FeatureLevel(pub u16);
 impl FeatureLevel {
     /// The level of release 0.1.0.
     pub const FIRST: Self = Self(1);
+    /// Adds post-quantum key types, their parameters, and key encapsulation.
+    pub const POST_QUANTUM: Self = Self(2);
 }
 
 impl Default for FeatureLevel {
@@ -84,12 +86,16 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::FIRST,
+        newest_level: FeatureLevel::POST_QUANTUM,
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
-    /// claims to be the next release, with one more feature level.
+    /// claims to be the next release, with one more feature level. With $KEYRAFT_FIRST_RELEASE, it claims to
+    /// support only the first level.
     pub fn current() -> Self {
+        if cfg!(feature = "test-hooks") && std::env::var_os("KEYRAFT_FIRST_RELEASE").is_some() {
+            return Self { newest_level: FeatureLevel::FIRST, ..Self::BUILT };
+        }
         if cfg!(feature = "test-hooks") && std::env::var_os("KEYRAFT_NEXT_RELEASE").is_some() {
             return Self::BUILT.next();
         }

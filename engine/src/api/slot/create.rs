@@ -5,7 +5,7 @@ use super::super::{Core, token_failure};
 use super::{OpenedObject, SlotError};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
-use crate::virtual_slot::{ObjectFlags, check_usable, template, visible};
+use crate::virtual_slot::{ObjectFlags, check_usable, template, visible_to_creator};
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID,
     CKR_UNWRAPPING_KEY_HANDLE_INVALID,
@@ -39,6 +39,8 @@ pub(in crate::api) enum ObjectSource {
     Derived { plan: ImportPlan, mechanism: Mechanism, base: UsedKey, provenance: Provenance },
     /// The token derives the value of a data object from a key of the application.
     DerivedData { record: AttributeRecord, length: Option<u64>, mechanism: Mechanism, base: UsedKey },
+    /// The token decapsulates it from a ciphertext, or encapsulates it if there is none.
+    Encapsulated { plan: ImportPlan, mechanism: Mechanism, key: UsedKey, ciphertext: Option<Vec<u8>> },
     /// The token of another member or group has created them. They are wrapped under this generation.
     Delegated(Vec<(Generation, EnvelopeContent)>),
 }
@@ -53,6 +55,7 @@ impl ObjectSource {
             | Self::Delegated(_)
             | Self::Unwrapped { .. }
             | Self::Derived { .. }
+            | Self::Encapsulated { .. }
             | Self::DerivedData { .. } => None,
         }
     }
@@ -77,7 +80,9 @@ impl ObjectSource {
                 contents.iter().any(|(_, content)| private(&content.record.attributes))
             }
             Self::DerivedData { record, .. } => private(&record.attributes),
-            Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } => private(&plan.attributes),
+            Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. } => {
+                private(&plan.attributes)
+            }
         }
     }
 }
@@ -142,7 +147,9 @@ impl Core {
         let (key, code) = match by {
             CreateMethod::Copy { of, .. } => (of, CKR_OBJECT_HANDLE_INVALID),
             CreateMethod::Unwrap { unwrapping, .. } => (unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID),
-            CreateMethod::Derive { base, .. } => (base, CKR_KEY_HANDLE_INVALID),
+            CreateMethod::Derive { base: key, .. }
+            | CreateMethod::Encapsulate { public: key, .. }
+            | CreateMethod::Decapsulate { private: key, .. } => (key, CKR_KEY_HANDLE_INVALID),
             CreateMethod::Generate { .. }
             | CreateMethod::GeneratePair { .. }
             | CreateMethod::Create { .. } => return Ok(()),
@@ -161,7 +168,7 @@ impl Core {
         let record = self.active_content(object).map(|name| self.record(name)).transpose()?;
         Ok(CreatedObject {
             key: KeyRef::Object(object),
-            record: record.as_ref().map(visible),
+            record: record.as_ref().map(visible_to_creator),
             warnings: self.exclusion_warnings(object),
         })
     }
@@ -189,7 +196,7 @@ impl Core {
         let seal = |mut content: EnvelopeContent| {
             let unique = self.new_session_name()?;
             set_storage_attributes(&mut content.record, false, data_encoding::HEXLOWER.encode(&unique.0));
-            let record = visible(&content.record);
+            let record = visible_to_creator(&content.record);
             Ok(CreatedObject {
                 key: self.seal_session(unique, generation, content)?,
                 record: Some(record),
@@ -216,7 +223,9 @@ impl Core {
             | CreateMethod::Create { template }
             | CreateMethod::Copy { template, .. }
             | CreateMethod::Unwrap { template, .. }
-            | CreateMethod::Derive { template, .. } => vec![template],
+            | CreateMethod::Derive { template, .. }
+            | CreateMethod::Encapsulate { template, .. }
+            | CreateMethod::Decapsulate { template, .. } => vec![template],
         };
         templates.into_iter().try_for_each(|template| template::check_trusted(template, caller.role))?;
         let source = match by {
@@ -260,6 +269,12 @@ impl Core {
             }
             CreateMethod::Derive { mechanism, base, template } => {
                 self.plan_derive(mechanism, base, template, caller).await?
+            }
+            CreateMethod::Encapsulate { mechanism, public, template } => {
+                self.plan_encapsulation(mechanism, public, None, template, caller).await?
+            }
+            CreateMethod::Decapsulate { mechanism, private, ciphertext, template } => {
+                self.plan_encapsulation(mechanism, private, Some(ciphertext), template, caller).await?
             }
         };
         may_see_private(source.is_private(), caller.role)?;
@@ -371,6 +386,20 @@ impl Core {
                 let plan = KeyPlan { algorithm, attributes: attributes.clone() };
                 Ok(vec![key_content(plan, created, *provenance)])
             }
+            ObjectSource::Encapsulated { plan, mechanism, key, ciphertext } => {
+                let ImportPlan { key_type, attributes, .. } = plan;
+                let created = self.local.token.encapsulate_or_decapsulate(
+                    transfer_mode,
+                    mechanism,
+                    key.clone(),
+                    ciphertext.clone(),
+                    *key_type,
+                    attributes,
+                );
+                let (algorithm, created) = created.await.map_err(token_error)?;
+                let plan = KeyPlan { algorithm, attributes: attributes.clone() };
+                Ok(vec![key_content(plan, created, Provenance::Imported)])
+            }
             ObjectSource::DerivedData { record, length, mechanism, base } => {
                 let value = self
                     .local
@@ -405,7 +434,9 @@ fn copy(
     template: &Attributes,
     role: Option<Role>,
 ) -> Result<ObjectSource, ApiError> {
-    let record = template::copy(&original.content.record, template, role)?;
+    let mut record = template::copy(&original.content.record, template, role)?;
+    // It is only for the caller that has encapsulated the original.
+    record.attributes.remove(&A::CIPHERTEXT);
     let wrapped = original.content.wrapped.clone();
     let generation = wrapped.is_some().then_some(original.generation);
     Ok(ObjectSource::Record { generation, content: Box::new(EnvelopeContent { record, wrapped }) })
@@ -418,7 +449,9 @@ fn without_sealed_objects(by: &CreateMethod) -> CreateMethod {
     match &mut by {
         CreateMethod::Copy { of: key, .. }
         | CreateMethod::Unwrap { unwrapping: key, .. }
-        | CreateMethod::Derive { base: key, .. } => {
+        | CreateMethod::Derive { base: key, .. }
+        | CreateMethod::Encapsulate { public: key, .. }
+        | CreateMethod::Decapsulate { private: key, .. } => {
             if let KeyRef::Session { sealed, .. } = key {
                 *sealed = None;
             }

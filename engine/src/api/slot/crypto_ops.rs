@@ -1,11 +1,11 @@
 //! Operations with keys. They do not use the log.
 
 use super::super::{Core, token_failure};
-use super::{ObjectRef, OpenedObject, SlotError, SlotResult, to_slot_result};
+use super::{ObjectRef, OpenedObject, SlotError, SlotResult, to_slot_result, use_limit};
 use crate::virtual_slot::ObjectFlags;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use, may_wrap};
 use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
-use keyraft_core::domain::{ContentKey, Mechanism, ObjectClass, ObjectId, UseKind};
+use keyraft_core::domain::{ContentKey, Mechanism, ObjectClass, ObjectId, UseKind, is_slow_signature};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
@@ -30,8 +30,9 @@ impl Core {
         }
         let used = self.permitted_key(key, usage, mechanism, data, caller)?;
         let before = self.version_of(key);
-        let output =
-            self.with_timeout(limits::ATTEMPT, self.local.token.operate(used, kind, mechanism, data)).await?;
+        let output = self
+            .with_timeout(use_limit(kind, mechanism), self.local.token.operate(used, kind, mechanism, data))
+            .await?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
@@ -41,6 +42,7 @@ impl Core {
     pub(in super::super) fn try_slot_call_inline(&self, call: &SlotCall) -> Option<Result<Answer, ApiError>> {
         let SlotRequest::Use { key, kind, mechanism, data } = &call.request else { return None };
         if call.to_member_slot
+            || is_slow_signature(kind, mechanism)
             || call.is_distributed_in(self.state.read(|state| state.options().service_mode))
         {
             return None;
@@ -188,17 +190,17 @@ impl Core {
         limit: Duration,
         work: impl Future<Output = Result<T, TokenError>>,
     ) -> Result<T, ApiError> {
-        let result = tokio::time::timeout(limit, work).await.map_err(|_| self.timeout_error())?;
+        let result = tokio::time::timeout(limit, work).await.map_err(|_| self.timeout_error(limit))?;
         result.map_err(|error| token_failure(self.me, &error))
     }
 
     /// The token did not complete the operation in time.
-    fn timeout_error(&self) -> ApiError {
+    fn timeout_error(&self, limit: Duration) -> ApiError {
         let me = self.named(self.me);
         if self.local.token.is_hung() {
             return ApiError::new(FailureKind::TokenFailed, format!("the token of {me} does not answer"));
         }
-        let seconds = limits::ATTEMPT.as_secs();
+        let seconds = limit.as_secs();
         let text = format!("the token of {me} is busy: it did not get to this request in {seconds} s");
         ApiError::new(FailureKind::Busy, text)
     }

@@ -181,7 +181,10 @@ fn used_keys(request: &SlotRequest) -> Vec<&KeyRef> {
         SlotRequest::Use { key, .. } => vec![key],
         SlotRequest::Wrap { wrapping, key, .. } => vec![wrapping, key],
         SlotRequest::Create { by, .. } => match &**by {
-            CreateMethod::Unwrap { unwrapping: key, .. } | CreateMethod::Derive { base: key, .. } => {
+            CreateMethod::Unwrap { unwrapping: key, .. }
+            | CreateMethod::Derive { base: key, .. }
+            | CreateMethod::Encapsulate { public: key, .. }
+            | CreateMethod::Decapsulate { private: key, .. } => {
                 vec![key]
             }
             _ => Vec::new(),

@@ -15,7 +15,8 @@ impl Core {
         let (user_pin, so_pin) = self.pin_states(&call.who);
         let info = self.state.read(|state| {
             let group = state.group()?;
-            let shared = mechanisms::offered(state.members().map(|(_, row)| &row.info.profile));
+            let shared =
+                mechanisms::offered(state.members().map(|(_, row)| &row.info.profile), state.feature_level());
             let weak = state.options().weak_keys == WeakKeys::Allow;
             Some(SlotInfo {
                 group: group.id,

@@ -10,7 +10,7 @@ use super::{SlotError, SlotResult, is_change, to_slot_result};
 use crate::envelope;
 use crate::local_changes::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see, may_touch};
-use crate::virtual_slot::{mechanisms, template, visible};
+use crate::virtual_slot::{mechanisms, template, visible, visible_to_creator};
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
     CKR_OBJECT_HANDLE_INVALID, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID,
@@ -127,7 +127,7 @@ impl Core {
         };
         self.state.read(|state| {
             if let Some(row) = state.member(self.me) {
-                info.mechanisms = mechanisms::offered([&row.info.profile].into_iter());
+                info.mechanisms = mechanisms::offered([&row.info.profile].into_iter(), state.feature_level());
                 info.member = Some((self.me, row.info.name.clone()));
             }
         });
@@ -170,7 +170,11 @@ impl Core {
                 CreateMethod::Unwrap { unwrapping, .. } => {
                     self.resolve_local_key(unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID)?;
                 }
-                CreateMethod::Derive { base, .. } => self.resolve_local_key(base, CKR_KEY_HANDLE_INVALID)?,
+                CreateMethod::Derive { base: key, .. }
+                | CreateMethod::Encapsulate { public: key, .. }
+                | CreateMethod::Decapsulate { private: key, .. } => {
+                    self.resolve_local_key(key, CKR_KEY_HANDLE_INVALID)?
+                }
                 CreateMethod::Generate { .. }
                 | CreateMethod::GeneratePair { .. }
                 | CreateMethod::Create { .. } => {}
@@ -300,7 +304,7 @@ impl Core {
             let (_, opened) = self.local_changes.get(object).ok_or_else(deleted)?;
             Ok(CreatedObject {
                 key: KeyRef::Object(object),
-                record: Some(visible(&opened.content.record)),
+                record: Some(visible_to_creator(&opened.content.record)),
                 warnings: Vec::new(),
             })
         });
@@ -314,6 +318,7 @@ impl Core {
         request: RequestId,
     ) -> Result<MemberObject, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
+        self.check_decodable(body)?;
         let generation: Generation = content.generation;
         let key = self.envelope_key(generation)?;
         let nonce = crate::transport::random_bytes().map_err(|e| internal(&e))?;

@@ -6,6 +6,7 @@ mod attributes; // changes and deletes objects
 mod create; // creates objects
 mod crypto_ops; // operations with keys
 mod delegation; // calls that need another member's token
+mod encapsulation; // checks encapsulations
 mod find; // searches and reads objects
 mod login; // logins
 mod member_slot; // a member's own slot
@@ -24,8 +25,8 @@ use crate::virtual_slot::sealed::Opened;
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::health::LostMembers;
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, LoginForChanges, MemberId, ObjectId,
-    SessionObjectId,
+    ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, LoginForChanges, Mechanism, MemberId,
+    ObjectId, SessionObjectId, UseKind, is_slow_signature,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -80,8 +81,17 @@ pub(super) fn is_change(request: &SlotRequest) -> bool {
 }
 
 /// The timeout of one attempt at another member.
-fn attempt_limit(request: &SlotRequest) -> Duration {
-    if matches!(request, SlotRequest::Create { .. }) { limits::GENERATE_ATTEMPT } else { limits::ATTEMPT }
+pub(super) fn attempt_limit(request: &SlotRequest) -> Duration {
+    match request {
+        SlotRequest::Create { .. } => limits::GENERATE_ATTEMPT,
+        SlotRequest::Use { kind, mechanism, .. } => use_limit(kind, mechanism),
+        _ => limits::ATTEMPT,
+    }
+}
+
+/// The time that a token has for an operation with a key.
+fn use_limit(kind: &UseKind, mechanism: &Mechanism) -> Duration {
+    if is_slow_signature(kind, mechanism) { limits::GENERATE_ATTEMPT } else { limits::ATTEMPT }
 }
 
 impl Core {
@@ -362,6 +372,7 @@ impl Core {
         content: EnvelopeContent,
     ) -> Result<KeyRef, ApiError> {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
+        self.check_decodable(&content)?;
         let key = self.envelope_key(generation)?;
         let nonce = crate::transport::random_bytes().map_err(|e| internal(&e))?;
         let sealed =

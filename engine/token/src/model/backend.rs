@@ -2,6 +2,7 @@
 //! used directly under the same names.
 
 use super::super::ffi;
+use super::super::raw::RawMechanism;
 use super::super::template::Template;
 use super::session::{ModelModule, ModelSession};
 use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
@@ -67,6 +68,31 @@ impl Module {
     }
 }
 
+/// Only the embedded token's operations are run in two halves.
+impl Session {
+    const NOT_SIMULATED: Fault = Fault { call: "C_SignInit", code: cryptoki_sys::CKR_FUNCTION_NOT_SUPPORTED };
+
+    pub fn begin(
+        &self,
+        operation: Operation,
+        mechanism: &mut RawMechanism,
+        key: Handle,
+    ) -> Result<(), Fault> {
+        let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
+        library.begin(operation, mechanism, key)
+    }
+
+    pub fn finish(
+        &self,
+        operation: Operation,
+        mechanism: u64,
+        data: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, Fault> {
+        let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
+        library.finish(operation, mechanism, data)
+    }
+}
+
 either! { Module,
     slots() -> Result<Vec<u64>, Fault>;
     token_info(slot: u64) -> Result<TokenInfo, Fault>;
@@ -85,6 +111,8 @@ either! { Session,
     wrap(mechanism: &Mechanism, wrapping: Handle, key: Handle) -> Result<Vec<u8>, Fault>;
     unwrap(mechanism: &Mechanism, unwrapping: Handle, wrapped: &[u8], template: &Template) -> Result<Handle, Fault>;
     derive(mechanism: &Mechanism, base: Handle, template: &Template) -> Result<Handle, Fault>;
+    encapsulate(mechanism: &Mechanism, public: Handle, template: &Template) -> Result<(Handle, Vec<u8>), Fault>;
+    decapsulate(mechanism: &Mechanism, private: Handle, ciphertext: &[u8], template: &Template) -> Result<Handle, Fault>;
     random(bytes: usize) -> Result<Zeroizing<Vec<u8>>, Fault>;
     digest_key(mechanism: &Mechanism, key: Handle) -> Result<Vec<u8>, Fault>;
     destroy(object: Handle) -> Result<(), Fault>;

@@ -244,6 +244,14 @@ impl ModelSession {
         self.act("C_DeriveKey", Effect::None, |_| Err(CKR_MECHANISM_INVALID))
     }
 
+    pub fn encapsulate(&self, _: &Mechanism, _: Handle, _: &Template) -> Result<(Handle, Vec<u8>), Fault> {
+        self.act("C_EncapsulateKey", Effect::None, |_| Err(CKR_FUNCTION_NOT_SUPPORTED))
+    }
+
+    pub fn decapsulate(&self, _: &Mechanism, _: Handle, _: &[u8], _: &Template) -> Result<Handle, Fault> {
+        self.act("C_DecapsulateKey", Effect::None, |_| Err(CKR_FUNCTION_NOT_SUPPORTED))
+    }
+
     pub fn random(&self, bytes: usize) -> Result<Zeroizing<Vec<u8>>, Fault> {
         self.act("C_GenerateRandom", Effect::None, |_| random(bytes))
     }

@@ -2,7 +2,7 @@
 
 use crate::commands::slot_of;
 use crate::raw::{CallError, CallResult, InitializeVariant, Module};
-use crate::{policy, semantics};
+use crate::{policy, semantics, version_3_2};
 use cryptoki_sys::*;
 use std::fmt::Debug;
 
@@ -72,7 +72,8 @@ pub fn run_edge_cases(module: &str, label: &str, pin: &str) -> Outcome {
     let last: &[Step] = &[("closing the last session logs out", last_session)];
     before.iter().for_each(|(name, step)| print_result(name, step(&at)));
     module.login(session, CKU_USER, pin)?;
-    let logged_in = logged_in.iter().chain(policy::STEPS).chain(semantics::STEPS).chain(last);
+    let logged_in =
+        logged_in.iter().chain(policy::STEPS).chain(semantics::STEPS).chain(version_3_2::STEPS).chain(last);
     logged_in.for_each(|(name, step)| print_result(name, step(&at)));
     Ok(module.finalize()?)
 }
@@ -120,16 +121,18 @@ fn initialize_variants(module: &Module) -> Outcome {
 fn interfaces(module: &Module) -> Outcome {
     let standard = Some(c"PKCS 11");
     let default = module.interface(None, None, 0)?;
+    expect_equal(default, (3, 2), "the cryptoki crate's")?;
     expect_equal(module.interface(standard, None, 0)?, default, "pkcs11-tool's")?;
-    expect_equal(module.interface(standard, Some((3, 0)), 0)?, default, "python-pkcs11's")?;
-    let old = module.interface(standard, Some((2, 40)), 0)?;
-    expect_equal(module.interface(standard, Some((2, 40)), 0)?, old, "the second time")?;
+    // python-pkcs11 and pkcs11-provider ask for 3.0.
+    for version in [(3, 2), (3, 0), (2, 40)] {
+        expect_equal(module.interface(standard, Some(version), 0)?, version, "a requested version")?;
+    }
     // A forked child has to initialise the module itself. NSS asks for a fork-safe interface first, and then
     // without this flag.
-    if module.interface(standard, None, CKF_INTERFACE_FORK_SAFE).is_ok_and(|functions| functions != default) {
+    if module.interface(standard, None, CKF_INTERFACE_FORK_SAFE).is_ok_and(|version| version != default) {
         return Err("other functions with CKF_INTERFACE_FORK_SAFE".into());
     }
-    for (name, version) in [(c"Vendor NSS FIPS Interface", None), (c"PKCS 11", Some((3, 2))), (c"", None)] {
+    for (name, version) in [(c"Vendor NSS FIPS Interface", None), (c"PKCS 11", Some((3, 3))), (c"", None)] {
         if module.interface(Some(name), version, 0).is_ok() {
             return Err(format!("there is a {name:?} {version:?}"));
         }
@@ -161,6 +164,8 @@ fn session_flags(at: &TestContext<'_>) -> Outcome {
         CKR_SESSION_PARALLEL_NOT_SUPPORTED,
         "without SERIAL",
     )?;
+    let asynchronous = at.module.open_with(at.slot, CKF_SERIAL_SESSION | CKF_ASYNC_SESSION);
+    expect_error(asynchronous, CKR_SESSION_ASYNC_NOT_SUPPORTED, "with ASYNC")?;
     expect_error(at.module.open_with(4711, CKF_SERIAL_SESSION), CKR_SLOT_ID_INVALID, "an invalid slot")
 }
 

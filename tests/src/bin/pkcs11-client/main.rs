@@ -10,6 +10,7 @@ mod policy; // restrictions by a key's attributes
 mod raw; // the functions of the module
 mod semantics; // details that programs depend on
 mod steps; // tests with the cryptoki crate
+mod version_3_2; // special cases of the functions of PKCS#11 3.2
 
 use std::process::ExitCode;
 

@@ -129,6 +129,7 @@ const fn plain(mechanism: CK_MECHANISM_TYPE) -> CK_MECHANISM {
 
 mod parameters; // mechanisms with any parameter
 mod templates; // arbitrary templates
+mod version_3_2; // the functions and parameters of PKCS#11 3.2
 
 pub use parameters::{Hkdf, OperationKind, Parameter};
 pub use templates::{AttributeTemplate, Value};
@@ -193,13 +194,13 @@ impl Module {
         call!(self, C_GetInfo(null_mut()))
     }
 
-    /// C_GetInterface. Returns the address of the function list.
+    /// C_GetInterface. Returns the version of the function list.
     pub fn interface(
         &self,
         name: Option<&CStr>,
         version: Option<(u8, u8)>,
         flags: CK_FLAGS,
-    ) -> CallResult<usize> {
+    ) -> CallResult<(u8, u8)> {
         type Get = unsafe extern "C" fn(
             *mut CK_UTF8CHAR,
             *mut CK_VERSION,
@@ -222,9 +223,10 @@ impl Module {
         if code != CKR_OK {
             return Err(CallError { code, by: BY });
         }
-        // SAFETY: the module's interface, which always exists.
-        let interface = NonNull::new(interface).map(|found| unsafe { found.as_ref() }.pFunctionList.addr());
-        interface.ok_or(missing)
+        let interface = NonNull::new(interface).ok_or(missing)?;
+        // SAFETY: the module's interface and its list always exist. Every list begins with its version.
+        let version = unsafe { interface.as_ref().pFunctionList.cast::<CK_VERSION>().read() };
+        Ok((version.major, version.minor))
     }
 
     /// C_GetSlotList with a list of this length. Returns the number of slots.

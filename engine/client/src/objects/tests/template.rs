@@ -76,6 +76,29 @@ fn private_key_is_imported_by_its_attributes() {
 }
 
 #[test]
+fn post_quantum_key_is_imported_by_its_parameter_set_and_its_seed() {
+    let algorithm: KeyAlgorithm = "ml-dsa:65".parse().expect("is a key type");
+    let pkcs8 = PrivateKey::post_quantum(algorithm, &[7; 32], &[]).and_then(|key| key.pkcs8());
+    let template = create(&NewObject::Key(algorithm, secret(&pkcs8.expect("is a key"))), &[]);
+    assert_eq!(template[&A::PARAMETER_SET], V::Number(cryptoki_sys::CKP_ML_DSA_65));
+    assert_eq!(template[&A::SEED], V::Bytes(vec![7; 32]));
+    assert!(!template.contains_key(&A::VALUE));
+}
+
+/// Members of release 0.1.0 refuse these attributes, even if they are false.
+#[test]
+fn only_ml_kem_keys_have_the_usages_of_encapsulation() {
+    let neither = [A::ENCAPSULATE, A::DECAPSULATE].map(|usage| (usage, V::Bool(false)));
+    let [public, private] = pair(&neither);
+    assert!(!public.contains_key(&A::ENCAPSULATE) && !private.contains_key(&A::DECAPSULATE));
+    let ml_kem = NewObject::Generated("ml-kem:768".parse().expect("is a key type"));
+    let Ok(CreateMethod::GeneratePair { public, private, .. }) = method(&ml_kem, &neither) else {
+        panic!("is a pair");
+    };
+    assert_eq!((&public[&A::ENCAPSULATE], &private[&A::DECAPSULATE]), (&V::Bool(false), &V::Bool(false)));
+}
+
+#[test]
 fn other_objects_are_imported_by_value() {
     let aes = create(&NewObject::Key(AES, secret(&[5; 16])), &[]);
     assert_eq!(aes[&A::VALUE], V::Bytes(vec![5; 16]));

@@ -11,7 +11,10 @@ fn key_type_names_round_trip() {
         assert!(invalid.parse::<KeyAlgorithm>().is_err(), "{invalid}");
     }
     let text = UnknownAlgorithm("des".into()).to_string();
-    assert!(text.contains("aes:256, secret:N (1 to ") && text.contains("ed25519, or rsa:1024 "), "{text}");
+    assert!(
+        text.contains("aes:256, secret:N (1 to ") && text.contains("slh-dsa:shake-256f, or rsa:1024 "),
+        "{text}"
+    );
 }
 
 #[test]
@@ -21,6 +24,7 @@ fn size_attributes_determine_the_key_type() {
             (A::VALUE_LEN, V::Number(bytes)) => KeyAlgorithm::of_secret(algorithm.key_type(), bytes),
             (A::MODULUS_BITS, V::Number(bits)) => KeyAlgorithm::of_rsa(bits),
             (A::EC_PARAMS, V::Bytes(params)) => KeyAlgorithm::of_ec_params(&params),
+            (A::PARAMETER_SET, V::Number(set)) => KeyAlgorithm::of_parameter_set(algorithm.key_type(), set),
             other => panic!("{other:?}"),
         };
         assert_eq!(found, Some(algorithm));
@@ -32,4 +36,13 @@ fn size_attributes_determine_the_key_type() {
     for (key_type, bytes) in [(CKK_AES, 15), (CKK_AES, 1 << 13), (CKK_GENERIC_SECRET, 0), (CKK_RSA, 256)] {
         assert_eq!(KeyAlgorithm::of_secret(key_type, bytes), None, "{key_type:#x} {bytes}");
     }
+}
+
+#[test]
+fn ml_kem_public_keys_have_only_numbers_below_the_modulus() {
+    let key = |first: [u8; 3]| [&first[..], &[0; 765], &[0xFF; 32]].concat();
+    // 3328 is 0xD00.
+    assert!(MlKem::passes_modulus_check(&key([0x00, 0x0D, 0xD0])));
+    assert!(!MlKem::passes_modulus_check(&key([0x01, 0x0D, 0xD0])));
+    assert!(!MlKem::passes_modulus_check(&key([0x00, 0x1D, 0xD0])));
 }

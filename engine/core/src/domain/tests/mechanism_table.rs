@@ -17,7 +17,7 @@ fn table_is_sorted_and_generates_all_supported_key_types() {
     );
     let generates = |row: &&SupportedMechanism| row.functions & (CKF_GENERATE | CKF_GENERATE_KEY_PAIR) != 0;
     let generated: Vec<u64> = TABLE.iter().filter(generates).map(|row| row.number).collect();
-    let mut supported = KeyAlgorithm::supported().map(KeyAlgorithm::generator).to_vec();
+    let mut supported = KeyAlgorithm::supported().map(KeyAlgorithm::generator).collect::<Vec<_>>();
     supported.sort_unstable();
     supported.dedup();
     assert_eq!(generated, supported);
@@ -48,7 +48,17 @@ fn mechanisms_refuse_parameters_of_another_type() {
     let bytes = |length| Parameters::Bytes(vec![0x41; length]);
     let pss = |salt_bytes| Parameters::Pss { hash: 0x250, mgf: 2, salt_bytes };
     let gcm = |iv, tag_bits| Parameters::Gcm { iv: vec![0; iv], aad: Vec::new(), tag_bits };
+    let context = |hedge, length| Parameters::SignContext { hedge, context: vec![0; length] };
+    let prehash = |hash| Parameters::HashSignContext { hedge: 0, context: Vec::new(), hash };
     for (number, parameter, is_valid) in [
+        (CKM_ML_DSA, Parameters::None, true),
+        (CKM_ML_DSA, context(CKH_DETERMINISTIC_REQUIRED, 255), true),
+        (CKM_ML_DSA, context(CKH_DETERMINISTIC_REQUIRED, 256), false),
+        (CKM_SLH_DSA, context(3, 0), false),
+        (CKM_ML_DSA, prehash(CKM_SHA256), false),
+        (CKM_HASH_ML_DSA, prehash(CKM_SHA256), true),
+        (CKM_HASH_ML_DSA, prehash(CKM_SHA_1), false),
+        (CKM_HASH_ML_DSA, Parameters::None, false),
         (0x1087, ccm(16), false),
         (0x1087, gcm(12, 128), true),
         (0x1087, gcm(0, 128), false),
@@ -114,6 +124,10 @@ fn key_types_have_only_usages_with_a_mechanism() {
         (C::PublicKey, CKK_EC, vec![A::VERIFY]),
         (C::PrivateKey, CKK_EC_EDWARDS, vec![A::SIGN]),
         (C::PublicKey, CKK_EC_EDWARDS, vec![A::VERIFY]),
+        (C::PrivateKey, CKK_ML_DSA, vec![A::SIGN]),
+        (C::PublicKey, CKK_SLH_DSA, vec![A::VERIFY]),
+        (C::PrivateKey, CKK_ML_KEM, vec![A::DECAPSULATE]),
+        (C::PublicKey, CKK_ML_KEM, vec![A::ENCAPSULATE]),
     ];
     for (class, key_type, usages) in all {
         let has = class.usages().iter().copied().filter(|usage| has_usage(class, key_type, *usage));

@@ -1,13 +1,25 @@
 //! The supported key types, and everything that depends only on the type and size of a key. Their mechanisms
 //! are in [`mechanism_table`](super::mechanism_table). To add a type, see CONTRIBUTING.md.
 
+mod ml_dsa; // ML-DSA
+mod ml_kem; // ML-KEM
+mod parameter_set; // what these types have in common
+mod slh_dsa; // SLH-DSA
+
+pub use ml_dsa::MlDsa;
+pub use ml_kem::MlKem;
+pub use parameter_set::ParameterSet;
+pub use slh_dsa::SlhDsa;
+
 use super::attribute::{AttributeType as A, AttributeValue as V, ObjectClass};
+use super::release::FeatureLevel;
 use crate::limits::SECRET_MAX_BYTES;
 use const_oid::ObjectIdentifier;
 use const_oid::db::{rfc5912, rfc8410};
 use cryptoki_sys::{
-    CKK_AES, CKK_EC, CKK_EC_EDWARDS, CKK_GENERIC_SECRET, CKK_RSA, CKM_AES_KEY_GEN,
-    CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_KEY_PAIR_GEN, CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN,
+    CKK_AES, CKK_EC, CKK_EC_EDWARDS, CKK_GENERIC_SECRET, CKK_ML_DSA, CKK_ML_KEM, CKK_RSA, CKK_SLH_DSA,
+    CKM_AES_KEY_GEN, CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_KEY_PAIR_GEN, CKM_GENERIC_SECRET_KEY_GEN,
+    CKM_ML_DSA_KEY_PAIR_GEN, CKM_ML_KEM_KEY_PAIR_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_SLH_DSA_KEY_PAIR_GEN,
 };
 use serde::{Deserialize, Serialize};
 use spki::AlgorithmIdentifierRef;
@@ -58,6 +70,12 @@ pub enum KeyAlgorithm {
     Ec(Curve),
     /// An Ed25519 key pair (RFC 8032).
     Ed25519,
+    /// An ML-DSA key pair.
+    MlDsa(MlDsa),
+    /// An ML-KEM key pair.
+    MlKem(MlKem),
+    /// An SLH-DSA key pair.
+    SlhDsa(SlhDsa),
 }
 
 /// The lengths of an RSA modulus, bits.
@@ -89,6 +107,9 @@ impl KeyAlgorithm {
             Self::Rsa { .. } => (CKK_RSA, CKM_RSA_PKCS_KEY_PAIR_GEN, PrivateKey),
             Self::Ec(_) => (CKK_EC, CKM_EC_KEY_PAIR_GEN, PrivateKey),
             Self::Ed25519 => (CKK_EC_EDWARDS, CKM_EC_EDWARDS_KEY_PAIR_GEN, PrivateKey),
+            Self::MlDsa(_) => (CKK_ML_DSA, CKM_ML_DSA_KEY_PAIR_GEN, PrivateKey),
+            Self::MlKem(_) => (CKK_ML_KEM, CKM_ML_KEM_KEY_PAIR_GEN, PrivateKey),
+            Self::SlhDsa(_) => (CKK_SLH_DSA, CKM_SLH_DSA_KEY_PAIR_GEN, PrivateKey),
         }
     }
 
@@ -112,8 +133,43 @@ impl KeyAlgorithm {
         matches!(self.resident_class(), ObjectClass::PrivateKey)
     }
 
-    /// All supported types and sizes, for the capability probe and for tests.
-    pub fn supported() -> [Self; 11] {
+    /// The parameter set of a post-quantum key. None for all other keys.
+    pub const fn parameter_set(self) -> Option<ParameterSet> {
+        match self {
+            Self::Aes { .. }
+            | Self::GenericSecret { .. }
+            | Self::Rsa { .. }
+            | Self::Ec(_)
+            | Self::Ed25519 => None,
+            Self::MlDsa(set) => Some(set.parameter_set()),
+            Self::MlKem(set) => Some(set.parameter_set()),
+            Self::SlhDsa(set) => Some(set.parameter_set()),
+        }
+    }
+
+    /// True for ML-DSA, ML-KEM and SLH-DSA.
+    pub const fn is_post_quantum(self) -> bool {
+        self.parameter_set().is_some()
+    }
+
+    /// The level from which members and clients can decode this type.
+    pub const fn feature_level(self) -> FeatureLevel {
+        if self.is_post_quantum() { FeatureLevel::POST_QUANTUM } else { FeatureLevel::FIRST }
+    }
+
+    /// All supported types and sizes.
+    pub fn supported() -> impl Iterator<Item = Self> {
+        Self::classical().into_iter().chain(Self::post_quantum())
+    }
+
+    /// The post-quantum types, with all their parameter sets.
+    pub fn post_quantum() -> impl Iterator<Item = Self> {
+        let signing = MlDsa::ALL.map(Self::MlDsa).into_iter();
+        signing.chain(MlKem::ALL.map(Self::MlKem)).chain(SlhDsa::ALL.map(Self::SlhDsa))
+    }
+
+    /// All other types and sizes.
+    pub fn classical() -> [Self; 11] {
         let [rsa_2048, rsa_3072, rsa_4096] = RSA_BITS.map(|bits| Self::Rsa { bits });
         [
             Self::Aes { bits: 128 },
@@ -132,7 +188,7 @@ impl KeyAlgorithm {
 
     /// Some key of a CKK_ type, for what does not depend on the size. None if the type is not supported.
     pub fn of_type(key_type: u64) -> Option<Self> {
-        Self::supported().into_iter().find(|key| key.key_type() == key_type)
+        Self::supported().find(|key| key.key_type() == key_type)
     }
 
     /// The type of a secret key by its CKK_ constant and its length in bytes. None if keys cannot have this
@@ -141,13 +197,20 @@ impl KeyAlgorithm {
         let bytes = u16::try_from(bytes).ok()?;
         match Self::of_type(key_type)? {
             Self::Aes { .. } => {
-                Self::supported().into_iter().find(|key| *key == Self::Aes { bits: bytes.saturating_mul(8) })
+                Self::supported().find(|key| *key == Self::Aes { bits: bytes.saturating_mul(8) })
             }
             Self::GenericSecret { .. } => {
                 (1..=SECRET_MAX_BYTES).contains(&bytes.into()).then_some(Self::GenericSecret { bytes })
             }
-            Self::Rsa { .. } | Self::Ec(_) | Self::Ed25519 => None,
+            _ => None,
         }
+    }
+
+    /// The type of a post-quantum key by its CKK_ constant and its CKA_PARAMETER_SET.
+    pub fn of_parameter_set(key_type: u64, number: u64) -> Option<Self> {
+        Self::post_quantum().find(|key| {
+            key.key_type() == key_type && key.parameter_set().is_some_and(|set| set.number == number)
+        })
     }
 
     /// The type of an RSA key by its length in bits. None if keys cannot have this length.
@@ -163,12 +226,13 @@ impl KeyAlgorithm {
         if params == EDWARDS25519 {
             return Some(Self::Ed25519);
         }
-        Self::supported().into_iter().find(|key| key.ec_params().is_some_and(|known| known == params))
+        Self::supported().find(|key| key.ec_params().is_some_and(|known| known == params))
     }
 
     fn curve(self) -> Option<&'static ObjectIdentifier> {
         match self {
             Self::Aes { .. } | Self::GenericSecret { .. } | Self::Rsa { .. } => None,
+            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => None,
             Self::Ec(Curve::P256) => Some(&rfc5912::SECP_256_R_1),
             Self::Ec(Curve::P384) => Some(&rfc5912::SECP_384_R_1),
             Self::Ec(Curve::P521) => Some(&rfc5912::SECP_521_R_1),
@@ -185,6 +249,7 @@ impl KeyAlgorithm {
     pub fn point_bytes(self) -> Option<usize> {
         match self {
             Self::Aes { .. } | Self::GenericSecret { .. } | Self::Rsa { .. } => None,
+            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => None,
             Self::Ec(curve) => Some(1 + 2 * curve.coordinate_bytes()),
             Self::Ed25519 => Some(32),
         }
@@ -197,19 +262,23 @@ impl KeyAlgorithm {
             Self::Rsa { .. } => (rfc5912::RSA_ENCRYPTION, Some(AnyRef::NULL)),
             Self::Ec(_) => (rfc5912::ID_EC_PUBLIC_KEY, self.curve().map(AnyRef::from)),
             Self::Ed25519 => (rfc8410::ID_ED_25519, None),
+            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => (self.parameter_set()?.oid, None),
         };
         Some(AlgorithmIdentifierRef { oid, parameters })
     }
 
     /// The type of a key pair by that name. The size of an RSA key is not part of it.
     pub fn of_identifier(identifier: &AlgorithmIdentifierRef<'_>) -> Option<Self> {
-        Self::supported().into_iter().find(|key| key.identifier().as_ref() == Some(identifier))
+        Self::supported().find(|key| key.identifier().as_ref() == Some(identifier))
     }
 
-    /// The attributes that hold the value of a secret or private key.
+    /// The attributes that hold the value of a secret or private key. Of CKA_SEED and CKA_VALUE, one is enough.
     pub fn value_attributes(self) -> &'static [A] {
         match self {
-            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Ec(_) | Self::Ed25519 => &[A::VALUE],
+            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Ec(_) | Self::Ed25519 | Self::SlhDsa(_) => {
+                &[A::VALUE]
+            }
+            Self::MlDsa(_) | Self::MlKem(_) => &[A::SEED, A::VALUE],
             Self::Rsa { .. } => &RSA_NUMBERS,
         }
     }
@@ -227,6 +296,11 @@ impl KeyAlgorithm {
             Self::Ec(_) | Self::Ed25519 => {
                 self.ec_params().into_iter().map(|params| (A::EC_PARAMS, V::Bytes(params))).collect()
             }
+            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => self
+                .parameter_set()
+                .into_iter()
+                .map(|set| (A::PARAMETER_SET, V::Number(set.number)))
+                .collect(),
         }
     }
 
@@ -248,9 +322,9 @@ impl KeyAlgorithm {
         matches!(self, Self::Rsa { bits } if bits < RSA_BITS[0])
     }
 
-    /// True if the search for a new key takes long: for RSA, seconds.
+    /// True if generating a key can take a second or more.
     pub fn is_slow_to_generate(self) -> bool {
-        matches!(self, Self::Rsa { .. })
+        matches!(self, Self::Rsa { .. } | Self::SlhDsa(_))
     }
 }
 
@@ -264,6 +338,9 @@ impl fmt::Display for KeyAlgorithm {
             Self::Ec(Curve::P384) => f.write_str("ec:p384"),
             Self::Ec(Curve::P521) => f.write_str("ec:p521"),
             Self::Ed25519 => f.write_str("ed25519"),
+            Self::MlDsa(set) => f.write_str(set.parameter_set().name),
+            Self::MlKem(set) => f.write_str(set.parameter_set().name),
+            Self::SlhDsa(set) => f.write_str(set.parameter_set().name),
         }
     }
 }
@@ -281,7 +358,7 @@ fn names() -> String {
         KeyAlgorithm::GenericSecret { .. } => format!("secret:N (1 to {SECRET_MAX_BYTES} bytes)"),
         other => other.to_string(),
     };
-    KeyAlgorithm::supported().map(name).join(", ")
+    KeyAlgorithm::supported().map(name).collect::<Vec<_>>().join(", ")
 }
 
 impl FromStr for KeyAlgorithm {
@@ -292,7 +369,7 @@ impl FromStr for KeyAlgorithm {
             Some(bytes) => bytes.parse().ok().and_then(|bytes| Self::of_secret(CKK_GENERIC_SECRET, bytes)),
             None => {
                 let weak = Self::Rsa { bits: WEAK_RSA_BITS };
-                Self::supported().into_iter().chain([weak]).find(|key| key.to_string() == text)
+                Self::supported().chain([weak]).find(|key| key.to_string() == text)
             }
         };
         found.ok_or_else(|| UnknownAlgorithm(text.chars().take(64).collect()))
@@ -300,5 +377,5 @@ impl FromStr for KeyAlgorithm {
 }
 
 #[cfg(test)]
-#[path = "tests/key_types.rs"]
+#[path = "../tests/key_types.rs"]
 mod tests;

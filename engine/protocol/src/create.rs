@@ -1,0 +1,88 @@
+//! Requests that create objects. The order of the variants is the wire format.
+
+use super::slot::KeyRef;
+use keyraft_core::domain::{Attributes, Mechanism};
+use serde::{Deserialize, Serialize};
+
+/// Where a new object is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Persistence {
+    /// CKA_TOKEN = true: replicated in the group.
+    Replicated,
+    /// CKA_TOKEN = false: encrypted, and stored by the module.
+    Session,
+}
+
+/// The functions that create objects. The templates are those of the application, including CKA_TOKEN.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum CreateMethod {
+    /// C_GenerateKey.
+    Generate {
+        /// The generating mechanism.
+        mechanism: Mechanism,
+        /// The key's template.
+        template: Attributes,
+    },
+    /// C_GenerateKeyPair. The result is the public key, then the private key.
+    GeneratePair {
+        /// The generating mechanism.
+        mechanism: Mechanism,
+        /// The public key's template.
+        public: Attributes,
+        /// The private key's template.
+        private: Attributes,
+    },
+    /// C_CreateObject.
+    Create {
+        /// The object.
+        template: Attributes,
+    },
+    /// C_CopyObject.
+    Copy {
+        /// The original object.
+        of: KeyRef,
+        /// The attributes that differ.
+        template: Attributes,
+    },
+    /// C_UnwrapKey.
+    Unwrap {
+        /// The mechanism.
+        mechanism: Mechanism,
+        /// The unwrapping key.
+        unwrapping: KeyRef,
+        /// The wrapped key.
+        wrapped: Vec<u8>,
+        /// The new key's template.
+        template: Attributes,
+    },
+    /// C_DeriveKey.
+    Derive {
+        /// The mechanism.
+        mechanism: Mechanism,
+        /// The base key.
+        base: KeyRef,
+        /// The new key's template.
+        template: Attributes,
+    },
+    /// C_EncapsulateKey. The ciphertext is the new key's
+    /// [`CIPHERTEXT`](keyraft_core::domain::AttributeType::CIPHERTEXT).
+    Encapsulate {
+        /// The mechanism.
+        mechanism: Mechanism,
+        /// The public key.
+        public: KeyRef,
+        /// The new key's template.
+        template: Attributes,
+    },
+    /// C_DecapsulateKey.
+    Decapsulate {
+        /// The mechanism.
+        mechanism: Mechanism,
+        /// The private key.
+        private: KeyRef,
+        /// The ciphertext.
+        ciphertext: Vec<u8>,
+        /// The new key's template.
+        template: Attributes,
+    },
+}

@@ -1,0 +1,75 @@
+//! Removes from an answer what a caller of an older release could not decode.
+
+use super::{Answer, KeyAdoptionAnswer, Response, SlotAnswer};
+use keyraft_core::domain::{AttributeRecord, AttributeType, AttributeValue, FeatureLevel, KeyAlgorithm};
+use zeroize::Zeroize;
+
+impl Response {
+    /// The response for a caller that supports levels up to `level`. It sees the attributes of a key of a newer
+    /// type, but no [`KeyAlgorithm`], so it can list and delete such keys.
+    #[must_use]
+    pub fn at_level(mut self, level: FeatureLevel) -> Self {
+        let hide = |algorithm: &mut Option<KeyAlgorithm>| {
+            algorithm.take_if(|algorithm| algorithm.feature_level() > level).is_some()
+        };
+        let restrict = |record: &mut AttributeRecord| {
+            if hide(&mut record.algorithm) {
+                // It would not know that this is a secret, and print it.
+                if let Some(AttributeValue::Bytes(mut seed)) = record.attributes.remove(&AttributeType::SEED)
+                {
+                    seed.zeroize();
+                }
+            }
+        };
+        match &mut self {
+            Self::Client(Answer::Slot(reply) | Answer::Operator { reply, .. }) => match &mut reply.answer {
+                SlotAnswer::Record(record) => restrict(record),
+                SlotAnswer::Records(records) => {
+                    records.iter_mut().for_each(|(_, record)| restrict(record));
+                }
+                SlotAnswer::Created(created) => {
+                    let records = created.iter_mut().filter_map(|object| object.record.as_mut());
+                    records.for_each(restrict);
+                }
+                _ => {}
+            },
+            Self::Client(Answer::Status(status)) => {
+                for member in &mut status.members {
+                    member.cannot.retain(|(algorithm, _)| algorithm.feature_level() <= level);
+                }
+            }
+            Self::Client(Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row))) => {
+                _ = hide(&mut row.algorithm)
+            }
+            _ => {}
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SlotReply;
+    use keyraft_core::domain::{LogIndex, ObjectClass};
+
+    #[test]
+    fn older_caller_gets_only_key_types_that_it_knows() {
+        let shown = |name: &str, level| {
+            let record = AttributeRecord {
+                class: ObjectClass::PrivateKey,
+                algorithm: name.parse().ok(),
+                attributes: [].into(),
+            };
+            let reply = SlotReply::new(LogIndex(1), SlotAnswer::Record(Box::new(record)));
+            match Response::Client(Answer::Slot(Box::new(reply))).at_level(level) {
+                Response::Client(Answer::Slot(reply)) => {
+                    matches!(&reply.answer, SlotAnswer::Record(record) if record.algorithm.is_some())
+                }
+                other => panic!("{other:?}"),
+            }
+        };
+        assert!(shown("ed25519", FeatureLevel::FIRST) && shown("ml-dsa:65", FeatureLevel::POST_QUANTUM));
+        assert!(!shown("ml-dsa:65", FeatureLevel::FIRST));
+    }
+}
