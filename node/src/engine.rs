@@ -375,6 +375,7 @@ fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
             election_min: config.timings.election_min,
             election_max: config.timings.election_max,
         },
+        kmip: config.kmip.clone(),
         monitored_interfaces: config.monitored_interfaces.clone(),
         address_host: Some(Arc::new(LinuxHost::default())),
     })

@@ -9,6 +9,8 @@ mod disk; // data from the disk
 mod joining; // admission of new members
 #[path = "fuzz/keys.rs"]
 mod keys; // keys from applications and tokens
+#[path = "fuzz/kmip.rs"]
+mod kmip; // requests of KMIP clients
 #[path = "fuzz/log.rs"]
 mod log; // replicated data
 #[path = "fuzz/meter.rs"]

@@ -30,6 +30,8 @@ mod invalid_input; // invalid input
 mod isolation; // members without a quorum
 #[path = "group/key_adoption.rs"]
 mod key_adoption; // keys that a token already holds
+#[path = "group/kmip.rs"]
+mod kmip; // the KMIP port
 #[path = "group/limits.rs"]
 mod limits; // quotas, and attacks on logins
 #[path = "group/listener.rs"]

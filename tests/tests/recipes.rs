@@ -27,8 +27,8 @@
 //! label is `keyraft`. All pages but [`POST_QUANTUM`] use the same group, so labels and ids of keys must
 //! be unique.
 //!
-//! The members are at 10.77.0.1 to 10.77.0.3, with port 7400 and the monitoring port 9464. `client.toml`
-//! reaches them over TLS through the page's `eth0`. So the program that loads the module stays in the page's
+//! The members are at 10.77.0.1 to 10.77.0.3, with port 7400, the monitoring port 9464 and the KMIP port 5696.
+//! `client.toml` reaches them over TLS through the page's `eth0`. So the program that loads the module stays in the page's
 //! network namespace, and the peer of a VPN goes into one that the page creates with `ip netns add`.
 //! `KEYRAFT_SOURCE` is the directory of keyraft's source code.
 

@@ -49,6 +49,12 @@ impl PublicKey {
         Self::new(rsa(modulus)?, numbers.to_der().ok()?)
     }
 
+    /// Reads an RSA key in PKCS#1.
+    pub fn from_pkcs1(key: &[u8]) -> Option<Self> {
+        let [modulus, exponent] = numbers(key)?;
+        Self::from_numbers(modulus, exponent)
+    }
+
     /// A key on a curve. None unless the point is uncompressed and has the right length.
     pub fn from_point(algorithm: KeyAlgorithm, point: &[u8]) -> Option<Self> {
         const UNCOMPRESSED: u8 = 4;
@@ -71,10 +77,7 @@ impl PublicKey {
         let info = SubjectPublicKeyInfoRef::from_der(spki).ok()?;
         let key = info.subject_public_key.as_bytes()?;
         match KeyAlgorithm::of_identifier(&info.algorithm)? {
-            KeyAlgorithm::Rsa { .. } => {
-                let [modulus, exponent] = numbers(key)?;
-                Self::from_numbers(modulus, exponent)
-            }
+            KeyAlgorithm::Rsa { .. } => Self::from_pkcs1(key),
             algorithm if algorithm.is_post_quantum() => Self::from_value(algorithm, key),
             algorithm => Self::from_point(algorithm, key),
         }

@@ -4,12 +4,14 @@ mod audit;
 mod availability;
 mod backup;
 mod dashboard;
+mod kmip;
 mod rotation;
 
 pub use audit::*;
 pub use availability::*;
 pub use backup::*;
 pub use dashboard::*;
+pub use kmip::*;
 pub use rotation::*;
 
 use std::time::Duration;

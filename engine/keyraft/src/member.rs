@@ -164,6 +164,7 @@ impl MemberOptions {
             token: TokenConfig { source, slot, pin, residency: None, fips: None },
             domain,
             timings: Timings::default(),
+            kmip: None,
             monitored_interfaces: Vec::new(),
             address_host: None,
         })

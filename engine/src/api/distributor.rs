@@ -5,7 +5,7 @@ use super::Core;
 use super::failures::link_failure;
 use super::relay::PeerIo;
 use crate::distribution::{Source, SourceTable};
-use crate::transport::LinkError;
+use crate::transport::{KMIP_PROCESS, LinkError};
 use futures::FutureExt;
 use keyraft_client::CallError;
 use keyraft_client::balance::Ranking;
@@ -88,8 +88,13 @@ impl Core {
             || self.check_may_use_keys().is_err_and(|failure| failure.kind == FailureKind::Standby);
         // A sender that knows other members is refused once, so that it avoids the detour from then on.
         let tries_others = call.ranked && call.tries == 1;
+        let is_kmip = call.process == KMIP_PROCESS;
         match self.state.read(|state| state.options().service_mode) {
             mode if call.is_distributed_in(mode) => self.distribute(call, by).boxed().await,
+            // A KMIP client cannot select members, so this one does it in its place.
+            ServiceMode::Balanced if is_kmip && call.is_distributed_in(ServiceMode::Distributed) => {
+                self.distribute(call, by).boxed().await
+            }
             ServiceMode::ActivePassive if call.is_use_by_application() && !tries_others && is_passive() => {
                 self.relay_to_serving_member(call, by).boxed().await
             }
@@ -100,8 +105,9 @@ impl Core {
     async fn distribute(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
         let pool = self.state.read(|state| self.distributor.pool(state));
         let first = match pool.algorithm {
-            Distribution::Source => self.member_of_source(&pool, &call),
-            Distribution::FewestConnections | Distribution::RoundRobin => None,
+            // All processes of a KMIP client would be one source.
+            Distribution::Source if call.process != KMIP_PROCESS => self.member_of_source(&pool, &call),
+            Distribution::Source | Distribution::FewestConnections | Distribution::RoundRobin => None,
         };
         // In a task of its own, because a call that is dropped would count as in progress for ever.
         let relayed = tokio::spawn(async move {

@@ -18,7 +18,9 @@ use crate::local_changes::LocalChanges;
 use crate::raft::{AppliedState, Consensus, LinkFailure, RaftTransport};
 use crate::reconciler::{Reconciler, Replica, watch_token};
 use crate::transport;
-use crate::transport::{Directory, Handler, LinkError, Links, Peers, TcpListeners, VirtualListeners, pki};
+use crate::transport::{
+    Directory, Handler, KmipListener, LinkError, Links, Peers, TcpListeners, VirtualListeners, pki,
+};
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
 use keyraft_core::clock::MemberClock;
@@ -77,7 +79,11 @@ struct Listeners {
 impl Listeners {
     async fn open(config: &MemberConfig) -> Result<Self, StartError> {
         let failed = |source| StartError::Listen { address: config.listen.to_string(), source };
-        let listener = TcpListeners::from(TcpListener::bind(config.listen).await.map_err(failed)?);
+        let mut listener = TcpListeners::from(TcpListener::bind(config.listen).await.map_err(failed)?);
+        if let Some(kmip) = &config.kmip {
+            let failed = |source| StartError::Listen { address: kmip.listen.to_string(), source };
+            listener.kmip = Some(KmipListener::open(kmip).await.map_err(failed)?);
+        }
         let virtual_listeners = listener.virtual_listeners().map_err(failed)?;
         let shared = !config.socket_users.is_empty();
         if shared && let Some(finding) = transport::find_inaccessible_directory(&config.socket) {

@@ -29,7 +29,7 @@ use crate::addresses::AddressHost;
 use crate::admission::Domain;
 use crate::blocking;
 use crate::raft::{ConsensusError, Timings};
-use crate::transport::pki;
+use crate::transport::{KmipConfig, pki};
 use keyraft_core::domain::{FeatureLevel, Generation, MemberId, MemberInfo, Release, UnsupportedLevel};
 use keyraft_state::State;
 use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError};
@@ -52,6 +52,8 @@ pub struct MemberConfig {
     pub socket: PathBuf,
     /// User ids that may use the socket, besides root and the member's own user.
     pub socket_users: Vec<u32>,
+    /// Its KMIP port, if it has one.
+    pub kmip: Option<KmipConfig>,
     /// Its token.
     pub token: TokenConfig,
     /// The cloning domain with which it joins, and recovers from the loss of its token.

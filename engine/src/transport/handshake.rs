@@ -65,6 +65,18 @@ pub(super) fn check_caller(
     Ok(caller)
 }
 
+/// Checks the certificate of a caller at the KMIP port, which has no hello. Only applications are accepted.
+pub(super) fn check_kmip_caller(
+    ours: &Hello,
+    certificate: Option<&CertSubject>,
+    admits: impl Fn(&CertSubject) -> bool,
+) -> Result<Caller, ApiError> {
+    if !matches!(certificate, Some(CertSubject::Application(_))) {
+        return Err(forbidden("a KMIP client needs a certificate from 'keyraft client add'".into()));
+    }
+    check_caller(ours, &Hello::application(), certificate, admits)
+}
+
 /// The error for a member that is not in the member list, and for an application or operator that is not listed.
 pub(super) fn removed(subject: &CertSubject) -> ApiError {
     forbidden(match subject {

@@ -1,6 +1,8 @@
 //! The answering side: accepts connections, identifies the callers, and passes their requests to the handler,
 //! many at once.
 
+pub(super) mod kmip; // the KMIP port
+
 use super::caller_limits::{CallerLimits, in_flight_max};
 use super::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
 use super::keepalive::ConnectionTable;
@@ -38,11 +40,11 @@ use tracing::{debug, error, warn};
 
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 
-/// Serves members and joining members until `shutdown` becomes true or its sender is dropped. Then closes all
+/// Serves all callers on the network until `shutdown` becomes true or its sender is dropped. Then closes all
 /// connections and waits for their tasks. If the identity is invalid ([`Identity::check`]), logs this and
 /// returns immediately.
 pub async fn serve_tcp(
-    listener: TcpListeners,
+    mut listener: TcpListeners,
     identity: Identity,
     hello: Hello,
     handler: Arc<dyn Handler>,
@@ -58,10 +60,12 @@ pub async fn serve_tcp(
         }
     };
     let server = Arc::new(Server::new(handler, hello, identity.envelope_keys, shutdown));
-    accept_all(server, listener, move |server, stream, origin, slot| {
+    let kmip_port =
+        kmip::serve(server.clone(), listener.kmip.take(), ServerConfig::clone(&config), identity.renewed);
+    let own_port = accept_all(server, listener, move |server, stream, origin, slot| {
         server.serve_stream(config.clone(), stream, origin, slot).boxed()
-    })
-    .await;
+    });
+    tokio::join!(own_port, kmip_port);
 }
 
 /// Serves local clients of this process's user, root and the `allowed` users until `shutdown` becomes true or

@@ -1,5 +1,6 @@
 //! Listens at a member's own address and at its virtual addresses, with one port and common limits of connections.
 
+use super::KmipListener;
 use super::connection_limits::Origin;
 use super::listener::Listener;
 use futures::FutureExt;
@@ -19,6 +20,8 @@ type ByAddress = BTreeMap<IpAddr, Arc<TcpListener>>;
 pub struct TcpListeners {
     own: TcpListener,
     others: watch::Sender<ByAddress>,
+    /// The KMIP port, which shares the limits of connections.
+    pub kmip: Option<KmipListener>,
 }
 
 /// Opens and closes the listeners at virtual addresses.
@@ -31,7 +34,7 @@ pub struct VirtualListeners {
 
 impl From<TcpListener> for TcpListeners {
     fn from(own: TcpListener) -> Self {
-        Self { own, others: watch::Sender::default() }
+        Self { own, others: watch::Sender::default(), kmip: None }
     }
 }
 

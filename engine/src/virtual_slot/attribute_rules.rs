@@ -1,7 +1,7 @@
 //! The attributes of each object class, and the types of their values (PKCS#11 v3.2 section 4).
 
 use super::object_flags::FLAGS;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectClass, RSA_NUMBERS};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyState, ObjectClass, RSA_NUMBERS};
 use keyraft_core::limits;
 
 /// Attributes that applications cannot set.
@@ -10,6 +10,7 @@ pub(super) const READ_ONLY: [A; 5] =
 
 const STORAGE: [A; 7] =
     [A::CLASS, A::TOKEN, A::PRIVATE, A::MODIFIABLE, A::COPYABLE, A::DESTROYABLE, A::LABEL];
+const VENDOR: [A; 2] = [A::STATE, A::KMIP_ATTRIBUTES];
 const KEY: [A; 6] = [A::KEY_TYPE, A::ID, A::START_DATE, A::END_DATE, A::DERIVE, A::ALLOWED_MECHANISMS];
 const PUBLIC: [A; 17] = [
     A::ENCAPSULATE,
@@ -117,7 +118,7 @@ pub(super) fn has_attribute(class: ObjectClass, attribute: A) -> bool {
         }
         ObjectClass::SecretKey => KEY.contains(&attribute) || SECRET.contains(&attribute),
     };
-    own || STORAGE.contains(&attribute) || READ_ONLY.contains(&attribute)
+    own || STORAGE.contains(&attribute) || VENDOR.contains(&attribute) || READ_ONLY.contains(&attribute)
 }
 
 /// True if a value has the type that PKCS#11 defines for the attribute.
@@ -140,6 +141,7 @@ pub(super) fn has_valid_type(attribute: A, value: &V) -> bool {
             matches!(value, V::Template(inner) if inner.len() <= limits::ATTRIBUTES_MAX
                 && !inner.values().any(|inner| matches!(inner, V::Template(_))))
         }
+        A::STATE => KeyState::of_value(value).is_some(),
         A::LABEL | A::ID => matches!(value, V::Bytes(text) if text.len() <= limits::TEXT_MAX_BYTES),
         flag if FLAGS.contains(&flag) => matches!(value, V::Bool(_)),
         _ => matches!(value, V::Bytes(bytes) if bytes.len() <= limits::ATTRIBUTE_MAX_BYTES),

@@ -2,7 +2,7 @@
 //! objects.
 
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState, ObjectClass,
 };
 
 /// The boolean attributes. Each is a bit of a mask.
@@ -73,6 +73,8 @@ pub struct ObjectFlags {
     pub algorithm: Option<KeyAlgorithm>,
     /// Its boolean attributes.
     pub flags: Flags,
+    /// Where it is in its life cycle.
+    pub state: KeyState,
     /// CKA_ALLOWED_MECHANISMS. An empty list allows all.
     pub allowed: Box<[u64]>,
 }
@@ -84,6 +86,7 @@ impl ObjectFlags {
             class: record.class,
             algorithm: record.algorithm,
             flags: Flags::of(&record.attributes),
+            state: KeyState::of(&record.attributes),
             allowed: record
                 .bytes(A::ALLOWED_MECHANISMS)
                 .as_chunks()

@@ -137,6 +137,9 @@ pub fn may_use(
         let text = format!("the key does not have {}", usage.flag());
         return Err(ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, text));
     }
+    if !traits.state.permits(usage.flag()) {
+        return Err(ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, format!("the key is {}", traits.state)));
+    }
     if !traits.allowed.is_empty() && !traits.allowed.contains(&mechanism) {
         return Err(ApiError::pkcs11(
             CKR_MECHANISM_INVALID,

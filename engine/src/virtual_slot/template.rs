@@ -11,8 +11,8 @@ use cryptoki_sys::{
     CKR_MECHANISM_INVALID, CKR_TEMPLATE_INCONSISTENT,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass,
-    RSA_EXPONENT, can_have_usage, has_usage, usages_of,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState,
+    ObjectClass, RSA_EXPONENT, can_have_usage, has_usage, usages_of,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, Role};
@@ -507,6 +507,9 @@ fn check_change(
         A::SENSITIVE | A::WRAP_WITH_TRUSTED => *value == V::Bool(true),
         A::EXTRACTABLE | A::COPYABLE => *value == V::Bool(false),
         A::TRUSTED => role == Some(Role::SecurityOfficer),
+        A::STATE => KeyState::of_value(value).is_some_and(|next| next.can_follow(&original.attributes)),
+        // So a change that is based on an older version cannot remove what was added since.
+        A::KMIP_ATTRIBUTES => matches!(value, V::Bytes(new) if new.starts_with(original.bytes(attribute))),
         A::LABEL | A::ID | A::SUBJECT | A::START_DATE | A::END_DATE => true,
         A::ISSUER | A::SERIAL_NUMBER | A::CERTIFICATE_CATEGORY => class == ObjectClass::Certificate,
         A::APPLICATION | A::OBJECT_ID | A::VALUE => class == ObjectClass::Data,

@@ -97,6 +97,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
             election_min: ELECTION_MIN,
             election_max: ELECTION_MAX,
         },
+        kmip: None,
         monitored_interfaces: Vec::new(),
         address_host: None,
     })

@@ -28,6 +28,9 @@ pub struct Setup {
     /// Address for /metrics, /healthz and /ready. Disabled by default
     #[arg(long, env = "KEYRAFT_METRICS", value_name = "IP:PORT")]
     pub metrics: Option<SocketAddr>,
+    /// Address for KMIP clients, usually with port 5696. Disabled by default
+    #[arg(long, env = "KEYRAFT_KMIP", value_name = "IP:PORT")]
+    pub kmip: Option<SocketAddr>,
     /// Data directory
     #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = "/var/lib/keyraft")]
     pub data: PathBuf,

@@ -186,6 +186,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
          default.",
     ),
     key(
+        "member",
+        "kmip",
+        ValueKind::Text,
+        OPTIONAL,
+        r#""0.0.0.0:5696""#,
+        "IP address and port for KMIP clients. Disabled by default.",
+    ),
+    key(
+        "member",
+        "kmip_certificate",
+        ValueKind::Path,
+        OPTIONAL,
+        r#""kmip.pem""#,
+        "PEM file with the certificate chain that the KMIP port presents. By default the member's own certificate.",
+    ),
+    key("member", "kmip_key", ValueKind::Path, OPTIONAL, r#""kmip-key.pem""#, "PEM file with its key."),
+    key(
         "token",
         "module",
         ValueKind::Text,

@@ -11,6 +11,7 @@ use crate::exit::{CommandError, Exit};
 use crate::secret::SecretSource;
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
+use keyraft_engine::transport::KmipConfig;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,6 +35,8 @@ pub struct Config {
     pub advertise: String,
     /// The address for monitoring. None disables it.
     pub metrics: Option<SocketAddr>,
+    /// The KMIP port. None disables it.
+    pub kmip: Option<KmipConfig>,
     /// The socket for local clients.
     pub socket: PathBuf,
     /// User ids that may use the socket, besides root and the member's own user.
@@ -115,6 +118,9 @@ struct MemberFile {
     advertise: Option<String>,
     socket: Option<PathBuf>,
     metrics: Option<String>,
+    kmip: Option<String>,
+    kmip_certificate: Option<PathBuf>,
+    kmip_key: Option<PathBuf>,
     client_folder: Option<PathBuf>,
     #[serde(default)]
     socket_users: Vec<u32>,
@@ -209,6 +215,7 @@ impl Config {
             let why = format!("is '{}', which is not an IP address with a port", member.listen);
             config_error(path, "member.listen", why, "write it like 0.0.0.0:7400 or [::]:7400")
         })?;
+        let kmip = kmip_port(path, dir, &member)?;
         let metrics = member.metrics.map(|text| metrics_address(path, &text)).transpose()?;
         let data = dir.join(member.data);
         let socket = member.socket.map_or_else(|| data.join("keyraft.sock"), |s| dir.join(s));
@@ -265,6 +272,7 @@ impl Config {
             listen,
             advertise,
             metrics,
+            kmip,
             socket,
             socket_users: member.socket_users,
             client_folder: member.client_folder.map(|folder| dir.join(folder)),
@@ -317,6 +325,20 @@ fn metrics_address(path: &Path, text: &str) -> Result<SocketAddr, CommandError> 
         let why = format!("is '{text}', which is not an IP address with a port");
         config_error(path, "member.metrics", why, "write it like 127.0.0.1:9464 or [::1]:9464")
     })
+}
+
+fn kmip_port(path: &Path, dir: &Path, member: &MemberFile) -> Result<Option<KmipConfig>, CommandError> {
+    let Some(text) = &member.kmip else { return Ok(None) };
+    let listen = text.parse().map_err(|_| {
+        let why = format!("is '{text}', which is not an IP address with a port");
+        config_error(path, "member.kmip", why, "write it like 0.0.0.0:5696 or [::]:5696")
+    })?;
+    if member.kmip_certificate.is_some() != member.kmip_key.is_some() {
+        let why = "and member.kmip_certificate belong together";
+        return Err(config_error(path, "member.kmip_key", why, "set both or none"));
+    }
+    let files = member.kmip_certificate.as_ref().zip(member.kmip_key.as_ref());
+    Ok(Some(KmipConfig { listen, certificate: files.map(|(chain, key)| (dir.join(chain), dir.join(key))) }))
 }
 
 fn advertise_address(

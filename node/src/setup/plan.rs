@@ -179,6 +179,7 @@ fn config_text(
         // Unlike the data directory, the unit's runtime directory can be entered by member.socket_users.
         ("socket", installation.uses_systemd.then(|| "/run/keyraft/keyraft.sock".into())),
         ("metrics", options.metrics.map(|address| address.to_string())),
+        ("kmip", options.kmip.map(|address| address.to_string())),
         ("client_folder", Some(files::CLIENT_FOLDER.into())),
     ];
     let token = [

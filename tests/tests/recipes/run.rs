@@ -26,6 +26,8 @@ const FAULTS: [(&str, Option<MemberFault>, Duration); 5] = [
 ];
 /// The port of each member for `/ready`.
 const MONITORING_PORT: u16 = 9464;
+/// The KMIP port of each member.
+const KMIP_PORT: u16 = 5696;
 /// How long the first check is repeated while a server starts.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// Minimum and maximum of the pause between two checks of a page. Within them, it is as long as the page's
@@ -74,10 +76,14 @@ async fn create_group() -> (Group, Network) {
     group.label = "keyraft";
     let network = Network::for_group(&mut group);
     for (index, member) in group.members.iter().enumerate() {
-        let address = member_address(index).replace(&format!(":{PORT}"), &format!(":{MONITORING_PORT}"));
+        let [metrics, kmip] = [MONITORING_PORT, KMIP_PORT]
+            .map(|port| member_address(index).replace(&format!(":{PORT}"), &format!(":{port}")));
         let path = member.dir.join("keyraft.toml");
         let text = std::fs::read_to_string(&path).expect("is there");
-        write_private(&path, &text.replace("[token]", &format!("metrics = {address:?}\n[token]")));
+        write_private(
+            &path,
+            &text.replace("[token]", &format!("metrics = {metrics:?}\nkmip = {kmip:?}\n[token]")),
+        );
     }
     group.create_group().await;
     set_user_pin(&group).await;

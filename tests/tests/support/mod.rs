@@ -163,6 +163,7 @@ impl Group {
                 election_min: Duration::from_millis(500),
                 election_max: Duration::from_millis(1000),
             },
+            kmip: None,
             monitored_interfaces: Vec::new(),
             address_host: None,
         };

@@ -6,6 +6,7 @@ mod encapsulation; // ML-KEM
 mod key_copy; // copies between groups
 mod management; // host configurations
 mod mechanism; // mechanisms by name
+mod slot_calls; // single functions of PKCS#11
 mod template; // the templates of new objects
 
 pub use encapsulation::SharedSecret;

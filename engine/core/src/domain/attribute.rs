@@ -66,6 +66,14 @@ impl fmt::Debug for AttributeValue {
     }
 }
 
+/// The [`KeyState`](super::KeyState) of an object.
+const CKA_KEYRAFT_STATE: u64 = CKA_VENDOR_DEFINED | 0x4B52_0001;
+/// The KMIP attributes of an object that PKCS#11 does not have, in TTLV. It can only be extended.
+const CKA_KEYRAFT_KMIP_ATTRIBUTES: u64 = CKA_VENDOR_DEFINED | 0x4B52_0002;
+/// The ciphertext of a secret key that C_EncapsulateKey has created. It is stored with the key, so that a repeated
+/// request returns the same one, also at another primary. Only the answer to that request contains it.
+const CKA_KEYRAFT_CIPHERTEXT: u64 = CKA_VENDOR_DEFINED | 0x4B52_0003;
+
 macro_rules! attributes {
     ($($name:ident = $number:ident;)*) => {
         impl AttributeType {
@@ -91,6 +99,8 @@ attributes! {
     TOKEN = CKA_TOKEN;
     PRIVATE = CKA_PRIVATE;
     LABEL = CKA_LABEL;
+    STATE = CKA_KEYRAFT_STATE;
+    KMIP_ATTRIBUTES = CKA_KEYRAFT_KMIP_ATTRIBUTES;
     APPLICATION = CKA_APPLICATION;
     VALUE = CKA_VALUE;
     OBJECT_ID = CKA_OBJECT_ID;
@@ -155,10 +165,6 @@ attributes! {
     DECAPSULATE_TEMPLATE = CKA_DECAPSULATE_TEMPLATE;
     CIPHERTEXT = CKA_KEYRAFT_CIPHERTEXT;
 }
-
-/// The ciphertext of a secret key that C_EncapsulateKey has created. It is stored with the key, so that a repeated
-/// request returns the same one, also at another primary.
-const CKA_KEYRAFT_CIPHERTEXT: u64 = CKA_VENDOR_DEFINED | 0x4B52_0001;
 
 impl AttributeType {
     /// The attributes whose value is a template.

@@ -13,6 +13,7 @@ pub mod host_config; // the servers that an application uses
 pub mod host_config_check; // limits of host configurations, and warnings
 pub mod host_config_edit; // changes to a host configuration
 pub mod ids; // identifiers and counters
+pub mod key_state; // the life cycle of a key
 pub mod key_types; // key types
 pub mod login; // roles and users of a login
 pub mod management; // changes to host configurations, bindings and operators
@@ -45,6 +46,7 @@ pub use ids::{
     ClientId, ClusterEpoch, Fingerprint, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId,
     Version,
 };
+pub use key_state::KeyState;
 pub use key_types::{
     Curve, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_NUMBERS, SlhDsa,
     WEAK_RSA_BITS,

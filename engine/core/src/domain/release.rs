@@ -13,6 +13,8 @@ impl FeatureLevel {
     pub const FIRST: Self = Self(1);
     /// Adds post-quantum key types, their parameters, and key encapsulation.
     pub const POST_QUANTUM: Self = Self(2);
+    /// Members enforce the [`KeyState`](super::KeyState) that KMIP sets.
+    pub const KEY_STATES: Self = Self(2);
 }
 
 impl Default for FeatureLevel {

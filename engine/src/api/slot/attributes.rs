@@ -146,9 +146,13 @@ impl Core {
         let found = Box::pin(self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID));
         let name = self.run_until(swap.until, found).await?;
         let old = self.content(name)?;
-        may_touch(&ObjectFlags::of(&old.record), A::MODIFIABLE, caller.role)?;
+        // Whoever may destroy a key can also revoke it, whatever its other attributes and the quotas say.
+        let is_state_only = swap.attributes.keys().eq([&A::STATE]);
+        let permission =
+            if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };
+        may_touch(&ObjectFlags::of(&old.record), permission, caller.role)?;
         let record = template::change(&old.record, swap.attributes, caller.role)?;
-        let grows = record.value_bytes() > old.record.value_bytes();
+        let grows = !is_state_only && record.value_bytes() > old.record.value_bytes();
         if grows {
             self.check_limits()?;
         }

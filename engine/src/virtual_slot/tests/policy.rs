@@ -114,3 +114,38 @@ fn destroy_and_copy_need_their_attribute_and_a_login() {
     assert_eq!(code(may_touch(&key, A::COPYABLE, Some(Role::User))), CKR_ACTION_PROHIBITED);
     assert_eq!(code(may_touch(&key, A::DESTROYABLE, None)), CKR_USER_NOT_LOGGED_IN);
 }
+
+#[test]
+fn state_limits_the_uses_and_never_goes_back() {
+    use crate::virtual_slot::template::{change, copy};
+    use keyraft_core::domain::KeyState::{Active, Compromised, Deactivated, PreActive};
+    let usages = [(KeyUsage::Encrypt, A::ENCRYPT), (KeyUsage::Decrypt, A::DECRYPT)];
+    for (state, expected) in [
+        (PreActive, [false, false]),
+        (Active, [true, true]),
+        (Deactivated, [false, true]),
+        (Compromised, [false, true]),
+    ] {
+        let mut key = secret(&[(A::STATE, state.value()), (A::MODIFIABLE, V::Bool(true))]);
+        key.attributes.extend(usages.map(|(_, flag)| (flag, V::Bool(true))));
+        let permitted =
+            usages.map(|(usage, _)| may_use(&ObjectFlags::of(&key), usage, CKM_AES_CBC, USER).is_ok());
+        assert_eq!(permitted, expected, "{state}");
+        let active = Attributes::from([(A::STATE, Active.value())]);
+        let changed = [change(&key, &active, USER.role).is_ok(), copy(&key, &active, USER.role).is_ok()];
+        assert_eq!(changed, [state <= Active; 2], "{state}");
+        key.attributes.insert(A::DESTROYABLE, V::Bool(false));
+        let revoked = change(&key, &Attributes::from([(A::STATE, Compromised.value())]), USER.role);
+        assert_eq!(revoked.is_ok(), state == Compromised, "{state}");
+    }
+}
+
+#[test]
+fn kmip_attributes_can_only_be_extended() {
+    let key = secret(&[(A::KMIP_ATTRIBUTES, V::Bytes(vec![1, 2]))]);
+    let set = |bytes: &[u8]| {
+        let template = Attributes::from([(A::KMIP_ATTRIBUTES, V::Bytes(bytes.to_vec()))]);
+        crate::virtual_slot::template::change(&key, &template, USER.role).is_ok()
+    };
+    assert_eq!([set(&[1, 2, 3]), set(&[1, 3]), set(&[])], [true, false, false]);
+}

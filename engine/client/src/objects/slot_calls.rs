@@ -1,0 +1,69 @@
+//! Calls that correspond to one function of PKCS#11 each, for callers that translate another protocol.
+
+use super::{NewObject, ObjectClient, SendRequest, create_request, created_rows, lock, unexpected_answer};
+use keyraft_core::domain::{Attributes, Mechanism, ObjectId};
+use keyraft_protocol::{ApiError, CreateMethod, KeyRef, SecretBytes, SlotAnswer, SlotRequest};
+
+impl<R: SendRequest> ObjectClient<R> {
+    /// The CKR_ constant with which the group has refused this client's login. It does not try again.
+    pub fn login_refusal(&self) -> Option<u64> {
+        lock(&self.login.as_ref()?.refused).as_ref().map(ApiError::ckr)
+    }
+
+    /// Like [`ObjectClient::create`], but an imported private key gets no public key, and the public key of a generated
+    /// pair gets the attributes in `of_public_key` too.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn create_exactly(
+        &self,
+        object: &NewObject,
+        attributes: &Attributes,
+        of_public_key: &Attributes,
+    ) -> Result<Vec<ObjectId>, ApiError> {
+        let request = |change| {
+            let mut request = create_request(change, object, attributes)?;
+            if let SlotRequest::Create { by, .. } = &mut request
+                && let CreateMethod::GeneratePair { public, .. } = &mut **by
+            {
+                public.extend(of_public_key.clone());
+            }
+            Ok(request)
+        };
+        let rows = created_rows(self.change(request).await?, object, attributes)?;
+        Ok(rows.iter().map(|row| row.object).collect())
+    }
+
+    /// Changes attributes of an object.
+    ///
+    /// # Errors
+    /// The object does not exist, the change is not permitted, or the group does not answer in time.
+    pub async fn set_attributes(&self, object: ObjectId, attributes: &Attributes) -> Result<(), ApiError> {
+        let request = |change| {
+            Ok(SlotRequest::SetAttributes {
+                change,
+                key: KeyRef::Object(object),
+                attributes: attributes.clone(),
+            })
+        };
+        self.change(request).await.map(drop)
+    }
+
+    /// Wraps a key with another one.
+    ///
+    /// # Errors
+    /// A key does not exist or does not permit this, or the group does not answer in time.
+    pub async fn wrap(
+        &self,
+        key: ObjectId,
+        wrapping: ObjectId,
+        mechanism: Mechanism,
+    ) -> Result<SecretBytes, ApiError> {
+        let request =
+            SlotRequest::Wrap { mechanism, wrapping: KeyRef::Object(wrapping), key: KeyRef::Object(key) };
+        match self.call(request).await?.0 {
+            SlotAnswer::Output(wrapped) => Ok(wrapped),
+            _ => Err(unexpected_answer()),
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! The server side of KMIP 1.0 to 2.1: translates the requests of one connection into calls to the virtual slot.
+//! It stores nothing and checks no permission itself: the slot does both, as for the PKCS#11 module. See
+//! docs/KMIP.md.
+
+#![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
+#![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
+
+mod algorithm; // key types by their KMIP numbers (pure)
+mod attributes; // attributes in the encodings of KMIP 1 and 2 (pure)
+mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, MAC
+mod failure; // result reasons
+mod fields; // reads the fields of a structure (pure)
+mod key_block; // the values of objects (pure)
+mod mechanism; // cryptographic parameters as mechanisms (pure)
+mod message; // headers and batches (pure)
+mod object; // an object's KMIP attributes, and changes to them (pure)
+mod object_ops; // creates, finds, reads, changes and destroys objects
+mod operation; // the table of operations
+mod session; // the requests of one connection
+mod tag; // the tags of items
+pub mod ttlv; // the encoding (pure)
+
+pub use session::{Session, Slot};
+pub use tag::Tag;

@@ -1,0 +1,202 @@
+//! Answers the requests of one connection, one after another.
+
+use crate::Tag;
+use crate::failure::{Reason, Result, unsupported};
+use crate::message::{Header, Version, batch_item, response};
+use crate::operation::{self, Call, Operation};
+use crate::ttlv::{self, Item, secret};
+use cryptoki_sys::CKR_PIN_INCORRECT;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use keyraft_client::objects::{ObjectClient, SendRequest};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{LoginMethod, ObjectId};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, SecretBytes, SlotAnswer, SlotCall, SlotRequest};
+use std::sync::Arc;
+use zeroize::Zeroizing;
+
+type SlotResult = std::result::Result<Answer, ApiError>;
+
+/// The virtual slot, as the connection's client reaches it.
+#[derive(Clone)]
+pub struct Slot(Arc<dyn Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync>);
+
+impl Slot {
+    /// `send` executes a request under the client's name, and repeats it if that can help.
+    pub fn new(
+        send: impl Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(send))
+    }
+}
+
+impl SendRequest for Slot {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = SlotResult> + Send {
+        (self.0)(request)
+    }
+}
+
+/// The state of a connection.
+pub struct Session {
+    slot: Slot,
+    /// The login for the password of the last request. Further requests with that password use its ticket.
+    login: Option<(Option<SecretBytes>, ObjectClient<Slot>)>,
+}
+
+/// What the operations of one request share.
+struct Batch {
+    version: Version,
+    now: i64,
+    header: Header,
+    placeholder: Option<ObjectId>,
+}
+
+impl Session {
+    /// A connection that is not logged in yet.
+    pub fn new(slot: Slot) -> Self {
+        Self { slot, login: None }
+    }
+
+    /// The response to a request message. An invalid request gets a response that says why.
+    pub fn answer<'a>(&'a mut self, request: &'a [u8], now: UnixMillis) -> BoxFuture<'a, Zeroizing<Vec<u8>>> {
+        let now = i64::try_from(now.0 / 1000).unwrap_or_default();
+        async move {
+            let mut version = Version::V1_4;
+            let items = self.execute_request(request, now, &mut version).await.unwrap_or_else(|failure| {
+                vec![batch_item(version, None, Err(Reason::InvalidMessage.because(failure.message)))]
+            });
+            ttlv::encode(&[response(version, now, items)])
+        }
+        .boxed()
+    }
+
+    /// Sets `version` as soon as it is known, so that an error is sent in it too.
+    async fn execute_request(&mut self, bytes: &[u8], now: i64, version: &mut Version) -> Result<Vec<Item>> {
+        let decoded = ttlv::decode(bytes).map_err(|error| Reason::InvalidMessage.because(error))?;
+        let [request @ Item { tag: Tag::REQUEST_MESSAGE, .. }] = &decoded[..] else {
+            return Err(Reason::InvalidMessage.because("it is not one Request Message"));
+        };
+        *version = Version::of_request(request)?;
+        let mut batch = Batch { version: *version, now, header: Header::read(request)?, placeholder: None };
+        let mut items = Vec::new();
+        let mut total_bytes = response(batch.version, now, Vec::new()).encoded_bytes();
+        for operation in request.fields() {
+            if operation.tag != Tag::BATCH_ITEM {
+                continue;
+            }
+            let result = self.execute(operation, &mut batch).await;
+            let is_last = result.is_err() && !batch.header.continues;
+            let item = batch_item(batch.version, Some(operation), result);
+            total_bytes += item.encoded_bytes();
+            if total_bytes > batch.header.response_max_bytes {
+                let text = format!("the response has more than {} bytes", batch.header.response_max_bytes);
+                items.push(batch_item(
+                    batch.version,
+                    Some(operation),
+                    Err(Reason::ResponseTooLarge.because(text)),
+                ));
+                break;
+            }
+            items.push(item);
+            if is_last {
+                break;
+            }
+        }
+        Ok(items)
+    }
+
+    async fn execute(&mut self, item: &Item, batch: &mut Batch) -> Result<Vec<Item>> {
+        let operation = Operation::of_number(item.require(Tag::OPERATION)?.enumeration()?)?;
+        for extension in item.all(Tag::MESSAGE_EXTENSION) {
+            if extension.require(Tag::CRITICALITY_INDICATOR)?.boolean()? {
+                return Err(unsupported("a critical Message Extension"));
+            }
+        }
+        let payload = item.require(Tag::REQUEST_PAYLOAD)?;
+        match operation {
+            Operation::DiscoverVersions => operation::discover_versions(payload),
+            Operation::Query => operation::query(payload),
+            Operation::OnObjects(operation) => {
+                let objects = self.log_in(&batch.header.pin).await?;
+                let (version, now) = (batch.version, batch.now);
+                Call { objects, version, now, payload, placeholder: &mut batch.placeholder }
+                    .execute(operation)
+                    .await
+            }
+        }
+    }
+
+    /// The client for this password, which logs in with its first call.
+    async fn log_in(&mut self, pin: &Option<SecretBytes>) -> Result<&ObjectClient<Slot>> {
+        // A wrong PIN is not tried again, because each attempt counts. Other refusals end, for example by an unlock.
+        let is_current = |objects: &ObjectClient<Slot>| {
+            objects.login_refusal().is_none_or(|code| code == CKR_PIN_INCORRECT && pin.is_some())
+        };
+        let login = match self.login.take() {
+            Some(login) if login.0 == *pin && is_current(&login.1) => login,
+            _ => {
+                // An attempt with an empty PIN would count as a wrong one.
+                if pin.is_none() && !logs_in_by_certificate(&self.slot).await? {
+                    return Err(Reason::AuthenticationNotSuccessful.because(
+                        "the request has no password: send the group's user PIN as the password, or run 'keyraft \
+                         client set NAME --login certificate'",
+                    ));
+                }
+                let nonce = getrandom::u64().map_err(|error| Reason::GeneralFailure.because(error))?;
+                let objects = ObjectClient::new(self.slot.clone(), nonce);
+                (pin.clone(), objects.with_pin(pin.clone().unwrap_or_else(|| secret(&[]))))
+            }
+        };
+        Ok(&self.login.insert(login).1)
+    }
+}
+
+async fn logs_in_by_certificate(slot: &Slot) -> Result<bool> {
+    let answer = slot.send(ClientRequest::Slot(Box::new(SlotCall::new(SlotRequest::Info)))).await?;
+    let Answer::Slot(reply) = answer else { return Ok(false) };
+    Ok(matches!(reply.answer, SlotAnswer::Info(info) if info.login == LoginMethod::Certificate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const QUERY: u32 = 0x18;
+    const REKEY: u32 = 0x04;
+
+    /// The version of the response, and the Result Reason of each of its items.
+    fn reasons(version: Version, options: &[Item], operations: &[u32]) -> (Version, Vec<Option<u32>>) {
+        let count = Tag::BATCH_COUNT.integer(operations.len() as i32);
+        let header = Tag::REQUEST_HEADER.structure([&[version.item(), count], options].concat());
+        let items = operations.iter().map(|operation| {
+            let payload = Tag::REQUEST_PAYLOAD.structure([Tag::QUERY_FUNCTION.enumeration(1)]);
+            Tag::BATCH_ITEM.structure([Tag::OPERATION.enumeration(*operation), payload])
+        });
+        let request = ttlv::encode(&[Tag::REQUEST_MESSAGE.structure([header].into_iter().chain(items))]);
+        let mut session = Session::new(Slot::new(|_| panic!("these operations need no group")));
+        let response = session.answer(&request, UnixMillis(0)).now_or_never().expect("does not wait");
+        let response = ttlv::decode(&response).expect("is TTLV").remove(0);
+        let version = Version::read(&response.fields()[0].fields()[0]).expect("has a version");
+        let reason = |item: &Item| item.optional(Tag::RESULT_REASON, Item::enumeration).expect("is one");
+        (version, response.all(Tag::BATCH_ITEM).map(reason).collect())
+    }
+
+    #[test]
+    fn batch_stops_at_an_error_unless_it_asks_to_continue() {
+        let (version, failed) = (Version(2, 1), Some(Reason::OperationNotSupported as u32));
+        let with = |options: &[Item]| reasons(version, options, &[QUERY, REKEY, QUERY]);
+        let option = |number| [Tag::BATCH_ERROR_CONTINUATION_OPTION.enumeration(number)];
+        assert_eq!(with(&[]), (version, vec![None, failed]));
+        assert_eq!(with(&option(1)).1, [None, failed, None]);
+        assert_eq!(with(&option(3)), (version, vec![Some(Reason::InvalidMessage as u32)]));
+    }
+
+    #[test]
+    fn versions_batches_and_responses_are_limited() {
+        let invalid = (Version::V1_4, vec![Some(Reason::InvalidMessage as u32)]);
+        assert_eq!(reasons(Version(3, 0), &[], &[QUERY]), invalid);
+        assert_eq!(reasons(Version::V1_4, &[], &[QUERY; keyraft_core::limits::KMIP_BATCH_MAX + 1]), invalid);
+        let short = reasons(Version::V1_4, &[Tag::MAXIMUM_RESPONSE_SIZE.integer(512)], &[QUERY; 3]);
+        assert_eq!(short.1, [None, Some(Reason::ResponseTooLarge as u32)]);
+    }
+}

@@ -1,0 +1,268 @@
+//! The KMIP port. Its clients are applications like those of the module: they have the same certificates and share
+//! their limits, and each of their calls goes through the failover to the same handler.
+
+use super::{CONNECTIONS, Server, accept_all};
+use crate::transport::connection_limits::{ConnectionSlot, Origin};
+use crate::transport::pki::CertSubject;
+use crate::transport::{Caller, ConnectionId, Handler, Renewed, handshake, tls};
+use futures::FutureExt;
+use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
+use keyraft_client::{CallError, tcp};
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::FeatureLevel;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_kmip::{Session, Slot, ttlv};
+use keyraft_protocol::{ApiError, Channel, ClientRequest, FailureKind, Request, Response};
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use std::fmt::Display;
+use std::io;
+use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tracing::{debug, error};
+use zeroize::Zeroizing;
+
+/// The `process` of all calls of KMIP clients. Many of them open a connection for each request, and nothing shows
+/// which connections belong together.
+pub const KMIP_PROCESS: u64 = u64::MAX;
+
+/// The settings of the KMIP port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KmipConfig {
+    /// Where it listens.
+    pub listen: SocketAddr,
+    /// PEM files with a certificate chain and its key, to present instead of the member's own certificate.
+    pub certificate: Option<(PathBuf, PathBuf)>,
+}
+
+/// An open KMIP port.
+pub struct KmipListener {
+    listener: TcpListener,
+    certificate: Option<CertifiedKey>,
+}
+
+impl KmipListener {
+    /// Reads the certificate, and opens the port.
+    pub async fn open(config: &KmipConfig) -> io::Result<Self> {
+        let certificate =
+            config.certificate.as_ref().map(|(chain, key)| read_certificate(chain, key)).transpose()?;
+        Ok(Self { listener: TcpListener::bind(config.listen).await?, certificate })
+    }
+}
+
+fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedKey> {
+    let problem = |path: &Path, why: &dyn Display| io::Error::other(format!("{}: {why}", path.display()));
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(chain_file).and_then(Iterator::collect);
+    let chain = chain.map_err(|error| problem(chain_file, &error))?;
+    let pem = Zeroizing::new(std::fs::read(key_file).map_err(|error| problem(key_file, &error))?);
+    // The parser's errors can quote the file.
+    let key = PrivateKeyDer::from_pem_slice(&pem)
+        .map_err(|_| problem(key_file, &"it has no private key in PEM"))?;
+    CertifiedKey::from_der(chain, key, &keyraft_client::tls::provider())
+        .map_err(|error| problem(chain_file, &error))
+}
+
+/// Serves KMIP clients until the server stops. `config` is that of the member's own port.
+pub(super) async fn serve(
+    server: Arc<Server>,
+    port: Option<KmipListener>,
+    mut config: ServerConfig,
+    renewed: Renewed,
+) {
+    let Some(KmipListener { listener, certificate }) = port else { return };
+    if let Some(certificate) = certificate {
+        config.cert_resolver = Arc::new(SingleCertAndKey::from(certificate));
+    } else {
+        // KMIP clients verify issuer and expiry, and a member starts with the certificate from its admission.
+        // Connections wait in the backlog until it has renewed that.
+        let renewal = async {
+            while !renewed.is_set() {
+                sleep(limits::RETRY_PAUSE).await;
+            }
+        };
+        let _ = timeout(limits::CONNECT, renewal).await;
+    }
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    accept_all(server, listener, move |server, stream, origin, slot| {
+        server.serve_kmip(acceptor.clone(), stream, origin, slot).boxed()
+    })
+    .await;
+}
+
+/// A client's connection, as the failover's only server. The handler passes calls on to other members.
+#[derive(Clone)]
+struct Connection {
+    id: ConnectionId,
+    caller: Caller,
+    subject: CertSubject,
+    handler: Arc<dyn Handler>,
+}
+
+impl Io for Connection {
+    async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
+        // Locate makes thousands of calls that never wait, and other tasks need this thread too.
+        tokio::task::coop::consume_budget().await;
+        let response = if self.handler.admits(&self.subject) {
+            self.handler.handle(self.id, self.caller.clone(), Request::Client(attempt.request.clone())).await
+        } else {
+            Response::Failed(handshake::removed(&self.subject))
+        };
+        AttemptResult::done(match response {
+            Response::Client(answer) => Ok(answer),
+            Response::Failed(failure) => Err(failure.into()),
+            _ => Err(ApiError::new(FailureKind::Internal, "the handler sent an unexpected answer").into()),
+        })
+    }
+
+    async fn probe(&self, _member: usize, _limit: Duration, _may_wait: bool) -> Result<bool, CallError> {
+        Ok(true)
+    }
+
+    async fn sleep(&self, time: Duration) {
+        sleep(time).await;
+    }
+}
+
+impl Connection {
+    fn slot(&self) -> Slot {
+        let client = Arc::new(GroupClient::new(self.clone(), ClientOptions::new(1, limits::OVERALL)));
+        Slot::new(move |mut request| {
+            if let ClientRequest::Slot(call) = &mut request {
+                call.process = KMIP_PROCESS;
+            }
+            let client = client.clone();
+            async move { client.send_within(limits::OVERALL, request).await }.boxed()
+        })
+    }
+
+    async fn wait_until_removed(&self) {
+        while self.handler.admits(&self.subject) {
+            sleep(limits::PING_EVERY).await;
+        }
+    }
+}
+
+impl Server {
+    async fn serve_kmip(
+        self: Arc<Self>,
+        acceptor: TlsAcceptor,
+        stream: TcpStream,
+        origin: Origin,
+        unidentified: ConnectionSlot,
+    ) {
+        let mut shutdown = self.shutdown.clone();
+        let opened = tokio::select! {
+            opened = timeout(limits::CONNECT, self.open_kmip(acceptor, stream, &origin)) => opened.ok().flatten(),
+            () = unidentified.evicted() => return,
+            _ = shutdown.wait_for(|stop| *stop) => return,
+        };
+        drop(unidentified);
+        let Some((mut stream, connection, slot)) = opened else { return };
+        let stopped = async {
+            let _ = shutdown.wait_for(|stop| *stop).await;
+            sleep(limits::CLOSE_GRACE).await;
+        };
+        let answering = AssertUnwindSafe(self.answer_kmip(&mut stream, &connection, &origin)).catch_unwind();
+        tokio::select! {
+            ended = answering => match ended {
+                Ok(why) => debug!(caller = ?connection.caller, ?why, "a KMIP connection ended"),
+                Err(_) => error!(
+                    code = Event::HandlerPanicked.code(), caller = ?connection.caller,
+                    "a request's handler panicked"
+                ),
+            },
+            () = stopped => {}
+        }
+        self.handler.closed(connection.id);
+        drop(slot);
+        let _ = timeout(limits::CLOSE_GRACE, stream.shutdown()).await;
+    }
+
+    /// KMIP has no message for a refused connection, so only the log has the reason.
+    async fn open_kmip(
+        &self,
+        acceptor: TlsAcceptor,
+        stream: TcpStream,
+        origin: &Origin,
+    ) -> Option<(TlsStream<TcpStream>, Connection, ConnectionSlot)> {
+        tcp::prepare(&stream).map_err(|error| debug!(%error, "a KMIP connection failed")).ok()?;
+        let stream =
+            acceptor.accept(stream).await.map_err(|e| self.refusals.log_tls_error(&e, origin)).ok()?;
+        let subject = tls::caller(stream.get_ref().1.peer_certificates());
+        let subject =
+            subject.map_err(|e| self.refusals.log_closed(Event::CertificateRefused, &e, origin)).ok()?;
+        let log = |event, failure| {
+            self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), &failure, origin)
+        };
+        let caller =
+            handshake::check_kmip_caller(&self.hello, subject.as_ref(), |named| self.handler.admits(named));
+        let caller = caller.map_err(|failure| log(Event::CertificateRefused, failure)).ok()?;
+        let (level, needed) = (self.handler.feature_level(), FeatureLevel::KEY_STATES);
+        if level < needed {
+            let text = format!(
+                "KMIP needs feature level {needed}, and the group is at level {level}: upgrade all members"
+            );
+            log(Event::ConnectionRefused, ApiError::new(FailureKind::Refused, text));
+            return None;
+        }
+        let admitted = self.admit(caller, origin, Channel::Slot);
+        let (caller, slot) = admitted.map_err(|failure| log(Event::ConnectionRefused, failure)).ok()?;
+        let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
+        Some((stream, Connection { id, caller, subject: subject?, handler: self.handler.clone() }, slot))
+    }
+
+    /// Answers one request after another, until the client disconnects, is removed, or exceeds a limit.
+    async fn answer_kmip(
+        &self,
+        stream: &mut TlsStream<TcpStream>,
+        connection: &Connection,
+        origin: &Origin,
+    ) -> io::Result<()> {
+        let mut session = Session::new(connection.slot());
+        loop {
+            let request = tokio::select! {
+                request = self.read_kmip(stream, origin) => request?,
+                () = connection.wait_until_removed() => return Ok(()),
+            };
+            let response = timeout(limits::KMIP_REQUEST_MAX, session.answer(&request, Clock.unix())).await?;
+            let write = async {
+                stream.write_all(&response).await?;
+                stream.flush().await
+            };
+            timeout(limits::WRITE_MAX, write).await??;
+        }
+    }
+
+    async fn read_kmip(
+        &self,
+        stream: &mut TlsStream<TcpStream>,
+        origin: &Origin,
+    ) -> io::Result<Zeroizing<Vec<u8>>> {
+        let mut header = [0; ttlv::HEADER_BYTES];
+        timeout(limits::KMIP_IDLE_MAX, stream.read_exact(&mut header[..1])).await??;
+        let rest = async {
+            stream.read_exact(&mut header[1..]).await?;
+            let length = ttlv::request_bytes(header).map_err(|error| {
+                self.refusals.log_closed(Event::InvalidDataReceived, &error, origin);
+                io::Error::other(error)
+            })?;
+            let mut request = Zeroizing::new(vec![0; length]);
+            request[..header.len()].copy_from_slice(&header);
+            stream.read_exact(&mut request[header.len()..]).await?;
+            Ok::<_, io::Error>(request)
+        };
+        timeout(limits::FRAME_TIME_MAX, rest).await?
+    }
+}
