@@ -269,7 +269,9 @@ impl Core {
     }
 
     /// See [`check_joining_token`].
-    fn check_post_quantum_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> Result<(), ApiError> {
+    async fn check_post_quantum_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> Result<(), ApiError> {
+        // After a start, the index of objects is complete only later than the state.
+        self.wait_read_index().await?;
         self.state.read(|state| {
             let is_needed = |object| match kind {
                 JoinKind::NewMember(_) => true,
@@ -297,13 +299,13 @@ impl Core {
             JoinKind::NewMember(invite) => match self.admitted_before(&info) {
                 Some(member) => Ok(member),
                 None => {
-                    self.check_post_quantum_keys(kind, &info)?;
+                    self.check_post_quantum_keys(kind, &info).await?;
                     self.admit(invite, info).await
                 }
             },
             JoinKind::NewToken(member) => {
                 self.check_silent(member).await?;
-                self.check_post_quantum_keys(kind, &info)?;
+                self.check_post_quantum_keys(kind, &info).await?;
                 let name = info.name.clone();
                 // The content of its old token is lost, so it has to be readmitted to the in-sync set.
                 let reason = LeaveReason::TokenFailed("its token was replaced".into());

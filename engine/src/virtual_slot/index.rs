@@ -248,8 +248,9 @@ pub struct EntryHasher(RandomState);
 impl EntryHasher {
     /// The entry of a record.
     pub fn entry_of(&self, version: Version, record: &AttributeRecord) -> Entry {
-        // Without a value, the record is visible as it is, and need not be copied.
-        let has_value = record.attributes.contains_key(&A::VALUE) || has_public_value(record);
+        // Without a value or a ciphertext, the record is visible as it is, and need not be copied.
+        let has_value = [A::VALUE, A::CIPHERTEXT].iter().any(|a| record.attributes.contains_key(a))
+            || has_public_value(record);
         let with_value = has_value.then(|| visible(record));
         let readable = with_value.as_ref().unwrap_or(record).attributes.iter();
         let others =

@@ -2,6 +2,7 @@
 
 use super::application::{Application, Pair, is_sensitive, read, refusal};
 use super::{ML_KEM, outside};
+use crate::members::make_primary;
 use cryptoki::error::RvError;
 use cryptoki::mechanism::Mechanism::{AesEcb, MlKem as KEM};
 use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass};
@@ -160,8 +161,7 @@ pub async fn check_repeated_request(group: &Group, session: &Session, pair: &Pai
     );
     assert_eq!(&pair.decapsulate(session, ciphertext), value);
     assert_ne!(&encapsulate(0, 2).await.1, ciphertext);
-    let follower = &group.members[(group.primary(0).await + 1) % 3];
-    group.json(0, &["step-down", "--to", &follower.id.to_string()]).await;
+    make_primary(group, (group.primary(0).await + 1) % 3).await;
     for at in 0..3 {
         assert_eq!(encapsulate(at, 1).await, first);
     }
