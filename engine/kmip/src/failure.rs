@@ -1,7 +1,7 @@
 //! Why an operation has failed, as KMIP reports it.
 
 use cryptoki_sys::*;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use std::fmt;
 
 /// The values of Result Reason that are used. KMIP 1 and 2 both have them.
@@ -30,13 +30,15 @@ pub(crate) enum Reason {
 pub(crate) struct Failure {
     pub reason: Reason,
     pub message: String,
+    /// True if the group has given no final answer, so that a change may have been executed.
+    pub is_transient: bool,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
 impl Reason {
     pub fn because(self, message: impl fmt::Display) -> Failure {
-        Failure { reason: self, message: message.to_string() }
+        Failure { reason: self, message: message.to_string(), is_transient: false }
     }
 }
 
@@ -77,6 +79,6 @@ impl From<ApiError> for Failure {
             | CKR_AEAD_DECRYPT_FAILED => Reason::CryptographicFailure,
             _ => Reason::GeneralFailure,
         };
-        Self { reason, message: error.message }
+        Self { reason, is_transient: error.retry_advice() != RetryAdvice::Fail, message: error.message }
     }
 }

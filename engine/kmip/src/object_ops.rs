@@ -217,6 +217,7 @@ impl Call<'_> {
         let fields = [Tag::REVOCATION_REASON, Tag::COMPROMISE_OCCURRENCE_DATE];
         let failure = match self.change(&fields, &|edit| edit.revoke(self.payload)).await {
             Ok(object) => return Ok(vec![object.identifier()]),
+            Err(failure) if failure.is_transient => return Err(failure),
             Err(failure) => failure,
         };
         // The reason and the date may not fit, for example because of a quota. That must not keep the key active.

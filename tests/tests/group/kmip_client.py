@@ -160,6 +160,15 @@ def protected_keys(client, session):
     assert values(client, key, "State") == {"State": E.State.ACTIVE}
 
 
+def post_quantum_key(client):
+    keyraft("key", "create", "ml-dsa:44", "--label", "quantum")
+    [private], [public] = (
+        client.locate(attributes=[attribute(Type.NAME, "quantum"), attribute(Type.OBJECT_TYPE, kind)])
+        for kind in (E.ObjectType.PRIVATE_KEY, E.ObjectType.PUBLIC_KEY))
+    signature = client.sign(DATA, private)
+    assert len(signature) == 2420 and client.signature_verify(DATA, signature, public) == E.ValidityIndicator.VALID
+
+
 def symmetric_keys(client):
     value = os.urandom(32)
     uses = [Use.ENCRYPT, Use.DECRYPT, Use.WRAP_KEY]
@@ -289,6 +298,8 @@ def is_disconnected(client):
 
 def logins_and_limits(key):
     keyraft("client", "add", "db", "--out", "db")
+    # This waits until the member has applied the change, in case it is not the primary.
+    keyraft("client", "list")
     with connect("db") as client:
         # More than would lock the client if they counted as wrong PINs.
         for _ in range(11):
@@ -305,10 +316,10 @@ def logins_and_limits(key):
         refused(Why.GENERAL_FAILURE, client.create, Alg.AES, 128)
         with connect("db", pin=PIN) as second:
             is_disconnected(second)
-        logins = [record["outcome"] for record in records("client:db", "login") if record["outcome"] != "requested"]
+        logins = [record["outcome"] for record in records("client:db", "login") if record["outcome"] in ("refused", "ok")]
         assert logins == ["refused", "ok"], logins
-        signed = records("client:db", "sign")
-        assert len(signed) == 30 and len({record.get("executed_by") for record in signed}) > 1, signed
+        signed = [record for record in records("client:db", "sign") if record["outcome"] == "ok"]
+        assert len(signed) >= 30 and len({record.get("executed_by") for record in signed}) > 1, signed
         keyraft("client", "remove", "db")
         eventually(lambda: is_disconnected(client))
     with connect("db", pin=PIN) as client:
@@ -366,6 +377,7 @@ with pkcs11.lib(MODULE).get_token().open(rw=True, user_pin=PIN) as module:
             other_objects(web)
     with connect() as web:
         protected_keys(web, module)
+        post_quantum_key(web)
         signing_key = attributes_and_batches(web, module)
 logins_and_limits(signing_key)
 certificates(signing_key)
