@@ -1,6 +1,5 @@
 //! The list of the group's keys in a token. It is in memory, so these functions never call the token.
 
-use super::token_state::Index;
 use super::{KeySource, Token};
 use keyraft_core::domain::{ContentKey, GroupId, ObjectId, Version};
 use std::sync::Arc;
@@ -31,6 +30,6 @@ impl Token {
 
     /// The version of an object in the token. 0 means that a copy was found at the start and is not verified yet.
     pub fn imported_version(&self, object: ObjectId) -> Option<Version> {
-        self.workers.state.index.lock().keys.get(&object).map(Index::version)
+        self.workers.state.index.lock().imported_version(object)
     }
 }

@@ -192,6 +192,7 @@ impl TokenInner {
             if index.keys.get(&name.object).is_some_and(is_complete) {
                 return Ok(());
             }
+            index.being_replaced = index.imported_version(name.object).map(|version| (name.object, version));
             index.take_copies(name.object).unwrap_or_default()
         };
         let mut after = Copies::default();
@@ -226,8 +227,10 @@ impl TokenInner {
             cleanup_result = cleanup_result.and(self.destroy(session_copy).map(|_| ()));
         }
         after.tagged.extend(leftover);
+        let mut index = self.state.index.lock();
+        index.being_replaced = None;
         if after.verified.is_some() || after.session_copy.is_some() || !after.tagged.is_empty() {
-            self.state.index.lock().keys.insert(name.object, after);
+            index.keys.insert(name.object, after);
         }
         import_result.and(cleanup_result)
     }

@@ -79,6 +79,32 @@ fn smk_and_member_keys_work_only_for_their_purpose() {
 }
 
 #[test]
+fn key_counts_as_imported_while_it_is_imported_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let inner = slot::open(&config(dir.path())).unwrap();
+    inner.state.index.lock().set_group(GroupId([1; 8]));
+    let record = AttributeRecord {
+        class: ObjectClass::SecretKey,
+        algorithm: Some(KeyAlgorithm::Aes { bits: 256 }),
+        attributes: [(A::VALUE, V::Bytes(vec![7; 32]))].into(),
+    };
+    let object = ObjectId(1);
+    let import = |version| {
+        let name = ContentKey { object, version: Version(version), generation: Generation(1) };
+        inner.import(name, &record, None).unwrap();
+    };
+    import(1);
+    std::thread::scope(|scope| {
+        let imports = scope.spawn(|| (2..200).for_each(import));
+        while !imports.is_finished() {
+            assert!(inner.state.index.lock().imported_version(object).is_some());
+        }
+    });
+    inner.drop_object(object).unwrap();
+    assert_eq!(inner.state.index.lock().imported_version(object), None);
+}
+
+#[test]
 fn keys_imported_by_value_leave_no_readable_copy() {
     let dir = tempfile::tempdir().unwrap();
     let inner = slot::open(&TokenConfig { residency: Some(Residency::Token), ..config(dir.path()) }).unwrap();

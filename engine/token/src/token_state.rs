@@ -69,6 +69,8 @@ pub(super) struct Index {
     pub found: BTreeMap<Tag, Vec<Handle>>,
     /// Not a hash table: one that grows is copied at once, while the runtime's threads wait for the index.
     pub keys: BTreeMap<ObjectId, Copies>,
+    /// The object whose copies an import has taken out of `keys` until it ends, with their version.
+    pub being_replaced: Option<(ObjectId, Version)>,
     pub smks: BTreeMap<Generation, Smk>,
     /// The session copies of retired SMKs.
     pub retired_smks: BTreeMap<Generation, Handle>,
@@ -113,6 +115,12 @@ impl Index {
         let copies = self.keys.remove(&object)?;
         let cached = self.cached_objects.remove(CachedObjectName::Replicated(object));
         Some(Copies { session_copy: copies.session_copy.or(cached), ..copies })
+    }
+
+    /// The version of an object in the token, also while it is imported again.
+    pub fn imported_version(&self, object: ObjectId) -> Option<Version> {
+        let replaced = self.being_replaced.filter(|(other, _)| *other == object).map(|(_, version)| version);
+        self.keys.get(&object).map(Self::version).or(replaced)
     }
 
     /// Version 0 means that the copies were found and are not verified yet.
