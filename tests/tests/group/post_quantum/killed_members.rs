@@ -1,4 +1,5 @@
-//! A group creates a thousand keys while its members are killed. No call fails, and every member can use every key.
+//! A group creates a thousand keys while its members are killed. No call fails, every member has every key, and
+//! every key works.
 
 use super::application::{Application, Pair, form_group, run_as_application};
 use super::{ML_DSA, ML_KEM};
@@ -34,11 +35,12 @@ async fn create_and_use(algorithm: KeyAlgorithm) {
 
     let mut application = Application::start(&group).await;
     std::thread::scope(|scope| {
-        for member in application.members.drain(..) {
-            let pairs = &pairs;
+        // Each member uses a third of the keys, from all rounds.
+        for (first, member) in application.members.drain(..).enumerate() {
+            let pairs = pairs.iter().skip(first).step_by(3);
             scope.spawn(move || {
                 let member = [member];
-                pairs.iter().for_each(|pair| pair.check_usable(&member));
+                pairs.for_each(|pair| pair.check_usable(&member));
             });
         }
     });
