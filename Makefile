@@ -12,7 +12,7 @@ SIMULATED := --test mutants --test sim --test stalls
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
 	@echo "make test    format, lints, and the tests that every change needs (8 minutes)"
-	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, recipes, packages, documentation (50 minutes)"
+	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, recipes, packages, documentation (60 minutes)"
 	@echo "make packages  the Debian packages keyraft and keyraft-pkcs11, in $(TARGET)/packages"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
