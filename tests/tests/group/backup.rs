@@ -75,7 +75,7 @@ async fn wait_for_generations(group: &Group, count: usize) {
 }
 
 /// The arguments that restore a file in the directory of a group.
-fn restore<'a>(file: &'a str, key: &'a str) -> [&'a str; 8] {
+pub(super) fn restore<'a>(file: &'a str, key: &'a str) -> [&'a str; 8] {
     ["backup", "restore", file, "--recovery-key", key, "--create-token", "--so-pin-file", "so-pin"]
 }
 

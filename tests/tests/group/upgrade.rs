@@ -1,6 +1,7 @@
 //! Members and modules of different releases. The older one is in the directory $KEYRAFT_PREVIOUS_RELEASE, which
 //! dev/previous-release.sh builds. Without it, this build is the older one, and also claims to be the next.
 
+use super::backup::restore;
 use super::clients::add_client;
 use super::post_quantum::count_offered_types;
 use super::recovery::new_key;
@@ -299,17 +300,7 @@ async fn release_that_is_too_old_starts_no_new_epoch() {
     assert!(data_dir::load(&data).is_ok_and(|stored| stored == identity), "the identity was changed");
 
     std::fs::remove_dir_all(&data).expect("is removed");
-    let restore = [
-        "backup",
-        "restore",
-        "keys.backup",
-        "--recovery-key",
-        &private,
-        "--create-token",
-        "--so-pin-file",
-        "so-pin",
-    ];
-    check_refused(&group, &restore).await;
+    check_refused(&group, &restore("keys.backup", &private)).await;
     data_dir::check_vacant(&data).expect("no member was created");
 }
 

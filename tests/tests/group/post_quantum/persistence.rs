@@ -4,6 +4,7 @@
 use super::application::{Application, Pair, run_as_application};
 use super::vectors::cases;
 use super::{ML_DSA, ML_KEM, SLH_DSA};
+use crate::backup::restore;
 use crate::recovery::new_key;
 use cryptoki::object::Attribute;
 use cryptoki::session::Session;
@@ -40,17 +41,7 @@ fn keys_survive_restarts_rotation_and_restore_and_are_never_stored_unencrypted()
             group.kill(index);
             std::fs::remove_dir_all(group.members[index].data()).expect("is removed");
         }
-        let restore = [
-            "backup",
-            "restore",
-            "keys.backup",
-            "--recovery-key",
-            &private,
-            "--create-token",
-            "--so-pin-file",
-            "so-pin",
-        ];
-        group.json(0, &restore).await;
+        group.json(0, &restore("keys.backup", &private)).await;
         start_and_use(&mut group, 1, &pairs).await;
         group.stop(0).await;
         check_not_stored(&group, &secrets);
