@@ -11,7 +11,7 @@ use keyraft_token::{PrivateKey, PublicKey};
 pub fn visible(record: &AttributeRecord) -> AttributeRecord {
     let mut visible_record = record.clone();
     visible_record.attributes.insert(A::CLASS, V::Number(record.class.number()));
-    // With it, whoever may use the private key could decapsulate a readable copy of a sensitive secret.
+    // With the ciphertext, a user of the private key could decapsulate a readable copy of a sensitive secret.
     visible_record.attributes.remove(&A::CIPHERTEXT);
     if has_public_value(record) {
         let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO));

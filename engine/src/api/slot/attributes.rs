@@ -146,7 +146,7 @@ impl Core {
         let found = Box::pin(self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID));
         let name = self.run_until(swap.until, found).await?;
         let old = self.content(name)?;
-        // Whoever may destroy a key can also revoke it, whatever its other attributes and the quotas say.
+        // A caller that may destroy a key may also revoke it, regardless of CKA_MODIFIABLE and of quotas.
         let is_state_only = swap.attributes.keys().eq([&A::STATE]);
         let permission =
             if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };
