@@ -1,6 +1,7 @@
 //! Virtual addresses, with members in network namespaces and a listener on the wire.
 
 use super::clients::add_client;
+use super::members::remove_member;
 use keyraft_core::domain::{VirtualAddress, WithoutQuorum};
 use keyraft_engine::addresses::AddressHost;
 use keyraft_node::addresses::LinuxHost;
@@ -179,7 +180,7 @@ async fn each_member_serves_its_own_address_by_order_role_and_preemption() {
     site.group.json(0, &["member", "activate", "m1"]).await;
     site.expect("m1 became active", 0, 2).await;
 
-    site.group.json(0, &["member", "remove", "m3"]).await;
+    remove_member(&site.group, "m3").await;
     site.expect("the removal of m3", 0, 0).await;
     site.finish();
 }

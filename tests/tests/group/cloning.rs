@@ -1,5 +1,6 @@
 //! Groups without an SMK, and copies between groups. `make soak` runs all tests of groups with cloning too.
 
+use super::members::remove_member_at;
 use super::recovery::new_key;
 use super::rotation::{altered, check_keys, open_store, wait_for_event, wait_for_generations};
 use keyraft_client::objects::NewObject;
@@ -105,8 +106,7 @@ async fn new_token_is_in_sync_only_after_every_key_is_cloned_for_it() {
     for _ in 0..2 {
         assert_eq!(application.request_ok(&encrypt), ciphertext);
     }
-    group.json(0, &["step-down", "--to", "m2"]).await;
-    group.json(1, &["member", "remove", "m1"]).await;
+    remove_member_at(&group, 1, "m1").await;
     wait_for_generations(&group, 1, &[3]).await;
     group.kill(0);
     check_keys(&group, &keys).await;

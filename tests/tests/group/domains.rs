@@ -1,5 +1,6 @@
 //! Groups whose members have different cloning domains, and attacks on the admission.
 
+use super::members::{make_primary, remove_member_at};
 use super::telemetry::unauthenticated_join;
 use keyraft_engine::admission::{Domain, Invitation, JoinerHello, JoinerIdentity, Nonce, invite_proof};
 use keyraft_engine::transport::{JoinConnector, Pinned, pki};
@@ -72,7 +73,7 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
     .await;
 
     // A new token gets the keys from m2 while m1 is the primary.
-    run(&group, 1, "step-down --to m1", Exit::Done).await;
+    make_primary(&group, 0).await;
     group.kill(2);
     fs::remove_dir_all(group.members[2].token(Embedded)).expect("deletes");
     run(&group, 2, &format!("recover {NEW_TOKEN}"), Exit::Done).await;
@@ -82,8 +83,7 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
     assert!(run(&group, 1, "domain remove east", Exit::Refused).await.contains("m3 ('c') would have no"));
     assert!(!run(&group, 0, ADD_EAST, Exit::Done).await.contains("warning"));
     assert!(run(&group, 0, "domain remove east", Exit::Done).await.contains(WARNING));
-    run(&group, 0, "step-down --to m1", Exit::Done).await;
-    assert!(run(&group, 0, "member remove m2", Exit::Done).await.contains("m3 has no cloning domain"));
+    assert!(remove_member_at(&group, 0, "m2").await.contains("m3 has no cloning domain"));
 }
 
 #[tokio::test]

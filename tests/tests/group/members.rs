@@ -29,17 +29,25 @@ pub(super) async fn make_primary(group: &Group, index: usize) {
     .await;
 }
 
-/// Removes a member other than the first. An election can make it the primary, whose removal is refused.
+/// Removes a member other than the first.
 pub(super) async fn remove_member(group: &Group, member: &str) {
+    remove_member_at(group, 0, member).await;
+}
+
+/// Removes a member through another one, and returns the output. An election can make it the primary, whose
+/// removal is refused.
+pub(super) async fn remove_member_at(group: &Group, at: usize, member: &str) -> String {
+    let successor = group.status(at).await.answered_by.to_string();
     let output = eventually(async || {
-        let output = group.run(0, &["member", "remove", member]).await;
+        let output = group.run(at, &["member", "remove", member]).await;
         if output.stderr.contains(IS_PRIMARY) {
-            return Err(group.run(0, &["step-down", "--to", "m1"]).await.text());
+            return Err(group.run(at, &["step-down", "--to", &successor]).await.text());
         }
         Ok(output)
     })
     .await;
     assert_eq!(output.code, 0, "{}", output.text());
+    output.text()
 }
 
 /// Waits until a member reports this number of members, all of which vote.
