@@ -194,6 +194,23 @@ async fn wait_until_out_of_sync(group: &Group, of: usize) {
     .await;
 }
 
+/// Waits until all members are in sync with manual recovery. Any member that stalls for a second waits for its
+/// operator too, so this recovers all but the tested one.
+async fn wait_until_recovered(group: &Group, tested: usize) {
+    let tested = group.members[tested].id;
+    eventually(async || {
+        let members = group.status(0).await.members;
+        for row in &members {
+            if row.awaits_operator && row.member != tested {
+                group.json(0, &["member", "recover", &row.member.to_string()]).await;
+            }
+        }
+        if members.iter().all(|row| row.in_sync) { Ok(()) } else { Err(format!("{members:#?}")) }
+    })
+    .await;
+    group.wait_in_sync().await;
+}
+
 #[tokio::test]
 async fn manual_recovery_waits_for_the_operator() {
     let _permit = acquire_group_permit().await;
@@ -227,7 +244,7 @@ async fn manual_recovery_waits_for_the_operator() {
     // The operator of the member itself asks for it. Keys that were deleted or created in the meantime are
     // deleted or present here too.
     group.json(2, &["recover"]).await;
-    group.wait_in_sync().await;
+    wait_until_recovered(&group, 2).await;
     let labels: Vec<String> =
         list(&group.members[2].socket).await.iter().map(keyraft_tests::keys::label).collect();
     assert!(!labels.contains(&"doomed".to_string()), "{labels:?}");
@@ -241,7 +258,7 @@ async fn manual_recovery_waits_for_the_operator() {
     wait_until_out_of_sync(&group, 2).await;
     group.start(2).await;
     group.json(0, &["member", "recover", &id.to_string()]).await;
-    group.wait_in_sync().await;
+    wait_until_recovered(&group, 2).await;
     // With automatic recovery, nobody has to ask.
     group.json(0, &["recovery-mode", "auto", "--retries", "5", "--interval", "60"]).await;
     group.kill(2);
@@ -288,7 +305,7 @@ async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
     let meanwhile = create_at(&group.members[0].socket, "meanwhile", KIND).await.expect("is created");
     group.start(1).await;
     group.json(1, &["recover"]).await;
-    group.wait_in_sync().await;
+    wait_until_recovered(&group, 1).await;
 
     // A new token is used. The operator's request at the member itself is also a request to the group.
     group.kill(2);
@@ -297,7 +314,7 @@ async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
     std::fs::remove_dir_all(group.members[2].token(kinds[2])).expect("the token is lost");
     group.json(2, &["recover", "--create-token", "--so-pin-file", &so_pin]).await;
     group.start(2).await;
-    group.wait_in_sync().await;
+    wait_until_recovered(&group, 2).await;
 
     for (index, keys) in [(1, vec![&kept_key, &meanwhile]), (2, vec![&kept_key, &meanwhile, &later])] {
         let member = &group.members[index];
@@ -357,6 +374,8 @@ async fn synchronize_reports_successes_and_failures() {
     // A missing member does not delay the others, and is reported.
     let missing = group.members[2].id.to_string();
     group.kill(2);
+    // If it was the primary, a slow election would be reported in the first row.
+    group.wait_applied().await;
     let output = group.run(0, &["--json", "synchronize"]).await;
     assert_eq!(output.code, i32::from(Exit::CheckFailed.code()), "{}", output.text());
     let report: serde_json::Value = serde_json::from_str(&output.stdout).expect("is JSON");
