@@ -123,6 +123,8 @@ async fn openbao_unseals_itself_after_a_restart_of_everything() {
     run(token, "write cubbyhole/test value=kept").await;
 
     drop(server);
+    // A member that has left the in-sync set after a stall would not serve alone.
+    group.wait_in_sync().await;
     (0..3).for_each(|index| group.kill(index));
     let without_group = finish(bao("", "server -config bao.hcl")).expect("ends");
     assert!(without_group.code != 0 && without_group.text().contains("kmip"), "{}", without_group.text());

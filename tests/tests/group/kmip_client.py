@@ -309,6 +309,8 @@ def logins_and_limits(key):
             refused(Why.AUTHENTICATION_NOT_SUCCESSFUL, client.sign, DATA, key)
     keyraft("option", "set", "audit_uses", "true")
     keyraft("client", "quota", "set", "db", "--objects", "1", "--connections", "1")
+    # The member counts the connection and records the uses only after it has applied both changes.
+    keyraft("client", "list")
     with connect("db", pin=PIN) as client:
         for _ in range(30):
             client.sign(DATA, key)
