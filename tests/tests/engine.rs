@@ -254,6 +254,8 @@ async fn lost_token_is_detected_and_replaced() {
     group.recover(affected).await;
     group.start(affected).await;
     group.wait_in_sync(primary, 3).await;
+    // It may be the last one to learn that it is in sync.
+    group.wait_in_sync(affected, 3).await;
     let signature = group.sign(primary, key[0].object, Some(affected)).await.expect("signs there");
     assert_eq!(signature.by.0, affected);
 }
@@ -384,10 +386,7 @@ async fn copied_identity_is_refused_but_new_members_are_accepted() {
         assert_eq!(failure.kind, FailureKind::Forbidden);
     }
 
-    group
-        .call(1, ClientRequest::StepDown { to: Some(MemberId(1)) })
-        .await
-        .expect("the first member becomes the primary");
+    group.make_primary(1).await;
     let refused = recover_elsewhere(&mut group, 3).await;
     assert!(refused.contains("is still running with its token"), "{refused}");
 
@@ -397,7 +396,7 @@ async fn copied_identity_is_refused_but_new_members_are_accepted() {
     group.try_join(4, &invitation).await.expect("joins");
     group.start(4).await;
     group.wait_in_sync(1, 3).await;
-    group.call(1, ClientRequest::StepDown { to: Some(MemberId(4)) }).await.expect("transfers leadership");
+    group.make_primary(4).await;
     group.start(3).await;
     group.wait_in_sync(1, 4).await;
     assert_eq!(group.primary(3).await, 4);
@@ -468,12 +467,14 @@ async fn leadership_transfers_under_load_lose_no_key() {
             })
             .await;
             let before = group.primary(1).await;
+            let term = group.status(before).await.term;
             group
                 .call(before % 3 + 1, ClientRequest::StepDown { to: None })
                 .await
                 .expect("transfers leadership");
-            wait_until(&group, before, "another member is the primary", |s| {
-                s.primary.is_some_and(|p| p.0 != before)
+            // If another member was elected just before the request, the leadership can return to `before`.
+            wait_until(&group, before, "the leadership has moved", |s| {
+                s.primary.is_some_and(|p| p.0 != before || s.term > term)
             })
             .await;
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -328,6 +328,16 @@ impl Group {
             .0
     }
 
+    /// Transfers the leadership, and waits until the member has it. The transfer is refused until it is in sync.
+    pub async fn make_primary(&self, id: u64) {
+        eventually(async || {
+            let answer = self.call(id, ClientRequest::StepDown { to: Some(MemberId(id)) }).await;
+            let primary = self.status(id).await.primary;
+            if primary == Some(MemberId(id)) { Ok(()) } else { Err(format!("{primary:?}: {answer:?}")) }
+        })
+        .await;
+    }
+
     pub async fn wait_in_sync(&self, at: u64, count: usize) {
         let start_time = Clock.now();
         loop {
@@ -395,7 +405,12 @@ impl Group {
     /// The labels of all objects, according to a member.
     pub async fn labels(&self, at: u64) -> Vec<String> {
         let objects = self.objects(at).at(Some(MemberId(at)));
-        let (rows, _) = objects.list(&Attributes::new(), usize::MAX).await.expect("lists");
+        // A search waits only a second for the end of an election. Real clients repeat it too.
+        let (rows, _) = eventually(async || match objects.list(&Attributes::new(), usize::MAX).await {
+            Err(failure) if failure.kind == FailureKind::NoQuorum => Err(failure.to_string()),
+            listed => Ok(listed.expect("lists")),
+        })
+        .await;
         let label = |row: &ObjectRow| row.bytes(AttributeType::LABEL).unwrap_or_default().to_vec();
         rows.iter().map(|row| String::from_utf8(label(row)).expect("is text")).collect()
     }
