@@ -31,14 +31,32 @@ async fn follow_table(service_mode: &str, isolated_service: &str) {
     let mut previous = None;
     for row in table::read(service_mode, isolated_service) {
         println!("{service_mode}, {isolated_service}: {}", row.state);
-        sites.enter(&row.lost, row.links).await;
-        check_uses(&mut sites, &row).await;
-        tokio::join!(check_changes(&sites, &row, 0), check_changes(&sites, &row, 1));
-        check_addresses(&mut sites, &row).await;
+        enter_and_check(&mut sites, &row).await;
         check_pauses(&mut sites, previous.as_ref().unwrap_or(&row), &row);
         previous = Some(row);
     }
     sites.finish();
+}
+
+/// Each site has a quorum with the third place, so an election can move the primary across a cut. That is another
+/// state than the row's, which is then entered again.
+async fn enter_and_check(sites: &mut Installation, row: &Row) {
+    for _ in 0..3 {
+        sites.enter(&row.lost, row.links).await;
+        let primary_left_site = sites.wait_primary_left_site();
+        tokio::select! {
+            biased;
+            () = primary_left_site => println!("  an election has moved the primary out of its site"),
+            () = check_row(sites, row) => return,
+        }
+    }
+    panic!("{}: the primary has left its site in each of three attempts", row.state);
+}
+
+async fn check_row(sites: &mut Installation, row: &Row) {
+    check_uses(sites, row).await;
+    tokio::join!(check_changes(sites, row, 0), check_changes(sites, row, 1));
+    check_addresses(sites, row).await;
 }
 
 /// An application that is served in two successive states must not notice the change with the default deadline.

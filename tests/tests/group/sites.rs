@@ -1,6 +1,7 @@
 //! Which members serve: those of the application's own site, or only the primary. Others take over when these are lost.
 
 use super::failover::{Application, KILLED_MAX, group_with};
+use keyraft_core::limits;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::write_private;
 use keyraft_tests::{Group, acquire_group_permit};
@@ -10,12 +11,13 @@ use std::time::Duration;
 /// Longer than a client waits before it uses a member again that was down.
 const READMISSION_SECONDS: u64 = 6;
 
-/// Signs for some seconds. No signature may fail.
-fn work(application: &mut Application, seconds: u64) {
+/// Signs for some seconds. No signature may fail. Returns the longest pause.
+fn work(application: &mut Application, seconds: u64) -> Duration {
     application.work_for(Duration::from_secs(seconds));
     let (count, longest) = application.finish_work();
     println!("{count} signatures, the longest pause {longest:?}");
     assert!(count > 50, "{count} signatures");
+    longest
 }
 
 /// The members that executed the last signatures.
@@ -25,6 +27,25 @@ async fn serving(group: &Group, reported_by: usize) -> BTreeSet<usize> {
     let signatures = operations.filter(|row| row["what"] == "sign" && row["result"] == "CKR_OK");
     let by = |id: &str| group.members.iter().position(|member| member.id.to_string() == id);
     signatures.map(|row| row["by"].as_str().and_then(by).expect("is a member")).collect()
+}
+
+/// Signs for some seconds, and checks who has served. A client rightly avoids a member that has stalled, so other
+/// members after a long pause are a reason to measure once more.
+async fn check_serving(
+    group: &Group,
+    application: &mut Application,
+    seconds: u64,
+    expected: &[usize],
+    why: &str,
+) {
+    let expected: BTreeSet<usize> = expected.iter().copied().collect();
+    let longest = work(application, seconds);
+    let mut members = serving(group, 0).await;
+    if members != expected && longest >= limits::HEDGE_DELAY_MIN {
+        work(application, READMISSION_SECONDS);
+        members = serving(group, 0).await;
+    }
+    assert_eq!(members, expected, "{why}");
 }
 
 /// Signs for some seconds, and checks that only the primary has served. Returns the primary. A period with an
@@ -64,25 +85,28 @@ async fn next_site_serves_while_too_few_members_of_the_first_are_available() {
         format!("[[group]]\nslot = 0\nfailover_threshold = 60\n{}{}", cluster([0, 1]), cluster([2, 3]));
     write_private(&config, &text);
     let mut application = Application::start(&config);
-    work(&mut application, 1);
-    assert_eq!(serving(&group, 0).await, BTreeSet::from([0, 1]), "the first site");
+    check_serving(&group, &mut application, 1, &[0, 1], "the first site").await;
     group.kill(1);
-    work(&mut application, 1);
-    assert_eq!(serving(&group, 0).await, BTreeSet::from([2, 3]), "one of two members is less than 60 %");
+    check_serving(&group, &mut application, 1, &[2, 3], "one of two members is less than 60 %").await;
     group.kill(2);
     group.kill(3);
-    work(&mut application, 1);
-    assert_eq!(serving(&group, 0).await, BTreeSet::from([0]), "neither site has enough members");
+    check_serving(&group, &mut application, 1, &[0], "neither site has enough members").await;
     for index in [2, 3] {
         group.start(index).await;
     }
     group.wait_count_in_sync(3).await;
-    work(&mut application, READMISSION_SECONDS);
-    assert_eq!(serving(&group, 0).await, BTreeSet::from([2, 3]), "the second site is complete again");
+    check_serving(
+        &group,
+        &mut application,
+        READMISSION_SECONDS,
+        &[2, 3],
+        "the second site is complete again",
+    )
+    .await;
     group.start(1).await;
     group.wait_in_sync().await;
-    work(&mut application, READMISSION_SECONDS);
-    assert_eq!(serving(&group, 0).await, BTreeSet::from([0, 1]), "the first site is complete again");
+    check_serving(&group, &mut application, READMISSION_SECONDS, &[0, 1], "the first site is complete again")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,8 @@
 
 use super::table::{Links, SITES};
 use keyraft_core::clock::Clock;
-use keyraft_node::member_client::request;
+use keyraft_node::engine::SocketClient;
+use keyraft_node::member_client::{request, status};
 use keyraft_protocol::{Answer, ClientRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::address_listener::AddressListener;
@@ -12,7 +13,7 @@ use keyraft_tests::haproxy::{HAPROXY, HaProxy};
 use keyraft_tests::network::{Network, PORT, member_address};
 use keyraft_tests::signers::{Signers, set_members};
 use keyraft_tests::test_application::program;
-use keyraft_tests::{Group, STEP_LIMIT, eventually};
+use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, eventually};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -133,6 +134,28 @@ impl Installation {
     pub async fn primary(&self) -> Result<usize, String> {
         let primary = self.group.status(STANDBY).await.primary;
         self.group.members.iter().position(|member| Some(member.id) == primary).ok_or("no primary".into())
+    }
+
+    /// Ends when a member outside the intended site is elected while the link between the sites is cut. It never
+    /// ends in other states, which do not depend on the place of the primary.
+    pub fn wait_primary_left_site(&self) -> impl Future<Output = ()> + use<> {
+        let socket = SocketClient::new(self.group.members[STANDBY].socket.path().to_path_buf());
+        let site = match self.links {
+            Links::CutBetweenSites { site_of_primary } => {
+                Some(SITES[site_of_primary].1.map(|member| self.group.members[member].id))
+            }
+            Links::Intact | Links::SiteCutOff(_) => None,
+        };
+        async move {
+            let Some(site) = site else { return std::future::pending::<()>().await };
+            loop {
+                let primary = status(&socket, STEP_LIMIT).await.expect("the standby member answers").primary;
+                if primary.is_some_and(|primary| !site.contains(&primary)) {
+                    return;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
     }
 
     /// The members that sign for an application from now on.
