@@ -1,6 +1,7 @@
 //! Requests that create objects. The order of the variants is the wire format.
 
 use super::slot::KeyRef;
+use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_UNWRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{Attributes, Mechanism};
 use serde::{Deserialize, Serialize};
 
@@ -85,4 +86,39 @@ pub enum CreateMethod {
         /// The new key's template.
         template: Attributes,
     },
+}
+
+impl CreateMethod {
+    /// The existing object that the new one is made from or with.
+    pub fn used_key(&self) -> Option<&KeyRef> {
+        match self {
+            Self::Copy { of: key, .. }
+            | Self::Unwrap { unwrapping: key, .. }
+            | Self::Derive { base: key, .. }
+            | Self::Encapsulate { public: key, .. }
+            | Self::Decapsulate { private: key, .. } => Some(key),
+            Self::Generate { .. } | Self::GeneratePair { .. } | Self::Create { .. } => None,
+        }
+    }
+
+    /// Like [`CreateMethod::used_key`], to change it.
+    pub fn used_key_mut(&mut self) -> Option<&mut KeyRef> {
+        match self {
+            Self::Copy { of: key, .. }
+            | Self::Unwrap { unwrapping: key, .. }
+            | Self::Derive { base: key, .. }
+            | Self::Encapsulate { public: key, .. }
+            | Self::Decapsulate { private: key, .. } => Some(key),
+            Self::Generate { .. } | Self::GeneratePair { .. } | Self::Create { .. } => None,
+        }
+    }
+
+    /// The CKR_ constant that the function returns if [`CreateMethod::used_key`] does not exist.
+    pub fn bad_handle(&self) -> u64 {
+        match self {
+            Self::Copy { .. } => CKR_OBJECT_HANDLE_INVALID,
+            Self::Unwrap { .. } => CKR_UNWRAPPING_KEY_HANDLE_INVALID,
+            _ => CKR_KEY_HANDLE_INVALID,
+        }
+    }
 }

@@ -195,9 +195,7 @@ pub(super) fn with_value(
         KeyAlgorithm::Ec(curve) => value.len() <= curve.coordinate_bytes(),
         KeyAlgorithm::Ed25519 => value.len() == 32,
     };
-    let params = algorithm.ec_params().map(|params| (A::EC_PARAMS, V::Bytes(params)));
-    let set = algorithm.parameter_set().map(|set| (A::PARAMETER_SET, V::Number(set.number)));
-    let template = template.extend(params).extend(set);
+    let template = template.extend(algorithm.parameters_attribute());
     match PrivateKey::parse(value).filter(|_| algorithm.is_pair()) {
         Some(key) if key.algorithm == algorithm => {
             Ok(key.attributes().fold(template, |template, (part, value)| template.bytes(part, value)))

@@ -120,10 +120,8 @@ impl NewObject {
                 let key = PrivateKey::parse(&value.0).filter(|key| key.algorithm == *algorithm);
                 let key =
                     key.ok_or_else(|| value_error("the value is no PKCS#8 private key of this type"))?;
-                let params = algorithm.ec_params().map(|params| (A::EC_PARAMS, V::Bytes(params)));
-                let set = algorithm.parameter_set().map(|set| (A::PARAMETER_SET, V::Number(set.number)));
                 let values = key.attributes().map(|(attribute, value)| (attribute, V::Bytes(value.to_vec())));
-                values.chain(params).chain(set).collect()
+                values.chain(algorithm.parameters_attribute()).collect()
             }
             Self::Key(algorithm, value) => {
                 let bytes = value.0.len() as u64;

@@ -144,21 +144,11 @@ impl Core {
     /// Refuses an object whose source was deleted while the token was working: the answer would come after
     /// that of the deletion.
     fn check_source_exists(&self, by: &CreateMethod) -> Result<(), ApiError> {
-        let (key, code) = match by {
-            CreateMethod::Copy { of, .. } => (of, CKR_OBJECT_HANDLE_INVALID),
-            CreateMethod::Unwrap { unwrapping, .. } => (unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID),
-            CreateMethod::Derive { base: key, .. }
-            | CreateMethod::Encapsulate { public: key, .. }
-            | CreateMethod::Decapsulate { private: key, .. } => (key, CKR_KEY_HANDLE_INVALID),
-            CreateMethod::Generate { .. }
-            | CreateMethod::GeneratePair { .. }
-            | CreateMethod::Create { .. } => return Ok(()),
-        };
-        match key {
-            KeyRef::Object(object) if self.active_content(*object).is_none() => {
-                Err(ApiError::pkcs11(code, format!("there is no object {object} any more")))
+        match by.used_key() {
+            Some(KeyRef::Object(object)) if self.active_content(*object).is_none() => {
+                Err(ApiError::pkcs11(by.bad_handle(), format!("there is no object {object} any more")))
             }
-            KeyRef::Object(_) | KeyRef::Session { .. } => Ok(()),
+            _ => Ok(()),
         }
     }
 
@@ -446,17 +436,8 @@ fn copy(
 /// or not their encrypted form is included.
 fn without_sealed_objects(by: &CreateMethod) -> CreateMethod {
     let mut by = by.clone();
-    match &mut by {
-        CreateMethod::Copy { of: key, .. }
-        | CreateMethod::Unwrap { unwrapping: key, .. }
-        | CreateMethod::Derive { base: key, .. }
-        | CreateMethod::Encapsulate { public: key, .. }
-        | CreateMethod::Decapsulate { private: key, .. } => {
-            if let KeyRef::Session { sealed, .. } = key {
-                *sealed = None;
-            }
-        }
-        CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } | CreateMethod::Create { .. } => {}
+    if let Some(KeyRef::Session { sealed, .. }) = by.used_key_mut() {
+        *sealed = None;
     }
     by
 }

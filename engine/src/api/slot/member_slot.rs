@@ -13,15 +13,15 @@ use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see, may_touch};
 use crate::virtual_slot::{mechanisms, template, visible, visible_to_creator};
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
-    CKR_OBJECT_HANDLE_INVALID, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID,
+    CKR_OBJECT_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{
     AttributeType as A, Attributes, ContentKey, EnvelopeContent, Generation, ObjectId, RequestId, Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
-    SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, Change, CreatedObject, FailureKind, KeyRef, Persistence, Role, SlotAnswer, SlotCall,
+    SlotRequest,
 };
 use keyraft_state::command::FIRST_VERSION;
 use keyraft_state::{Phase, State};
@@ -165,20 +165,12 @@ impl Core {
                 self.resolve_local_key(wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID)?;
                 self.resolve_local_key(key, CKR_KEY_HANDLE_INVALID)?;
             }
-            SlotRequest::Create { by, .. } => match &mut **by {
-                CreateMethod::Copy { of, .. } => self.resolve_local_key(of, CKR_OBJECT_HANDLE_INVALID)?,
-                CreateMethod::Unwrap { unwrapping, .. } => {
-                    self.resolve_local_key(unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID)?;
+            SlotRequest::Create { by, .. } => {
+                let code = by.bad_handle();
+                if let Some(key) = by.used_key_mut() {
+                    self.resolve_local_key(key, code)?;
                 }
-                CreateMethod::Derive { base: key, .. }
-                | CreateMethod::Encapsulate { public: key, .. }
-                | CreateMethod::Decapsulate { private: key, .. } => {
-                    self.resolve_local_key(key, CKR_KEY_HANDLE_INVALID)?
-                }
-                CreateMethod::Generate { .. }
-                | CreateMethod::GeneratePair { .. }
-                | CreateMethod::Create { .. } => {}
-            },
+            }
             _ => {}
         }
         Ok(request)

@@ -293,15 +293,16 @@ impl KeyAlgorithm {
                 (A::MODULUS_BITS, V::Number(bits.into())),
                 (A::PUBLIC_EXPONENT, V::Bytes(RSA_EXPONENT.into())),
             ],
-            Self::Ec(_) | Self::Ed25519 => {
-                self.ec_params().into_iter().map(|params| (A::EC_PARAMS, V::Bytes(params))).collect()
+            Self::Ec(_) | Self::Ed25519 | Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => {
+                self.parameters_attribute().into_iter().collect()
             }
-            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => self
-                .parameter_set()
-                .into_iter()
-                .map(|set| (A::PARAMETER_SET, V::Number(set.number)))
-                .collect(),
         }
+    }
+
+    /// CKA_EC_PARAMS or CKA_PARAMETER_SET. None for types whose size follows from their value.
+    pub fn parameters_attribute(self) -> Option<(A, V)> {
+        let curve = self.ec_params().map(|params| (A::EC_PARAMS, V::Bytes(params)));
+        curve.or_else(|| self.parameter_set().map(|set| (A::PARAMETER_SET, V::Number(set.number))))
     }
 
     /// Represents all secrets whose length is not a multiple of 8 bytes.
