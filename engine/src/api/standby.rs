@@ -41,10 +41,22 @@ struct Row {
 struct ActiveMemberTracker {
     /// Since when this member has been asking: silence before that does not count.
     since: Option<Instant>,
+    /// The last call of [`ActiveMemberTracker::skip_own_pause`].
+    last_check: Option<Instant>,
     rows: BTreeMap<MemberId, Row>,
 }
 
 impl ActiveMemberTracker {
+    /// Called before each decision. While this process did not run, it could not hear the others, so that time
+    /// does not count as their silence.
+    fn skip_own_pause(&mut self, now: Instant) {
+        let Some(last) = self.last_check.replace(now) else { return };
+        let pause = now.saturating_duration_since(last).saturating_sub(limits::MEMBER_HEARTBEAT);
+        for at in self.rows.values_mut().flat_map(|row| &mut row.serving).chain(&mut self.since) {
+            *at = now.min(*at + pause);
+        }
+    }
+
     /// The members to ask now. Members that are not in `others` any more are removed.
     fn due(&mut self, others: &BTreeSet<MemberId>, now: Instant) -> Vec<MemberId> {
         self.since.get_or_insert(now);
@@ -131,6 +143,7 @@ pub async fn run_standby(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
             continue;
         };
         let now = core.clock.now();
+        tracker.skip_own_pause(now);
         for member in tracker.due(&others.all, now) {
             let core = core.clone();
             answers.push(async move { (member, core.service_state_of(member).await) });
@@ -313,6 +326,22 @@ mod tests {
         assert!(!tracker.is_alone(&members(&[1, 2]), now + DEAD));
         assert!(tracker.is_alone(&members(&[1]), now + DEAD));
         assert!(tracker.is_alone(&members(&[1, 2]), later + DEAD));
+    }
+
+    #[test]
+    fn own_pause_does_not_count_as_silence() {
+        let (mut tracker, mut now) = new_tracker();
+        tracker.skip_own_pause(now);
+        tracker.note(MemberId(1), Some(true), now);
+        let mut is_alone_after = |time| {
+            now += time;
+            tracker.skip_own_pause(now);
+            [1, 2].map(|active| tracker.is_alone(&members(&[active]), now))
+        };
+        assert_eq!(is_alone_after(10 * DEAD), [false; 2]);
+        assert_eq!(is_alone_after(HEARTBEAT), [false; 2]);
+        assert_eq!(is_alone_after(HEARTBEAT), [true; 2]);
+        assert_eq!(is_alone_after(10 * DEAD), [true; 2], "a standby that serves continues after a pause");
     }
 
     #[test]
