@@ -85,6 +85,10 @@ impl Core {
     async fn new_objects(&self, source: &ObjectSource) -> Result<Vec<NewObject>, ApiError> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
+        if source.needs_token() {
+            // A primary whose token has failed is about to step down. The request is repeated at its successor.
+            self.check_token_works()?;
+        }
         let generation = self.writable_generation().await?;
         failpoints::point("create.checked").await;
         let ids = self.take_ids(source.count()).await?;

@@ -1,10 +1,21 @@
 //! Converts errors of Raft and of the token into errors for the caller.
 
+use super::Core;
 use crate::raft::ConsensusError;
 use crate::transport::LinkError;
 use keyraft_core::domain::MemberId;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, FailureKind, TokenHealth};
 use keyraft_token::{TokenError, TokenErrorCause};
+
+impl Core {
+    /// Fails from a failed health check of this member's token until one passes.
+    pub(super) fn check_token_works(&self) -> Result<(), ApiError> {
+        if self.local.progress.token() == TokenHealth::Healthy {
+            return Ok(());
+        }
+        Err(ApiError::new(FailureKind::TokenFailed, format!("the token of {} failed", self.named(self.me))))
+    }
+}
 
 /// Converts an error of Raft into an error for the caller.
 pub fn consensus_failure(error: &ConsensusError) -> ApiError {

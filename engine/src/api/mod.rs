@@ -528,12 +528,7 @@ impl Core {
 
     /// Checks whether this member may use keys now.
     pub fn check_may_use_keys(&self) -> Result<(), ApiError> {
-        if self.local.progress.token() != keyraft_protocol::TokenHealth::Healthy {
-            return Err(ApiError::new(
-                FailureKind::TokenFailed,
-                format!("the token of {} failed", self.named(self.me)),
-            ));
-        }
+        self.check_token_works()?;
         self.check_lease()?;
         self.check_not_evicted()?;
         if self.awaiting_quorum() {

@@ -178,6 +178,9 @@ pub enum TokenError {
     /// The data is too long for one operation.
     #[error("{0} bytes are too many for one operation")]
     TooLong(usize),
+    /// An error that would be a refusal if the token worked.
+    #[error("the token fails its health check after this error: {0}")]
+    Unhealthy(Box<TokenError>),
     /// The token does not respond.
     #[error("the token did not respond within {0} s")]
     Hangs(u64),
@@ -227,6 +230,7 @@ impl TokenError {
             | Self::SmkNotDestroyed(_)
             | Self::ForeignSmk(_)
             | Self::Unbound
+            | Self::Unhealthy(_)
             | Self::Hangs(_)
             | Self::Closed => TokenErrorCause::Failed,
         }
@@ -239,6 +243,20 @@ impl TokenError {
             self,
             Self::Call { code, cause: TokenErrorCause::Refused | TokenErrorCause::Failed, .. } if is_indeterminate(*code)
         )
+    }
+
+    /// True if the cause is concluded from the token's answers, which mean nothing if the token is broken.
+    pub(super) fn may_be_token_failure(&self) -> bool {
+        self.is_ambiguous()
+            || matches!(
+                self,
+                Self::Call { cause: TokenErrorCause::Refused, .. }
+                    | Self::Differs(_)
+                    | Self::ProtectionNotEnforced
+                    | Self::Foreign(_)
+                    | Self::UnknownKind(_)
+                    | Self::BadInput(_)
+            )
     }
 
     /// True if the token responds, but has lost this process's sessions or its login, because it was reset.

@@ -11,7 +11,10 @@ use super::template::{self, Template};
 use super::token_state::TokenInner;
 use super::{TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check, key_wrap};
 use aws_lc_rs::digest;
-use cryptoki_sys::{CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID};
+use cryptoki_sys::{
+    CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
+    CKR_OBJECT_HANDLE_INVALID,
+};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
     ForeignObject, Generation, KeyAlgorithm, Mechanism, ObjectClass, usages_of,
@@ -74,6 +77,9 @@ impl TokenInner {
                 objects.push((ForeignObject { handle, name }, label));
             }
         }
+        // References to objects that are not listed are removed, and a broken token may find nothing.
+        let _shared = self.object_lock.read();
+        self.run_health_check(session)?;
         Ok(objects)
     }
 
@@ -179,10 +185,14 @@ const CHANGED: TokenError =
 /// The class and the name of a foreign key or certificate. None for any other object, so that no request can
 /// reach the SMK or a key of a group through its handle.
 fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fingerprint)>, TokenError> {
-    let class = session.read_number(handle, A::CLASS).and_then(ObjectClass::of_number);
+    let class = match read_optional(session, handle, A::CLASS) {
+        // It was deleted since the search, or SoftHSM does not know its type.
+        Err(TokenError::Call { code: CKR_OBJECT_HANDLE_INVALID | CKR_ATTRIBUTE_VALUE_INVALID, .. }) => None,
+        class => class?.and_then(|bytes| ObjectClass::of_number(u64::from_ne_bytes(bytes.try_into().ok()?))),
+    };
     let Some(class) = class.filter(|class| *class != ObjectClass::Data) else { return Ok(None) };
     let is_tagged = read_optional(session, handle, A::ID)?.is_some_and(|id| Tag::parse(&id).is_some());
-    if is_tagged || session.read_flag(handle, A::TOKEN) != Some(true) {
+    if is_tagged || read_optional(session, handle, A::TOKEN)?.is_none_or(|flag| flag == [0]) {
         return Ok(None);
     }
     let mut hash = digest::Context::new(&digest::SHA256);

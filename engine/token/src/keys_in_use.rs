@@ -36,7 +36,9 @@ impl TokenInner {
             };
             match work(handles) {
                 Err(error) if error.is_invalid_handle() => {}
-                result => return result.map_err(|error| self.diagnose(error).into_caller_error()),
+                Err(error) if error.is_ambiguous() => return Err(self.diagnose(error).into_caller_error()),
+                // An invalid signature is an everyday result, which must not cost a health check.
+                result => return result.map_err(TokenError::into_caller_error),
             }
         }
         let _exclusive = self.object_lock.write();
@@ -92,7 +94,7 @@ impl TokenInner {
         for (handle, key) in handles.iter_mut().zip(keys) {
             *handle = match self.handle_in_token(key) {
                 Some(handle) => handle,
-                None => self.import_to_cache(key)?,
+                None => self.import_to_cache(key).map_err(|error| self.diagnose(error))?,
             };
         }
         Ok(handles)

@@ -19,7 +19,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -205,40 +205,50 @@ fn log_in(session: &Session, user: User, pin: Option<&Pin>) -> Result<(), TokenE
 pub(super) enum ObjectState {
     /// A token object, with its tag if it belongs to keyraft.
     Complete(Option<Tag>),
-    /// Partly created: it has no class, or claims not to be a token object.
+    /// Looks partly created: it has no readable class, or claims not to be a token object.
     Partial,
     /// Not a stored object (kryoptic lists its mechanisms as objects). Ignored.
     Ignored,
 }
 
-/// Determines the kind of an object.
+/// Determines the kind of an object. A failed read is repeated, so that a single error of the device hides no key.
 pub(super) fn classify_object(session: &Session, object: Handle) -> ObjectState {
-    match session.read_number(object, A::CLASS) {
+    fn twice<T>(read: impl Fn() -> Option<T>) -> Option<T> {
+        read().or_else(read)
+    }
+    match twice(|| session.read_number(object, A::CLASS)) {
         None => return ObjectState::Partial,
         Some(class) if class > ObjectClass::SecretKey.number() => return ObjectState::Ignored,
         Some(_) => {}
     }
-    if session.read_flag(object, A::TOKEN) != Some(true) {
+    if twice(|| session.read_flag(object, A::TOKEN)) != Some(true) {
         return ObjectState::Partial;
     }
-    ObjectState::Complete(session.read(object, A::ID).ok().and_then(|id| Tag::parse(&id)))
+    ObjectState::Complete(twice(|| session.read(object, A::ID).ok()).and_then(|id| Tag::parse(&id)))
 }
 
 /// Destroys partly created objects, and indexes the complete ones. Complete objects are never destroyed here.
 fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>>, TokenError> {
     let mut found: BTreeMap<Tag, Vec<Handle>> = BTreeMap::new();
-    let mut swept = 0usize;
+    let mut partial = BTreeSet::new();
     for object in session.find(&Template::default())? {
         match classify_object(session, object) {
             ObjectState::Complete(Some(tag)) => found.entry(tag).or_default().push(object),
-            ObjectState::Partial => {
-                // SoftHSM 2.7 sometimes returns an error here although the object is destroyed.
-                let _ = session.destroy(object);
-                swept += 1;
-            }
+            ObjectState::Partial => _ = partial.insert(object),
             ObjectState::Complete(None) | ObjectState::Ignored => {}
         }
     }
+    if !partial.is_empty() {
+        // A complete object looks the same while the device fails to read it, but this search still finds it.
+        for complete in session.find(&Template::default().flag(A::TOKEN, true))? {
+            partial.remove(&complete);
+        }
+    }
+    for object in &partial {
+        // SoftHSM 2.7 sometimes returns an error here although the object is destroyed.
+        let _ = session.destroy(*object);
+    }
+    let swept = partial.len();
     if swept > 0 {
         tracing::warn!(
             code = Event::PartialObjectsRemoved.code(),

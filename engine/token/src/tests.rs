@@ -180,13 +180,57 @@ async fn closed_token_and_full_queue_return_their_own_errors() {
 }
 
 #[test]
-fn health_check_classifies_ambiguous_errors() {
+fn health_check_classifies_errors() {
+    use TokenErrorCause::{Caller, Failed, Refused};
+    use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
     let dir = tempfile::tempdir().unwrap();
     let inner = slot::open(&config(dir.path())).unwrap();
-    let error = || TokenError::Call { call: "C_Decrypt", code: 0x30, cause: TokenErrorCause::Failed };
-    assert_eq!(inner.classify(error()).cause(), TokenErrorCause::Refused);
+    let error = |code, cause| TokenError::Call { call: "C_DeriveKey", code, cause };
+    let causes = || {
+        [
+            error(CKR_DEVICE_ERROR, Failed),
+            error(CKR_OBJECT_HANDLE_INVALID, Refused),
+            error(CKR_TEMPLATE_INCONSISTENT, Refused),
+            TokenError::ProtectionNotEnforced,
+        ]
+        .map(|error| inner.classify(error).cause())
+    };
+    assert_eq!(causes(), [Refused; 4]);
     std::fs::remove_dir_all(dir.path().join("token")).unwrap();
-    assert_eq!(inner.classify(error()).cause(), TokenErrorCause::Failed);
+    assert_eq!(causes(), [Failed; 4]);
+    let by_caller = Caller(CKR_TEMPLATE_INCONSISTENT);
+    assert_eq!(inner.classify(error(CKR_TEMPLATE_INCONSISTENT, by_caller)).cause(), by_caller);
+}
+
+#[test]
+fn broken_token_does_not_refuse_keys_of_an_operation() {
+    let dir = tempfile::tempdir().unwrap();
+    let inner = slot::open(&config(dir.path())).unwrap();
+    let record =
+        AttributeRecord { class: ObjectClass::PublicKey, algorithm: None, attributes: Attributes::new() };
+    let key = UsedKey::Public(Arc::new(record));
+    let code = cryptoki_sys::CKR_TEMPLATE_INCONSISTENT;
+    let causes = || {
+        let refusal = TokenError::Call { call: "C_UnwrapKey", code, cause: TokenErrorCause::Refused };
+        let imported = inner.with_keys([&key], |_| Ok(()));
+        let created = inner.with_keys_exclusively([], |[]| Err(refusal.clone()));
+        [imported, created].map(|result| result.unwrap_err().cause())
+    };
+    assert_eq!(causes(), [cryptoki_sys::CKR_ARGUMENTS_BAD, code].map(TokenErrorCause::Caller));
+    std::fs::remove_dir_all(dir.path().join("token")).unwrap();
+    assert_eq!(causes(), [TokenErrorCause::Failed; 2]);
+}
+
+#[test]
+fn token_without_its_cloning_key_fails_the_health_check() {
+    let dir = tempfile::tempdir().unwrap();
+    let inner = slot::open(&config(dir.path())).unwrap();
+    inner.state.index.lock().set_group(GroupId([1; 8]));
+    inner.get_or_create_cloning_key().unwrap();
+    inner.run_health_check(&inner.owner_session).unwrap();
+    let (private, _) = inner.state.index.lock().cloning_key.unwrap();
+    assert!(inner.destroy(private).unwrap());
+    assert_eq!(inner.run_health_check(&inner.owner_session).unwrap_err().cause(), TokenErrorCause::Failed);
 }
 
 #[test]

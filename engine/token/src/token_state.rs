@@ -236,6 +236,11 @@ impl TokenInner {
                 return Err(TokenError::Folder { dir: path.clone(), reason });
             }
         }
+        // Without its cloning key, a token that works otherwise would refuse every new key.
+        let cloning_key = self.state.index.lock().cloning_key;
+        if let Some((private, _)) = cloning_key {
+            session.read(private, A::CLASS).map_err(broken)?;
+        }
         let result = key_check::encrypt_zeros(session, self.health_check.key)
             .map_err(|e| e.with_cause(TokenErrorCause::Failed))?;
         if result != self.health_check.expected {
@@ -252,9 +257,10 @@ impl TokenInner {
         }
     }
 
-    /// Decides who caused an ambiguous error: the token, if its health check fails as well.
+    /// Decides who caused an error: the token, if its health check fails as well. A broken token can return any
+    /// code, and its refusal would be final for the caller, or for the whole group.
     pub fn classify(&self, error: TokenError) -> TokenError {
-        if !error.is_ambiguous() {
+        if !error.may_be_token_failure() {
             return error;
         }
         let _shared = self.object_lock.read();
@@ -263,12 +269,16 @@ impl TokenInner {
 
     /// The same for a caller that holds the lock.
     pub fn diagnose(&self, error: TokenError) -> TokenError {
-        if !error.is_ambiguous() {
+        if !error.may_be_token_failure() {
             return error;
         }
         let is_healthy =
             self.module.open(self.slot).is_ok_and(|session| self.run_health_check(&session).is_ok());
-        error.with_cause(if is_healthy { TokenErrorCause::Refused } else { TokenErrorCause::Failed })
+        match error {
+            _ if is_healthy => error.with_cause(TokenErrorCause::Refused),
+            TokenError::Call { .. } => error.with_cause(TokenErrorCause::Failed),
+            _ => TokenError::Unhealthy(Box::new(error)),
+        }
     }
 
     /// Destroys an object and checks that it is gone, because C_DestroyObject sometimes returns CKR_OK

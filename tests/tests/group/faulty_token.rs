@@ -3,6 +3,7 @@
 //! recovers automatically.
 
 use super::failover::{Application, group_with};
+use super::members::make_primary;
 use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, UseKind};
@@ -15,11 +16,14 @@ use keyraft_protocol::{FailureKind, GroupStatus};
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::{Embedded, Protected, Shim, SoftHsm};
 use keyraft_tests::keys::{
-    AnyMember, CreatedKey, DATA, check_usable, create_at, list, show, use_key, wait_replicated,
+    AnyMember, CreatedKey, DATA, check_usable, create, create_at, list, objects, show, use_key,
+    wait_replicated,
 };
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::token::softhsm_objects;
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -31,6 +35,8 @@ const EC: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 const FAULT: Duration = Duration::from_secs(5);
 /// The member with the faulty token.
 const FAULTY: usize = 1;
+/// A rule that affects nothing but the health check.
+const HEALTH_CHECK_FAILS: &str = "C_GetTokenInfo fail 0x5";
 
 /// Continuous signatures, each verified outside of the tokens. A failure ends the test.
 struct Load {
@@ -102,17 +108,6 @@ async fn wait_for_faulty_member(group: &Group, in_sync: bool) -> GroupStatus {
     .await
 }
 
-/// Makes the affected member the primary, which is the worst case.
-async fn make_faulty_member_primary(group: &Group) {
-    let faulty = group.members[FAULTY].id.to_string();
-    group.json(0, &["step-down", "--to", &faulty]).await;
-    eventually(async || {
-        let primary = group.status(0).await.primary;
-        if primary == Some(group.members[FAULTY].id) { Ok(()) } else { Err(format!("{primary:?}")) }
-    })
-    .await;
-}
-
 fn ids(group: &Group) -> Vec<MemberId> {
     group.members.iter().map(|m| m.id).collect()
 }
@@ -122,7 +117,7 @@ fn ids(group: &Group) -> Vec<MemberId> {
 async fn recover_after_fault(rules: &str) {
     let group = Group::form(&[Embedded, Shim, Embedded]).await;
     let key = create_at(&group.members[0].socket, "used", EC).await.expect("is created");
-    make_faulty_member_primary(&group).await;
+    make_primary(&group, FAULTY).await;
     let process = group.members[FAULTY].process().expect("runs");
     let load = Load::begin(&group, &key, true).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -218,7 +213,7 @@ async fn crashing_pkcs11_library_restarts_only_its_member() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, Shim, Embedded]).await;
     let key = create_at(&group.members[0].socket, "used", EC).await.expect("is created");
-    make_faulty_member_primary(&group).await;
+    make_primary(&group, FAULTY).await;
     let process = group.members[FAULTY].process().expect("runs");
     let load = Load::begin(&group, &key, false).await;
     group.members[FAULTY].set_token_faults("C_Sign abort");
@@ -246,7 +241,7 @@ async fn request_that_crashes_members_crashes_at_most_two() {
     let first = &group.members[0];
     group.json(0, &["option", "set", "primary_override", "true"]).await;
     group.json(0, &["member", "priority", &first.id.to_string(), "255"]).await;
-    make_faulty_member_primary(&group).await;
+    make_primary(&group, FAULTY).await;
     // The new primary distributes the order of candidates with its heartbeats.
     tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
     group.members[1..].iter().for_each(|member| member.set_token_faults("C_GenerateKeyPair abort"));
@@ -304,6 +299,60 @@ async fn restarted_member_waits_for_its_data_directory() {
     tokio::time::sleep(limits::DATA_DIR_LOCK_WAIT * 2).await;
     drop(storage);
     group.wait_in_sync().await;
+}
+
+/// Keys are created before the regular health check has noticed that the token is broken.
+#[tokio::test(flavor = "multi_thread")]
+async fn broken_token_refuses_no_key_whatever_it_returns() {
+    let _permit = acquire_group_permit().await;
+    let group = Group::form(&[Embedded, Shim, Embedded]).await;
+    // CKR_OBJECT_HANDLE_INVALID and CKR_TEMPLATE_INCONSISTENT, which healthy tokens return too.
+    for (primary, rule) in [(FAULTY, "C_GenerateKeyPair fail 0x82"), (0, "C_UnwrapKey fail 0xd1")] {
+        make_primary(&group, primary).await;
+        group.members[FAULTY].set_token_faults(&format!("{HEALTH_CHECK_FAILS}\n{rule}"));
+        let key =
+            create_at(&group.members[0].socket, rule, EC).await.unwrap_or_else(|e| panic!("{rule}: {e}"));
+        wait_for_faulty_member(&group, false).await;
+        group.members[FAULTY].set_token_faults("");
+        group.wait_in_sync().await;
+        check_usable(&group.members[0].socket, &key, group.members[FAULTY].id, &[]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_token_generates_no_key() {
+    let _permit = acquire_group_permit().await;
+    let group = Group::form(&[Shim]).await;
+    let member = &group.members[0];
+    let process = member.process().expect("runs");
+    member.set_token_faults(&format!("{HEALTH_CHECK_FAILS}\nC_GenerateKeyPair abort"));
+    wait_logged([member], &["the token failed"]).await;
+    let created = create(&objects(&member.socket, Duration::from_secs(2)), "not generated", EC).await;
+    assert!(created.is_err());
+    assert!(is_alive(process), "the token was asked to generate a key");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_that_cannot_be_read_are_not_taken_for_missing_or_incomplete() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Shim]).await;
+    let key = create_at(&group.members[0].socket, "kept", EC).await.expect("is created");
+    group.members[0].set_token_faults("C_GetAttributeValue fail 0x30");
+    let adopted = group.run(0, &["key", "adopt"]).await;
+    assert_ne!(adopted.code, 0, "{}", adopted.text());
+    group.stop(0).await;
+
+    let ids =
+        || softhsm_objects(&group.members[0]).into_iter().map(|object| object.id).collect::<BTreeSet<_>>();
+    let before = ids();
+    let checked = group.run(0, &["check"]).await;
+    assert_ne!(checked.code, 0, "{}", checked.text());
+    assert_eq!(ids(), before, "opening the token has destroyed objects");
+
+    group.members[0].set_token_faults("C_GetAttributeValue fail 0x30 times 1");
+    group.start(0).await;
+    group.wait_in_sync().await;
+    check_usable(&group.members[0].socket, &key, group.members[0].id, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

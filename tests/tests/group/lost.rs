@@ -7,6 +7,7 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, wait_replicated};
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::{Group, acquire_group_permit, eventually, root};
 use std::fs;
 
@@ -164,6 +165,10 @@ pub async fn token_lost_by_a_running_member_is_detected_and_replaced() {
     fs::remove_dir_all(&tokens).expect("is removed");
     fs::create_dir(&tokens).expect("is created");
 
+    // The first member has usually not noticed the loss yet, and still is the primary.
+    let at_once = create_keys(&group, 1, "at once").await;
+
+    wait_logged([&group.members[0]], &["the token failed"]).await;
     let lost = group.members[0].id;
     eventually(async || {
         let now = group.status(1).await;
@@ -171,14 +176,16 @@ pub async fn token_lost_by_a_running_member_is_detected_and_replaced() {
         if row.in_sync { Err(format!("{row:?}")) } else { Ok(()) }
     })
     .await;
-    assert!(group.members[0].log().contains("the token failed"), "{}", group.members[0].log());
     let output = group.run(0, &["check"]).await;
     assert_eq!(output.code, i32::from(Exit::CheckFailed.code()), "{}", output.text());
     assert!(output.text().contains("the token failed"), "{}", output.text());
     // The group continues, and even the member without a token accepts requests.
-    let meanwhile =
-        [create_keys(&group, 1, "meanwhile").await, create_keys(&group, 0, "through the first").await]
-            .concat();
+    let meanwhile = [
+        at_once,
+        create_keys(&group, 1, "meanwhile").await,
+        create_keys(&group, 0, "through the first").await,
+    ]
+    .concat();
     for key in keys.iter().chain(&meanwhile) {
         check_usable(&group.members[0].socket, key, group.members[2].id, &[]).await;
     }

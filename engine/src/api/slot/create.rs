@@ -69,6 +69,15 @@ impl ObjectSource {
         }
     }
 
+    /// False for objects without a wrapped key, such as certificates, and for those of another member's token.
+    pub(in crate::api) fn needs_token(&self) -> bool {
+        match self {
+            Self::Record { content, .. } => content.wrapped.is_some(),
+            Self::Delegated(_) => false,
+            _ => true,
+        }
+    }
+
     /// True if one of them is private.
     fn is_private(&self) -> bool {
         let private = |attributes: &Attributes| attributes.get(&A::PRIVATE) == Some(&V::Bool(true));
