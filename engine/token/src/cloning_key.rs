@@ -73,9 +73,12 @@ impl TokenInner {
             }
             index.found.get(&tag).cloned().unwrap_or_default()
         };
-        let is_public =
-            |half: &Handle| session.read_number(*half, A::CLASS) == Some(ObjectClass::PublicKey.number());
-        let (public_halves, private_halves): (Vec<_>, Vec<_>) = found.into_iter().partition(is_public);
+        let (mut public_halves, mut private_halves) = (Vec::new(), Vec::new());
+        for half in found {
+            let is_public =
+                session.read_number_if_present(half, A::CLASS)? == Some(ObjectClass::PublicKey.number());
+            if is_public { &mut public_halves } else { &mut private_halves }.push(half);
+        }
         let mut result = Ok(None);
         for public in public_halves {
             for &private in &private_halves {

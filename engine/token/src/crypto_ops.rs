@@ -86,7 +86,7 @@ impl TokenInner {
         let mut others: BTreeMap<_, usize> = BTreeMap::new();
         let session = &self.owner_session;
         for object in session.find(&Template::default())? {
-            match classify_object(session, object) {
+            match classify_object(session, object)? {
                 ObjectState::Complete(Some(Tag::Key(g, name))) if Some(g) == group => {
                     inventory.ours.push(name)
                 }

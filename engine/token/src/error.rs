@@ -22,6 +22,19 @@ pub(super) struct Fault {
     pub code: u64,
 }
 
+impl Fault {
+    /// True if the code may describe the device at this moment, and so says nothing about the object.
+    pub fn may_be_temporary(self) -> bool {
+        is_fatal(self.code) || is_indeterminate(self.code)
+    }
+}
+
+/// Tries a call that is safe to repeat up to three times. For calls whose failure has lasting consequences, so that a
+/// brief error of the device does not decide them.
+pub(super) fn retry<T, E>(mut call: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    call().or_else(|_| call()).or_else(|_| call())
+}
+
 /// Who caused a token's error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenErrorCause {
@@ -131,6 +144,12 @@ pub enum TokenError {
         "the token cannot make the key sensitive or non-extractable as required, so this copy was deleted"
     )]
     ProtectionNotEnforced,
+    /// A complete object cannot be read when the token is opened.
+    #[error(
+        "an object in the token cannot be read ({0}), and it may be a key of this member. Nothing was changed. \
+         Try again, and check the token with its vendor's tools if the error remains"
+    )]
+    Unreadable(Box<TokenError>),
     /// A destroyed object still exists.
     #[error("the token reported that it destroyed object {0}, but the object still exists")]
     NotDestroyed(ObjectId),
@@ -224,6 +243,7 @@ impl TokenError {
             | Self::WrongPin
             | Self::NeedsPin
             | Self::PinLocked
+            | Self::Unreadable(_)
             | Self::NotDestroyed(_)
             | Self::NotImported(..)
             | Self::NoSmk(_)

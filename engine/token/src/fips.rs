@@ -14,10 +14,11 @@ use keyraft_core::domain::{AttributeType as A, Mechanism, SupportedMechanism, To
 /// that does not depend on the vendor.
 pub(super) fn has_fips_validation(session: &Session) -> Result<bool, TokenError> {
     match session.find(&Template::default().number(A::CLASS, CKO_VALIDATION)) {
-        Ok(found) => Ok(found.into_iter().any(|object| {
-            session.read_number(object, A(CKA_VALIDATION_AUTHORITY_TYPE))
-                == Some(CKV_AUTHORITY_TYPE_NIST_CMVP)
-        })),
+        Ok(found) => {
+            let authority = |object| session.read_number_if_present(object, A(CKA_VALIDATION_AUTHORITY_TYPE));
+            let authorities: Vec<_> = found.into_iter().map(authority).collect::<Result<_, _>>()?;
+            Ok(authorities.contains(&Some(CKV_AUTHORITY_TYPE_NIST_CMVP)))
+        }
         // Older tokens may reject the class.
         Err(Fault {
             code: CKR_ATTRIBUTE_TYPE_INVALID | CKR_ATTRIBUTE_VALUE_INVALID | CKR_TEMPLATE_INCONSISTENT,

@@ -11,10 +11,7 @@ use super::template::{self, Template};
 use super::token_state::TokenInner;
 use super::{TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check, key_wrap};
 use aws_lc_rs::digest;
-use cryptoki_sys::{
-    CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
-    CKR_OBJECT_HANDLE_INVALID,
-};
+use cryptoki_sys::{CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
     ForeignObject, Generation, KeyAlgorithm, Mechanism, ObjectClass, usages_of,
@@ -185,11 +182,7 @@ const CHANGED: TokenError =
 /// The class and the name of a foreign key or certificate. None for any other object, so that no request can
 /// reach the SMK or a key of a group through its handle.
 fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fingerprint)>, TokenError> {
-    let class = match read_optional(session, handle, A::CLASS) {
-        // It was deleted since the search, or SoftHSM does not know its type.
-        Err(TokenError::Call { code: CKR_OBJECT_HANDLE_INVALID | CKR_ATTRIBUTE_VALUE_INVALID, .. }) => None,
-        class => class?.and_then(|bytes| ObjectClass::of_number(u64::from_ne_bytes(bytes.try_into().ok()?))),
-    };
+    let class = session.read_number_if_present(handle, A::CLASS)?.and_then(ObjectClass::of_number);
     let Some(class) = class.filter(|class| *class != ObjectClass::Data) else { return Ok(None) };
     let is_tagged = read_optional(session, handle, A::ID)?.is_some_and(|id| Tag::parse(&id).is_some());
     if is_tagged || read_optional(session, handle, A::TOKEN)?.is_none_or(|flag| flag == [0]) {
@@ -222,7 +215,7 @@ fn read_optional(session: &Session, handle: Handle, attribute: A) -> Result<Opti
 }
 
 fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<ForeignRecord, TokenError> {
-    let key_type = session.read_number(handle, A::KEY_TYPE).unwrap_or_default();
+    let key_type = session.read_number_if_present(handle, A::KEY_TYPE)?.unwrap_or_default();
     let is_post_quantum = KeyAlgorithm::of_type(key_type).is_some_and(KeyAlgorithm::is_post_quantum);
     // Older tokens are not asked for the attributes of PKCS#11 v3.2.
     let further: &[A] = match class {
@@ -238,6 +231,7 @@ fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<
         let value = match read_optional(session, handle, attribute) {
             Ok(None) => continue,
             Ok(Some(bytes)) => typed_value(attribute, bytes),
+            Err(error @ TokenError::Call { code: CKR_DEVICE_ERROR, .. }) => return Err(error),
             Err(error) if error.cause() == TokenErrorCause::Failed => return Err(error),
             Err(_) => None,
         };

@@ -1,6 +1,7 @@
 //! The group's keys in this token: generation, import and deletion.
 
 use super::backend::{Handle, Session};
+use super::error::retry;
 use super::key_wrap::{self, GeneratedKey};
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
@@ -205,7 +206,11 @@ impl TokenInner {
         let is_kept = |handle: &Handle| after.tagged.iter().any(|(_, h)| h == handle);
         let mut leftover = Vec::new();
         let mut cleanup_result = Ok(());
-        for (name, handle) in before.tagged.iter().filter(|(_, handle)| !is_kept(handle)) {
+        let old_session_copy = before.session_copy.filter(|_| import_result.is_ok());
+        let old_session_copy = old_session_copy.map(|handle| (before.verified.unwrap_or(name), handle));
+        for (name, handle) in
+            before.tagged.iter().filter(|(_, handle)| !is_kept(handle)).chain(&old_session_copy)
+        {
             // A failed import changes nothing else, and is retried.
             if import_result.is_err() {
                 leftover.push((*name, *handle));
@@ -221,10 +226,6 @@ impl TokenInner {
         }
         if import_result.is_err() {
             (after.verified, after.session_copy) = (before.verified, before.session_copy);
-        } else if let Some(session_copy) = before.session_copy {
-            // A session object that cannot be destroyed is removed with its session. The new one is already
-            // in use.
-            cleanup_result = cleanup_result.and(self.destroy(session_copy).map(|_| ()));
         }
         after.tagged.extend(leftover);
         let mut index = self.state.index.lock();
@@ -288,8 +289,7 @@ impl TokenInner {
                 Ok(())
             }
             Err(error) => {
-                self.destroy(session_copy)?;
-                self.clean_after_failure(key, before)?;
+                self.discard(session_copy).and(self.clean_after_failure(key, before))?;
                 Err(error)
             }
         }
@@ -299,9 +299,9 @@ impl TokenInner {
     /// copies have the tag. Partial ones are found at the next start.
     fn clean_after_failure(&self, key: &ImportedKey<'_>, before: &Copies) -> Result<(), TokenError> {
         let template = Template::default().bytes(A::ID, key.tag.text().as_bytes()).flag(A::TOKEN, true);
-        for handle in self.owner_session.find(&template)? {
+        for handle in retry(|| self.owner_session.find(&template))? {
             if !before.tagged.iter().any(|(_, known)| *known == handle) {
-                self.destroy(handle)?;
+                self.discard(handle)?;
             }
         }
         Ok(())

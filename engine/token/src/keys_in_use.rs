@@ -187,7 +187,7 @@ impl TokenInner {
     fn remove_lost<const N: usize>(&self, keys: [&UsedKey; N], handles: [Handle; N]) -> bool {
         let mut found_lost = false;
         for (key, handle) in keys.into_iter().zip(handles) {
-            if self.owner_session.read(handle, A::CLASS).is_ok() {
+            if self.owner_session.exists(handle) != Ok(false) {
                 continue;
             }
             found_lost = true;

@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod attribute; // reads attributes, and tells errors of the device from missing ones
 mod cloning; // wraps and unwraps keys without an SMK
 mod cloning_key; // the key with which the token agrees on keys
 mod crypto_ops; // operations with keys

@@ -1,6 +1,7 @@
 //! Tests the capabilities of a token by using session objects, because the advertised flags are unreliable.
 
 use super::backend::{Handle, Module, Session};
+use super::error::retry;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::Abilities;
@@ -28,10 +29,11 @@ pub(super) fn probe(
 ) -> Result<(Abilities, TokenCapabilities), TokenError> {
     let mut temporary = TempObjects::new(session);
     let smk = temporary.add(session.generate(&generator(SMK), &wrapping_key().number(A::VALUE_LEN, 32))?);
+    // This and the abilities are tried repeatedly, because keys keep the format and the protection that they select.
     let rfc5649 = RFC5649
         .map(Mechanism::plain)
         .into_iter()
-        .find(|mechanism| round_trip(session, mechanism, smk, SMK).is_ok());
+        .find(|mechanism| retry(|| round_trip(session, mechanism, smk, SMK)).is_ok());
     let Some(rfc5649) = rfc5649 else {
         return Err(TokenError::Module {
             path: identity.model.clone().into(),
@@ -64,9 +66,10 @@ pub(super) fn probe(
         let row = SupportedMechanism::find(info.number).filter(|row| row.is_post_quantum());
         row.is_none_or(|row| key_types.union(&supported_in_memory).any(|key| key.key_type() == row.key_type))
     });
+    let passes = |test: &dyn Fn() -> bool| retry(|| test().then_some(()).ok_or(())).is_ok();
     let abilities = Abilities {
-        unwrap_template: enforces_template(session, &rfc5649),
-        copyable: supports_copyable(session),
+        unwrap_template: passes(&|| enforces_template(session, &rfc5649)),
+        copyable: passes(&|| supports_copyable(session)),
         rfc5649,
     };
     if is_fips {

@@ -2,7 +2,7 @@
 //! others. Also initialises new tokens.
 
 use super::backend::{Handle, Module, Session, TokenInfo, User};
-use super::error::Fault;
+use super::error::{Fault, retry};
 use super::tag::Tag;
 use super::template::{self, Template};
 use super::token_state::{Abilities, HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
@@ -19,7 +19,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -211,40 +211,41 @@ pub(super) enum ObjectState {
     Ignored,
 }
 
-/// Determines the kind of an object. A failed read is repeated, so that a single error of the device hides no key.
-pub(super) fn classify_object(session: &Session, object: Handle) -> ObjectState {
-    fn twice<T>(read: impl Fn() -> Option<T>) -> Option<T> {
-        read().or_else(read)
-    }
-    match twice(|| session.read_number(object, A::CLASS)) {
-        None => return ObjectState::Partial,
-        Some(class) if class > ObjectClass::SecretKey.number() => return ObjectState::Ignored,
+/// Determines the kind of an object. Fails if the device does not read it now.
+pub(super) fn classify_object(session: &Session, object: Handle) -> Result<ObjectState, Fault> {
+    let read = |attribute| retry(|| session.read_if_present(object, attribute));
+    match retry(|| session.read_number_if_present(object, A::CLASS))? {
+        None => return Ok(ObjectState::Partial),
+        Some(class) if class > ObjectClass::SecretKey.number() => return Ok(ObjectState::Ignored),
         Some(_) => {}
     }
-    if twice(|| session.read_flag(object, A::TOKEN)) != Some(true) {
-        return ObjectState::Partial;
+    if read(A::TOKEN)?.is_none_or(|flag| *flag == [0]) {
+        return Ok(ObjectState::Partial);
     }
-    ObjectState::Complete(twice(|| session.read(object, A::ID).ok()).and_then(|id| Tag::parse(&id)))
+    Ok(ObjectState::Complete(read(A::ID)?.and_then(|id| Tag::parse(&id))))
 }
 
 /// Destroys partly created objects, and indexes the complete ones. Complete objects are never destroyed here.
 fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>>, TokenError> {
     let mut found: BTreeMap<Tag, Vec<Handle>> = BTreeMap::new();
-    let mut partial = BTreeSet::new();
+    // With the error, if it could not be read.
+    let mut partial = BTreeMap::new();
     for object in session.find(&Template::default())? {
         match classify_object(session, object) {
-            ObjectState::Complete(Some(tag)) => found.entry(tag).or_default().push(object),
-            ObjectState::Partial => _ = partial.insert(object),
-            ObjectState::Complete(None) | ObjectState::Ignored => {}
+            Ok(ObjectState::Complete(Some(tag))) => found.entry(tag).or_default().push(object),
+            Ok(ObjectState::Complete(None) | ObjectState::Ignored) => {}
+            state => _ = partial.insert(object, state.err()),
         }
     }
     if !partial.is_empty() {
-        // A complete object looks the same while the device fails to read it, but this search still finds it.
+        // A complete object that the token cannot read looks the same, but this search finds it.
         for complete in session.find(&Template::default().flag(A::TOKEN, true))? {
-            partial.remove(&complete);
+            if let Some(Some(fault)) = partial.remove(&complete) {
+                return Err(TokenError::Unreadable(Box::new(fault.into())));
+            }
         }
     }
-    for object in &partial {
+    for object in partial.keys() {
         // SoftHSM 2.7 sometimes returns an error here although the object is destroyed.
         let _ = session.destroy(*object);
     }

@@ -4,6 +4,7 @@
 //! A group that replicates by cloning has no SMK: its blobs are empty, and the token's cloning key takes its place.
 
 use super::backend::{Handle, Session};
+use super::error::retry;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
@@ -125,7 +126,7 @@ impl TokenInner {
         match result {
             Ok(self_blob) => Ok(NewSmk { self_blob, recovery }),
             Err(error) => {
-                self.destroy(token)?;
+                self.discard(token)?;
                 Err(error)
             }
         }
@@ -288,7 +289,7 @@ impl TokenInner {
             }
         });
         if result.is_err() {
-            self.destroy(token)?;
+            self.discard(token)?;
         }
         result
     }
@@ -328,7 +329,7 @@ impl TokenInner {
     /// is broken.
     fn can_unwrap(&self, smk: Handle, self_blob: &[u8]) -> Result<bool, TokenError> {
         let template = self.smk_template(None);
-        match self.owner_session.unwrap(&self.abilities.rfc5649, smk, self_blob, &template) {
+        match retry(|| self.owner_session.unwrap(&self.abilities.rfc5649, smk, self_blob, &template)) {
             Ok(copy) => Ok(self.owner_session.destroy(copy).map(|()| true)?),
             Err(fault) => match self.diagnose(fault.into()) {
                 error if error.cause() == TokenErrorCause::Failed => Err(error),

@@ -1,6 +1,7 @@
 //! Temporary session objects.
 
 use super::backend::{Handle, Session};
+use super::error::retry;
 use keyraft_core::events::Event;
 
 /// Temporary session objects, which are destroyed when this is dropped.
@@ -29,7 +30,7 @@ impl Drop for TempObjects<'_> {
     fn drop(&mut self) {
         for handle in &self.handles {
             // The object is removed at the latest when the session of this thread is closed.
-            if let Err(fault) = self.session.destroy(*handle) {
+            if let Err(fault) = retry(|| self.session.destroy(*handle)) {
                 tracing::warn!(
                     code = Event::SessionObjectNotDestroyed.code(),
                     ckr = fault.code,

@@ -2,7 +2,7 @@
 //! that orders its calls.
 
 use super::backend::{Handle, Module, Session};
-use super::error::Fault;
+use super::error::{Fault, retry};
 use super::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
 use super::tag::Tag;
 use super::template::Template;
@@ -25,7 +25,7 @@ use std::sync::atomic::AtomicU64;
 pub(super) struct Copies {
     /// The content that was imported and verified since this start. None for copies that were only found.
     pub verified: Option<ContentKey>,
-    /// The copies with a tag.
+    /// The copies with a tag, and others that could not be destroyed yet.
     pub tagged: Vec<(ContentKey, Handle)>,
     /// A session object without a tag, for operations.
     pub session_copy: Option<Handle>,
@@ -288,7 +288,13 @@ impl TokenInner {
             Ok(()) | Err(Fault { code: CKR_OBJECT_HANDLE_INVALID, .. }) => {}
             Err(fault) => return Err(fault.into()),
         }
-        Ok(self.owner_session.read(handle, A::CLASS).is_err())
+        Ok(!self.owner_session.exists(handle)?)
+    }
+
+    /// Destroys an object of a failed step. It is tried repeatedly, because no list has the object for a later
+    /// attempt. The caller holds the exclusive lock.
+    pub fn discard(&self, handle: Handle) -> Result<(), TokenError> {
+        retry(|| self.destroy(handle)).map(drop)
     }
 
     /// Enforces CKA_SENSITIVE and CKA_EXTRACTABLE after a key was created, because some tokens ignore them in
@@ -307,7 +313,7 @@ impl TokenInner {
             let is_set = self.owner_session.set_flag(key, attribute, value).is_ok()
                 && self.owner_session.read_flag(key, attribute) == Some(value);
             if !is_set {
-                self.destroy(key)?;
+                self.discard(key)?;
                 return Err(TokenError::ProtectionNotEnforced);
             }
         }

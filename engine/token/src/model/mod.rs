@@ -25,6 +25,7 @@ use keyraft_core::limits;
 use keyraft_core::simulation::pace::Pace;
 use objects::Objects;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +54,8 @@ pub struct ModelToken {
 
 struct State {
     fault: Option<TokenFault>,
+    /// For each of the next calls in a session, whether it returns CKR_DEVICE_ERROR and does nothing.
+    failing_calls: VecDeque<bool>,
     /// Counts the processes that used it. Calls of earlier processes are refused.
     process: u64,
     /// The interface for the current process. Leaked, like a loaded library.
@@ -69,6 +72,7 @@ impl ModelToken {
     pub fn new(number: u8) -> Arc<Self> {
         let state = State {
             fault: None,
+            failing_calls: VecDeque::new(),
             process: 0,
             module: None,
             label: None,

@@ -150,6 +150,9 @@ impl ModelSession {
         work: impl FnOnce(&mut State) -> Result<T, CK_RV>,
     ) -> Result<T, Fault> {
         let mut state = self.token.state.lock();
+        if state.failing_calls.pop_front() == Some(true) {
+            return Err(Fault { call, code: CKR_DEVICE_ERROR });
+        }
         let open = state.check(&self.token, self.process).and_then(|()| state.objects.check(self.handle));
         open.and_then(|()| work(&mut state)).map_err(|code| Fault { call, code })
     }

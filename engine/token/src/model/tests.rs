@@ -203,6 +203,64 @@ async fn lost_or_failing_token_works_again_after_the_fault() {
     assert!(encrypt(&token, &key).await.unwrap_err().is_login_lost());
 }
 
+/// Starts with a token that has an SMK, member keys and a key, and lets the calls from each position fail in turn.
+#[tokio::test(start_paused = true)]
+async fn errors_of_the_device_at_any_call_lose_no_object_and_hide_none() {
+    let model = new_model(9);
+    let token = open(&model);
+    let smk = token.create_smk(GENERATION, None).await.unwrap().self_blob;
+    let member_keys = token.get_or_create_member_keys().await.unwrap();
+    let key = create_key(&token, 1, KeyAlgorithm::Aes { bits: 256 }).await;
+    key.import(&token).await.unwrap();
+    let has_unwrap_template = token.profile().unwrap_template;
+    let stored = || {
+        let mut ids: Vec<_> = model.state.lock().objects.token_object_ids().map(<[u8]>::to_vec).collect();
+        ids.sort();
+        ids
+    };
+    let objects = stored();
+
+    let restart_and_delete = async |is_brief: bool| -> Result<(), TokenError> {
+        let token = Token::open(config(&model))?;
+        token.set_group(GROUP);
+        let presence = token.has_smk(GENERATION, &smk).await?;
+        if is_brief {
+            assert_eq!(
+                (presence, token.profile().unwrap_template),
+                (SmkPresence::Present, has_unwrap_template)
+            );
+        }
+        assert_eq!(token.get_or_create_member_keys().await?, member_keys);
+        // The first round finds the stored key, and the second one writes it.
+        for _ in 0..2 {
+            // The second import replaces the session copy. A failed one must not hide anything from the deletion.
+            for _ in 0..2 {
+                let _ = key.import(&token).await;
+            }
+            token.drop_object(key.name.object).await?;
+            assert!(model.copies().is_empty(), "a deleted key is still in the token");
+        }
+        Ok(())
+    };
+    for failures in [1, 2, 4] {
+        for first in 0.. {
+            model.reboot();
+            model.state.lock().failing_calls = (0..first + failures).map(|call| call >= first).collect();
+            let result = restart_and_delete(failures <= 2).await;
+            let unused = std::mem::take(&mut model.state.lock().failing_calls).len();
+            model.reboot();
+            let token = open(&model);
+            assert_eq!(token.has_smk(GENERATION, &smk).await.unwrap(), SmkPresence::Present);
+            key.import(&token).await.unwrap();
+            assert_eq!(stored(), objects, "after {failures} failures from call {first}");
+            if unused >= failures {
+                result.expect("no call has failed");
+                break;
+            }
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn failed_health_check_does_not_trigger_another_at_once() {
     let (model, token, key) = with_key(1).await;

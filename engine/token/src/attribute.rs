@@ -1,0 +1,31 @@
+//! Reads attributes without taking an error of the device for an answer about the object.
+
+use super::backend::{Handle, Session};
+use super::error::Fault;
+use keyraft_core::domain::AttributeType as A;
+use zeroize::Zeroizing;
+
+impl Session {
+    /// None if the object does not exist, or does not reveal this attribute.
+    pub(super) fn read_if_present(
+        &self,
+        object: Handle,
+        attribute: A,
+    ) -> Result<Option<Zeroizing<Vec<u8>>>, Fault> {
+        match self.read(object, attribute) {
+            Err(fault) if fault.may_be_temporary() => Err(fault),
+            value => Ok(value.ok()),
+        }
+    }
+
+    /// The same for a CK_ULONG.
+    pub(super) fn read_number_if_present(&self, object: Handle, attribute: A) -> Result<Option<u64>, Fault> {
+        let value = self.read_if_present(object, attribute)?;
+        Ok(value.and_then(|value| value.as_slice().try_into().ok()).map(u64::from_ne_bytes))
+    }
+
+    /// True if the token still knows this handle.
+    pub(super) fn exists(&self, object: Handle) -> Result<bool, Fault> {
+        Ok(self.read_if_present(object, A::CLASS)?.is_some())
+    }
+}
