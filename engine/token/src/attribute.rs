@@ -1,4 +1,4 @@
-//! Reads attributes without taking an error of the device for an answer about the object.
+//! Reads attributes, and tells errors of the device from answers about the object.
 
 use super::backend::{Handle, Session};
 use super::error::Fault;
@@ -22,6 +22,24 @@ impl Session {
     pub(super) fn read_number_if_present(&self, object: Handle, attribute: A) -> Result<Option<u64>, Fault> {
         let value = self.read_if_present(object, attribute)?;
         Ok(value.and_then(|value| value.as_slice().try_into().ok()).map(u64::from_ne_bytes))
+    }
+
+    /// The same for a CK_BBOOL.
+    pub(super) fn read_flag_if_present(&self, object: Handle, attribute: A) -> Result<Option<bool>, Fault> {
+        Ok(self.read_if_present(object, attribute)?.and_then(|value| match value.as_slice() {
+            [byte] => Some(*byte != 0),
+            _ => None,
+        }))
+    }
+
+    /// A CK_ULONG attribute. None if the token does not return it, for whatever reason.
+    pub(super) fn read_number(&self, object: Handle, attribute: A) -> Option<u64> {
+        self.read_number_if_present(object, attribute).ok()?
+    }
+
+    /// A CK_BBOOL attribute. None if the token does not return it, for whatever reason.
+    pub(super) fn read_flag(&self, object: Handle, attribute: A) -> Option<bool> {
+        self.read_flag_if_present(object, attribute).ok()?
     }
 
     /// True if the token still knows this handle.

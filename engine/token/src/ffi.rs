@@ -456,20 +456,6 @@ impl Session {
         Ok(value)
     }
 
-    /// A CK_ULONG attribute. None if the token does not return it.
-    pub fn read_number(&self, object: Handle, attribute: AttributeType) -> Option<u64> {
-        let value = self.read(object, attribute).ok()?;
-        Some(u64::from_ne_bytes(value.as_slice().try_into().ok()?))
-    }
-
-    /// A CK_BBOOL attribute. None if the token does not return it.
-    pub fn read_flag(&self, object: Handle, attribute: AttributeType) -> Option<bool> {
-        match self.read(object, attribute).ok()?.as_slice() {
-            [byte] => Some(*byte != 0),
-            _ => None,
-        }
-    }
-
     /// C_SetAttributeValue for one boolean attribute.
     pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> Result<(), Fault> {
         let template = Template::default().flag(attribute, value);

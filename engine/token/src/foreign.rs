@@ -185,7 +185,7 @@ fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fi
     let class = session.read_number_if_present(handle, A::CLASS)?.and_then(ObjectClass::of_number);
     let Some(class) = class.filter(|class| *class != ObjectClass::Data) else { return Ok(None) };
     let is_tagged = read_optional(session, handle, A::ID)?.is_some_and(|id| Tag::parse(&id).is_some());
-    if is_tagged || read_optional(session, handle, A::TOKEN)?.is_none_or(|flag| flag == [0]) {
+    if is_tagged || session.read_flag_if_present(handle, A::TOKEN)? != Some(true) {
         return Ok(None);
     }
     let mut hash = digest::Context::new(&digest::SHA256);

@@ -213,16 +213,16 @@ pub(super) enum ObjectState {
 
 /// Determines the kind of an object. Fails if the device does not read it now.
 pub(super) fn classify_object(session: &Session, object: Handle) -> Result<ObjectState, Fault> {
-    let read = |attribute| retry(|| session.read_if_present(object, attribute));
     match retry(|| session.read_number_if_present(object, A::CLASS))? {
         None => return Ok(ObjectState::Partial),
         Some(class) if class > ObjectClass::SecretKey.number() => return Ok(ObjectState::Ignored),
         Some(_) => {}
     }
-    if read(A::TOKEN)?.is_none_or(|flag| *flag == [0]) {
+    if retry(|| session.read_flag_if_present(object, A::TOKEN))? != Some(true) {
         return Ok(ObjectState::Partial);
     }
-    Ok(ObjectState::Complete(read(A::ID)?.and_then(|id| Tag::parse(&id))))
+    let id = retry(|| session.read_if_present(object, A::ID))?;
+    Ok(ObjectState::Complete(id.and_then(|id| Tag::parse(&id))))
 }
 
 /// Destroys partly created objects, and indexes the complete ones. Complete objects are never destroyed here.

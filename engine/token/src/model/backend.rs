@@ -117,8 +117,6 @@ either! { Session,
     digest_key(mechanism: &Mechanism, key: Handle) -> Result<Vec<u8>, Fault>;
     destroy(object: Handle) -> Result<(), Fault>;
     read(object: Handle, attribute: AttributeType) -> Result<Zeroizing<Vec<u8>>, Fault>;
-    read_number(object: Handle, attribute: AttributeType) -> Option<u64>;
-    read_flag(object: Handle, attribute: AttributeType) -> Option<bool>;
     set_flag(object: Handle, attribute: AttributeType, value: bool) -> Result<(), Fault>;
     find(template: &Template) -> Result<Vec<Handle>, Fault>;
     run(operation: Operation, mechanism: &Mechanism, key: Handle, data: &[u8]) -> Result<Zeroizing<Vec<u8>>, Fault>;

@@ -271,18 +271,6 @@ impl ModelSession {
         self.act("C_GetAttributeValue", Effect::None, |objects| objects.read(object, attribute))
     }
 
-    pub fn read_number(&self, object: Handle, attribute: AttributeType) -> Option<u64> {
-        let value = self.read(object, attribute).ok()?;
-        Some(u64::from_ne_bytes(value.as_slice().try_into().ok()?))
-    }
-
-    pub fn read_flag(&self, object: Handle, attribute: AttributeType) -> Option<bool> {
-        match self.read(object, attribute).ok()?.as_slice() {
-            [byte] => Some(*byte != 0),
-            _ => None,
-        }
-    }
-
     pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> Result<(), Fault> {
         self.act("C_SetAttributeValue", Effect::Write, |objects| objects.set_flag(object, attribute, value))
     }
