@@ -209,14 +209,17 @@ async fn token_info_is_returned_quickly_without_members() {
     let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
     let serial = application.request_ok("serial");
     (0..2).for_each(|index| group.kill(index));
+    // Until then the module returns the previous answer without asking a member.
+    tokio::time::sleep(limits::TOKEN_INFO_REUSE).await;
     let mut read_serial = || {
         let start = Clock.now();
         assert_eq!(application.request_ok("serial"), serial);
         start.elapsed()
     };
     let (first, second) = (read_serial(), read_serial());
-    assert!(first < limits::TOKEN_INFO + Duration::from_millis(500), "it took {first:?}");
-    assert!(second < Duration::from_millis(200), "the second time took {second:?}");
+    // The timeout for a process's first answer is three times as long.
+    assert!((limits::TOKEN_INFO..3 * limits::TOKEN_INFO).contains(&first), "it took {first:?}");
+    assert!(second < limits::TOKEN_INFO, "the second call has waited for the members again: {second:?}");
     assert_eq!(application.request_ok("fork-as-other-user"), "5", "a forked child inherits the token info");
 }
 

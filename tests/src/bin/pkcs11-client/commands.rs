@@ -10,6 +10,7 @@ use cryptoki_sys::{
     CKR_FUNCTION_REJECTED, CKU_SO, CKU_USER,
 };
 use keyraft_core::clock::Clock;
+use keyraft_core::limits;
 use std::fs::File;
 use std::io::{BufRead, Write};
 use std::os::unix::fs::FileTypeExt;
@@ -269,8 +270,8 @@ impl CommandRunner {
     }
 
     /// Tests a forked child that has become another user: it finds its parent's token (1), or receives
-    /// CKR_FUNCTION_REJECTED because it does not have the permission (2), within a second (4). The parent may have called C_Finalize before
-    /// the fork, and initialises the module again afterwards.
+    /// CKR_FUNCTION_REJECTED because it does not have the permission (2), without waiting for a timeout (4).
+    /// The parent may have called C_Finalize before the fork, and initialises the module again afterwards.
     fn fork_as_other_user(&self, finalized: bool) -> CallResult<u8> {
         if finalized {
             self.module.finalize()?;
@@ -279,7 +280,7 @@ impl CommandRunner {
             become_other_user();
             let start = Clock.now();
             let found = self.module.initialize().and_then(|()| slot_of(&self.module, &self.label));
-            let in_time = if start.elapsed() < Duration::from_secs(1) { 4 } else { 0 };
+            let in_time = if start.elapsed() < limits::TOKEN_INFO { 4 } else { 0 };
             match found {
                 Ok(Some(_)) => in_time | 1,
                 Err(error) if error.code == CKR_FUNCTION_REJECTED => in_time | 2,
