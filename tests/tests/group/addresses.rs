@@ -1,7 +1,8 @@
 //! Virtual addresses, with members in network namespaces and a listener on the wire.
 
 use super::clients::add_client;
-use super::members::remove_member;
+use super::domains::wait_until_selected;
+use super::members::{make_primary, remove_member};
 use keyraft_core::domain::{VirtualAddress, WithoutQuorum};
 use keyraft_engine::addresses::AddressHost;
 use keyraft_node::addresses::LinuxHost;
@@ -124,9 +125,7 @@ async fn backup_takes_the_address_over_under_every_fault() {
     site.expect("the restart", 1, 1).await;
 
     site.group.wait_in_sync().await;
-    if site.group.primary(1).await != 1 {
-        site.group.json(1, &["step-down", "--to", "m2"]).await;
-    }
+    make_primary(&site.group, 1).await;
     site.group.pause(1);
     site.expect("SIGSTOP of the primary", 2, 0).await;
     site.group.resume(1);
@@ -217,7 +216,7 @@ async fn removed_member_that_still_runs_takes_no_address() {
         return;
     }
     let mut site = Site::form().await;
-    site.group.json(0, &["step-down", "--to", "m1"]).await;
+    make_primary(&site.group, 0).await;
     site.add(V4, "--order m3 --without-quorum take").await;
     site.expect("the start", 2, None).await;
     // So it cannot learn of its removal from the log.
@@ -330,12 +329,5 @@ async fn interface_of_an_address_counts_when_the_primary_is_selected() {
     }
     network.in_member(follower, "ip link set cable up");
     group.json(0, &["address", "add", "10.78.0.100/24", "--interface", "eth1"]).await;
-    eventually(async || {
-        // During the transfer there is none.
-        let primary = group.status(0).await.primary;
-        (primary == Some(group.members[follower].id))
-            .then_some(())
-            .ok_or(format!("{primary:?} is the primary"))
-    })
-    .await;
+    wait_until_selected(&group, follower).await;
 }

@@ -2,13 +2,15 @@
 
 use super::members::{make_primary, remove_member_at};
 use super::telemetry::unauthenticated_join;
+use keyraft_core::clock::Clock;
+use keyraft_core::limits::LOST_LEAD_PAUSE;
 use keyraft_engine::admission::{Domain, Invitation, JoinerHello, JoinerIdentity, Nonce, invite_proof};
 use keyraft_engine::transport::{JoinConnector, Pinned, pki};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{FailureKind, JoinAnswer, JoinRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::{CommandOutput, write_private};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, acquire_group_permit};
 use std::fs;
 
 const EAST_SECRET: &str = "the secret of the domain east";
@@ -21,6 +23,20 @@ pub(super) async fn run(group: &Group, at: usize, line: &str, exit: Exit) -> Str
     let output = group.run(at, &line.split(' ').collect::<Vec<_>>()).await;
     assert_eq!(output.code, i32::from(exit.code()), "{line}: {}", output.text());
     output.text()
+}
+
+/// Waits until the group makes this member the primary by itself. An election on a busy machine can take the
+/// leadership from it. Then no transfer to it is made during a pause, which doubles after a second loss.
+pub(super) async fn wait_until_selected(group: &Group, index: usize) {
+    let (id, end) = (group.members[index].id, Clock.now() + LOST_LEAD_PAUSE * 2 + STEP_LIMIT);
+    loop {
+        let primary = group.status(0).await.primary;
+        if primary == Some(id) {
+            return;
+        }
+        assert!(Clock.now() < end, "{primary:?} is the primary instead of {id}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 async fn join(group: &Group, index: usize) -> CommandOutput {
@@ -66,11 +82,7 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
         assert!(run(&group, 0, line, exit).await.contains(WARNING), "{line}");
     }
     // m1 has the longer uptime.
-    eventually(async || match group.status(0).await.primary {
-        primary if primary == Some(group.members[1].id) => Ok(()),
-        primary => Err(format!("{primary:?} leads")),
-    })
-    .await;
+    wait_until_selected(&group, 1).await;
 
     // A new token gets the keys from m2 while m1 is the primary.
     make_primary(&group, 0).await;

@@ -1,5 +1,6 @@
 //! Members in FIPS mode beside others. The shim plays their token, and reports whatever it has to refuse.
 
+use super::members::make_primary;
 use super::on_demand::wait_for_rotation;
 use super::unresponsive::call;
 use cryptoki_sys::{
@@ -69,7 +70,7 @@ async fn what_is_not_approved_never_reaches_a_token_in_fips_mode() {
     group.json(0, &["option", "set", "weak_keys", "allow"]).await;
     // As a standby, the other member does not lead, and executes only what is delegated to it.
     group.json(0, &["member", "standby", &other.to_string()]).await;
-    group.json(0, &["step-down", "--to", &fips.to_string()]).await;
+    make_primary(&group, FIPS).await;
 
     let created = group.json(FIPS, &["key", "create", "rsa:1024", "--label", "weak"]).await;
     let weak = ObjectId(created["objects"][0]["object"].as_u64().expect("is an id"));
