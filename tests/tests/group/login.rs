@@ -6,9 +6,7 @@ use cryptoki_sys::{
     CKR_USER_PIN_NOT_INITIALIZED,
 };
 use futures::future::join_all;
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ClientId, GroupOption, LogIndex, RequestId};
-use keyraft_core::limits::PIN_DELAY_MIN;
 use keyraft_node::engine::SocketClient;
 use keyraft_node::member_client::MemberClient;
 use keyraft_protocol::{
@@ -45,6 +43,8 @@ async fn slot_request(
         Err(ApiError { kind: FailureKind::MemberLost, .. }) => {
             send_call(socket, SlotCall { members_lost: 1, ..call }).await
         }
+        // The same applies if an election replaces the primary while it delays the answer to a wrong PIN.
+        Err(ApiError { kind: FailureKind::Deadline, .. }) => send_call(socket, call).await,
         result => result,
     };
     match answer {
@@ -112,12 +112,14 @@ async fn login_attempts_and_logins_survive_the_loss_of_the_primary() {
         );
     }
     // The module may move a slow login to another member and back. The repeated requests are not checked
-    // again one after another.
+    // again one after another, which would add one log entry for each.
     let socket = &group.members[primary].socket;
-    let start = Clock.now();
+    group.wait_applied().await;
+    let before = group.status(primary).await.applied;
     let repeats = (0..30).map(|_| login(socket, Role::User, "wrong", 3));
     assert_eq!(join_all(repeats).await, vec![Err(CKR_PIN_INCORRECT); 30]);
-    assert!(start.elapsed() < PIN_DELAY_MIN * 20, "{:?}", start.elapsed());
+    let entries = group.status(primary).await.applied.0 - before.0;
+    assert!(entries < 20, "30 repetitions have added {entries} log entries");
     assert_eq!(failed_attempts(socket).await, 1);
     let guess = async |attempt: u64| {
         let socket = &group.members[follower].socket;
@@ -176,7 +178,8 @@ async fn member_without_quorum_allows_few_login_attempts() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, Embedded, Embedded]).await;
     set_pin(&group, "user", "right-1").await;
-    group.wait_applied().await;
+    // A member that has left the in-sync set after a stall would not answer alone.
+    group.wait_in_sync().await;
     group.kill(1);
     group.kill(2);
     let socket = &group.members[0].socket;
