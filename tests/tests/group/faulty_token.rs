@@ -241,13 +241,34 @@ async fn request_that_crashes_members_crashes_at_most_two() {
     let first = &group.members[0];
     group.json(0, &["option", "set", "primary_override", "true"]).await;
     group.json(0, &["member", "priority", &first.id.to_string(), "255"]).await;
-    make_primary(&group, FAULTY).await;
-    // The new primary distributes the order of candidates with its heartbeats.
-    tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
-    group.members[1..].iter().for_each(|member| member.set_token_faults("C_GenerateKeyPair abort"));
-    let failure = create_at(&first.socket, "crashes members", EC).await.expect_err("no member can create it");
+    let set_faults =
+        |rules: &str| group.members[1..].iter().for_each(|member| member.set_token_faults(rules));
+    let crashes = || -> Vec<usize> {
+        group.members.iter().map(|member| member.log().matches("signal 6").count()).collect()
+    };
+    let crashed_since =
+        |before: &[usize]| crashes().iter().zip(before).filter(|(now, before)| now > before).count();
+    // On a busy machine it can win an election nevertheless. Then its own token creates the key, which proves
+    // nothing.
+    let (before, failure) = eventually(async || {
+        set_faults("");
+        group.wait_in_sync().await;
+        make_primary(&group, FAULTY).await;
+        // The new primary distributes the order of candidates with its heartbeats.
+        tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
+        let before = crashes();
+        set_faults("C_GenerateKeyPair abort");
+        match create_at(&first.socket, "crashes members", EC).await {
+            Ok(_) => {
+                assert!(crashed_since(&before) <= 2, "the key was created after {:?} crashes", crashes());
+                Err("the key was created".to_string())
+            }
+            Err(failure) => Ok((before, failure)),
+        }
+    })
+    .await;
     assert_eq!(failure.kind, FailureKind::Suspect, "{failure}");
-    let crashed = || group.members.iter().filter(|member| member.log().contains("signal 6")).count();
+    let crashed = || crashed_since(&before);
     eventually(async || if crashed() >= 2 { Ok(()) } else { Err(format!("{} members crashed", crashed())) })
         .await;
     tokio::time::sleep(limits::MEMBER_DEAD).await;
