@@ -42,13 +42,20 @@ async fn wait_for_lease(member: &Member, key: &CreatedKey) {
     .await;
 }
 
-/// Signs at one member repeatedly until `end`. Returns the start and the result of each attempt.
-async fn sign_until(path: PathBuf, key: CreatedKey, at: MemberId, end: Instant) -> Vec<(Instant, bool)> {
+/// Signs at one member repeatedly until `end`, with a limit for each attempt. Returns the start and the result of
+/// each attempt.
+async fn sign_until(
+    path: PathBuf,
+    key: CreatedKey,
+    at: MemberId,
+    end: Instant,
+    limit: Duration,
+) -> Vec<(Instant, bool)> {
     let socket = SocketClient::new(path);
     let mut attempts = Vec::new();
     while Clock.now() < end {
         let start = Clock.now();
-        attempts.push((start, can_sign(&socket, &key, at).await));
+        attempts.push((start, sign_once(&socket, &key, Some(at), limit).await.is_ok()));
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     attempts
@@ -60,7 +67,8 @@ async fn check_deletion_elsewhere(group: &Group, network: &Network, victim: usiz
     let member = &group.members[victim];
     wait_for_lease(member, key).await;
     let end = Clock.now() + ISOLATION * 2;
-    let signer = tokio::spawn(sign_until(member.socket.path().to_path_buf(), key.clone(), member.id, end));
+    let path = member.socket.path().to_path_buf();
+    let signer = tokio::spawn(sign_until(path, key.clone(), member.id, end, limits::ATTEMPT));
     tokio::time::sleep(Duration::from_millis(500)).await;
     network.isolate(victim);
     let isolated = Clock.now();
@@ -118,7 +126,8 @@ async fn fenced_member_does_not_use_a_deleted_key() {
     let victim = (group.primary(0).await + 1) % 3;
     let other = (victim + 1) % 3;
     let deleted = create_key(&group, other, "doomed").await;
-    group.wait_applied().await;
+    // A member that has left the in-sync set after a stall would not serve alone.
+    group.wait_in_sync().await;
     network.isolate(victim);
     let set = ["--deadline", "15", "option", "set", "isolated_service", "fence"];
     let refused = group.run(other, &set).await;
@@ -155,8 +164,8 @@ async fn paused_fenced_member_refuses_a_key_deleted_meanwhile() {
     delete(&objects(&group.members[primary].socket, STEP_LIMIT), &deleted).await.expect("is deleted");
     // A request that arrives while the member is stopped is answered when it continues, before it receives
     // anything else.
-    let end = Clock.now() + Duration::from_secs(2);
-    let signer = tokio::spawn(sign_until(member.socket.path().to_path_buf(), deleted, member.id, end));
+    let (path, end) = (member.socket.path().to_path_buf(), Clock.now() + ISOLATION);
+    let signer = tokio::spawn(sign_until(path, deleted, member.id, end, limits::ATTEMPT));
     tokio::time::sleep(Duration::from_millis(300)).await;
     group.resume(victim);
     let attempts = signer.await.expect("signs");
@@ -172,18 +181,25 @@ async fn key_missed_by_a_fenced_search_is_deleted_everywhere() {
     let primary = group.primary(0).await;
     let (victim, other) = ((primary + 1) % 3, (primary + 2) % 3);
     let deleted = create_key(&group, primary, "doomed").await;
+    wait_for_lease(&group.members[victim], &deleted).await;
     // While this member is stopped, the deletion waits for its lease.
+    let paused = Clock.now();
     group.pause(victim);
     let socket = SocketClient::new(group.members[primary].socket.path().to_path_buf());
     let key = deleted.clone();
     let deletion = tokio::spawn(async move { delete(&objects(&socket, STEP_LIMIT), &key).await });
     // The status of the primary is read, because another member may not know yet that the creation is finalized.
     // The two keys of the pair are deleted by separate requests.
-    eventually(async || match group.status(primary).await {
-        status if status.objects == 0 && status.pending > 0 => Ok(()),
-        status => Err(format!("the deletion is not in progress: {status:?}")),
+    let pending = eventually(async || match group.status(primary).await {
+        status if status.objects == 0 => Ok(status.pending),
+        status => Err(format!("the deletion has not begun: {status:?}")),
     })
     .await;
+    // After a stall of the machine, the lease and the deletion may be over already.
+    assert!(
+        pending > 0 || paused.elapsed() >= limits::LEASE / 2,
+        "the deletion has not waited for the lease"
+    );
     let found = group.json(other, &["key", "list"]).await;
     assert!(!found.to_string().contains("doomed"), "{found}");
     assert_eq!(group.status(other).await.pending, 0, "the search answered before the deletion was over");
@@ -207,7 +223,8 @@ async fn isolated_member_continues_to_serve_without_fencing() {
     let member = &group.members[victim];
     network.isolate(victim);
     let path = member.socket.path().to_path_buf();
-    let attempts = sign_until(path, key, member.id, Clock.now() + ISOLATION).await;
+    // A stall of the machine must not fail an attempt. The number of attempts shows that the member does not wait.
+    let attempts = sign_until(path, key, member.id, Clock.now() + ISOLATION, STEP_LIMIT).await;
     network.heal(victim);
     assert!(attempts.len() > 50 && attempts.iter().all(|(_, is_ok)| *is_ok), "{attempts:?}");
     group.wait_in_sync().await;
