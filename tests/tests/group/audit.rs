@@ -147,6 +147,8 @@ async fn logins_changes_and_uses_are_recorded(group: &Group) {
 }
 
 async fn idle_group_writes_nothing(group: &Group) {
+    // The primary writes its records of forwarded changes only after a delay, and after it has answered.
+    tokio::time::sleep(limits::AUDIT_BATCH_DELAY * 5).await;
     let mut paths = Vec::new();
     for index in 0..group.members.len() {
         wait_confirmed(group, index).await;
