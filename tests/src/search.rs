@@ -2,6 +2,7 @@
 
 use data_encoding::{BASE32, BASE64, BASE64_NOPAD, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// The encodings of a value.
@@ -58,11 +59,11 @@ impl SecretPatterns {
         while let Some(dir) = directories.pop() {
             for entry in fs::read_dir(&dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display())) {
                 let path = entry.expect("lists").path();
-                let kind = fs::symlink_metadata(&path).expect("is there").file_type();
-                if kind.is_dir() {
+                let Some(metadata) = if_present(fs::symlink_metadata(&path), &path) else { continue };
+                if metadata.is_dir() {
                     directories.push(path);
-                } else if kind.is_file() {
-                    let bytes = fs::read(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+                } else if metadata.is_file() {
+                    let Some(bytes) = if_present(fs::read(&path), &path) else { continue };
                     found.files += 1;
                     found.bytes += bytes.len();
                     if let Some(encoding) = self.find(&bytes) {
@@ -72,6 +73,15 @@ impl SecretPatterns {
             }
         }
         found
+    }
+}
+
+/// None if the file is gone. A running member renames its temporary files at any time.
+fn if_present<T>(result: std::io::Result<T>, path: &Path) -> Option<T> {
+    match result {
+        Ok(value) => Some(value),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => panic!("{}: {error}", path.display()),
     }
 }
 
