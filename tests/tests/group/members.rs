@@ -200,7 +200,7 @@ async fn member_with_a_restored_old_disk_is_detected_and_removed() {
 async fn last_member_keeps_its_quorum_when_the_others_are_removed_at_once() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
-    group.json(0, &["step-down", "--to", "m1"]).await;
+    make_primary(&group, 0).await;
     for member in &group.members[1..] {
         let answer = eventually(async || {
             match group.members[0].socket.call(ClientRequest::RemoveMember(member.id), STEP_LIMIT).await {

@@ -1,22 +1,25 @@
 //! SoftHSM and the embedded token in one group. Keys that both support are equal on both. Others are refused.
 
-use super::members::remove_member;
+use super::members::{make_primary, remove_member};
 use super::unresponsive::call;
 use cryptoki_sys::{CKM_AES_CBC, CKM_AES_OFB, CKR_MECHANISM_INVALID};
 use keyraft_client::objects::NamedMechanism;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, KeyAlgorithm, LogIndex, Mechanism, Parameters,
-    RequestId, UnsupportedReason, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, KeyAlgorithm, LogIndex, Mechanism, MemberId,
+    Parameters, RequestId, UnsupportedReason, UseKind,
 };
+use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, Change, CoverageState, CreateMethod, FailureKind, Persistence, SecretBytes, SlotAnswer,
     SlotRequest,
 };
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{Target, set_user_pin};
-use keyraft_tests::keys::{CreatedKey, DATA, check_usable, coverage, create_at, list, show, use_key};
+use keyraft_tests::keys::{
+    CreatedKey, DATA, check_usable, coverage, create_at, list, show, use_key, wait_replicated,
+};
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
-use keyraft_tests::{Group, acquire_group_permit};
+use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::process::Command;
 
 const MECHANISM_INVALID: &str = "0x70";
@@ -50,10 +53,28 @@ pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
     }
     for member in &group.members {
         assert_eq!(list(&member.socket).await.len(), count);
-        for row in coverage(&member.socket).await {
-            assert!(row.members.iter().all(|cell| cell.state == CoverageState::Present), "{row:?}");
-        }
+        assert_eq!(wait_replicated(&member.socket, 3).await, count);
     }
+}
+
+/// Waits until a member reports that a key is excluded from one member with a reason, and present on all others.
+pub(super) async fn wait_for_partial_coverage(
+    group: &Group,
+    at: usize,
+    key: &CreatedKey,
+    excluded: MemberId,
+) {
+    eventually(async || {
+        let rows = coverage(&group.members[at].socket).await;
+        let row = rows.iter().find(|row| row.object == key.token_object()).expect("is covered");
+        assert_eq!(row.members.len(), group.members.len(), "{row:?}");
+        let is_expected = row.members.iter().all(|cell| match &cell.state {
+            CoverageState::Excluded { why } => cell.member == excluded && !why.is_empty(),
+            state => cell.member != excluded && *state == CoverageState::Present,
+        });
+        if is_expected { Ok(()) } else { Err(format!("{row:?}")) }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -81,18 +102,11 @@ async fn key_type_unsupported_by_one_member_is_refused_or_partial() {
 
     group.json(0, &["option", "set", "partial_keys", "allow"]).await;
     // The primary's token cannot make the key, so another member does.
-    group.json(0, &["step-down", "--to", &softhsm.to_string()]).await;
+    make_primary(&group, 1).await;
     let key = create_at(&group.members[1].socket, "partial", KeyAlgorithm::Ed25519).await;
     let key = key.expect("is allowed now");
-    for member in &group.members {
-        let rows = coverage(&member.socket).await;
-        let row = rows.iter().find(|row| row.object == key.token_object()).expect("is covered");
-        for cell in &row.members {
-            match &cell.state {
-                CoverageState::Excluded { why } => assert!(cell.member == softhsm && !why.is_empty()),
-                state => assert!(cell.member != softhsm && *state == CoverageState::Present, "{row:?}"),
-            }
-        }
+    for (index, member) in group.members.iter().enumerate() {
+        wait_for_partial_coverage(&group, index, &key, softhsm).await;
         // Any member accepts the request, and one that has the key executes it.
         let used =
             use_key(&member.socket, key.token_object(), UseKind::Sign, NamedMechanism::Eddsa, DATA, None)
@@ -148,9 +162,7 @@ async fn check_all_usable(group: &Group, keys: &[CreatedKey]) {
         for key in keys {
             check_usable(&member.socket, key, member.id, &members).await;
         }
-        for row in coverage(&member.socket).await {
-            assert!(row.members.iter().all(|cell| cell.state == CoverageState::Present), "{row:?}");
-        }
+        wait_replicated(&member.socket, members.len()).await;
     }
 }
 
@@ -187,9 +199,7 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
     assert!(unsupported_classical_types(&group).await.is_empty());
     let mut keys = Vec::new();
     for primary in [0, 1] {
-        let id = group.members[primary].id.to_string();
-        let output = group.run(0, &["step-down", "--to", &id]).await;
-        assert_eq!(output.code, 0, "{}", output.text());
+        make_primary(&group, primary).await;
         for member in &group.members {
             for kind in kinds.into_iter().chain([KeyAlgorithm::ODD_SECRET]) {
                 let key = create_at(&member.socket, &format!("{primary} {} {kind}", member.name), kind).await;
@@ -257,5 +267,9 @@ async fn applications_see_mechanisms_of_the_current_members() {
 
     let id = group.status(1).await.answered_by.to_string();
     remove_member(&group, &id).await;
+    // A removed member may never learn of its removal, and would answer with the old mechanisms.
+    group.kill(1);
+    // Until then the module uses the list of mechanisms that it has just requested.
+    tokio::time::sleep(limits::TOKEN_INFO_REUSE).await;
     assert_eq!(second.request_ok(&sha3), "64", "all members support it again");
 }

@@ -1,7 +1,7 @@
 //! The rotation of the SMK: under load, with crashes and absent members, and against attackers.
 
 use super::clients::add_client;
-use super::members::remove_member;
+use super::members::{make_primary, remove_member};
 use super::recovery::new_key;
 use futures::{StreamExt, stream};
 use keyraft_core::clock::Clock;
@@ -244,9 +244,9 @@ async fn absent_members_delay_retirement_and_catch_up() {
 
     // The primary's token, SoftHSM 2.6, cannot rewrap the first key.
     group.json(0, &["option", "set", "partial_keys", "allow"]).await;
-    group.json(0, &["step-down", "--to", "m2"]).await;
+    make_primary(&group, 1).await;
     let partial = new_key_at(&group, 1, KeyAlgorithm::GenericSecret { bytes: 33 }).await;
-    group.json(0, &["step-down", "--to", "m1"]).await;
+    make_primary(&group, 0).await;
     let mut keys = vec![new_key_at(&group, 0, P256).await];
 
     // One member is away. Another one joins between two rotations, and is started after them.
@@ -373,7 +373,7 @@ pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
     group.create_group().await;
     let (first, next) = first_generations(&group).await;
     let old = new_key_at(&group, 0, AES).await;
-    group.json(0, &["step-down", "--to", "m1"]).await;
+    make_primary(&group, 0).await;
     let retirement = group.path("rotation.unused");
     fs::write(&retirement, "").expect("requests the pause");
     // It keeps running, and receives whatever the others still send.

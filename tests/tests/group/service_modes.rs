@@ -2,6 +2,8 @@
 
 use super::failover::{Application, group_with};
 use super::login::{login, send_call};
+use super::members::make_primary;
+use super::unresponsive::detect_stall;
 use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, LogIndex, UseKind};
@@ -159,10 +161,17 @@ async fn first_survivor_in_election_order_serves_without_a_quorum() {
         change(&group, &["member", "priority", &group.members[index].id.to_string(), priority]).await;
     }
     set_option(&group, "primary_override", "true").await;
-    change(&group, &["step-down", "--to", &group.members[0].id.to_string()]).await;
     let mut application = Application::start(&one_address(&group, 2));
-    // The primary distributes the order of candidates with its heartbeats.
-    tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
+    // The primary distributes the order of candidates with its heartbeats. A stall or an election changes the
+    // order and the in-sync set, and nothing repairs them once the quorum is lost.
+    eventually(async || {
+        group.wait_in_sync().await;
+        make_primary(&group, 0).await;
+        let term = group.status(0).await.term;
+        let ((), has_stalled) = detect_stall(tokio::time::sleep(limits::MEMBER_DEAD * 2)).await;
+        equal((group.status(0).await.term, has_stalled), (term, false))
+    })
+    .await;
     group.kill(1);
     for (lost, next) in [(0, 3), (3, 2)] {
         application.work_for(Duration::from_secs(2));
@@ -327,7 +336,7 @@ async fn new_primary_sends_old_sources_where_they_were() {
     tokio::time::sleep(limits::MEMBER_HEARTBEAT * 10).await;
     group.kill(lost);
     group.wait_count_in_sync(2).await;
-    group.json(next, &["step-down", "--to", &group.members[next].id.to_string()]).await;
+    make_primary(&group, next).await;
     assert_eq!(executed_by(&group, next, &call, with_pickup).await, Ok(vec![other; 90]));
     assert_eq!(executed_by(&group, next, &call, &served_by(next)).await, Ok(vec![next; 100]));
     let rescheduled = executed_by(&group, next, &call, &served_by(lost)).await.expect("no call fails");

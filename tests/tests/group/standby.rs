@@ -4,6 +4,7 @@
 //! intervention as is convenient".
 
 use super::failover::{Application, group_with};
+use super::unresponsive::check_without_stall;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, ServingRole};
 use keyraft_core::limits;
@@ -52,6 +53,29 @@ async fn group_with_standby() -> Group {
     group
 }
 
+/// An error unless the standby member refuses to sign itself, and lets an active member sign.
+async fn check_standby_waits(group: &Group, key: &CreatedKey) -> Result<(), String> {
+    let standby = &group.members[2];
+    let itself = sign_once(&standby.socket, key, Some(standby.id)).await;
+    match (itself, sign_once(&standby.socket, key, None).await) {
+        (Err(FailureKind::Standby), Ok(by)) if by != standby.id => Ok(()),
+        other => Err(format!("the standby member does not wait while an active one runs: {other:?}")),
+    }
+}
+
+/// The same for some time, once all running members are in sync.
+async fn check_standby_keeps_waiting(group: &Group, key: &CreatedKey, time: Duration) -> Result<(), String> {
+    group.wait_count_in_sync(group.members.iter().filter(|member| member.is_running()).count()).await;
+    // It learns with its next heartbeat that an active member is back after a stall.
+    eventually(|| check_standby_waits(group, key)).await;
+    let end = Clock.now() + time;
+    while Clock.now() < end {
+        check_standby_waits(group, key).await?;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn standby_serves_only_if_no_active_member_is_left() {
     let _permit = acquire_group_permit().await;
@@ -62,23 +86,11 @@ async fn standby_serves_only_if_no_active_member_is_left() {
     // A key that is created through the standby member is in its token when the request is answered.
     let key = create_at(&group.members[2].socket, "pay", KIND).await.expect("is created");
     let standby = group.members[2].id;
-    let socket = &group.members[2].socket;
-    assert_eq!(sign_once(socket, &key, Some(standby)).await, Err(FailureKind::Standby));
-    for _ in 0..50 {
-        let by = sign_once(socket, &key, None).await.expect("an active member signs");
-        assert_ne!(by, standby, "a standby member does not serve while others do");
-    }
+    check_without_stall(|| check_standby_keeps_waiting(&group, &key, limits::MEMBER_HEARTBEAT)).await;
 
     // One active member is sufficient.
     group.kill(0);
-    group.wait_count_in_sync(2).await;
-    let end = Clock.now() + limits::MEMBER_DEAD * 3;
-    while Clock.now() < end {
-        let socket = &group.members[2].socket;
-        assert_eq!(sign_once(socket, &key, Some(standby)).await, Err(FailureKind::Standby));
-        assert_eq!(sign_once(socket, &key, None).await, Ok(group.members[1].id));
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    check_without_stall(|| check_standby_keeps_waiting(&group, &key, limits::MEMBER_DEAD * 3)).await;
 
     // No active member and no quorum is left: the standby member serves after the detection time.
     group.kill(1);
@@ -96,13 +108,7 @@ async fn standby_serves_only_if_no_active_member_is_left() {
 
     // An active member returns, and the standby member stops serving automatically.
     group.start(1).await;
-    eventually(async || match sign_once(&group.members[2].socket, &key, None).await {
-        Ok(by) if by == group.members[1].id => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-    .await;
-    let socket = &group.members[2].socket;
-    assert_eq!(sign_once(socket, &key, Some(standby)).await, Err(FailureKind::Standby));
+    eventually(|| check_standby_waits(&group, &key)).await;
     group.start(0).await;
     group.wait_in_sync().await;
     wait_replicated(&group.members[2].socket, 3).await;
@@ -118,15 +124,27 @@ async fn application_skips_a_standby_member_until_it_serves() {
     let standby = group.members[2].id.to_string();
     group.json(0, &["member", "standby", &standby]).await;
     let mut application = Application::start(&config);
-    application.work_for(Duration::from_secs(2));
-    let (count, longest) = application.finish_work();
-    println!("with a standby member: {count} signatures, the longest pause {longest:?}");
-    let all = group.json(0, &["explain", "--last", "1000"]).await;
-    let operations: Vec<_> = all["operations"].as_array().expect("a list").iter().collect();
-    let operations = || operations.iter().filter(|row| row["what"] == "sign" && row["result"] == "CKR_OK");
-    assert!(operations().count() > 100, "{} of {count} signatures are reported", operations().count());
-    let through_standby = operations().filter(|row| row["asked"] == standby.as_str()).count();
-    assert_eq!(through_standby, 0, "signatures went through the standby");
+    for attempt in 1.. {
+        application.work_for(Duration::from_secs(2));
+        let (count, longest) = application.finish_work();
+        println!("with a standby member: {count} signatures, the longest pause {longest:?}");
+        let all = group.json(0, &["explain", "--last", "1000"]).await;
+        let operations: Vec<_> = all["operations"].as_array().expect("a list").iter().collect();
+        let operations =
+            || operations.iter().filter(|row| row["what"] == "sign" && row["result"] == "CKR_OK");
+        let reported = operations().count();
+        let through_standby = operations().filter(|row| row["asked"] == standby.as_str()).count();
+        if reported > 100 && through_standby == 0 {
+            break;
+        }
+        // A client rightly asks the standby member after the active ones have stalled.
+        assert!(
+            longest >= limits::HEDGE_DELAY_MIN && attempt < 3,
+            "{reported} of {count} signatures are reported, {through_standby} went through the standby"
+        );
+    }
+    // A member that is out of sync after a stall could not return without a quorum.
+    group.wait_in_sync().await;
 
     application.work_for(WORK);
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -136,7 +154,8 @@ async fn application_skips_a_standby_member_until_it_serves() {
     group.kill(1);
     let (count, longest) = application.finish_work();
     println!("both active members killed: {count} signatures, the longest pause {longest:?}");
-    assert!(longest < limits::MEMBER_DEAD * 3, "{count} signatures, the longest pause {longest:?}");
+    // The standby member must not need the timeout of its connections to notice the loss.
+    assert!(longest < limits::SILENCE_MAX, "{count} signatures, the longest pause {longest:?}");
     application.work_for(Duration::from_secs(1));
     assert!(application.finish_work().0 > 100, "the standby signs");
 }
@@ -196,7 +215,7 @@ async fn wait_until_out_of_sync(group: &Group, of: usize) {
 
 /// Waits until all members are in sync with manual recovery. Any member that stalls for a second waits for its
 /// operator too, so this recovers all but the tested one.
-async fn wait_until_recovered(group: &Group, tested: usize) {
+pub(super) async fn wait_until_recovered(group: &Group, tested: usize) {
     let tested = group.members[tested].id;
     eventually(async || {
         let members = group.status(0).await.members;

@@ -245,7 +245,9 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
         new.install(&mut group, index, new_release).await;
     }
     wait_for_level(&group, new_release.newest_level).await;
-    wait_logged([&group.members[2]], &[Event::FeatureLevelRaised.code()]).await;
+    // A member that has joined also logs this event at its first start, with the old level.
+    let level = format!("level={}", new_release.newest_level);
+    wait_logged([&group.members[2]], &[Event::FeatureLevelRaised.code(), level.as_str()]).await;
 
     group.stop(2).await;
     old.select(&mut group);

@@ -1,12 +1,13 @@
 //! A group with SoftHSM, which has none of the types. Keys travel by value, so it needs the operator's permission.
 
 use super::{DATA, ML_DSA, ML_KEM, SLH_DSA, count_offered_types, outside};
+use crate::mixed::wait_for_partial_coverage;
 use cryptoki_sys::CKM_ML_DSA;
 use keyraft_core::domain::{AttributeType, Mechanism, UseKind};
 use keyraft_node::exit::Exit;
-use keyraft_protocol::{CoverageState, FailureKind, SecretBytes};
+use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::keys::{CreatedKey, coverage, create_at, list, objects, show};
+use keyraft_tests::keys::{CreatedKey, create_at, list, objects, show};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
 
 #[tokio::test]
@@ -38,10 +39,7 @@ async fn softhsm_joins_only_without_such_keys_and_new_ones_need_two_options() {
     check_refused(&group, "partial_keys allow").await;
     group.json(0, &["option", "set", "partial_keys", "allow"]).await;
     let partial = create_at(&group.members[1].socket, "partial", ML_DSA).await.expect("is allowed now");
-    let rows = coverage(&group.members[0].socket).await;
-    let row = rows.iter().find(|row| row.object == partial.token_object()).expect("is covered");
-    let states: Vec<_> = row.members.iter().map(|cell| &cell.state).collect();
-    assert!(matches!(states[..], [CoverageState::Present, CoverageState::Excluded { .. }]), "{row:?}");
+    wait_for_partial_coverage(&group, 0, &partial, group.status(1).await.answered_by).await;
     check_signs(&group, &partial).await;
 
     group.json(0, &["option", "set", "allow_inmemory_import", "false"]).await;
