@@ -1,7 +1,8 @@
 // Uses the keys of a token through SunPKCS11, like Java programs do. Arguments: the provider's configuration, the PIN, and a mode.
-// "steps" runs each step once, and prints "ok NAME" or "failed NAME: reason". A number of seconds repeats a few operations for this
-// time, and prints "N rounds" at the end. The first failure ends it.
+// "steps" runs each step once, and prints "ok NAME" or "failed NAME: reason". "rounds" repeats a few operations until the file
+// "stop" exists, and prints "N rounds" at the end. The first failure ends it.
 
+import java.io.File;
 import java.security.*;
 import java.security.cert.X509Certificate;
 import java.security.spec.*;
@@ -36,7 +37,7 @@ public class Client {
             // The test may delete keys from now on. The key store reads all of them while it is loaded.
             System.out.println("loaded");
             System.out.flush();
-            rounds(Integer.parseInt(arguments[2]));
+            rounds();
         }
     }
 
@@ -226,11 +227,10 @@ public class Client {
         pool.shutdown();
     }
 
-    static void rounds(int seconds) throws Exception {
-        long end = System.nanoTime() + seconds * 1_000_000_000L;
+    static void rounds() throws Exception {
         KeyPair sessionPair = pair("EC", 0, "secp256r1");
         int rounds = 0;
-        for (; System.nanoTime() < end; rounds++) {
+        for (; !new File("stop").exists(); rounds++) {
             sign("SHA256withRSA", storedKey, storedPublic, null);
             sign("SHA256withECDSA", sessionPair.getPrivate(), sessionPair.getPublic(), null);
             KeyPair newPair = pair("EC", 0, "secp256r1");

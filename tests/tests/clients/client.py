@@ -1,12 +1,12 @@
 """Uses a token like Python programs do. Arguments: the module, the token's label, the user's and the security officer's
-PIN, and a mode. "steps" runs each step once, and prints "ok NAME" or "failed NAME: reason". A number of seconds repeats a few
-operations for this time, and prints "N rounds" at the end. The first failure ends it."""
+PIN, and a mode. "steps" runs each step once, and prints "ok NAME" or "failed NAME: reason". "rounds" repeats a few
+operations until the file "stop" exists, and prints "N rounds" at the end. The first failure ends it."""
 
 import hashlib
 import hmac
+import os
 import sys
 import threading
-import time
 
 import pkcs11
 from pkcs11 import KDF, MGF, Attribute, KeyType, Mechanism, ObjectClass
@@ -346,10 +346,10 @@ def main():
         session.close()
         check_security_officer(token)
         return
-    rounds, end = 0, time.monotonic() + float(MODE)
+    rounds = 0
     public, private = ec(session, label="py-loop", store=True)
     session_key = session.generate_key(KeyType.AES, 256)
-    while time.monotonic() < end:
+    while not os.path.exists("stop"):
         digest = hashlib.sha256(DATA).digest()
         check(public.verify(digest, private.sign(digest, mechanism=Mechanism.ECDSA), mechanism=Mechanism.ECDSA), "EC")
         check(session_key.decrypt(session_key.encrypt(DATA, mechanism_param=bytes(16)), mechanism_param=bytes(16)) == DATA, "AES")

@@ -57,18 +57,20 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     }
 }
 
-/// Duration of the programs, seconds.
-const RUN_SECONDS: u32 = 45;
-
-/// A program that runs for a while, and prints the number of rounds at its end. `loaded` is notified when it
-/// has printed a first line, which only the Java program does.
-fn run_program(program: &'static str, target: Target, loaded_sender: Sender<()>) -> Result<(), String> {
+/// A program that runs until `stop` is set, and prints the number of rounds at its end. `loaded` is notified
+/// when it has printed a first line, which only the Java program does.
+fn run_program(
+    program: &'static str,
+    target: Target,
+    loaded_sender: Sender<()>,
+    stop: &AtomicBool,
+) -> Result<(), String> {
     let t = StepRunner::new(&target);
     let command = match program {
-        "cryptoki" => rust::program(&t, &RUN_SECONDS.to_string()),
-        "python-pkcs11" => python::program(&t, &RUN_SECONDS.to_string()),
+        "cryptoki" => rust::program(&t, "rounds"),
+        "python-pkcs11" => python::program(&t, "rounds"),
         _ => {
-            let arguments = java::program(&t, &RUN_SECONDS.to_string());
+            let arguments = java::program(&t, "rounds");
             let mut command = t.command("java");
             command.args(arguments);
             command
@@ -81,6 +83,9 @@ fn run_program(program: &'static str, target: Target, loaded_sender: Sender<()>)
     let status = loop {
         if std::fs::read(&out).is_ok_and(|text| text.starts_with(b"loaded")) {
             loaded_sender.take();
+        }
+        if stop.load(Ordering::Relaxed) {
+            t.file("stop", "");
         }
         match child.try_wait().map_err(|error| error.to_string())? {
             Some(status) => break status,
@@ -170,8 +175,8 @@ async fn kill_members_during_programs(kind: TokenKind) {
     let stop = Arc::new(AtomicBool::new(false));
     let run = |program| {
         let (loaded, is_loaded) = channel();
-        let target = target.clone();
-        (tokio::task::spawn_blocking(move || run_program(program, target, loaded)), is_loaded)
+        let (target, stop) = (target.clone(), stop.clone());
+        (tokio::task::spawn_blocking(move || run_program(program, target, loaded, &stop)), is_loaded)
     };
     // SunPKCS11 lists all objects and then reads each, which fails with any token if one is deleted in
     // between. So it runs first, and the programs that delete objects are started when it has ended, which
@@ -181,7 +186,6 @@ async fn kill_members_during_programs(kind: TokenKind) {
     let long = [java, run("cryptoki").0, run("python-pkcs11").0];
     let (own_target, should_stop) = (target.clone(), stop.clone());
     let short = tokio::task::spawn_blocking(move || short_programs(&own_target, &should_stop));
-    let start = Clock.now();
     tokio::time::sleep(Duration::from_secs(4)).await;
     for _ in 0..2 {
         let primary = group.primary(0).await;
@@ -189,15 +193,10 @@ async fn kill_members_during_programs(kind: TokenKind) {
         // An application without a preference uses the first socket.
         kill_and_return(&mut group, 0).await;
     }
-    let seconds = Clock.now().saturating_duration_since(start).as_secs();
-    assert!(
-        seconds < RUN_SECONDS.into(),
-        "the last member returned after {seconds} s, when the programs had ended"
-    );
+    stop.store(true, Ordering::Relaxed);
     for running in long {
         running.await.expect("does not panic").unwrap_or_else(|error| panic!("{error}"));
     }
-    stop.store(true, Ordering::Relaxed);
     short.await.expect("does not panic").unwrap_or_else(|error| panic!("{error}"));
     // The slot and the serial number are the same, in this and in a new process.
     let mut second = Application::start(&target);

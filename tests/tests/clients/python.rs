@@ -9,7 +9,7 @@ async fn python() {
     compare("python-pkcs11", run_steps).await;
 }
 
-/// The command that runs the script. `mode` is "steps" or a number of seconds.
+/// The command that runs the script. `mode` is "steps" or "rounds".
 pub fn program(t: &StepRunner<'_>, mode: &str) -> Command {
     let mut command = t.command(&tool("python/bin/python"));
     command.arg(t.file("client.py", include_str!("client.py")));

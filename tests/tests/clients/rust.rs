@@ -9,7 +9,7 @@ async fn cryptoki() {
     compare("cryptoki", run_steps).await;
 }
 
-/// The command that runs tests/src/bin/pkcs11-client. `mode` is "steps", a number of seconds or "commands".
+/// The command that runs tests/src/bin/pkcs11-client. `mode` is "steps", "rounds" or "commands".
 pub fn program(t: &StepRunner<'_>, mode: &str) -> Command {
     let mut command = t.command(env!("CARGO_BIN_EXE_pkcs11-client"));
     command.arg(&t.target.module).args([&t.target.label, &t.target.pin, mode]);

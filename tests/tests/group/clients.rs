@@ -34,10 +34,13 @@ pub(super) async fn add_client(group: &Group) -> std::path::PathBuf {
 async fn remote_application_survives_the_loss_of_the_primary() {
     let _permit = acquire_group_permit().await;
     let (mut group, dir) = group_with_client().await;
-    let mut process = client_command(Command::new(program()), &dir, "8").spawn().expect("starts");
+    let mut process =
+        client_command(Command::new(program()), &dir, "rounds").current_dir(&dir).spawn().expect("starts");
     tokio::time::sleep(Duration::from_secs(3)).await;
     let primary = group.primary(0).await;
     group.kill(primary);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    std::fs::write(dir.join("stop"), "").expect("is written");
     let status = tokio::task::spawn_blocking(move || process.wait().expect("ends")).await.expect("no panic");
     assert!(status.success(), "the application failed: {status}");
 }

@@ -1,6 +1,6 @@
 //! A PKCS#11 application for the tests.
 //!
-//! `pkcs11-client MODULE LABEL PIN MODE`: "steps" and a number of seconds use the cryptoki crate. "commands"
+//! `pkcs11-client MODULE LABEL PIN MODE`: "steps" and "rounds" use the cryptoki crate. "commands"
 //! executes the functions that it reads from standard input. "edge-cases" tests special cases of PKCS#11.
 
 mod commands; // executes calls from standard input
@@ -17,14 +17,14 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [module, label, pin, mode] = arguments.as_slice() else {
-        eprintln!("usage: pkcs11-client MODULE LABEL PIN steps|SECONDS|commands|edge-cases");
+        eprintln!("usage: pkcs11-client MODULE LABEL PIN steps|rounds|commands|edge-cases");
         return ExitCode::from(2);
     };
-    let outcome = match (mode.as_str(), mode.parse()) {
-        ("steps", _) => steps::steps(module, label, pin),
-        ("edge-cases", _) => edge_cases::run_edge_cases(module, label, pin),
-        ("commands", _) => commands::run_commands(module, label, pin),
-        (_, Ok(seconds)) => steps::rounds(module, label, pin, seconds),
+    let outcome = match mode.as_str() {
+        "steps" => steps::steps(module, label, pin),
+        "edge-cases" => edge_cases::run_edge_cases(module, label, pin),
+        "commands" => commands::run_commands(module, label, pin),
+        "rounds" => steps::rounds(module, label, pin),
         _ => Err(format!("unknown mode '{mode}'")),
     };
     match outcome {

@@ -10,8 +10,7 @@ use cryptoki::mechanism::{Mechanism, MechanismType};
 use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle};
 use cryptoki::session::{Session, UserType};
 use cryptoki::types::AuthPin;
-use keyraft_core::clock::Clock;
-use std::time::Duration;
+use std::path::Path;
 
 const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 const P384: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
@@ -89,16 +88,15 @@ pub fn steps(module: &str, label: &str, pin: &str) -> Outcome {
     Ok(())
 }
 
-/// Repeats a few operations. Stops at the first failure.
-pub fn rounds(module: &str, label: &str, pin: &str, seconds: u64) -> Outcome {
+/// Repeats a few operations until the file `stop` exists. Stops at the first failure.
+pub fn rounds(module: &str, label: &str, pin: &str) -> Outcome {
     let token = open(module, label, pin).map_err(describe_error)?;
-    let end = Clock.now() + Duration::from_secs(seconds);
     let (public, private) = ec(&token, P256, true, "rust-rounds").map_err(describe_error)?;
     let session_key = aes(&token, 32, false, "rust-session").map_err(describe_error)?;
     let expected =
         token.session.encrypt(&Mechanism::AesEcb, session_key, &[3; 32]).map_err(describe_error)?;
     let mut rounds = 0_u32;
-    while Clock.now() < end {
+    while !Path::new("stop").exists() {
         let at = |what: &'static str| move |error: Error| format!("round {rounds}, {what}: {error}");
         let signature = token.session.sign(&Mechanism::Ecdsa, private, &HASH).map_err(at("sign"))?;
         token.session.verify(&Mechanism::Ecdsa, public, &HASH, &signature).map_err(at("verify"))?;
