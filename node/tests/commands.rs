@@ -3,6 +3,8 @@
 
 #[path = "commands/openssl.rs"]
 mod openssl;
+#[path = "../../tests/src/ports.rs"]
+mod ports;
 #[cfg(feature = "post-quantum")]
 #[path = "commands/post_quantum.rs"]
 mod post_quantum;
@@ -45,8 +47,7 @@ fn private(path: &Path, text: &str) {
 impl Member {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("creates a directory");
-        let port =
-            std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a port").port();
+        let port = ports::free_port();
         private(&dir.path().join("pin"), "1234-test\n");
         private(&dir.path().join("so-pin"), "5678-test\n");
         private(&dir.path().join("group-pin"), "9012-group\n");
@@ -101,7 +102,7 @@ impl Member {
 
     /// Executes a command that must fail with this exit code and message.
     fn expect_error(&self, line: &str, code: i32, message: &str) {
-        let output = self.run(&format!("--deadline 2 {line}"), b"");
+        let output = self.run(&format!("--deadline 5 {line}"), b"");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "keyraft {line}:\n{stderr}");
         assert!(stderr.contains(message), "keyraft {line} should report '{message}':\n{stderr}");

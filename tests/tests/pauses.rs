@@ -122,7 +122,7 @@ fn create_is_executed_once_wherever_the_primary_fails() {
 #[test]
 fn expired_create_is_dropped_only_before_it_is_proposed() {
     // The earlier steps must end within this time, and one of them writes to the disk.
-    const TIME_LEFT: Duration = Duration::from_millis(1500);
+    const TIME_LEFT: Duration = Duration::from_secs(4);
     with_pauses("expired_create_is_dropped_only_before_it_is_proposed", |dir| {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(async {

@@ -18,8 +18,12 @@ fn start_with(target: &Target, label: &str) -> Application {
 }
 
 fn with_members(group: &Group) -> Target {
-    let keys = "ha_only = false\ntimeout_ms = 4000";
-    Target::group_as("a group and its members", group, "members.toml", 0..group.members.len(), keys)
+    with_members_and_timeout(group, limits::OVERALL)
+}
+
+fn with_members_and_timeout(group: &Group, timeout: Duration) -> Target {
+    let keys = format!("ha_only = false\ntimeout_ms = {}", timeout.as_millis());
+    Target::group_as("a group and its members", group, "members.toml", 0..group.members.len(), &keys)
 }
 
 /// Applications that use the slots of the group and of members b and c. Member b deletes and creates keys in
@@ -128,8 +132,12 @@ async fn check_local_changes_are_undone(kind: TokenKind) {
         (slots, application_through_b)
     })
     .await;
-    let covered = group.json(0, &["coverage"]).await.to_string();
-    assert!(covered.contains("own slot"), "{covered}");
+    // The coverage lacks the reason if b answers too late.
+    eventually(async || {
+        let covered = group.json(0, &["coverage"]).await.to_string();
+        if covered.contains("own slot") { Ok(()) } else { Err(covered) }
+    })
+    .await;
 
     group.kill(1);
     group.start(1).await;
@@ -215,7 +223,8 @@ async fn direct_changes_at_one_member_are_adopted() {
 async fn member_slot_has_a_token_while_the_member_answers() {
     let _permit = acquire_group_permit().await;
     let mut group = group(TokenKind::Embedded).await;
-    let target = with_members(&group);
+    // The last call waits for the whole timeout.
+    let target = with_members_and_timeout(&group, Duration::from_secs(8));
     let so_pin = target.so_pin.clone();
     let (mut group_application, mut member_application, session) = run_blocking(move || {
         let (mut group_application, mut member_application) =
@@ -283,7 +292,8 @@ async fn slot_of_a_standby_member_refuses_calls_at_once() {
         assert_eq!(application.request_error(&format!("aes {session} token after")), FUNCTION_REJECTED);
         assert_eq!(application.request_error(&format!("find {session} before")), FUNCTION_REJECTED);
         let elapsed = Clock.now() - start;
-        assert!(elapsed < limits::ATTEMPT, "it took {elapsed:?}");
+        // A call that is retried takes the whole timeout.
+        assert!(elapsed < limits::OVERALL / 2, "it took {elapsed:?}");
         (application, session)
     })
     .await;
@@ -303,6 +313,8 @@ async fn remote_member_has_its_own_slot() {
     let group = group(TokenKind::Embedded).await;
     let dir = group.path("web");
     group.json(0, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
+    // A member refuses the new client until it has applied the change, and its slot has no other member.
+    group.wait_applied().await;
     let conf = dir.join("client.toml");
     let text = std::fs::read_to_string(&conf).expect("was written");
     std::fs::write(&conf, format!("{text}\nha_only = false\n")).expect("is written");

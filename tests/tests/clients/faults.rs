@@ -407,6 +407,6 @@ async fn invalid_data_on_the_socket_affects_no_other_client() {
     })
     .await;
     for index in 0..3 {
-        assert!(group.status(index).await.primary.is_some(), "member {index} knows no primary");
+        group.primary(index).await;
     }
 }

@@ -1,6 +1,8 @@
 //! ssh-agent with the key of a CA. It receives the PIN once, when it loads the module.
 
 use crate::harness::{Program, Site};
+use keyraft_core::clock::Clock;
+use keyraft_tests::STEP_LIMIT;
 use keyraft_tests::clients::{check_output, check_success, finish};
 use keyraft_tests::group::CommandOutput;
 use std::fs;
@@ -32,10 +34,8 @@ fn start(site: &Site<'_>) -> Result<(), String> {
     // Modules outside of /usr/lib have to be permitted.
     command.args(site.arguments("-D -a @agent -P /*"));
     site.serve(command);
-    for _ in 0..200 {
-        if Path::new(&site.path("agent")).exists() {
-            break;
-        }
+    let end = Clock.now() + STEP_LIMIT;
+    while !Path::new(&site.path("agent")).exists() && Clock.now() < end {
         std::thread::sleep(Duration::from_millis(10));
     }
     let module = site.target.module.display();
