@@ -17,6 +17,7 @@ use keyraft_protocol::{
     Answer, ClientRequest, CoverageState, FailureKind, GroupStatus, MemberRequest, OperatorCall, RaftCall,
     Response, SlotCall, SlotRequest,
 };
+use keyraft_tests::eventually;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -141,7 +142,7 @@ async fn attribute_is_compared_and_set_atomically() {
     );
     assert_eq!(answers.await.into_iter().filter(|set| *set).count(), 1);
     // The result is still known after a change of the primary, and after the object was deleted.
-    group.call(1, ClientRequest::StepDown { to: None }).await.expect("transfers leadership");
+    group.step_down(1, None).await;
     assert!(compare_and_set(&group, 1, &first).await && !compare_and_set(&group, 1, &failed).await);
     group.delete(1, &[object]).await.expect("deletes");
     assert!(compare_and_set(&group, 2, &first).await && !compare_and_set(&group, 2, &failed).await);
@@ -299,8 +300,9 @@ async fn token_of_another_member_is_refused_and_left_unchanged() {
     group.swap_tokens(1, 2);
     group.start(1).await;
     group.start(2).await;
-    group.wait_in_sync(1, 2).await;
-    group.sign(2, key[0].object, None).await.expect("everything is still there");
+    // The status may be from before the stop, so only a signature shows that the members serve again.
+    eventually(async || group.sign(2, key[0].object, None).await.map_err(|failure| failure.to_string()))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -353,14 +355,17 @@ async fn imported_private_key_gets_its_public_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_transfers_and_members_are_removed_on_request() {
-    let mut group = Group::new();
+    let mut group = Group::with_slow_elections();
     group.form(3).await;
     let primary = group.primary(1).await;
-    group.call(1, ClientRequest::StepDown { to: None }).await.expect("transfers leadership");
+    group.step_down(1, None).await;
     assert_ne!(group.primary(primary).await, primary);
     let (leaving, remaining) = (primary, primary % 3 + 1);
+    // The former primary would refuse a forwarded request to remove itself.
+    wait_until(&group, remaining, "it knows the new primary", |s| s.primary.is_some_and(|p| p.0 != leaving))
+        .await;
     group.call(remaining, ClientRequest::RemoveMember(MemberId(leaving))).await.expect("removes");
-    assert_eq!(group.status(remaining).await.members.len(), 2);
+    wait_until(&group, remaining, "two members are left", |s| s.members.len() == 2).await;
     group.kill(leaving);
     group.create(remaining, KeyAlgorithm::Aes { bits: 128 }, "two").await.expect("two are sufficient");
 }
@@ -369,7 +374,7 @@ async fn leadership_transfers_and_members_are_removed_on_request() {
 /// member that was away does not know a primary that joined in the meantime, but accepts its connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn copied_identity_is_refused_but_new_members_are_accepted() {
-    let mut group = Group::new();
+    let mut group = Group::with_slow_elections();
     group.form(3).await;
     let clients_request = || MemberRequest::Forward(Box::new(ClientRequest::Clients));
     let copied = copied_identity(&group, 2);
@@ -396,6 +401,10 @@ async fn copied_identity_is_refused_but_new_members_are_accepted() {
     group.try_join(4, &invitation).await.expect("joins");
     group.start(4).await;
     group.wait_in_sync(1, 3).await;
+    // A slow transfer is not recorded as the operator's choice, so the priority keeps the leadership there.
+    let priority = ClientRequest::SetPriority { member: MemberId(4), priority: 1 };
+    group.call(1, priority).await.expect("is committed");
+    group.call(1, ClientRequest::SetOption(GroupOption::PrimaryOverride(true))).await.expect("is committed");
     group.make_primary(4).await;
     group.start(3).await;
     group.wait_in_sync(1, 4).await;
@@ -468,10 +477,7 @@ async fn leadership_transfers_under_load_lose_no_key() {
             .await;
             let before = group.primary(1).await;
             let term = group.status(before).await.term;
-            group
-                .call(before % 3 + 1, ClientRequest::StepDown { to: None })
-                .await
-                .expect("transfers leadership");
+            group.step_down(before % 3 + 1, None).await;
             // If another member was elected just before the request, the leadership can return to `before`.
             wait_until(&group, before, "the leadership has moved", |s| {
                 s.primary.is_some_and(|p| p.0 != before || s.term > term)
@@ -494,7 +500,7 @@ async fn leadership_transfers_under_load_lose_no_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn preferred_member_leads_until_an_operator_overrides_it() {
-    let mut group = Group::new();
+    let mut group = Group::with_slow_elections();
     group.form(3).await;
     let before = group.primary(1).await;
     let preferred = before % 3 + 1;
@@ -507,8 +513,7 @@ async fn preferred_member_leads_until_an_operator_overrides_it() {
     wait_until(&group, 1, "the preferred member is the primary", |s| s.primary == Some(MemberId(preferred)))
         .await;
     let chosen = preferred % 3 + 1;
-    let step_down = ClientRequest::StepDown { to: Some(MemberId(chosen)) };
-    group.call(before, step_down).await.expect("transfers leadership");
+    group.step_down(before, Some(chosen)).await;
     tokio::time::sleep(LEADER_TRANSFER_STEADY + Duration::from_secs(1)).await;
     assert_eq!(group.primary(1).await, chosen, "the operator's choice overrides the priority");
     // A restart resets that.
@@ -541,7 +546,7 @@ fn many() -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn seven_of_nine_members_vote_and_learners_replace_lost_voters() {
     let count = many();
-    let mut group = Group::new();
+    let mut group = Group::with_slow_elections();
     group.form(count).await;
     let voters = |status: &GroupStatus| -> BTreeSet<u64> {
         status.members.iter().filter(|m| m.voter).map(|m| m.member.0).collect()

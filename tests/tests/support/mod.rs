@@ -125,13 +125,30 @@ pub struct Group {
     configs: BTreeMap<u64, MemberConfig>,
     running: BTreeMap<u64, Arc<Engine>>,
     sequence: AtomicU64,
+    timings: Timings,
 }
 
 impl Group {
     pub fn new() -> Self {
+        Self::with_election_max(Duration::from_secs(1))
+    }
+
+    /// A group for tests that assert who is primary. A short pause of the machine causes no election.
+    pub fn with_slow_elections() -> Self {
+        Self::with_election_max(Duration::from_secs(6))
+    }
+
+    fn with_election_max(election_max: Duration) -> Self {
         let root = tempfile::tempdir().expect("a folder");
-        let mut group =
-            Self { root, configs: BTreeMap::new(), running: BTreeMap::new(), sequence: AtomicU64::new(1) };
+        let timings =
+            Timings { heartbeat: Duration::from_millis(100), election_min: election_max / 2, election_max };
+        let mut group = Self {
+            root,
+            configs: BTreeMap::new(),
+            running: BTreeMap::new(),
+            sequence: AtomicU64::new(1),
+            timings,
+        };
         group.add_config(1);
         group
     }
@@ -158,11 +175,7 @@ impl Group {
                 fips: None,
             },
             domain: domain(SECRET),
-            timings: Timings {
-                heartbeat: Duration::from_millis(100),
-                election_min: Duration::from_millis(500),
-                election_max: Duration::from_millis(1000),
-            },
+            timings: self.timings,
             kmip: None,
             monitored_interfaces: Vec::new(),
             address_host: None,
@@ -328,6 +341,18 @@ impl Group {
             .0
     }
 
+    /// Makes the primary step down. After a pause of the machine, it refuses until others are in sync.
+    pub async fn step_down(&self, at: u64, to: Option<u64>) {
+        eventually(async || match self.call(at, ClientRequest::StepDown { to: to.map(MemberId) }).await {
+            Err(failure) if failure.kind == FailureKind::Refused && failure.message.contains("in sync") => {
+                Err(failure.to_string())
+            }
+            answer => Ok(answer),
+        })
+        .await
+        .expect("transfers leadership");
+    }
+
     /// Transfers the leadership, and waits until the member has it. The transfer is refused until it is in sync.
     pub async fn make_primary(&self, id: u64) {
         eventually(async || {
@@ -439,8 +464,22 @@ impl Group {
         by: Option<u64>,
     ) -> Result<OperationResult, ApiError> {
         let objects = self.objects(at).at(by.map(MemberId));
-        let data = SecretBytes(Zeroizing::new(data));
-        let (output, by) = objects.use_key(object, kind, Mechanism::plain(mechanism), data).await?;
+        let end = Clock.now() + LONG;
+        let (output, by) = loop {
+            let data = SecretBytes(Zeroizing::new(data.clone()));
+            match objects.use_key(object, kind.clone(), Mechanism::plain(mechanism), data).await {
+                // A pause of the machine removes members from the in-sync set for a moment. A member that is
+                // in sync but lacks the key returns another message, and that is still an error.
+                Err(failure)
+                    if by.is_some()
+                        && failure.message.contains("is not in sync yet")
+                        && Clock.now() < end =>
+                {
+                    tokio::time::sleep(limits::RETRY_PAUSE).await;
+                }
+                result => break result?,
+            }
+        };
         Ok(OperationResult { output: output.0.to_vec(), by: by.expect("operators learn the member") })
     }
 }
