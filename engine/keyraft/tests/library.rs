@@ -1,5 +1,7 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
+#[path = "../../../tests/src/ports.rs"]
+mod ports;
 #[cfg(feature = "post-quantum")]
 #[path = "library/post_quantum.rs"]
 mod post_quantum;
@@ -13,14 +15,12 @@ use sha2::{Digest, Sha256};
 use signature::hazmat::PrehashSigner;
 use signature::{Signer, Verifier};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 fn options(dir: &Path, name: &str) -> MemberOptions {
-    let port =
-        TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("binds").port();
+    let port = ports::free_port();
     MemberOptions::new(dir.join(name), format!("127.0.0.1:{port}"))
         .name(name)
         .token_pin("1234-token")
@@ -254,7 +254,8 @@ async fn tls_server_accepts_connections_while_members_fail() {
         let begun = Clock.now();
         let answer = request(&address);
         assert!(answer.ends_with("hello\n"), "{answer}");
-        assert!(begun.elapsed() < Duration::from_secs(5), "round {round} took {:?}", begun.elapsed());
+        // Half of the client's timeout.
+        assert!(begun.elapsed() < Duration::from_secs(10), "round {round} took {:?}", begun.elapsed());
     }
 }
 

@@ -96,23 +96,29 @@ fn request_times(client: &Client, times: u32) {
 fn every_ranking_uses_all_members() {
     let _lock = TEST_LOCK.lock();
     for (name, ranking) in Ranking::NAMES {
-        let members = [IMMEDIATE; 3].map(SimulatedMember::new);
-        let client = new_client(&members, ClientOptions { ranking, ..options(&members) });
-        request_times(&client, 300);
-        let counts: Vec<u32> = members.iter().map(SimulatedMember::calls).collect();
-        assert_eq!(counts.iter().sum::<u32>(), 300, "{name}");
-        // On a busy machine, delays affect the measured response times.
-        match ranking {
-            Ranking::SourceAffinity => assert_eq!(counts.iter().max(), Some(&300), "{name}: {counts:?}"),
-            Ranking::LeastBusy | Ranking::ResponseTime => {
-                assert!(counts.iter().all(|count| *count > 0), "{name}: {counts:?}");
+        // A call that is delayed for a moment is also sent to a second member.
+        pass_one_of_three(|| {
+            let members = [IMMEDIATE; 3].map(SimulatedMember::new);
+            let client = new_client(&members, ClientOptions { ranking, ..options(&members) });
+            request_times(&client, 300);
+            let counts: Vec<u32> = members.iter().map(SimulatedMember::calls).collect();
+            // On a busy machine, delays affect the measured response times.
+            let is_distributed = match ranking {
+                Ranking::SourceAffinity => counts.contains(&300),
+                Ranking::LeastBusy | Ranking::ResponseTime => counts.iter().all(|count| *count > 0),
+                Ranking::RoundRobin | Ranking::FewestCalls => counts.iter().all(|count| *count == 100),
+            };
+            // All calls use one connection per member.
+            let greetings = members.each_ref().map(|member| member.greetings.load(Ordering::Relaxed));
+            if counts.iter().sum::<u32>() == 300
+                && is_distributed
+                && greetings.iter().all(|count| *count <= 1)
+            {
+                Ok(())
+            } else {
+                Err(format!("{name}: calls {counts:?}, connections {greetings:?}"))
             }
-            Ranking::RoundRobin | Ranking::FewestCalls => {
-                assert!(counts.iter().all(|count| *count == 100), "{name}: {counts:?}");
-            }
-        }
-        // All calls use one connection per member.
-        assert!(members.iter().all(|m| m.greetings.load(Ordering::Relaxed) <= 1), "{name}");
+        });
     }
 }
 
@@ -159,14 +165,18 @@ fn member_that_closes_connections_does_not_delay_calls() {
 #[test]
 fn long_operation_is_not_a_failure() {
     let _lock = TEST_LOCK.lock();
-    let members = [SimulatedMember::new(Behaviour::Works(Duration::from_millis(1500)))];
-    let client = new_client(&members, options(&members));
-    assert!(timed_request(&client) >= Duration::from_millis(1500));
-    assert_eq!(members[0].calls(), 1, "it received one request");
-    // The call continues after the timeout of an attempt, because there is no other member.
-    members[0].set_behaviour(Behaviour::Works(limits::ATTEMPT * 2));
-    assert!(timed_request(&client) >= limits::ATTEMPT * 2);
-    assert_eq!(members[0].calls(), 2);
+    // The second call continues after the timeout of an attempt, because there is no other member.
+    for time in [Duration::from_millis(1500), limits::ATTEMPT * 2] {
+        // During a pause of the machine, the member is really silent, and the call is sent again.
+        pass_one_of_three(|| {
+            let members = [SimulatedMember::new(Behaviour::Works(time))];
+            let client =
+                new_client(&members, ClientOptions { timeout: limits::OVERALL, ..options(&members) });
+            assert!(timed_request(&client) >= time);
+            let calls = members[0].calls();
+            if calls == 1 { Ok(()) } else { Err(format!("{time:?}: it received {calls} requests")) }
+        });
+    }
 }
 
 #[test]

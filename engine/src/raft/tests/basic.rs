@@ -104,14 +104,15 @@ async fn invalid_messages_and_false_senders_are_refused() {
 }
 
 /// With openraft's default leader ids, a later candidate could replace the earlier one in the same term.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn member_votes_once_per_term() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     for member in [M1, M2, M3] {
         group.network.isolate(member);
     }
-    // The members have just heard the leader, and vote for no other until its lease has expired.
-    tokio::time::sleep(SLOW_TIMINGS.election_max).await;
+    // The members have just heard the leader, and vote for no other until its lease has expired. A message
+    // that was already delivered may still renew the lease.
+    tokio::time::sleep(SLOW_TIMINGS.election_max + SLOW_TIMINGS.election_min / 2).await;
     let vote_request = async |candidate: MemberId, term| {
         let last = Some(samples::log_id(term - 1, 1000));
         let vote_request = VoteMessage { vote: Vote::new(term, candidate.0), last, transfer: false };
@@ -126,7 +127,7 @@ async fn member_votes_once_per_term() {
 }
 
 /// The leader sends a new commit index immediately, and not with the next heartbeat.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn followers_apply_promptly() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     let mut lags = Vec::new();
@@ -141,9 +142,5 @@ async fn followers_apply_promptly() {
         tokio::time::sleep(Duration::from_millis(3)).await;
     }
     lags.sort();
-    println!(
-        "time from the acknowledgement until both followers applied: median {:?}, 99% {:?}",
-        lags[100], lags[198]
-    );
     assert!(lags[100] < SLOW_TIMINGS.heartbeat / 5, "{:?}", lags[100]);
 }

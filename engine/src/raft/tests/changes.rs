@@ -100,6 +100,8 @@ async fn leadership_transfer_under_load_loses_nothing() {
                         Ok((_, CommandResult::Reserved { first, .. })) => reserved.push(first),
                         Ok(other) => panic!("{other:?}"),
                         Err(ConsensusError::NotLeader { .. } | ConsensusError::Unknown) => {}
+                        // The leader's lease expires during a pause of the machine.
+                        Err(ConsensusError::NoQuorum) => {}
                         Err(error) => panic!("{error}"),
                     }
                 }
@@ -134,7 +136,7 @@ async fn leadership_transfer_under_load_loses_nothing() {
     group.assert_equal().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn first_candidate_succeeds_a_lost_leader() {
     let mut group = Group::of_three(SLOW_TIMINGS).await;
     // A member cannot be elected if it lacks a log entry that the other voter has.
@@ -155,7 +157,7 @@ async fn first_candidate_succeeds_a_lost_leader() {
     group.assert_equal().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn reachable_leader_is_not_replaced() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     let before = *group.members[&M1].leadership().borrow();

@@ -1,6 +1,7 @@
 //! Log, store and network in memory. They exist longer than the member that uses them, like a real disk and
 //! network.
 
+use super::group::TIMEOUT;
 use crate::raft::{Consensus, LinkFailure, RaftTransport};
 use futures::future::BoxFuture;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId};
@@ -117,9 +118,13 @@ impl RaftLogStorage<TypeConfig> for MemoryLog {
 pub(super) struct MemoryStore {
     contents: Mutex<BTreeMap<ContentKey, Envelope>>,
     checkpoint: Mutex<Option<Checkpoint>>,
-    pub(super) checkpoint_delay: Mutex<Duration>,
+    /// Checkpoints wait while this is set, but not longer than [`TIMEOUT`].
+    pub(super) checkpoints_blocked: AtomicBool,
+    pub(super) checkpoint_waiting: AtomicBool,
     /// The store is full: it accepts no envelopes.
     pub(super) full: AtomicBool,
+    /// The writes that failed because it was full.
+    pub(super) refused_writes: AtomicUsize,
     pub(super) checkpoints: AtomicUsize,
     pub(super) broken: AtomicBool,
     /// The pause between the decision to delete an envelope and its deletion.
@@ -139,6 +144,7 @@ impl Store for MemoryStore {
             return Err(io::Error::other("the disk is broken"));
         }
         if self.full.load(Ordering::Relaxed) {
+            self.refused_writes.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.contents.lock().extend(contents.iter().cloned());
@@ -171,8 +177,12 @@ impl Store for MemoryStore {
     }
 
     fn save_checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<()> {
-        let pause = *self.checkpoint_delay.lock();
-        std::thread::sleep(pause);
+        let end = tokio::time::Instant::now() + TIMEOUT;
+        while self.checkpoints_blocked.load(Ordering::Relaxed) && tokio::time::Instant::now() < end {
+            self.checkpoint_waiting.store(true, Ordering::Relaxed);
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        self.checkpoint_waiting.store(false, Ordering::Relaxed);
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
         *self.checkpoint.lock() = Some(checkpoint.clone());
         Ok(())

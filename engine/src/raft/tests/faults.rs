@@ -103,7 +103,7 @@ async fn lost_leader_is_replaced_quickly() {
     assert!(gaps[5] < Duration::from_secs(2), "{gaps:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn returning_isolated_member_does_not_depose_the_leader() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     let before = *group.members[&M1].leadership().borrow();

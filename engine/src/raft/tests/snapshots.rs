@@ -27,6 +27,14 @@ async fn group_of(builder: StateBuilder) -> Group {
     group
 }
 
+async fn wait_until(what: &str, is_met: &dyn Fn() -> bool) {
+    let end = Instant::now() + TIMEOUT;
+    while !is_met() {
+        assert!(Instant::now() < end, "timeout: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_member_receives_state_and_contents() {
     let mut group = group_of(StateBuilder::new().objects(600, 4000)).await;
@@ -98,20 +106,23 @@ async fn snapshot_transfer_survives_connection_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_continue_during_a_checkpoint() {
     let group = Group::of_three(SLOW_TIMINGS).await;
+    group.assert_equal().await;
     for disk in group.disks.values() {
-        *disk.store.checkpoint_delay.lock() = Duration::from_secs(1);
+        disk.store.checkpoints_blocked.store(true, Ordering::Relaxed);
     }
     for member in group.members.values() {
         member.inner.raft.trigger().snapshot().await.expect("runs");
     }
-    let (start, mut worst) = (Instant::now(), Duration::ZERO);
-    while start.elapsed() < Duration::from_secs(1) {
-        let proposed = Instant::now();
+    let are_waiting =
+        || group.disks.values().all(|disk| disk.store.checkpoint_waiting.load(Ordering::Relaxed));
+    wait_until("every member writes a checkpoint", &are_waiting).await;
+    for _ in 0..20 {
         group.propose(samples::reserve_one()).await;
-        worst = worst.max(proposed.elapsed());
     }
-    println!("slowest command while a checkpoint took a second: {worst:?}");
-    assert!(worst < Duration::from_millis(500), "{worst:?}");
+    assert!(are_waiting(), "the commands waited for the end of a checkpoint");
+    for disk in group.disks.values() {
+        disk.store.checkpoints_blocked.store(false, Ordering::Relaxed);
+    }
     group.assert_equal().await;
 }
 
@@ -122,7 +133,9 @@ async fn full_disk_during_a_snapshot_is_logged_once() {
     let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
     group.disks[&M2].store.full.store(true, Ordering::Relaxed);
     group.members[&M1].add_learner(M2).await.expect("follows");
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    // The first failure has been handled once the leader tries again.
+    let refused_writes = &group.disks[&M2].store.refused_writes;
+    wait_until("the snapshot is sent again", &|| refused_writes.load(Ordering::SeqCst) >= 2).await;
     assert_eq!(m2.state().live().last, None);
     assert!(!m2.inner.rpc_server.log_disk_full(&full), "it was logged already");
     group.disks[&M2].store.full.store(false, Ordering::Relaxed);

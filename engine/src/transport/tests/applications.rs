@@ -125,7 +125,8 @@ async fn check_is_no_member(group: &Group, identity: Identity) {
 fn check_keepalives(mut connection: client::Connection, gate: &Notify) {
     let ClientRequest::Slot(mut call) = slot() else { panic!("is one") };
     call.seen = SLOW_CALL;
-    let (deadline, quiet) = (keyraft_core::clock::Clock.now() + 2 * TIMEOUT, limits::MEMBER_DEAD);
+    // The gate opens only after the keepalives, so a short limit of silence would only measure the machine.
+    let (deadline, quiet) = (keyraft_core::clock::Clock.now() + 2 * TIMEOUT, TIMEOUT);
     let mut sent = connection.send(&ClientRequest::Slot(call), deadline, quiet).expect("is sent");
     for _ in 0..4 {
         let received = connection.receive(&mut sent, deadline, quiet).expect("the member is alive");
