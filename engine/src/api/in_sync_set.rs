@@ -72,7 +72,8 @@ fn leave_reason(state: &State, reports: &MemberReports, now: Instant, id: Member
     if reports.absent.contains(&id) {
         return Some(LeaveReason::Unreachable);
     }
-    let last = report.map(|report| report.at).into_iter().chain(reports.since).max()?;
+    let last =
+        report.map(|report| report.at).into_iter().chain(reports.since).chain(reports.resumed).max()?;
     if now.saturating_duration_since(last) >= limits::MEMBER_DEAD {
         return Some(LeaveReason::Unreachable);
     }

@@ -1,6 +1,7 @@
 //! What the primary knows about the members in addition to the replicated state.
 
 use super::lease::Grants;
+use crate::leadership::OwnPause;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId, RequestId};
 use keyraft_core::limits;
 use keyraft_protocol::{ObjectStatus, Report, TokenHealth};
@@ -45,10 +46,14 @@ impl LastReport {
 pub struct MemberReports {
     /// The last report of each member.
     pub latest: BTreeMap<MemberId, LastReport>,
-    /// Since when each pending request has been waiting here.
+    /// Since when each pending request has been waiting here, not counting the pauses of this process.
     pub waiting: BTreeMap<RequestId, Instant>,
     /// Since when this member has been the primary: silence before that does not count.
     pub since: Option<Instant>,
+    /// The end of the last pause of this process: silence before that does not count either.
+    pub resumed: Option<Instant>,
+    /// Detects such a pause.
+    pub own_pause: OwnPause,
     /// The voters after the last completed change.
     pub voters: BTreeSet<MemberId>,
     /// Members on whose machine no process listens.
@@ -76,8 +81,16 @@ impl MemberReports {
         self.absent = absent;
     }
 
-    /// Records which requests are pending and since when, and removes what is outdated.
+    /// Records which requests are pending and since when, and removes what is outdated. Called before each
+    /// decision.
     pub fn update(&mut self, state: &State, now: Instant) {
+        // A shorter pause cannot make a member miss three heartbeats. A slow commit also counts as a pause, which
+        // only delays the removal of a silent member.
+        let pause = self.own_pause.measure(now);
+        if pause >= limits::MEMBER_HEARTBEAT {
+            self.resumed = Some(now);
+            self.waiting.values_mut().for_each(|since| *since += pause);
+        }
         let pending: BTreeSet<RequestId> = state.pending().collect();
         self.waiting.retain(|request, _| pending.contains(request));
         for request in pending {

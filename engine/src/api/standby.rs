@@ -4,7 +4,7 @@
 //! and [`Takeover`] decides which of them serves.
 
 use super::Core;
-use crate::leadership::Takeover;
+use crate::leadership::{OwnPause, Takeover};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::{MemberId, ServiceMode, ServingRole};
@@ -41,20 +41,15 @@ struct Row {
 struct ActiveMemberTracker {
     /// Since when this member has been asking: silence before that does not count.
     since: Option<Instant>,
-    /// The last call of [`ActiveMemberTracker::skip_own_pause`].
-    last_check: Option<Instant>,
+    own_pause: OwnPause,
     rows: BTreeMap<MemberId, Row>,
 }
 
 impl ActiveMemberTracker {
-    /// Called before each decision. While this process did not run, it could not hear the others, so that time
-    /// does not count as their silence.
+    /// Called before each decision, so that a pause of this process does not count as silence.
     fn skip_own_pause(&mut self, now: Instant) {
-        let Some(last) = self.last_check.replace(now) else { return };
-        let pause = now.saturating_duration_since(last).saturating_sub(limits::MEMBER_HEARTBEAT);
-        for at in self.rows.values_mut().flat_map(|row| &mut row.serving).chain(&mut self.since) {
-            *at = now.min(*at + pause);
-        }
+        let times = self.rows.values_mut().flat_map(|row| &mut row.serving).chain(&mut self.since);
+        self.own_pause.skip(times, now);
     }
 
     /// The members to ask now. Members that are not in `others` any more are removed.

@@ -1,6 +1,7 @@
 //! Service mode `active-passive`: decides whether a member that is not the primary serves. Each member decides
 //! from the answers of the others, because this has to work without a quorum.
 
+use super::OwnPause;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{ElectionRank, ServiceState};
@@ -15,13 +16,19 @@ pub struct Takeover {
     /// When it last heard that the primary or an earlier member serves, or began to ask.
     last_served: Instant,
     serves: bool,
+    own_pause: OwnPause,
 }
 
 impl Takeover {
     /// A member begins to ask the others. A former primary continues to serve until it hears its successor. So
     /// neither a transfer of the leadership nor the loss of the quorum interrupts the service.
     pub fn new(was_primary: bool, now: Instant) -> Self {
-        Self { answers: BTreeMap::new(), last_served: now, serves: was_primary }
+        Self {
+            answers: BTreeMap::new(),
+            last_served: now,
+            serves: was_primary,
+            own_pause: OwnPause::default(),
+        }
     }
 
     /// Stores an answer.
@@ -29,8 +36,10 @@ impl Takeover {
         self.answers.insert(member, (now, state));
     }
 
-    /// True if the member with this rank serves now.
+    /// True if the member with this rank serves now. A pause since the previous call does not count as silence.
     pub fn decide(&mut self, own: ElectionRank, now: Instant) -> bool {
+        let times = self.answers.values_mut().map(|(at, _)| at).chain([&mut self.last_served]);
+        self.own_pause.skip(times, now);
         self.answers.retain(|_, (at, _)| now < *at + limits::MEMBER_DEAD);
         let mut wait = limits::MEMBER_DEAD;
         for (at, state) in self.answers.values() {
@@ -95,6 +104,18 @@ mod tests {
     #[test]
     fn earlier_member_that_does_not_take_over_is_not_awaited_for_ever() {
         assert_eq!(takes_over_after(Waiting(rank(1))), Some(2_700));
+    }
+
+    #[test]
+    fn own_pause_does_not_count_as_silence() {
+        let mut now = Clock.now();
+        let mut takeover = Takeover::new(false, now);
+        takeover.note(MemberId(9), Active, now);
+        let serves = [0, 10_000, 300, 300].map(|millis| {
+            now += Duration::from_millis(millis);
+            takeover.decide(rank(2), now)
+        });
+        assert_eq!(serves, [false, false, false, true]);
     }
 
     #[test]

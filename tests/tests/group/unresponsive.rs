@@ -17,8 +17,8 @@ const OBSERVATION_TIME: Duration = Duration::from_secs(3);
 /// The maximum time from the loss of the quorum until the survivor answers all clients.
 const TAKEOVER_MAX: Duration = Duration::from_secs(2);
 
-/// Runs `work`. Also returns true if the machine has stalled meanwhile. A primary takes a stall for the silence of
-/// the other members, and removes them from the in-sync set. `work` must not block its thread.
+/// Runs `work`. Also returns true if the machine has stalled meanwhile. A member that stalls may miss its heartbeats,
+/// and leave the in-sync set. `work` must not block its thread.
 pub(super) async fn detect_stall<T>(work: impl Future<Output = T>) -> (T, bool) {
     let mut work = std::pin::pin!(work);
     let (mut last, mut has_stalled) = (Clock.now(), false);

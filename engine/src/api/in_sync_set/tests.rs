@@ -233,6 +233,23 @@ fn silent_member_leaves_the_in_sync_set_and_create_continues() {
 }
 
 #[test]
+fn pause_of_the_primary_does_not_count_as_silence() {
+    let mut group = TestGroup::new();
+    group.create_object(1, 1);
+    let mut decide_after = |time| {
+        group.advance(time);
+        group.report_imported(1, 1);
+        group.update_waiting();
+        group.decide()
+    };
+    assert_eq!(decide_after(limits::IMPORT * 2), []);
+    assert_eq!(decide_after(limits::MEMBER_HEARTBEAT), []);
+    assert_eq!(decide_after(limits::MEMBER_HEARTBEAT), []);
+    let leave = Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable };
+    assert_eq!(decide_after(limits::MEMBER_HEARTBEAT), [leave]);
+}
+
+#[test]
 fn stopped_member_leaves_at_once_and_reenters_when_it_returns() {
     let mut group = TestGroup::new();
     group.create_object(1, 1);
