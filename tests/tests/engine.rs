@@ -361,13 +361,28 @@ async fn leadership_transfers_and_members_are_removed_on_request() {
     group.step_down(1, None).await;
     assert_ne!(group.primary(primary).await, primary);
     let (leaving, remaining) = (primary, primary % 3 + 1);
-    // The former primary would refuse a forwarded request to remove itself.
-    wait_until(&group, remaining, "it knows the new primary", |s| s.primary.is_some_and(|p| p.0 != leaving))
-        .await;
     group.call(remaining, ClientRequest::RemoveMember(MemberId(leaving))).await.expect("removes");
     wait_until(&group, remaining, "two members are left", |s| s.members.len() == 2).await;
     group.kill(leaving);
     group.create(remaining, KeyAlgorithm::Aes { bits: 128 }, "two").await.expect("two are sufficient");
+}
+
+/// A member that has not yet learned of a transfer forwards requests to the former primary.
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_does_not_answer_forwarded_requests_as_the_primary() {
+    let mut group = Group::with_slow_elections();
+    group.form(3).await;
+    group.make_primary(1).await;
+    group.stop(3).await;
+    let stored = StoredData::take(&group, 3).await;
+    let sender = Outsider::new(&stored.identity, Some(stored.envelope_keys()));
+    for request in
+        [ClientRequest::RemoveMember(MemberId(2)), ClientRequest::StepDown { to: Some(MemberId(2)) }]
+    {
+        let answer = sender.call(2, MemberRequest::Forward(Box::new(request))).await;
+        let Ok(Response::Failed(failure)) = &answer else { panic!("{answer:?}") };
+        assert!(matches!(failure.kind, FailureKind::NotPrimary { .. }), "{failure}");
+    }
 }
 
 /// Neither a copy of a member's disk without its token nor the files of a removed member give access. A
