@@ -82,7 +82,8 @@ impl<I: Io> GroupClient<I> {
                 return call.end(Err(error));
             }
             self.io().sleep(pause.min(time_left)).await;
-            if pause >= time_left {
+            // Another attempt without time would replace the error with a timeout.
+            if pause >= time_left || call.time_left().is_zero() {
                 return call.end(Err(error));
             }
             pause = (pause * 2).min(PAUSE_MAX);
