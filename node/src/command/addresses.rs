@@ -46,17 +46,20 @@ async fn add(
     run_change(client, limit, ClientRequest::ChangeAddress(AddressChange::Add(address.clone()))).await?;
     // Until then, members may still report what followed from the previous settings.
     tokio::time::sleep(limits::ADDRESS_LEASE_WAIT).await;
+    // A member that is delayed for a moment misses one round of reports, so one round without a backup is not final.
+    let mut had_backups = true;
     loop {
         let row = AddressRow::new(&address, &health_reports(client, limit).await?);
         if !row.holders.is_empty() {
             return Ok(output::addresses(&[row]));
         }
-        if row.backups.is_empty() || Clock.now() >= deadline {
+        if (row.backups.is_empty() && !had_backups) || Clock.now() >= deadline {
             let what = format!("{address} was added, but no member holds it{}", row.problem_lines());
             let remedy =
                 format!("see 'keyraft address list', or undo this with 'keyraft address remove {address}'");
             return Err(CommandError::new(Exit::CheckFailed, what, remedy));
         }
+        had_backups = !row.backups.is_empty();
         tokio::time::sleep(limits::RETRY_PAUSE).await;
     }
 }
