@@ -151,13 +151,13 @@ async fn partial_frames_and_slow_callers_time_out() {
     partial.write_all(&[0, 0, 1, 0, 1, 2]).await.expect("written");
     partial.flush().await.expect("flushed");
     let send_slowly = async {
+        slow.write_all(&4096_u32.to_be_bytes()).await.expect("the length of a frame is written");
         // Sending a byte now and then does not keep a connection without a hello open.
         while slow.write_all(&[0]).await.is_ok() && slow.flush().await.is_ok() {
             sleep(Duration::from_millis(100)).await;
-            if begun.elapsed() > limits::CONNECT * 2 {
-                panic!("still open");
-            }
+            assert!(begun.elapsed() < limits::SILENCE_MAX * 2, "still open");
         }
+        assert!(begun.elapsed() >= limits::CONNECT, "it was closed before the timeout");
     };
     let closed = async { silent.read(&mut [0; 8]).await.map_or(0, |read| read) };
     let (read, ()) = tokio::join!(timeout(limits::CONNECT * 2, closed), send_slowly);
