@@ -283,9 +283,9 @@ async fn new_process_works_without_a_quorum() {
     (1..3).for_each(|index| group.kill(index));
     // The member needs up to two seconds to detect it.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    // If the member still waited for a quorum, every search would take this long. The hash of the PIN and other
-    // programs on the machine delay only some of the processes that much.
-    let after = (0..10).map(|_| run_new_process()).find(|time| *time < limits::FIND_WAIT);
+    // If the member still waited for a quorum, every search would take twice this long. A busy machine delays
+    // only some of the processes.
+    let after = (0..10).map(|_| run_new_process()).find(|time| *time < limits::FIND_WAIT / 2);
     println!("a new process took {before:?} with a quorum, {after:?} without");
     assert!(after.is_some(), "each new process has waited for a quorum");
 }
