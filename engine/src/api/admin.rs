@@ -3,7 +3,6 @@
 use super::exclusions::may_pass_by_value;
 use super::{Core, consensus_failure};
 use crate::admission::Invitation;
-use crate::raft::ConsensusError;
 use crate::transport::{find_inaccessible_directory, random_bytes};
 use keyraft_core::domain::{GroupOption, InviteId, KeyAlgorithm, MemberId, ObjectId, Role, ServingRole};
 use keyraft_core::limits;
@@ -205,17 +204,9 @@ impl Core {
         Ok(Answer::Invitation(text.to_string()))
     }
 
-    /// An error that names the leader, unless this member is it. A member that has not yet learned of a transfer
-    /// forwards requests to the former leader.
-    fn check_is_leader(&self) -> Result<(), ApiError> {
-        match self.consensus.current_leadership().leader {
-            Some(leader) if leader == self.me => Ok(()),
-            leader => Err(consensus_failure(&ConsensusError::NotLeader { leader })),
-        }
-    }
-
     pub(super) async fn remove_member(&self, member: MemberId) -> Result<Answer, ApiError> {
-        self.check_is_leader()?;
+        // A member that has not yet learned of a transfer forwards the request to the former leader.
+        self.consensus.check_leader().map_err(|e| consensus_failure(&e))?;
         if member == self.me {
             let text = format!(
                 "{} is the primary: transfer leadership with 'keyraft step-down' before you remove it",
@@ -251,7 +242,8 @@ impl Core {
     }
 
     pub(super) async fn step_down(&self, to: Option<MemberId>) -> Result<Answer, ApiError> {
-        self.check_is_leader()?;
+        // A member that has not yet learned of a transfer forwards the request to the former leader.
+        self.consensus.check_leader().map_err(|e| consensus_failure(&e))?;
         let voters = self.consensus.voters();
         let in_sync = self.state.read(|state| state.in_sync());
         let fit = |m: &MemberId| *m != self.me && voters.contains(m) && in_sync.contains(m);

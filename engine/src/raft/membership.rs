@@ -149,7 +149,11 @@ impl Consensus {
         self.check_leader()
     }
 
-    fn check_leader(&self) -> Result<(), ConsensusError> {
+    /// Checks that this member is the leader, even if it has not applied an entry of its term yet.
+    ///
+    /// # Errors
+    /// [`ConsensusError::NotLeader`], with the leader if it is known.
+    pub fn check_leader(&self) -> Result<(), ConsensusError> {
         let leadership = *self.inner.leadership.borrow();
         if leadership.is_me { Ok(()) } else { Err(ConsensusError::NotLeader { leader: leadership.leader }) }
     }
