@@ -2,7 +2,7 @@
 //! group. Everything that works with SoftHSM must work with a group.
 
 use crate::group::{CommandOutput, SOFTHSM, write_private};
-use crate::{Group, TokenKind, acquire_group_permit};
+use crate::{Group, STEP_LIMIT, TokenKind, acquire_group_permit};
 use keyraft_core::clock::Clock;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -255,6 +255,14 @@ impl<'a> StepRunner<'a> {
 pub fn tool(path: &str) -> String {
     let profile = crate::group::program().parent().map(Path::to_path_buf).unwrap_or_default();
     profile.parent().unwrap_or(&profile).join("tools").join(path).display().to_string()
+}
+
+/// Waits until a program has created its socket, for at most [`STEP_LIMIT`]. If it has not, its client reports that.
+pub fn wait_for_socket(path: &str) {
+    let end = Clock.now() + STEP_LIMIT;
+    while !Path::new(path).exists() && Clock.now() < end {
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
 
 /// Starts a program whose output is written to these files. Panics if it does not exist, because a missing

@@ -50,12 +50,20 @@ pub fn copy_folder(from: &Path, to: &Path) {
 }
 
 /// Repeats `check` until it succeeds. Panics with its last error after [`STEP_LIMIT`].
-pub async fn eventually<T, F: Future<Output = Result<T, String>>>(mut check: impl FnMut() -> F) -> T {
-    let end = Clock.now() + STEP_LIMIT;
+pub async fn eventually<T, F: Future<Output = Result<T, String>>>(check: impl FnMut() -> F) -> T {
+    eventually_within(STEP_LIMIT, check).await
+}
+
+/// The same with another limit.
+pub async fn eventually_within<T, F: Future<Output = Result<T, String>>>(
+    limit: Duration,
+    mut check: impl FnMut() -> F,
+) -> T {
+    let end = Clock.now() + limit;
     loop {
         match check().await {
             Ok(value) => return value,
-            Err(error) => assert!(Clock.now() < end, "after {STEP_LIMIT:?}: {error}"),
+            Err(error) => assert!(Clock.now() < end, "after {limit:?}: {error}"),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

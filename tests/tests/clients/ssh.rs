@@ -1,13 +1,12 @@
 //! OpenSSH: ssh-keygen and ssh-agent with keys in the token, including that of a CA.
 
-use keyraft_core::clock::Clock;
-use keyraft_tests::STEP_LIMIT;
-use keyraft_tests::clients::{StepRunner, check_output, check_success, compare, finish, start};
+use keyraft_tests::clients::{
+    StepRunner, check_output, check_success, compare, finish, start, wait_for_socket,
+};
 use keyraft_tests::group::CommandOutput;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Child;
-use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn openssh() {
@@ -66,10 +65,7 @@ fn begin_agent(t: &StepRunner<'_>) -> Child {
     // Modules outside of /usr/lib have to be permitted.
     agent.args(t.arguments("-D -a @agent -P /*"));
     let child = start(agent, Path::new(&t.path("agent.out")), Path::new(&t.path("agent.err")));
-    let end = Clock.now() + STEP_LIMIT;
-    while !Path::new(&t.path("agent")).exists() && Clock.now() < end {
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_for_socket(&t.path("agent"));
     child
 }
 

@@ -2,7 +2,6 @@
 
 use super::members::{make_primary, remove_member_at};
 use super::telemetry::unauthenticated_join;
-use keyraft_core::clock::Clock;
 use keyraft_core::limits::LOST_LEAD_PAUSE;
 use keyraft_engine::admission::{Domain, Invitation, JoinerHello, JoinerIdentity, Nonce, invite_proof};
 use keyraft_engine::transport::{JoinConnector, Pinned, pki};
@@ -10,7 +9,7 @@ use keyraft_node::exit::Exit;
 use keyraft_protocol::{FailureKind, JoinAnswer, JoinRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::{CommandOutput, write_private};
-use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually_within};
 use std::fs;
 
 const EAST_SECRET: &str = "the secret of the domain east";
@@ -28,15 +27,12 @@ pub(super) async fn run(group: &Group, at: usize, line: &str, exit: Exit) -> Str
 /// Waits until the group makes this member the primary by itself. An election on a busy machine can take the
 /// leadership from it. Then no transfer to it is made during a pause, which doubles after a second loss.
 pub(super) async fn wait_until_selected(group: &Group, index: usize) {
-    let (id, end) = (group.members[index].id, Clock.now() + LOST_LEAD_PAUSE * 2 + STEP_LIMIT);
-    loop {
-        let primary = group.status(0).await.primary;
-        if primary == Some(id) {
-            return;
-        }
-        assert!(Clock.now() < end, "{primary:?} is the primary instead of {id}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let id = group.members[index].id;
+    eventually_within(LOST_LEAD_PAUSE * 2 + STEP_LIMIT, async || match group.status(0).await.primary {
+        primary if primary == Some(id) => Ok(()),
+        primary => Err(format!("{primary:?} is the primary instead of {id}")),
+    })
+    .await;
 }
 
 async fn join(group: &Group, index: usize) -> CommandOutput {

@@ -1,14 +1,10 @@
 //! ssh-agent with the key of a CA. It receives the PIN once, when it loads the module.
 
 use crate::harness::{Program, Site};
-use keyraft_core::clock::Clock;
-use keyraft_tests::STEP_LIMIT;
-use keyraft_tests::clients::{check_output, check_success, finish};
+use keyraft_tests::clients::{check_output, check_success, finish, wait_for_socket};
 use keyraft_tests::group::CommandOutput;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::time::Duration;
 
 pub const PROGRAM: Program = Program {
     name: "ssh-agent",
@@ -34,10 +30,7 @@ fn start(site: &Site<'_>) -> Result<(), String> {
     // Modules outside of /usr/lib have to be permitted.
     command.args(site.arguments("-D -a @agent -P /*"));
     site.serve(command);
-    let end = Clock.now() + STEP_LIMIT;
-    while !Path::new(&site.path("agent")).exists() && Clock.now() < end {
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_for_socket(&site.path("agent"));
     let module = site.target.module.display();
     ssh(site, "ssh-add", &format!("-s {module}"))?;
     let keys = ssh(site, "ssh-add", "-L")?;
