@@ -98,6 +98,8 @@ pub enum AttemptEnd {
     Done(Result<Answer, CallError>),
     /// The client stopped waiting for a member that is alive.
     Abandoned,
+    /// The call's deadline passed while the member was working on it. The failover derives this from a timeout.
+    Unfinished,
     /// Another member has answered the hedged request.
     Superseded,
 }

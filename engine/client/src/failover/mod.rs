@@ -72,17 +72,20 @@ impl<I: Io> GroupClient<I> {
     ) -> GroupCallResult {
         let mut call = self.new_call(request, class, limit);
         let mut pause = PAUSE_MIN;
+        let mut error = GroupCallError::Unreachable;
         loop {
-            let error = match self.try_servers(&mut call).await {
+            match self.try_servers(&mut call).await {
                 Ok(answer) => return call.end(Ok(answer)),
-                Err(error) => error,
-            };
+                // The members had too little time to answer, so the error of the round before still holds.
+                Err(GroupCallError::Unreachable) if call.time_left().is_zero() => {}
+                Err(newer) => error = newer,
+            }
             let time_left = call.time_left();
             if self.is_final(&error, &call) || time_left.is_zero() {
                 return call.end(Err(error));
             }
             self.io().sleep(pause.min(time_left)).await;
-            // Another attempt without time would replace the error with a timeout.
+            // An attempt without time would only leave the outcome of a change in doubt.
             if pause >= time_left || call.time_left().is_zero() {
                 return call.end(Err(error));
             }

@@ -201,7 +201,9 @@ impl<I: Io> Servers<I> {
     ) -> AttemptResult {
         let mut abandon_at = sent.started + call.attempt_timeout;
         let (timeout, repeatable) = (call.attempt_timeout, call.repeatable);
+        let mut was_working = false;
         let mut keep_waiting = || {
+            was_working = true;
             self.selector.record_progress(sent);
             if Clock.now() < abandon_at {
                 return true;
@@ -219,7 +221,12 @@ impl<I: Io> Servers<I> {
             // Built again, so that it has the shorter lifetime of the attempt.
             hedge: hedge.map(|hedge| Hedge { delay: hedge.delay, attempt: hedge.attempt }),
         };
-        self.io.attempt(attempt).await
+        let result = self.io.attempt(attempt).await;
+        let is_timeout = matches!(&result.end, AttemptEnd::Done(Err(error)) if error.is_timeout());
+        if was_working && is_timeout && call.time_left().is_zero() {
+            return AttemptResult { end: AttemptEnd::Unfinished, answer_lost: true, ..result };
+        }
+        result
     }
 
     /// Records the end of an attempt. Returns what it says about the member, and what to do next.
@@ -300,6 +307,12 @@ impl<I: Io> Servers<I> {
                 self.report_error(member, &error, call);
                 self.evaluate_silence(sent, &error, call)
             }
+            // The member stops at the same deadline. The error must not depend on which side notices it first.
+            AttemptEnd::Unfinished => {
+                let text = "the member did not complete this request before it timed out";
+                let error = GroupCallError::Failed(ApiError::new(FailureKind::Deadline, text));
+                (outcome_at_deadline(sent, call), NextStep::Retry(error))
+            }
             AttemptEnd::Superseded => (CallOutcome::Unknown, NextStep::Retry(GroupCallError::Unreachable)),
             AttemptEnd::Abandoned => {
                 self.io.report_problem(member, &"no answer yet: trying another member");
@@ -320,13 +333,11 @@ impl<I: Io> Servers<I> {
     ) -> (CallOutcome, NextStep) {
         let was_sent = matches!(error, CallError::Lost(_));
         call.answer_lost |= was_sent;
-        let now = Clock.now();
         let outcome = match error.is_timeout() {
             // It is unknown how the member would have responded.
             _ if error.is_local() => CallOutcome::Unknown,
-            true if now < call.deadline => CallOutcome::Silent,
-            true if now.saturating_duration_since(sent.started) >= call.class.attempt() => CallOutcome::Late,
-            true => CallOutcome::Unknown,
+            true if call.time_left().is_zero() => outcome_at_deadline(sent, call),
+            true => CallOutcome::Silent,
             false => CallOutcome::Lost,
         };
         if was_sent && matches!(outcome, CallOutcome::Silent | CallOutcome::Lost) {
@@ -337,6 +348,12 @@ impl<I: Io> Servers<I> {
         }
         (outcome, NextStep::Retry(GroupCallError::Unreachable))
     }
+}
+
+/// What an attempt that the call's deadline has ended says about the member: nothing, unless it had its full time.
+fn outcome_at_deadline(sent: &Call, call: &PendingCall) -> CallOutcome {
+    let had_full_time = Clock.now().saturating_duration_since(sent.started) >= call.class.attempt();
+    if had_full_time { CallOutcome::Late } else { CallOutcome::Unknown }
 }
 
 /// True if a search found nothing at a member that may not know the newest objects. Another cluster may have them.

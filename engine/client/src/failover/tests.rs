@@ -1,6 +1,7 @@
 //! Tests of failover with simulated members: sockets that answer, fail, do not respond, or close the
 //! connection.
 
+mod deadlines; // attempts that the deadline cuts short
 mod hedges; // calls that are also sent to a second member
 mod host_configs; // clients that follow a host configuration
 mod lost_answers; // attempts without an answer
@@ -12,9 +13,11 @@ use super::*;
 use crate::balance::{Clusters, Ranking};
 use crate::health::CallOutcome;
 use crate::{CallError, MemberAddress, Sockets, run_blocking};
-use keyraft_core::domain::{Attributes, Mechanism, ObjectId, Parameters, UseKind};
+use keyraft_core::domain::{
+    Attributes, ClientId, LogIndex, Mechanism, ObjectId, Parameters, RequestId, UseKind,
+};
 use keyraft_core::limits;
-use keyraft_protocol::{FailureKind, KeyRef, SecretBytes, SlotCall, SlotRequest};
+use keyraft_protocol::{Change, FailureKind, KeyRef, SecretBytes, SlotCall, SlotRequest};
 use parking_lot::Mutex;
 use simulated_member::{Behaviour, SimulatedMember};
 use std::sync::atomic::Ordering;
@@ -78,6 +81,13 @@ fn signature_request(bytes: usize) -> ClientRequest {
         mechanism: Mechanism { number: 1, parameters: Parameters::None },
         data: SecretBytes(vec![1; bytes].into()),
     })
+}
+
+const REQUEST_ID: RequestId = RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 };
+
+/// A change of the group's objects.
+fn destroy_request() -> ClientRequest {
+    slot(SlotRequest::Destroy { change: Change { request: REQUEST_ID, watermark: 1 }, object: ObjectId(1) })
 }
 
 fn timed_request(client: &Client) -> Duration {

@@ -1,8 +1,7 @@
 //! The result of a change if the answer to an attempt was lost.
 
 use super::*;
-use keyraft_core::domain::{ClientId, LogIndex, RequestId};
-use keyraft_protocol::{Change, Role};
+use keyraft_protocol::Role;
 
 /// The caller must know this, so that it does not repeat the change with another id.
 #[test]
@@ -48,14 +47,9 @@ fn refusal_after_a_lost_attempt_is_not_final() {
     let members = kinds.map(|kind| SimulatedMember::new(Behaviour::Fails(kind)));
     let (timeout, ranking) = (Duration::from_millis(1500), Ranking::RoundRobin);
     let client = new_client(&members, ClientOptions { timeout, ranking, ..options(&members) });
-    let change = Change {
-        request: RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 },
-        watermark: 1,
-    };
-    let destroy = slot(SlotRequest::Destroy { change, object: ObjectId(1) });
     let mut lost = 0;
     for _ in 0..4 {
-        let result = client.request_detailed(destroy.clone(), CallClass::Slow);
+        let result = client.request_detailed(destroy_request(), CallClass::Slow);
         let Err(GroupCallError::Failed(failure)) = result.answer else { panic!("the refusal is returned") };
         let expected = if result.answer_lost { FailureKind::Deadline } else { FailureKind::Refused };
         assert_eq!(failure.kind, expected, "{failure}");
@@ -63,7 +57,7 @@ fn refusal_after_a_lost_attempt_is_not_final() {
     }
     assert!(lost > 0, "every call started with the member that refuses");
     // A login changes nothing, so "wrong PIN" is final.
-    let (role, pin, attempt) = (Role::User, SecretBytes(vec![1].into()), change.request);
+    let (role, pin, attempt) = (Role::User, SecretBytes(vec![1].into()), REQUEST_ID);
     let login = slot(SlotRequest::Login { role, pin, attempt });
     for _ in 0..4 {
         let result = client.request_detailed(login.clone(), CallClass::Slow);
