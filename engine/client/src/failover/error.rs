@@ -65,6 +65,11 @@ impl GroupCallError {
         matches!(self, Self::Failed(failure) if failure.kind == FailureKind::NoQuorum)
     }
 
+    /// True if it only says that no result has arrived in time.
+    pub(super) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Unreachable | Self::Failed(ApiError { kind: FailureKind::Deadline, .. }))
+    }
+
     /// True if a member refuses this application.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Failed(failure) if failure.kind == FailureKind::Forbidden)

@@ -74,13 +74,17 @@ impl<I: Io> GroupClient<I> {
         let mut pause = PAUSE_MIN;
         let mut error = GroupCallError::Unreachable;
         loop {
-            match self.try_servers(&mut call).await {
+            let has_full_time = call.time_left() >= class.attempt();
+            let newer = match self.try_servers(&mut call).await {
                 Ok(answer) => return call.end(Ok(answer)),
-                // The members had too little time to answer, so the error of the round before still holds.
-                Err(GroupCallError::Unreachable) if call.time_left().is_zero() => {}
-                Err(newer) => error = newer,
-            }
+                Err(error) => error,
+            };
             let time_left = call.time_left();
+            // If the members had too little time to answer, the error that one has returned before still holds.
+            let was_cut_short = !has_full_time && time_left.is_zero() && newer.is_timeout();
+            if !(was_cut_short && matches!(error, GroupCallError::Failed(_))) {
+                error = newer;
+            }
             if self.is_final(&error, &call) || time_left.is_zero() {
                 return call.end(Err(error));
             }

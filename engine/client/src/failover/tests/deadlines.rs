@@ -5,7 +5,7 @@ use keyraft_protocol::ApiError;
 use std::io::ErrorKind;
 
 /// What the only member does in one attempt.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Step {
     /// Answers at once that it has no quorum.
     NoQuorum,
@@ -46,11 +46,16 @@ impl Io for Script {
     async fn sleep(&self, _: Duration) {}
 }
 
-/// The kind of the error that a call returns. None if it reached no member.
+/// The kind of the error that a call returns if each attempt has less than its full time.
 fn failure_after(steps: &[Step], request: ClientRequest) -> Option<FailureKind> {
+    failure_within(limits::ATTEMPT, steps, request)
+}
+
+/// The kind of the error that a call returns. None if it reached no member.
+fn failure_within(timeout: Duration, steps: &[Step], request: ClientRequest) -> Option<FailureKind> {
     let _lock = TEST_LOCK.lock();
-    let client = GroupClient::new(Script(Mutex::new(steps.to_vec())), ClientOptions::new(1, limits::ATTEMPT));
-    match run_blocking(client.call(request, CallClass::Slow)).answer {
+    let client = GroupClient::new(Script(Mutex::new(steps.to_vec())), ClientOptions::new(1, timeout));
+    match run_blocking(client.call(request, CallClass::Signing)).answer {
         Err(GroupCallError::Failed(failure)) => Some(failure.kind),
         Err(GroupCallError::Unreachable) => None,
         other => panic!("{other:?}"),
@@ -59,8 +64,16 @@ fn failure_after(steps: &[Step], request: ClientRequest) -> Option<FailureKind> 
 
 #[test]
 fn attempt_cut_short_keeps_the_error_of_the_one_before() {
-    let failure = failure_after(&[Step::NoQuorum, Step::Silent], signature_request(1));
-    assert_eq!(failure, Some(FailureKind::NoQuorum));
+    for last in [Step::Silent, Step::Working] {
+        let failure = failure_after(&[Step::NoQuorum, last], signature_request(1));
+        assert_eq!(failure, Some(FailureKind::NoQuorum), "{last:?}");
+    }
+}
+
+#[test]
+fn attempt_with_its_full_time_replaces_the_error() {
+    let failure = failure_within(limits::ATTEMPT * 2, &[Step::NoQuorum, Step::Working], signature_request(1));
+    assert_eq!(failure, Some(FailureKind::Deadline));
 }
 
 /// The member may still execute the last attempt, so the earlier refusal must not be the result.
