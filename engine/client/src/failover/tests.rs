@@ -5,6 +5,7 @@ mod deadlines; // attempts that the deadline cuts short
 mod hedges; // calls that are also sent to a second member
 mod host_configs; // clients that follow a host configuration
 mod lost_answers; // attempts without an answer
+mod scripted_io; // a transport whose members follow scripts
 #[expect(dead_code, reason = "the tests of the PKCS#11 module use the rest")]
 mod simulated_member; // sockets that answer, fail or do not respond
 

@@ -1,60 +1,8 @@
 //! Hedged requests. Only member 0 has a weight, so members are tried in their order.
 
+use super::scripted_io::Script::{self, Answers, Crashes, NotInSync, SilentThen};
+use super::scripted_io::ScriptedIo;
 use super::*;
-use keyraft_protocol::{ApiError, SlotAnswer, SlotReply};
-use std::io;
-
-/// What a member does with a call.
-#[derive(Clone, Copy)]
-enum Script {
-    Answers,
-    NotInSync,
-    Crashes,
-    /// It is silent until the call is hedged, and then continues like this.
-    SilentThen(&'static Script),
-}
-
-use Script::{Answers, Crashes, NotInSync, SilentThen};
-
-/// Members that take no time.
-struct ScriptedIo {
-    scripts: Vec<Script>,
-    /// For each attempt: the member, the number of the attempt, and whether it may use an idle connection.
-    attempts: Mutex<Vec<(usize, u8, bool)>>,
-}
-
-impl Io for ScriptedIo {
-    async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
-        let ClientRequest::Slot(call) = attempt.request else { panic!("is a call to the slot") };
-        self.attempts.lock().push((attempt.member, call.tries, attempt.may_resend));
-        let mut script = self.scripts[attempt.member];
-        if let SilentThen(next) = script {
-            if let Some(hedge) = attempt.hedge
-                && hedge.attempt.await
-            {
-                return AttemptResult::superseded(true);
-            }
-            script = *next;
-        }
-        match script {
-            Answers | SilentThen(_) => {
-                let reply = SlotReply::new(keyraft_core::domain::LogIndex(1), SlotAnswer::Done);
-                AttemptResult::done(Ok(Answer::Slot(Box::new(reply))))
-            }
-            NotInSync => AttemptResult::done(Err(ApiError::new(FailureKind::NotInSync, "simulated").into())),
-            Crashes => {
-                let error = CallError::Lost(io::ErrorKind::UnexpectedEof.into());
-                AttemptResult { member_lost: true, ..AttemptResult::done(Err(error)) }
-            }
-        }
-    }
-
-    async fn probe(&self, _: usize, _: Duration, _: bool) -> Result<bool, CallError> {
-        Ok(false)
-    }
-
-    async fn sleep(&self, _: Duration) {}
-}
 
 fn scripted(scripts: &[Script], clusters: Clusters) -> GroupClient<ScriptedIo> {
     let options = ClientOptions {
@@ -63,7 +11,7 @@ fn scripted(scripts: &[Script], clusters: Clusters) -> GroupClient<ScriptedIo> {
         clusters,
         ..ClientOptions::new(scripts.len(), limits::OVERALL)
     };
-    GroupClient::new(ScriptedIo { scripts: scripts.to_vec(), attempts: Mutex::default() }, options)
+    GroupClient::new(ScriptedIo::new(scripts), options)
 }
 
 /// The result of one call, and the members that received it.
