@@ -15,6 +15,8 @@ impl FeatureLevel {
     pub const POST_QUANTUM: Self = Self(2);
     /// Members enforce the [`KeyState`](super::KeyState) that KMIP sets.
     pub const KEY_STATES: Self = Self(2);
+    /// Adds what docs/UPGRADING.md lists for level 3.
+    pub const THIRD: Self = Self(3);
 }
 
 impl Default for FeatureLevel {
@@ -88,7 +90,7 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::POST_QUANTUM,
+        newest_level: FeatureLevel::THIRD,
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
