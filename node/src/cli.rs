@@ -11,6 +11,7 @@ mod force_quorum; // `force-quorum`
 mod host_config; // `host-config`
 mod keys; // `key`
 mod member_roles; // roles and recovery of members
+mod migrate; // `migrate`
 mod names; // names in place of ids
 mod operators; // `operator` and `settings`
 mod pins; // applications and their PINs
@@ -33,6 +34,7 @@ pub use keys::{
     Bytes, Format, ImportKind, Key, KeyCipher, KeyCreate, KeyDecapsulate, KeyEncapsulate, KeyImport, KeyKem,
     KeySign, KeyTraits, KeyUse, KeyVerify, Streams, Usage,
 };
+pub use migrate::Migrate;
 pub use names::MemberName;
 pub use operators::{OperatorCommand, SettingsCommand};
 pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
@@ -45,11 +47,15 @@ use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use keyraft_core::domain::Replication;
 use keyraft_core::limits;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The configuration file of a member that was installed from a package.
 pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
+
+/// The configuration file on a machine without that one.
+const LOCAL_CONFIG: &str = "keyraft.toml";
 
 /// Keeps the keys of a group of PKCS#11 tokens identical.
 #[derive(Debug, Parser)]
@@ -79,9 +85,20 @@ impl Cli {
         if !is_explicit("operator") && (is_explicit("config") || is_explicit("socket")) {
             cli.global.operator = None;
         }
+        let is_default = matches.value_source("config") == Some(ValueSource::DefaultValue);
+        if is_default && !matches!(cli.command, Command::Setup(_)) {
+            cli.global.config = default_config(Path::new(DEFAULT_CONFIG), Path::new(LOCAL_CONFIG)).into();
+        }
         cli.global.has_explicit_deadline = is_explicit("deadline");
         cli
     }
+}
+
+/// `local` if `system` does not exist. A configuration names a library to load, so another user's file is not used.
+fn default_config<'a>(system: &'a Path, local: &'a Path) -> &'a Path {
+    let is_trusted = |file: std::fs::Metadata| [0, rustix::process::geteuid().as_raw()].contains(&file.uid());
+    let is_missing = matches!(system.try_exists(), Ok(false));
+    if is_missing && std::fs::metadata(local).is_ok_and(is_trusted) { local } else { system }
 }
 
 /// Prints the help or a usage error, and exits. With `--json` the error is JSON like all others.
@@ -99,7 +116,7 @@ fn exit_with(error: &clap::Error) -> ! {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Configuration file
+    /// Configuration file. If the default does not exist, your keyraft.toml in the working directory
     #[arg(
         long,
         global = true,
@@ -237,6 +254,8 @@ pub enum Command {
     /// Start a new cluster with this member alone after a majority of the members is permanently lost. The
     /// member must be stopped
     ForceQuorum(ForceQuorum),
+    /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
+    Migrate(Migrate),
     /// Print an example configuration
     #[command(subcommand)]
     Config(ConfigCommand),

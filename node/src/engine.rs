@@ -1,6 +1,7 @@
 //! Creates, starts, checks and recovers the member of this configuration, and connects to a running one.
 //! Combines the engine with the storage.
 
+pub mod migrate; // `migrate`
 mod new_member; // creates a member
 
 use new_member::check_address_free;
@@ -459,6 +460,7 @@ fn data_dir_error(error: DataDirError) -> CommandError {
         | DataDirError::Occupied(_)
         | DataDirError::Open { .. }
         | DataDirError::Release { .. }
+        | DataDirError::NeedsMigration(_)
         | DataDirError::Damaged { .. } => Exit::Refused,
         DataDirError::Io { .. } => Exit::Unexpected,
     };

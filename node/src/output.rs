@@ -166,6 +166,7 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
             "version": m.release.to_string(),
             "primary": status.primary == Some(m.member),
             "mode": m.serving_role.to_string(),
+            "duty": m.serving_role.to_string(), // its name before 0.1.0
             "in_sync": m.in_sync,
             "awaits_operator": m.awaits_operator,
             "reason": m.reason.as_ref().map(|r| r.to_string()),

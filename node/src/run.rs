@@ -131,6 +131,11 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             start_quiet_log()?;
             print(cli, &runtime(true)?.block_on(command::force_quorum::run(&config, options))?)
         }
+        Command::Migrate(options) => {
+            let config = load_stopped_member_config(cli)?;
+            start_quiet_log()?;
+            print(cli, &runtime(true)?.block_on(engine::migrate::run(&config, options))?)
+        }
         Command::Status(options) if options.watch => {
             let interval = Duration::from_secs(options.interval);
             runtime(false)?.block_on(command::status::watch(
@@ -160,6 +165,7 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             | Command::Setup(_)
             | Command::Invite { with_secrets: true, .. }
             | Command::ForceQuorum(_)
+            | Command::Migrate(_)
             | Command::Backup(BackupCommand::Restore(_)),
         ) => Err(CommandError::usage(
             "this command works on the data directory of a member, not over the network",
@@ -216,6 +222,7 @@ fn load_member_config(cli: &Cli) -> Result<Config, CommandError> {
 fn load_stopped_member_config(cli: &Cli) -> Result<Config, CommandError> {
     let config = load_member_config(cli)?;
     process::check_data_owner(&config)?;
+    engine::migrate::finish_interrupted(&config)?;
     Ok(config)
 }
 

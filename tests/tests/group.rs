@@ -48,6 +48,8 @@ mod lost; // lost tokens and data directories
 mod management; // host configurations, operators and `settings push`
 #[path = "group/members.rs"]
 mod members; // removed members
+#[path = "group/migrate.rs"]
+mod migrate; // data directories of commit b75852a
 #[path = "group/mixed.rs"]
 mod mixed; // different tokens in one group
 #[path = "group/on_demand.rs"]

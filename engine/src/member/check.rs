@@ -32,6 +32,22 @@ pub async fn check_store<L: LogStorage>(
     check_member_name(config, identity.member, &state)
 }
 
+/// Opens the token of a member that is not running. Returns its envelope keys, and the data that it would announce.
+pub async fn unlock_stopped(
+    config: &MemberConfig,
+    identity: &data_dir::Identity,
+) -> Result<(crate::envelope::EnvelopeKeys, keyraft_core::domain::MemberInfo), StartError> {
+    let token = open_token(config.token.clone()).await?;
+    token.set_group(identity.group);
+    let unlocked = async {
+        let keys = unlock(&token, identity).await?;
+        Ok((keys, super::engine::own_member_info(config, identity, &token).await?))
+    };
+    let unlocked = unlocked.await;
+    token.close().await;
+    unlocked
+}
+
 /// Checks the member of this configuration, which must not be running.
 pub async fn check(config: &MemberConfig) -> Findings {
     let mut findings = Findings::default();

@@ -2,6 +2,7 @@
 //! envelope keys in it are encrypted to a key in the token, so the data directory is useless without the
 //! token.
 
+use super::old_data_dir;
 use keyraft_core::atomic_file;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::codec::CodecError;
@@ -101,6 +102,10 @@ pub enum DataDirError {
         /// Its error.
         source: io::Error,
     },
+    /// It has the format of commit b75852a, or its migration is not finished.
+    #[error("{} was written by a build from before 0.1.0, and is not migrated yet: run 'keyraft migrate'. For a \
+             group of several members, see docs/UPGRADING.md first. Nothing was changed", .0.display())]
+    NeedsMigration(PathBuf),
 }
 
 impl From<AtomicFileError> for DataDirError {
@@ -133,8 +138,13 @@ pub fn check_vacant(dir: &Path) -> Result<(), DataDirError> {
 
 /// Reads the identity in a data directory. Refuses one whose feature level this release does not support.
 pub fn load(dir: &Path) -> Result<Identity, DataDirError> {
-    let identity: Identity = atomic_file::read(&dir.join(IDENTITY_FILE), FILE_MAX_BYTES)?
-        .ok_or_else(|| DataDirError::Empty(dir.to_path_buf()))?;
+    let identity = atomic_file::read::<Identity>(&dir.join(IDENTITY_FILE), FILE_MAX_BYTES);
+    if identity.is_err() && old_data_dir::identity(dir).is_some()
+        || old_data_dir::is_migration_unfinished(dir)
+    {
+        return Err(DataDirError::NeedsMigration(dir.to_path_buf()));
+    }
+    let identity = identity?.ok_or_else(|| DataDirError::Empty(dir.to_path_buf()))?;
     let supported = Release::current().check_level(identity.feature_level);
     supported.map_err(|source| DataDirError::Release { dir: dir.to_path_buf(), source })?;
     Ok(identity)

@@ -491,7 +491,7 @@ pub(super) fn transport_identity(
     }
 }
 
-async fn own_member_info(
+pub(super) async fn own_member_info(
     config: &MemberConfig,
     identity: &Identity,
     token: &Token,

@@ -8,11 +8,12 @@ mod init; // creates a group
 mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
+pub mod old_data_dir; // recognizes data directories that need a migration
 mod restore; // restores a group that lost all of its tokens
 mod restore_backup; // creates a group from a backup file
 pub mod setup_attempt; // remembers unfinished commands
 
-pub use check::{Findings, check, check_store};
+pub use check::{Findings, check, check_store, unlock_stopped};
 pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};

@@ -70,7 +70,15 @@ impl JoinClient {
         self.member
     }
 
-    async fn open(address: &str, key: Fingerprint) -> Result<Self, LinkError> {
+    /// True if the member with this TLS key runs at the address, whatever its release is.
+    pub async fn is_listening(address: &str, key: Fingerprint) -> bool {
+        matches!(timeout(limits::ATTEMPT, Self::open_tls(address, key)).await, Ok(Ok(_)))
+    }
+
+    async fn open_tls(
+        address: &str,
+        key: Fingerprint,
+    ) -> Result<(tokio_rustls::client::TlsStream<TcpStream>, MemberSubject), LinkError> {
         let config = tls::anonymous().map_err(|e| LinkError::Refused(e.to_string()))?;
         let stream = TcpStream::connect(address).await.map_err(|e| LinkError::Unreachable(e.to_string()))?;
         tcp::prepare(&stream).map_err(|e| LinkError::Unreachable(e.to_string()))?;
@@ -85,6 +93,11 @@ impl JoinClient {
             .ok_or_else(|| {
                 LinkError::Refused("its key is not the one in the invitation: check the address".into())
             })?;
+        Ok((stream, member))
+    }
+
+    async fn open(address: &str, key: Fingerprint) -> Result<Self, LinkError> {
+        let (stream, member) = Self::open_tls(address, key).await?;
         let (connection, theirs) =
             Connection::open(stream, &Hello::anonymous(), PeerMonitor::Pings, None).await?;
         handshake::check_anonymous(&theirs).map_err(LinkError::Refused)?;

@@ -78,6 +78,11 @@ pub struct PinVerifier {
 }
 
 impl PinVerifier {
+    /// The verifier of a PIN from which argon2id has derived `key` with these parameters.
+    pub fn from_key(memory_kib: u32, passes: u32, salt: [u8; SALT_BYTES], key: &[u8; HASH_BYTES]) -> Self {
+        Self { memory_kib, passes, salt, key_hash: Zeroizing::new(Sha256::digest(key).into()) }
+    }
+
     /// Hashes a new PIN. `salt` must be fresh and random.
     pub fn new(pin: &SecretBytes, salt: [u8; SALT_BYTES]) -> Result<Self, PinError> {
         check_new(pin)?;

@@ -11,6 +11,7 @@ mod addresses; // virtual addresses
 mod applications; // applications with a certificate
 mod apply; // applies a command
 mod authority; // rotation of the CA
+mod carry_over; // a state from another format
 mod cloning; // groups without an SMK
 pub mod command; // commands and their results
 #[cfg(all(test, feature = "test-hooks"))]

@@ -131,3 +131,14 @@ fn invalid_command_lines_are_usage_errors_with_advice() {
         assert!(error.to_string().contains(advice), "{line}: {error}");
     }
 }
+
+#[test]
+fn local_configuration_is_the_default_only_without_that_of_the_system() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (system, local) = (dir.path().join("system"), dir.path().join("local"));
+    assert_eq!(super::default_config(&system, &local), system);
+    std::fs::write(&local, "").expect("writes");
+    assert_eq!(super::default_config(&system, &local), local);
+    std::fs::write(&system, "").expect("writes");
+    assert_eq!(super::default_config(&system, &local), system);
+}

@@ -41,6 +41,7 @@ pub(super) fn new_epoch_output(result: &RecoveryCheck, text: String, lost: &Valu
         "group": result.group.to_string(),
         "member": result.member.to_string(),
         "epoch": result.next.0,
+        "lineage": result.next.0, // its name before 0.1.0
         "objects": result.objects,
         "lost": lost,
         "warnings": result.warnings,

@@ -130,8 +130,10 @@ impl MemberRow<'_> {
             "operations_per_second": report.map(|report| report.rate),
             "pending": report.map(|report| report.pending),
             "reconcile_failures": report.map(|report| report.reconcile_failures),
+            "troubles": report.map(|report| report.reconcile_failures), // its name before 0.1.0
             "started": report.map(|report| format_utc(report.started)),
             "last_contact_ms": self.last_contact_ms,
+            "last_heard_ms": self.last_contact_ms, // its name before 0.1.0
         })
     }
 }
@@ -395,6 +397,7 @@ fn json(
         "answered_by": status.answered_by.to_string(),
         "group": status.group.to_string(),
         "epoch": status.epoch.0,
+        "lineage": status.epoch.0, // its name before 0.1.0
         "feature_level": status.feature_level.0,
         "label": status.label,
         "primary": status.primary.map(|m| m.to_string()),
@@ -402,6 +405,7 @@ fn json(
         "applied": status.applied.0,
         "objects": status.objects,
         "pending_changes": status.pending,
+        "unsettled": status.pending, // its name before 0.1.0
         "user_pin": status.user_pin,
         "so_pin": status.so_pin,
         "options": options(status).json,
