@@ -1,6 +1,7 @@
 //! Stores the vote in sled.
 
 use crate::data_dir::DataDir;
+use crate::durable::SledFile;
 use crate::error::StorageError;
 use crate::limits::{CACHE_BYTES, FAILURE_POLL, LOCK_POLL, LOCK_WAIT};
 use crate::record::{self, FORMAT_VERSION, Record};
@@ -21,6 +22,7 @@ pub struct VoteStore {
     // The fields are dropped in this order: sled has to close its file before the directory is unlocked.
     _waker: FlushWaker,
     db: sled::Db,
+    file: SledFile,
     data_dir: Arc<DataDir>,
 }
 
@@ -30,12 +32,13 @@ impl VoteStore {
     pub fn open(data_dir: Arc<DataDir>) -> Result<(Self, Option<Vote>), StorageError> {
         let (dir, path) = (data_dir.path(), data_dir.path().join("store"));
         remove_unfinished_snapshots(&path).map_err(StorageError::io(dir, "clean up store/"))?;
+        let file = SledFile::open(&path).map_err(StorageError::io(dir, "open store/"))?;
         let config = sled::Config::new().path(&path).flush_every_ms(None).cache_capacity(CACHE_BYTES);
         let db = open_sled(dir, &config)?;
         let waker = FlushWaker::start(config, db.clone())
             .map_err(StorageError::io(dir, "start a thread for the store"))?;
         let stored = call_sled(dir, "read the vote", || db.flush().and_then(|_| db.get(VOTE_KEY)))?;
-        let sync = || File::open(path.join("db"))?.sync_all().and_then(|()| File::open(&path)?.sync_all());
+        let sync = || file.sync().and_then(|()| File::open(&path)?.sync_all());
         sync().map_err(StorageError::io(dir, "sync store/"))?;
         let vote = match stored.as_deref() {
             None => None,
@@ -49,15 +52,20 @@ impl VoteStore {
                 });
             }
         };
-        Ok((Self { _waker: waker, db, data_dir }, vote))
+        Ok((Self { _waker: waker, db, file, data_dir }, vote))
     }
 
     /// Replaces the vote. Each write of sled ends in [`crate::durable`].
     pub fn save(&self, vote: &Vote) -> Result<(), StorageError> {
         let value = encode(vote)?;
-        let write = || self.db.insert(VOTE_KEY, value).and_then(|_| self.db.flush());
+        let write = || {
+            self.db
+                .insert(VOTE_KEY, value)
+                .and_then(|_| self.db.flush())
+                .and_then(|_| Ok(self.file.sync()?))
+        };
         let action = "write the vote";
-        self.data_dir.guard(action, || Ok(call_sled(self.data_dir.path(), action, write).map(drop)?))
+        self.data_dir.guard(action, || Ok(call_sled(self.data_dir.path(), action, write)?))
     }
 }
 
