@@ -8,5 +8,7 @@ mod code;
 mod docs; // documentation
 #[path = "tidy/licences.rs"]
 mod licences; // licences of dependencies
+#[path = "tidy/released_commands.rs"]
+mod released_commands; // the command line of earlier releases
 #[path = "tidy/source.rs"]
 mod source; // reads the project's files // source code

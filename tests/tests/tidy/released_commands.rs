@@ -1,0 +1,70 @@
+//! The commands and flags of all releases are still accepted, with the same defaults.
+
+use clap::{Arg, Command, CommandFactory};
+use keyraft_node::cli::Cli;
+use keyraft_tests::releases::{recorded, recording};
+use std::collections::BTreeSet;
+
+const FILE: &str = "commands.txt";
+const REQUIRED: &str = " required";
+
+/// One line for each thing that a script can rely on, under every alias. A global flag is listed once.
+fn describe(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
+    lines.insert(format!("{path}:"));
+    let positionals = command.get_positionals().enumerate().map(|(at, arg)| (format!("#{}", at + 1), arg));
+    let flags = command.get_arguments().flat_map(|arg| {
+        let longs = arg.get_long().into_iter().chain(arg.get_all_aliases().unwrap_or_default());
+        let shorts = arg.get_short().into_iter().chain(arg.get_all_short_aliases().unwrap_or_default());
+        let names = longs.map(|long| format!("--{long}")).chain(shorts.map(|short| format!("-{short}")));
+        names.map(move |name| (name, arg))
+    });
+    for (name, arg) in positionals.chain(flags) {
+        lines.extend(properties(arg).iter().map(|property| format!("{path}: {name}{property}")));
+    }
+    for subcommand in command.get_subcommands() {
+        for name in std::iter::once(subcommand.get_name()).chain(subcommand.get_all_aliases()) {
+            describe(&format!("{path} {name}"), subcommand, lines);
+        }
+    }
+}
+
+fn properties(arg: &Arg) -> Vec<String> {
+    if !arg.get_action().takes_values() {
+        return vec![" switch".into()];
+    }
+    let mut properties = vec![" value".to_string()];
+    for value in arg.get_possible_values() {
+        properties.extend(value.get_name_and_aliases().map(|name| format!(" value {name}")));
+    }
+    properties.extend(arg.get_default_values().iter().map(|value| format!(" default {}", value.display())));
+    properties.extend(arg.get_env().map(|name| format!(" variable {}", name.display())));
+    properties.extend(arg.is_required_set().then(|| REQUIRED.to_string()));
+    properties
+}
+
+#[test]
+fn commands_and_flags_of_all_releases_are_accepted() {
+    let mut present = BTreeSet::new();
+    describe("keyraft", &Cli::command(), &mut present);
+    if let Some(path) = recording(FILE) {
+        let text: String = present.iter().map(|line| format!("{line}\n")).collect();
+        std::fs::write(path, text).expect("is written");
+    }
+    for path in recorded(FILE) {
+        let text = std::fs::read_to_string(&path).expect("is there");
+        let released: BTreeSet<&str> = text.lines().collect();
+        assert!(released.len() > 100, "{} is incomplete", path.display());
+        let lost = released.iter().filter(|line| !line.ends_with(REQUIRED) && !present.contains(**line));
+        let lost: Vec<_> = lost.collect();
+        assert!(lost.is_empty(), "{} had {lost:?}", path.display());
+
+        let is_released_command =
+            |line: &str| line.split_inclusive(':').next().is_some_and(|command| released.contains(command));
+        let demanded: Vec<_> = present
+            .iter()
+            .filter(|line| line.ends_with(REQUIRED) && is_released_command(line))
+            .filter(|line| !released.contains(line.as_str()))
+            .collect();
+        assert!(demanded.is_empty(), "{} did not require {demanded:?}", path.display());
+    }
+}
