@@ -7,6 +7,7 @@
 
 use super::TokenError;
 use super::backend::Module;
+use super::sqlite_sync::open_durably;
 use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
 use keyraft_core::domain::pkcs11_names::return_value;
 use parking_lot::Mutex;
@@ -83,11 +84,11 @@ impl Registry {
     fn link_and_initialize(&self, dir: &Path) -> Result<(), String> {
         let config = self.link(dir).map_err(|error| format!("{}: {error}", self.links.display()))?;
         let reserved = format!("kryoptic_conf={}", config.display());
-        match self.module.initialize(Some(&reserved)) {
+        open_durably(|| match self.module.initialize(Some(&reserved)) {
             Ok(()) => Ok(()),
             Err(fault) if fault.code == CKR_CRYPTOKI_ALREADY_INITIALIZED => Ok(()),
             Err(fault) => Err(format!("the embedded token does not open it: {}", return_value(fault.code))),
-        }
+        })
     }
 
     /// Creates the links, and the configuration that refers to them.

@@ -33,6 +33,8 @@ mod session_object_cache; // keys that are in the token only while applications 
 mod session_pool; // sessions, and the queue of tasks
 mod slot; // opens and initialises tokens
 mod smk; // the SMK, and the member's RSA keys
+#[cfg(feature = "embedded")]
+mod sqlite_sync; // makes the writes of the embedded token durable
 mod tag; // identifies keyraft's objects in a token
 mod task; // passes tasks to the threads
 mod temp_objects; // temporary session objects
