@@ -5,14 +5,16 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 SHIPPED := $(TARGET)/shipped
 # Tests with simulated members, which are built with dev/simulation.toml.
 SIMULATED := --test mutants --test sim --test stalls
+# The other scripts predate the check.
+CHECKED_SCRIPTS := dev/outside.sh
 
 .PHONY: help demo test test-all test-rest fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
-.PHONY: packages image test-packages soak-upgrade
+.PHONY: packages image test-packages test-outside soak-upgrade
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
 	@echo "make test    format, lints, and the tests that every change needs (8 minutes)"
-	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, recipes, packages, documentation (60 minutes)"
+	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, recipes, packages, builds from a git URL, documentation"
 	@echo "make packages  the Debian packages keyraft and keyraft-pkcs11, in $(TARGET)/packages"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
@@ -63,7 +65,11 @@ test: deps-test lint
 	dev/test.sh quick
 	$(TARGET)/debug/jepsen-lite run --rung sim --nemesis all --time 5 --seed 1..4 --out $(TARGET)/simulated
 
-test-all: test test-rest
+test-all: test test-rest test-outside
+
+# Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Requires root.
+test-outside: deps-test
+	dev/outside.sh
 
 # What `make test` leaves out.
 test-rest: deps-test doc
@@ -86,6 +92,7 @@ test-rest: deps-test doc
 
 lint: deps-test
 	cargo fmt --all --check
+	shellcheck $(CHECKED_SCRIPTS)
 	cargo clippy --workspace --all-targets -- -D warnings
 
 doc: deps-test

@@ -15,7 +15,7 @@ for group in "${@:-build}"; do
     case "$group" in
         build) packages+=(gcc libc6-dev make perl libclang-dev) ;;
         test)
-            packages+=(softhsm2 opensc e2fsprogs iproute2 nftables git faketime)
+            packages+=(softhsm2 opensc e2fsprogs iproute2 nftables git faketime shellcheck)
             # Delay between sites.
             packages+=(vde-switch vde-wirefilter)
             # Programs that load a PKCS#11 module.

@@ -1,0 +1,156 @@
+#!/usr/bin/env bash
+# Builds the last commit as Cargo does for users of a git URL, without .cargo/config.toml: a program that depends on the
+# library, and the installed program. Both are debug builds, which have overflow checks. Each then runs a member through a
+# power failure. Requires root.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+[[ $(id -u) -eq 0 ]] || { echo "dev/outside.sh: run this as root" >&2; exit 1; }
+
+checkout=$PWD
+commit=$(git rev-parse HEAD)
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/outside-build")
+export CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=false
+# Cargo would find the configuration from any directory inside the checkout.
+work=$(mktemp -d /tmp/keyraft-outside.XXXXXX)
+cd "$work"
+member=
+
+kill_member() {
+    [[ -n "$member" ]] || return 0
+    kill -KILL -- "-$member" 2>/dev/null || true
+    wait "$member" 2>/dev/null || true
+    member=
+}
+
+clean_up() {
+    kill_member
+    for mounted in "$work"/*/disk/data/token "$work"/*/disk; do
+        if mountpoint --quiet "$mounted"; then umount --lazy "$mounted"; fi
+    done
+    rm -rf --one-file-system "$work"
+}
+trap clean_up EXIT
+
+fail() {
+    echo "dev/outside.sh: $PWD: $*" >&2
+    cat log >&2
+    exit 1
+}
+
+build() {
+    local url=file://$checkout
+    cargo install --git "$url" --rev "$commit" --locked keyraft-node --debug --root installed
+
+    mkdir -p program/src
+    cp "$checkout"/tests/examples/outside_member.rs program/src/main.rs
+    # The versions that the project tests, so that the result does not depend on the day.
+    cp "$checkout"/Cargo.lock program
+    cat >program/Cargo.toml <<END
+[package]
+name = "outside-member"
+edition = "2024"
+
+[dependencies]
+keyraft = { git = "$url", rev = "$commit" }
+libc = "0.2"
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+END
+    (cd program && cargo build)
+}
+
+keyraft() {
+    "$work/installed/bin/keyraft" --socket disk/data/keyraft.sock "$@"
+}
+
+# Runs the member in a process group of its own, and waits until it serves.
+start_member() {
+    setsid "$@" >>log 2>&1 &
+    member=$!
+    for _ in {1..600}; do
+        if keyraft status >/dev/null 2>&1; then return; fi
+        kill -0 "$member" 2>/dev/null || fail "the member has ended"
+        sleep 0.1
+    done
+    fail "the member does not serve"
+}
+
+# The file system writes only what is synced, unless it runs for ten minutes.
+mount_image() {
+    mount -o loop,commit=600 "$1" "$2"
+}
+
+new_disk() {
+    truncate --size 128M "$1"
+    mkfs.ext4 -q -F "$1"
+    mkdir -p "$2"
+    mount_image "$1" "$2"
+}
+
+# The arguments start the member in disk/data.
+check_power_failure() {
+    start_member "$@"
+    kill_member
+    # On a shared file system, every sync of the log would also write what the token has not synced.
+    mv disk/data/token token
+    new_disk token.img disk/data/token
+    cp --archive token/. disk/data/token
+    sync --file-system disk/data disk/data/token
+
+    start_member "$@"
+    echo "a document" >document
+    for type in ec:p256 rsa:2048 ed25519 ml-dsa:44; do
+        keyraft key create "$type" --label "${type%:*}" >/dev/null
+        keyraft key sign "${type%:*}" --in document --out "${type%:*}.sig" >/dev/null
+    done
+    keyraft smk rotate --wait >/dev/null
+
+    # The images contain what has reached the devices, as after a power failure.
+    kill_member
+    cp --sparse=always disk.img disk.cut
+    cp --sparse=always token.img token.cut
+    umount --lazy disk
+    mount_image disk.cut disk
+    mount_image token.cut disk/data/token
+    [[ ! -e disk/data/token/token.sql-journal ]] || fail "the token would roll back a write that it had acknowledged"
+
+    start_member "$@"
+    for signature in *.sig; do
+        keyraft key verify "${signature%.sig}" --in document --signature "$signature" >/dev/null
+        keyraft key sign "${signature%.sig}" --in document --out new-signature >/dev/null
+    done
+    kill_member
+    echo "${PWD##*/}: all keys have survived a power failure"
+}
+
+enter() {
+    mkdir "$work/$1" && cd "$work/$1"
+    new_disk disk.img disk
+    (umask 077 && echo "1234-token" >pin && echo "a secret that all members share" >secret)
+}
+
+build
+# OpenSSL fails if it reads this file.
+printf 'config_diagnostics = 1\nopenssl_conf = missing\n' >openssl.cnf
+export OPENSSL_CONF=$work/openssl.cnf
+# Below the ports of the other tests.
+address=127.0.0.1:11740
+
+enter library
+check_power_failure "$CARGO_TARGET_DIR/debug/outside-member" "$PWD/disk/data" "$address"
+
+enter program-from-git
+cat >keyraft.toml <<END
+[member]
+name = "a"
+data = "disk/data"
+listen = "$address"
+[token]
+module = "embedded"
+pin_file = "pin"
+[domain]
+name = "outside"
+secret_file = "secret"
+END
+program=("$work/installed/bin/keyraft" --config keyraft.toml)
+"${program[@]}" init --label outside --create-token --so-pin-file secret >log 2>&1 || fail "init has failed"
+check_power_failure "${program[@]}" serve
