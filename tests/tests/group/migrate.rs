@@ -1,4 +1,5 @@
-//! `keyraft migrate` with the recorded data directory of commit b75852a, and what else returned from that commit.
+//! The recorded directories of two commits with the same keys: that of b75852a needs `keyraft migrate`, and that of
+//! 25d98fc3 opens as it is.
 
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_ASN1, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey, VerificationAlgorithm,
@@ -13,11 +14,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+const UNMIGRATED: &str = "b75852a/unmigrated.tar.gz";
+
 /// The recorded member `a` at a free port, and an empty member `b` of its cloning domain.
-fn unpack() -> Group {
+fn unpack(archive: &str) -> Group {
     let group = Group::prepare(&[Embedded, Embedded]);
     let dir = &group.members[0].dir;
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/b75852a/unmigrated.tar.gz");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(archive);
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--gzip", "--no-same-owner", "--file"]).arg(archive);
     assert!(tar.current_dir(dir).status().expect("tar runs").success());
@@ -64,20 +67,14 @@ async fn check_keys(group: &Group, member: usize) {
     assert_eq!(read("clear"), read("a/plain"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn directory_of_b75852a_keeps_its_keys_handles_pin_and_client() {
-    let _permit = acquire_group_permit().await;
-    let mut group = unpack();
-    assert_eq!(group.json(0, &["migrate"]).await["migrated"], true);
-    assert_eq!(group.json(0, &["migrate"]).await["migrated"], false);
-    group.start(0).await;
-    expect(&group, 0, "migrate", 0, "nothing to migrate").await;
+/// The running member `a` has the recorded objects, PIN and client, and passes the keys on to a new member.
+async fn check_recorded_group(group: &mut Group) {
     eventually(async || match group.status(0).await {
         status if status.primary.is_some() && !status.smk.is_rotating() => Ok(()),
         status => Err(format!("{status:#?}")),
     })
     .await;
-    check_keys(&group, 0).await;
+    check_keys(group, 0).await;
     let listed = group.json(0, &["key", "list"]).await;
     let row = |row: &serde_json::Value| {
         format!("{} {} {}", row["object"], row["label"], row["id"]).replace('"', "")
@@ -101,7 +98,28 @@ async fn directory_of_b75852a_keeps_its_keys_handles_pin_and_client() {
     assert_eq!(joined.code, 0, "{joined:?}");
     group.start(1).await;
     group.wait_in_sync().await;
-    check_keys(&group, 1).await;
+    check_keys(group, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_of_25d98fc3_keeps_its_keys_handles_pin_and_client() {
+    let _permit = acquire_group_permit().await;
+    let mut group = unpack("25d98fc3/directory.tar.gz");
+    assert_eq!(group.json(0, &["migrate"]).await["migrated"], false);
+    group.start(0).await;
+    check_recorded_group(&mut group).await;
+    expect(&group, 0, "audit verify", 0, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_of_b75852a_keeps_its_keys_handles_pin_and_client() {
+    let _permit = acquire_group_permit().await;
+    let mut group = unpack(UNMIGRATED);
+    assert_eq!(group.json(0, &["migrate"]).await["migrated"], true);
+    assert_eq!(group.json(0, &["migrate"]).await["migrated"], false);
+    group.start(0).await;
+    expect(&group, 0, "migrate", 0, "nothing to migrate").await;
+    check_recorded_group(&mut group).await;
 
     let status = group.json(0, &["status"]).await;
     let member = &status["members"][1];
@@ -118,7 +136,7 @@ async fn directory_of_b75852a_keeps_its_keys_handles_pin_and_client() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_migration_changes_nothing() {
-    let group = unpack();
+    let group = unpack(UNMIGRATED);
     let data = group.members[0].data();
     let before = files(&data);
     expect(&group, 0, "serve", 4, "keyraft migrate").await;
@@ -142,7 +160,7 @@ async fn refused_migration_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn migration_that_was_killed_after_its_commit_is_finished_by_the_next_start() {
     let _permit = acquire_group_permit().await;
-    let mut group = unpack();
+    let mut group = unpack(UNMIGRATED);
     let (data, old) = (group.members[0].data(), group.path("old"));
     copy_folder(&data, &old);
     // What a run leaves that is killed before its commit.
