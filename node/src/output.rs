@@ -265,7 +265,7 @@ pub fn object(row: &ObjectRow) -> CommandOutput {
         AttributeValue::Bytes(bytes) if is_key && attribute.is_secret_part() => {
             json!(format!("<{} bytes>", bytes.len()))
         }
-        AttributeValue::Bytes(bytes) if attribute == AttributeType::LABEL => {
+        AttributeValue::Bytes(bytes) if matches!(attribute, AttributeType::LABEL | AttributeType::OWNER) => {
             json!(String::from_utf8_lossy(bytes))
         }
         AttributeValue::Bytes(bytes) => json!(hex(bytes)),

@@ -216,6 +216,13 @@ impl PrivateKey {
         Some(Self { algorithm: rsa(&values[0])?, values })
     }
 
+    /// Writes an RSA key in PKCS#1. None for other keys.
+    pub fn pkcs1(&self) -> Option<Zeroizing<Vec<u8>>> {
+        let pkcs8 = self.pkcs8().filter(|_| matches!(self.algorithm, KeyAlgorithm::Rsa { .. }))?;
+        let info = PrivateKeyInfoRef::try_from(pkcs8.as_slice()).ok()?;
+        Some(Zeroizing::new(info.private_key.as_bytes().to_vec()))
+    }
+
     /// Writes PKCS#8. None if the number of values is wrong.
     pub fn pkcs8(&self) -> Option<Zeroizing<Vec<u8>>> {
         let key = match (self.algorithm, &self.values[..]) {

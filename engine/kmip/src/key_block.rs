@@ -123,12 +123,13 @@ pub(crate) fn write(object: &Object, format: Option<u32>) -> Result<Item> {
         }
         (ObjectClass::PublicKey, PKCS1, Some(key)) if is_rsa => Tag::KEY_MATERIAL.bytes(key.key()),
         (ObjectClass::PublicKey, X509, Some(key)) => Tag::KEY_MATERIAL.bytes(key.spki()),
-        (ObjectClass::PrivateKey, PKCS8, _) => {
+        (ObjectClass::PrivateKey, PKCS1 | PKCS8, _) => {
             let algorithm = object.algorithm()?;
             let values =
                 algorithm.value_attributes().iter().map(|part| Zeroizing::new(value(*part).to_vec()));
-            let pkcs8 = PrivateKey { algorithm, values: values.collect() }.pkcs8();
-            Tag::KEY_MATERIAL.bytes(&pkcs8.ok_or_else(|| wrong_format(class, format))?)
+            let key = PrivateKey { algorithm, values: values.collect() };
+            let der = if format == PKCS1 { key.pkcs1() } else { key.pkcs8() };
+            Tag::KEY_MATERIAL.bytes(&der.ok_or_else(|| wrong_format(class, format))?)
         }
         _ => return Err(wrong_format(class, format)),
     };
@@ -160,9 +161,14 @@ fn default_format(class: ObjectClass, is_rsa: bool) -> u32 {
 fn check_readable(object: &Object) -> Result<()> {
     let id = object.row.object;
     if object.row.class.is_resident() && !object.flag(A::EXTRACTABLE) {
-        let text =
-            format!("key {id} is not extractable: create keys that Get may return with Sensitive = false");
-        return Err(Reason::NotExtractable.because(text));
+        let advice = if object.flag(A::LOCAL) || object.row.bytes(A::OWNER).is_some() {
+            "create keys that Get may return with Sensitive = false".into()
+        } else {
+            format!(
+                "if this client has registered it, an operator can run 'keyraft key release {id} --to CLIENT'"
+            )
+        };
+        return Err(Reason::NotExtractable.because(format!("key {id} is not extractable: {advice}")));
     }
     if object.flag(A::SENSITIVE) {
         return Err(Reason::Sensitive.because(format!("key {id} is sensitive: Get returns it only wrapped")));

@@ -20,5 +20,6 @@ mod session; // the requests of one connection
 mod tag; // the tags of items
 pub mod ttlv; // the encoding (pure)
 
+pub use object::is_created_by_kmip;
 pub use session::{Session, Slot};
 pub use tag::Tag;

@@ -86,6 +86,34 @@ pub(crate) fn label(name: &Item) -> Result<V> {
     Ok(V::Bytes(name.require(Tag::NAME_VALUE)?.text()?.into()))
 }
 
+/// True if this CKA_KEYRAFT_KMIP_ATTRIBUTES is that of an object from Create, CreateKeyPair or Register: only they store
+/// an Initial Date, and they store it first.
+pub fn is_created_by_kmip(stored: &[u8]) -> bool {
+    let date = ttlv::encode(&[Tag::INITIAL_DATE.with(Value::DateTime(0))]);
+    stored.starts_with(&date[..ttlv::HEADER_BYTES])
+}
+
+/// Completes the template of a registered secret or private key: it gets KMIP's defaults, and its client as the owner. A
+/// key that is not extractable stays sensitive, so that its value is only in the tokens.
+pub(crate) fn with_owner_and_defaults(requested: &Attributes) -> Attributes {
+    let is_extractable = requested.get(&A::EXTRACTABLE) != Some(&V::Bool(false));
+    let mut template = Attributes::from([
+        (A::SENSITIVE, V::Bool(!is_extractable)),
+        (A::EXTRACTABLE, V::Bool(is_extractable)),
+        (A::OWNER, V::Bytes(Vec::new())),
+    ]);
+    template.extend(requested.clone());
+    template
+}
+
+/// True if the template leaves it to the defaults whether Get returns the key.
+pub(crate) fn relies_on_defaults(requested: &Attributes) -> bool {
+    match requested.get(&A::EXTRACTABLE) {
+        Some(V::Bool(true)) => !requested.contains_key(&A::SENSITIVE),
+        extractable => extractable.is_none(),
+    }
+}
+
 impl Object {
     pub fn new(row: ObjectRow) -> Self {
         // A PKCS#11 application can write anything there, which must not make the object unusable.
@@ -377,6 +405,29 @@ mod tests {
         row.attributes
             .insert(A::KMIP_ATTRIBUTES, V::Bytes(ttlv::encode(std::slice::from_ref(&active)).to_vec()));
         assert!(!Object::new(row).matches(&[active]));
+    }
+
+    #[test]
+    fn registered_key_has_the_defaults_of_kmip_unless_the_request_says_otherwise() {
+        // Sensitive and Extractable in the request, both in the key, and whether that needs the defaults.
+        for (requested, expected, relies) in [
+            ([None, None], [false, true], true),
+            ([None, Some(true)], [false, true], true),
+            ([Some(true), None], [true, true], true),
+            ([Some(false), None], [false, true], false),
+            ([Some(true), Some(true)], [true, true], false),
+            ([None, Some(false)], [true, false], false),
+        ] {
+            let items = [Tag::SENSITIVE, Tag::EXTRACTABLE].into_iter().zip(requested);
+            let items: Vec<_> =
+                items.filter_map(|(tag, flag)| Some(tag.with(Value::Boolean(flag?)))).collect();
+            let key = created(&items).expect("is valid");
+            let template = with_owner_and_defaults(&key.row.attributes);
+            assert_eq!([A::SENSITIVE, A::EXTRACTABLE].map(|a| template[&a].clone()), expected.map(V::Bool));
+            assert_eq!(relies_on_defaults(&key.row.attributes), relies, "{requested:?}");
+            assert!(is_created_by_kmip(key.row.bytes(A::KMIP_ATTRIBUTES).expect("has a date")));
+        }
+        assert!(!is_created_by_kmip(&ttlv::encode(&[activation(NOW)])));
     }
 
     #[test]

@@ -4,14 +4,19 @@ use crate::attributes::{self, COMMON, OF_OBJECT, OF_PRIVATE_KEY, OF_PUBLIC_KEY, 
 use crate::failure::{Reason, Result, unsupported};
 use crate::key_block::{self, OBJECT_TYPES, object_type};
 use crate::message::Version;
-use crate::object::{Edit, Object, identifier, identifier_item, label};
+use crate::object::{
+    Edit, Object, identifier, identifier_item, label, relies_on_defaults, with_owner_and_defaults,
+};
 use crate::operation::Call;
 use crate::ttlv::Item;
 use crate::{Tag, algorithm, mechanism};
-use cryptoki_sys::CKR_ATTRIBUTE_READ_ONLY;
+use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID};
 use keyraft_client::objects::NewObject;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyState, ObjectClass};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyState, ObjectClass,
+};
 use keyraft_core::limits;
+use keyraft_protocol::{ApiError, FailureKind};
 
 /// GetAttributes returns these only on request, because PyKMIP cannot decode a response that contains them.
 const ON_REQUEST: [Tag; 5] =
@@ -29,7 +34,10 @@ impl Call<'_> {
             );
         }
         let edit = Edit::new_object(class, Some(algorithm), attributes.fields(), self.now)?;
-        Ok(vec![object_type(class), self.create_one(&NewObject::Generated(algorithm), edit).await?])
+        Ok(vec![
+            object_type(class),
+            self.create_one(&NewObject::Generated(algorithm), &edit.finish()?).await?,
+        ])
     }
 
     pub async fn create_key_pair(&mut self) -> Result<Vec<Item>> {
@@ -78,14 +86,40 @@ impl Call<'_> {
         if let Some(data_type) = value.optional(Tag::SECRET_DATA_TYPE, Item::enumeration)? {
             edit.store(&Tag::SECRET_DATA_TYPE.enumeration(data_type));
         }
-        Ok(vec![self.create_one(&object, edit).await?])
+        let requested = edit.finish()?;
+        if class.is_resident() {
+            return Ok(vec![self.register_key(&object, &requested).await?]);
+        }
+        Ok(vec![self.create_one(&object, &requested).await?])
+    }
+
+    /// Registers a secret or private key. The primary decides whether keys can have an owner yet, because this member
+    /// may not know the group's latest feature level.
+    async fn register_key(&mut self, key: &NewObject, requested: &Attributes) -> Result<Item> {
+        match self.create_one(key, &with_owner_and_defaults(requested)).await {
+            Err(error) if error.ckr() == CKR_ATTRIBUTE_TYPE_INVALID => {}
+            created => return Ok(created?),
+        }
+        if relies_on_defaults(requested) {
+            return Err(Reason::FeatureNotSupported.because(format!(
+                "the key was not registered: only a group at feature level {} can return it to this client and \
+                 no other. Upgrade all members, or send both Sensitive and Extractable",
+                FeatureLevel::THIRD
+            )));
+        }
+        Ok(self.create_one(key, requested).await?)
     }
 
     /// Returns the Unique Identifier.
-    async fn create_one(&mut self, object: &NewObject, edit: Edit) -> Result<Item> {
-        let ids = self.objects.create_exactly(object, &edit.finish()?, &Attributes::new()).await?;
-        let id =
-            *ids.first().ok_or_else(|| Reason::GeneralFailure.because("the group has created nothing"))?;
+    async fn create_one(
+        &mut self,
+        object: &NewObject,
+        template: &Attributes,
+    ) -> std::result::Result<Item, ApiError> {
+        let ids = self.objects.create_exactly(object, template, &Attributes::new()).await?;
+        let id = *ids
+            .first()
+            .ok_or_else(|| ApiError::new(FailureKind::Internal, "the group has created nothing"))?;
         *self.placeholder = Some(id);
         Ok(identifier_item(Tag::UNIQUE_IDENTIFIER, id))
     }
@@ -138,9 +172,13 @@ impl Call<'_> {
     }
 
     pub async fn get(&self) -> Result<Vec<Item>> {
-        let object = self.object(&[Tag::KEY_FORMAT_TYPE, Tag::KEY_WRAPPING_SPECIFICATION]).await?;
+        let id = self.object_id(&[Tag::KEY_FORMAT_TYPE, Tag::KEY_WRAPPING_SPECIFICATION])?;
         let format = self.payload.optional(Tag::KEY_FORMAT_TYPE, Item::enumeration)?;
-        let value = match self.payload.get(Tag::KEY_WRAPPING_SPECIFICATION) {
+        let specification = self.payload.get(Tag::KEY_WRAPPING_SPECIFICATION);
+        let row =
+            if specification.is_some() { self.objects.read(id).await } else { self.objects.fetch(id).await };
+        let object = Object::new(row?);
+        let value = match specification {
             None => key_block::write(&object, format)?,
             Some(specification) => {
                 key_block::check_wrapped_format(object.row.class, format)?;

@@ -133,13 +133,17 @@ impl Call<'_> {
         }
     }
 
-    /// Reads the object that the payload names. `fields` are all others that the payload may have.
-    pub async fn object(&self, fields: &[Tag]) -> Result<Object> {
+    /// The object that the payload names. `fields` are all others that the payload may have.
+    pub fn object_id(&self, fields: &[Tag]) -> Result<ObjectId> {
         self.payload.allow_only(&[&[Tag::UNIQUE_IDENTIFIER], fields].concat())?;
-        let id = match (self.payload.get(Tag::UNIQUE_IDENTIFIER), *self.placeholder) {
-            (None, Some(id)) => id,
-            _ => identifier(self.payload.require(Tag::UNIQUE_IDENTIFIER)?)?,
-        };
-        Ok(Object::new(self.objects.read(id).await?))
+        match (self.payload.get(Tag::UNIQUE_IDENTIFIER), *self.placeholder) {
+            (None, Some(id)) => Ok(id),
+            _ => identifier(self.payload.require(Tag::UNIQUE_IDENTIFIER)?),
+        }
+    }
+
+    /// Reads that object, without a secret value.
+    pub async fn object(&self, fields: &[Tag]) -> Result<Object> {
+        Ok(Object::new(self.objects.read(self.object_id(fields)?).await?))
     }
 }

@@ -160,6 +160,8 @@ async fn logs_in_by_certificate(slot: &Slot) -> Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::{AttributeType, GroupId, LogIndex};
+    use keyraft_protocol::{CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket};
 
     const QUERY: u32 = 0x18;
     const REKEY: u32 = 0x04;
@@ -179,6 +181,61 @@ mod tests {
         let version = Version::read(&response.fields()[0].fields()[0]).expect("has a version");
         let reason = |item: &Item| item.optional(Tag::RESULT_REASON, Item::enumeration).expect("is one");
         (version, response.all(Tag::BATCH_ITEM).map(reason).collect())
+    }
+
+    /// A group whose primary does not know owners.
+    fn group_at_level_2(request: ClientRequest) -> SlotResult {
+        let ClientRequest::Slot(call) = request else { panic!("KMIP clients are no operators") };
+        let pin = PinState { set: true, tries: 0, tries_max: 10 };
+        let answer = match call.request {
+            SlotRequest::Info => SlotAnswer::Info(Box::new(SlotInfo {
+                group: GroupId([1; 8]),
+                label: String::new(),
+                applied: LogIndex(1),
+                mechanisms: Vec::new(),
+                fences: false,
+                login: LoginMethod::Certificate,
+                user_pin: pin,
+                so_pin: pin,
+                member: None,
+            })),
+            SlotRequest::Login { role, attempt, .. } => {
+                SlotAnswer::Ticket(Ticket { client: attempt.client, who: call.who, role, pin: None })
+            }
+            SlotRequest::Create { by, .. } => match *by {
+                CreateMethod::Create { template } if !template.contains_key(&AttributeType::OWNER) => {
+                    let key = KeyRef::Object(ObjectId(1));
+                    SlotAnswer::Created(vec![CreatedObject { key, record: None, warnings: Vec::new() }])
+                }
+                _ => return Err(ApiError::pkcs11(cryptoki_sys::CKR_ATTRIBUTE_TYPE_INVALID, "unknown")),
+            },
+            other => panic!("{other:?}"),
+        };
+        Ok(Answer::Slot(Box::new(SlotReply::new(LogIndex(1), answer))))
+    }
+
+    #[test]
+    fn key_that_get_would_not_return_at_level_2_is_not_registered() {
+        let register = |attributes: &[Item]| {
+            let material = Tag::KEY_VALUE.structure([Tag::KEY_MATERIAL.bytes(&[7; 16])]);
+            let block =
+                [Tag::KEY_FORMAT_TYPE.enumeration(1), material, Tag::CRYPTOGRAPHIC_ALGORITHM.enumeration(3)];
+            let payload = Tag::REQUEST_PAYLOAD.structure([
+                Tag::OBJECT_TYPE.enumeration(2),
+                Tag::ATTRIBUTES.structure(attributes.to_vec()),
+                Tag::SYMMETRIC_KEY.structure([Tag::KEY_BLOCK.structure(block)]),
+            ]);
+            let item = Tag::BATCH_ITEM.structure([Tag::OPERATION.enumeration(0x03), payload]);
+            let header = Header { pin: None, response_max_bytes: usize::MAX, continues: false };
+            let mut batch = Batch { version: Version::V2_0, now: 0, header, placeholder: None };
+            let mut session = Session::new(Slot::new(|request| async { group_at_level_2(request) }.boxed()));
+            let result = session.execute(&item, &mut batch).now_or_never().expect("does not wait");
+            result.map(drop).map_err(|failure| failure.reason)
+        };
+        assert_eq!(register(&[]), Err(Reason::FeatureNotSupported));
+        for flag in [Tag::SENSITIVE, Tag::EXTRACTABLE] {
+            assert_eq!(register(&[flag.with(ttlv::Value::Boolean(false))]), Ok(()));
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::Core;
 use super::authorization::{authorize_local_user, local_user};
+use super::key_values::ValueRequest;
 use crate::audit::{self, Class, HeadFile, Outcome, Queue, Record};
 use crate::telemetry::{LogThrottle, step_ended};
 use crate::transport::ConnectionId;
@@ -10,8 +11,8 @@ use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::{limits, simulation};
 use keyraft_protocol::{
-    Answer, ApiError, AuditHead, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, SlotCall,
-    SlotRequest,
+    Answer, ApiError, AuditHead, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
+    SlotCall, SlotRequest,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +108,7 @@ impl Core {
                 request.set_time_left(until.saturating_duration_since(self.clock.now()));
             }
         }
+        let values = ValueRequest::of(&request);
         // Boxed, because the type of this future would be too deep for the compiler.
         let result = self.client(request, by).boxed().await;
         if let Some((class, record)) = description {
@@ -117,7 +119,46 @@ impl Core {
                 step_ended("audit-result");
             }
         }
-        result
+        let mut answer = result?;
+        if let Some(values) = values {
+            self.release_values(who, values, *by, &mut answer).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Takes the values that a caller does not get out of its answer, and records the others.
+    async fn release_values(
+        &self,
+        who: &Principal,
+        request: ValueRequest,
+        by: MemberId,
+        answer: &mut Answer,
+    ) -> Result<(), ApiError> {
+        // Like uses, so that these records cannot displace those of changes.
+        let enqueue = |keys: &[KeyRef], failure: Option<&ApiError>| {
+            let mut record = Record { who: who.0.clone(), ..audit::describe_values(keys) };
+            if let Some(failure) = failure {
+                record.set_failure(failure);
+            }
+            record.executed_by = (by != self.me).then(|| by.to_string());
+            self.add_label(&mut record);
+            self.enqueue_record(Class::Use, record)
+        };
+        let released = request.withhold(answer, self.certificate_of(who));
+        let keys = released.inspect_err(|failure| _ = enqueue(request.key().as_slice(), Some(failure)))?;
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let mut recorded = self.check_may_record();
+        if recorded.is_ok() {
+            let position = enqueue(&keys, None);
+            // A TLS server reads a session object in each handshake, which must not wait for the disk.
+            let waits = keys.iter().any(|key| matches!(key, KeyRef::Object(_)));
+            if waits && !self.wait_until_synced(position).await && self.stops_without_audit() {
+                recorded = Err(self.not_written());
+            }
+        }
+        recorded.or_else(|failure| request.without_record(answer, failure))
     }
 
     /// Like [`Core::try_slot_call_inline`], with the record of the use.
@@ -303,10 +344,15 @@ impl Core {
         if self.wait_until_synced(position).await || is_exempt || !self.stops_without_audit() {
             return Ok(());
         }
-        let late = || format!("the audit log of {} was not written in time: try again", self.named(self.me));
-        let failure = ApiError::new(FailureKind::NotInSync, self.audit_finding().unwrap_or_else(late));
+        let failure = self.not_written();
         self.record_result(Class::Change, record.clone(), self.me, &Err(failure.clone()));
         Err(failure)
+    }
+
+    /// The error for a request whose record is not on disk.
+    fn not_written(&self) -> ApiError {
+        let late = || format!("the audit log of {} was not written in time: try again", self.named(self.me));
+        ApiError::new(FailureKind::NotInSync, self.audit_finding().unwrap_or_else(late))
     }
 
     fn record_result(

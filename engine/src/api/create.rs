@@ -6,9 +6,11 @@ use super::slot::{self, ObjectSource};
 use super::{Core, consensus_failure, failpoints};
 use crate::envelope;
 use crate::telemetry::step_ended;
+use crate::virtual_slot::key_owner;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, Principal, WeakKeys, fips,
+    AttributeType, ContentKey, EnvelopeContent, Generation, KeyAlgorithm, MemberId, ObjectId, Principal,
+    WeakKeys, fips,
 };
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
@@ -167,8 +169,12 @@ impl Core {
         Ok(TransferMode { generation, in_memory, cloning: self.clone_recipients(generation)? })
     }
 
-    /// Refuses content that a member of an older release could not decode, such as a public key of a newer type.
+    /// Refuses content that a member of an older release could not decode or protect, such as a public key of a
+    /// newer type.
     pub(super) fn check_decodable(&self, content: &EnvelopeContent) -> Result<(), ApiError> {
+        if content.record.attributes.contains_key(&AttributeType::OWNER) {
+            key_owner::check_feature_level(self.feature_level())?;
+        }
         let check = |algorithm| self.state.read(|state| check_feature_level(state, algorithm));
         content.record.algorithm.map_or(Ok(()), check)
     }

@@ -27,6 +27,7 @@ pub mod feature_level; // follows the group's feature level
 mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
 mod key_adoption; // takes the keys of this member's token into the group
 mod key_copy; // copies between groups
+mod key_values; // withholds and records the values of keys in answers
 mod leader_monitor; // metrics and log messages about the primary
 mod leader_transfer; // transfers the leadership to the best candidate
 pub mod lease; // the rules for leases (pure)

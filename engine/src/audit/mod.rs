@@ -18,6 +18,6 @@ pub use files::{AuditFile, FileContent, directory, list_files};
 pub use heads::HeadFile;
 pub use queue::Queue;
 pub use record::{Class, Outcome, Record};
-pub(crate) use requests::{add_answer, describe_call, describe_request};
+pub(crate) use requests::{add_answer, describe_call, describe_request, describe_values};
 pub use verify::{Verification, continues, verify};
 pub use writer::Writer;

@@ -4,6 +4,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::record::{Class, Outcome, Record};
+use crate::virtual_slot::key_owner;
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::{AttributeType, AttributeValue, UseKind, pkcs11_names};
 use keyraft_core::limits;
@@ -83,6 +84,13 @@ pub fn describe_call(call: &SlotCall, uses: bool) -> Description {
     Some((class, if call.to_member_slot { record.with_detail("own slot") } else { record }))
 }
 
+/// Describes an answer that contains the values of these keys in clear.
+pub fn describe_values(keys: &[KeyRef]) -> Record {
+    let mut record = Record::new("read-value");
+    keys.iter().for_each(|key| add_key(&mut record, key));
+    record
+}
+
 /// Adds what only the answer shows.
 pub fn add_answer(record: &mut Record, answer: &Answer) {
     if let Answer::ComparedAndSet(false) = answer {
@@ -139,7 +147,8 @@ fn describe_management(request: &ManagementRequest) -> Description {
 
 fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
     let with_keys = |class, action, keys: &[&KeyRef]| {
-        (uses || class == Class::Change).then(|| {
+        // No key may leave the group without a record.
+        (uses || class == Class::Change || matches!(request, SlotRequest::Wrap { .. })).then(|| {
             let mut record = Record::new(action);
             record.mechanism = request.mechanism().map(pkcs11_names::mechanism);
             keys.iter().for_each(|key| add_key(&mut record, key));
@@ -158,6 +167,10 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
                     with_keys(class, "generate", &[])
                 }
                 CreateMethod::Create { .. } => with_keys(class, "create", &[]),
+                // Later records name only the copy, so this one says which key that is.
+                CreateMethod::Copy { of: of @ KeyRef::Object(_), .. } => {
+                    with_keys(Class::Change, "copy", &[of])
+                }
                 CreateMethod::Copy { of, .. } => with_keys(class, "copy", &[of]),
                 CreateMethod::Unwrap { unwrapping, .. } => with_keys(class, "unwrap", &[unwrapping]),
                 CreateMethod::Derive { base, .. } => with_keys(class, "derive", &[base]),
@@ -167,6 +180,10 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         }
         SlotRequest::SetAttributes { key, attributes, .. } => {
             let class = if matches!(key, KeyRef::Object(_)) { Class::Change } else { Class::Use };
+            if let Some(client) = key_owner::released_to(attributes) {
+                let (class, record) = with_keys(class, "key release", &[key])?;
+                return Some((class, record.with_detail(format!("to client:{client}"))));
+            }
             let (class, record) = with_keys(class, "set-attributes", &[key])?;
             let shown = attributes.iter().take(limits::AUDIT_TEXT_MAX_BYTES);
             let texts: Vec<_> = shown.map(|(attribute, value)| attribute_text(*attribute, value)).collect();
@@ -176,7 +193,6 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])
         }
         SlotRequest::Use { key, kind, .. } => with_keys(Class::Use, use_name(kind), &[key]),
-        // A key of the group must not leave it without a record.
         SlotRequest::Wrap { wrapping, key: key @ KeyRef::Object(_), .. } => {
             with_keys(Class::Change, "wrap", &[key, wrapping])
         }

@@ -3,10 +3,11 @@
 use super::object_flags::FLAGS;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyState, ObjectClass, RSA_NUMBERS};
 use keyraft_core::limits;
+use keyraft_kmip::is_created_by_kmip;
 
 /// Attributes that applications cannot set.
-pub(super) const READ_ONLY: [A; 5] =
-    [A::LOCAL, A::ALWAYS_SENSITIVE, A::NEVER_EXTRACTABLE, A::KEY_GEN_MECHANISM, A::UNIQUE_ID];
+pub(super) const READ_ONLY: [A; 6] =
+    [A::LOCAL, A::ALWAYS_SENSITIVE, A::NEVER_EXTRACTABLE, A::KEY_GEN_MECHANISM, A::UNIQUE_ID, A::OWNER];
 
 const STORAGE: [A; 7] =
     [A::CLASS, A::TOKEN, A::PRIVATE, A::MODIFIABLE, A::COPYABLE, A::DESTROYABLE, A::LABEL];
@@ -119,6 +120,12 @@ pub(super) fn has_attribute(class: ObjectClass, attribute: A) -> bool {
         ObjectClass::SecretKey => KEY.contains(&attribute) || SECRET.contains(&attribute),
     };
     own || STORAGE.contains(&attribute) || VENDOR.contains(&attribute) || READ_ONLY.contains(&attribute)
+}
+
+/// True if CKA_KEYRAFT_KMIP_ATTRIBUTES may get this value. It is only extended, so a change that is based on an older
+/// version cannot remove what was added since. No key can be made to look registered, or an operator could release it.
+pub(super) fn extends_kmip_attributes(old: &[u8], value: &V) -> bool {
+    matches!(value, V::Bytes(new) if new.starts_with(old) && is_created_by_kmip(new) == is_created_by_kmip(old))
 }
 
 /// True if a value has the type that PKCS#11 defines for the attribute.

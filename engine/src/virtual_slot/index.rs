@@ -3,7 +3,7 @@
 //! collisions on purpose.
 
 use super::object_flags::{FLAGS, Flags, ObjectFlags};
-use super::redact::{has_public_value, visible};
+use super::redact::{has_public_value, remove_secret_value, visible};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ObjectClass, ObjectId, Version,
 };
@@ -251,7 +251,11 @@ impl EntryHasher {
         // Without a value or a ciphertext, the record is visible as it is, and need not be copied.
         let has_value = [A::VALUE, A::CIPHERTEXT].iter().any(|a| record.attributes.contains_key(a))
             || has_public_value(record);
-        let with_value = has_value.then(|| visible(record));
+        let mut with_value = has_value.then(|| visible(record));
+        // All clients share the index, and a search must not confirm a guess of another client's key.
+        if let Some(owned) = with_value.as_mut().filter(|record| record.attributes.contains_key(&A::OWNER)) {
+            remove_secret_value(owned);
+        }
         let readable = with_value.as_ref().unwrap_or(record).attributes.iter();
         let others =
             readable.filter(|(a, v)| **a != A::CLASS && !is_flag(**a, v)).map(|(a, v)| self.hash(*a, v));

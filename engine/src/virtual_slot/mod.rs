@@ -3,6 +3,7 @@
 pub mod adoption; // the attributes of adopted keys
 mod attribute_rules; // the attributes of each object class
 pub mod index; // finds objects by their attributes
+pub mod key_owner; // the only client that gets the value of a registered key
 pub mod mechanisms; // the mechanisms that all members support
 pub mod object_flags; // the properties that operations and searches need
 pub mod pin; // hashes and checks PINs
@@ -15,5 +16,5 @@ mod value; // converts the parts of a key into its encoded form
 
 pub use index::Entry;
 pub use object_flags::{Flags, ObjectFlags};
-pub use redact::{visible, visible_to_creator};
+pub use redact::{has_secret_value, remove_secret_value, visible, visible_to_creator};
 pub use value::check_usable;

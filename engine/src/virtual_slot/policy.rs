@@ -1,5 +1,6 @@
 //! Permissions for objects. Tokens enforce them inconsistently or not at all, so they are enforced here.
 
+use super::key_owner;
 use super::object_flags::ObjectFlags;
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_KEY_FUNCTION_NOT_PERMITTED, CKR_KEY_HANDLE_INVALID, CKR_KEY_NOT_WRAPPABLE,
@@ -7,7 +8,7 @@ use cryptoki_sys::{
     CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN, CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, MechanismError, ObjectClass,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, MechanismError, ObjectClass,
     SupportedMechanism, UseKind,
 };
 use keyraft_protocol::{ApiError, Role};
@@ -19,6 +20,8 @@ pub struct CallerContext {
     pub role: Option<Role>,
     /// True if another member has delegated the call, because its token may not or cannot execute it.
     pub delegated: bool,
+    /// The key of its certificate, if it is a client that has one.
+    pub certificate: Option<Fingerprint>,
 }
 
 /// The operation that a key is used for.
@@ -166,6 +169,7 @@ pub fn may_wrap(
     if !matches!(key.class, ObjectClass::PrivateKey | ObjectClass::SecretKey) {
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, "only secret and private keys are wrapped"));
     }
+    key_owner::check_caller(key, caller.certificate, CKR_KEY_NOT_WRAPPABLE)?;
     if !key.flag(A::EXTRACTABLE) {
         return Err(ApiError::pkcs11(CKR_KEY_UNEXTRACTABLE, "the key is not extractable"));
     }

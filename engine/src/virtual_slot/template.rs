@@ -2,7 +2,9 @@
 //! and 5.7). The defaults are those of SoftHSM: a usage that is not in the template is granted if the key
 //! type supports it.
 
-use super::attribute_rules::{READ_ONLY, has_attribute, has_valid_type, is_value_part};
+use super::attribute_rules::{
+    READ_ONLY, extends_kmip_attributes, has_attribute, has_valid_type, is_value_part,
+};
 use super::object_flags::FLAGS;
 use super::value::{self, number, required_bytes};
 use cryptoki_sys::{
@@ -508,8 +510,7 @@ fn check_change(
         A::EXTRACTABLE | A::COPYABLE => *value == V::Bool(false),
         A::TRUSTED => role == Some(Role::SecurityOfficer),
         A::STATE => KeyState::of_value(value).is_some_and(|next| next.can_follow(&original.attributes)),
-        // So a change that is based on an older version cannot remove what was added since.
-        A::KMIP_ATTRIBUTES => matches!(value, V::Bytes(new) if new.starts_with(original.bytes(attribute))),
+        A::KMIP_ATTRIBUTES => extends_kmip_attributes(original.bytes(attribute), value),
         A::LABEL | A::ID | A::SUBJECT | A::START_DATE | A::END_DATE => true,
         A::ISSUER | A::SERIAL_NUMBER | A::CERTIFICATE_CATEGORY => class == ObjectClass::Certificate,
         A::APPLICATION | A::OBJECT_ID | A::VALUE => class == ObjectClass::Data,

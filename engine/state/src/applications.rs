@@ -18,6 +18,11 @@ impl Applications {
         self.0.get(name) == Some(&tls)
     }
 
+    /// The TLS key of an application.
+    pub fn key_of(&self, name: &ApplicationName) -> Option<Fingerprint> {
+        self.0.get(name).copied()
+    }
+
     /// True if an application has this name.
     pub(super) fn contains(&self, name: &ApplicationName) -> bool {
         self.0.contains_key(name)

@@ -20,6 +20,7 @@ mod foreign_tasks; // passes the tasks for them to the threads
 mod key_check; // verifies keys by using them
 mod key_import; // keys that applications unwrap or derive
 mod key_list; // the list of the group's keys
+mod key_release; // reads the value of a key that an operator releases
 mod key_wrap; // creates and wraps keys
 mod keys; // the group's keys in the token
 mod keys_in_use; // finds or imports the keys of an operation

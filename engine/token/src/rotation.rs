@@ -8,7 +8,9 @@ use super::temp_objects::TempObjects;
 use super::token_state::TokenInner;
 use super::watchdog::Work;
 use super::{Token, TokenError, TransferMode, key_check, template};
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, Generation, WrapAlgorithm, WrappedKey};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, Generation, KeyAlgorithm, WrapAlgorithm, WrappedKey,
+};
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_core::limits;
 use parking_lot::RwLockWriteGuard;
@@ -96,16 +98,28 @@ impl TokenInner {
         record: &AttributeRecord,
         wrapped: &WrappedKey,
     ) -> Result<WrappedKey, TokenError> {
-        let is_cloned = wrapped.algorithm == WrapAlgorithm::Cloned;
-        if let Some(recipients) = to.cloning.as_ref().filter(|_| is_cloned) {
+        if let Some(recipients) = to.cloning.as_ref().filter(|_| wrapped.algorithm == WrapAlgorithm::Cloned) {
             return self.change_recipients(session, from, &wrapped.bytes, recipients);
         }
+        let mut temporary = TempObjects::new(session);
+        let (algorithm, key) = self.unwrap_extractable(session, &mut temporary, from, record, wrapped)?;
+        self.wrap_session_key(session, to, algorithm, &record.attributes, &key)
+    }
+
+    /// A temporary copy of a key of the group that can be wrapped again. The caller holds the exclusive lock.
+    pub fn unwrap_extractable(
+        &self,
+        session: &Session,
+        temporary: &mut TempObjects<'_>,
+        from: Generation,
+        record: &AttributeRecord,
+        wrapped: &WrappedKey,
+    ) -> Result<(KeyAlgorithm, GeneratedKey), TokenError> {
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
         self.check_supported(algorithm, false)?;
         let extractable = template::key(algorithm, false, true, true)
             .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
-        let mut temporary = TempObjects::new(session);
-        let unwrapped = if is_cloned {
+        let unwrapped = if wrapped.algorithm == WrapAlgorithm::Cloned {
             self.unwrap_clone(session, from, &wrapped.bytes, &extractable)?
         } else {
             session.unwrap(&self.abilities.rfc5649, self.smk(from)?, &wrapped.bytes, &extractable)?
@@ -114,7 +128,7 @@ impl TokenInner {
             key: temporary.add(unwrapped),
             public: PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO)).filter(|_| algorithm.is_pair()),
         };
-        self.wrap_session_key(session, to, algorithm, &record.attributes, &key)
+        Ok((algorithm, key))
     }
 
     fn retire_smk(&self, generation: Generation) -> Result<(), TokenError> {

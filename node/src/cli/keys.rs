@@ -5,7 +5,7 @@ use crate::encoding::Encoding;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use keyraft_client::objects::NamedMechanism;
-use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::domain::{ApplicationName, KeyAlgorithm};
 use keyraft_core::limits;
 use std::path::PathBuf;
 
@@ -52,6 +52,14 @@ pub enum Key {
         /// The folder that 'keyraft operator add' wrote in the other group
         #[arg(long, value_name = "FOLDER")]
         to: PathBuf,
+    },
+    /// Let one client, and no other, fetch a key that was registered by KMIP
+    Release {
+        /// Object id, or a label that is unique
+        key: String,
+        /// The client, as 'keyraft client list' shows it
+        #[arg(long, value_name = "CLIENT")]
+        to: ApplicationName,
     },
     /// Create a certificate signing request (CSR) in PEM format
     Csr(KeyCsr),

@@ -49,6 +49,12 @@ pub(super) async fn run(
             CommandOutput::line(format!("deleted {}", ids.join(" and ")), json!({"deleted": deleted}))
         }
         Key::Copy { key, to } => key_copy::run(&objects, key, to, limit).await?,
+        Key::Release { key, to } => {
+            let object = lookup.find(key, KeyRole::Private).await?.object;
+            objects.release_key(object, to).await?;
+            let text = format!("key {object} was released to the client {to}: no other client can fetch it");
+            CommandOutput::line(text, json!({"released": object.0, "client": to.to_string()}))
+        }
         Key::Csr(options) => key_csr::run(client, limit, options).await?,
         Key::Sign(sign) => return key_operations::sign(client, limit, sign, json).await,
         Key::Verify(verify) => return key_operations::verify(client, limit, verify).await,

@@ -32,11 +32,13 @@ fn answer(request: ClientRequest) -> Answer {
         SlotRequest::Login { role, attempt, .. } => {
             SlotAnswer::Ticket(Ticket { client: attempt.client, who: Principal::default(), role, pin: None })
         }
-        SlotRequest::Read(_) => SlotAnswer::Record(Box::new(AttributeRecord {
-            class: ObjectClass::SecretKey,
-            algorithm: Some(KeyAlgorithm::Aes { bits: 128 }),
-            attributes: [(AttributeType::EXTRACTABLE, AttributeValue::Bool(true))].into(),
-        })),
+        SlotRequest::Read(_) | SlotRequest::ReadAhead { .. } => {
+            SlotAnswer::Record(Box::new(AttributeRecord {
+                class: ObjectClass::SecretKey,
+                algorithm: Some(KeyAlgorithm::Aes { bits: 128 }),
+                attributes: [(AttributeType::EXTRACTABLE, AttributeValue::Bool(true))].into(),
+            }))
+        }
         SlotRequest::Find { .. } => SlotAnswer::Found { objects: vec![ObjectId(1)], more: false },
         SlotRequest::Create { .. } => {
             let key = KeyRef::Object(ObjectId(1));

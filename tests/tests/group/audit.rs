@@ -2,7 +2,7 @@
 
 use crate::login::login;
 use data_encoding::HEXLOWER;
-use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::audit::{self, Outcome, Record};
@@ -298,6 +298,8 @@ async fn full_disk_does_what_the_option_says() {
     group.create_group().await;
     let (socket, healthy) = (&group.members[1].socket, &group.members[0].socket);
     let key = create_at(socket, "before", P256).await.expect("creates");
+    let readable = group.json(1, &["key", "create", "aes:128", "--extractable", "--no-sensitive"]).await;
+    let readable = ObjectId(readable["objects"][0]["object"].as_u64().expect("is a number"));
     set_option(&group, 1, "audit_uses", "true").await;
     set_option(&group, 1, "audit_full", "stop").await;
 
@@ -305,7 +307,12 @@ async fn full_disk_does_what_the_option_says() {
     create(&objects(socket, limits::ATTEMPT), "refused", P256).await.expect_err("is refused");
     wait_logged([&group.members[1]], &[Event::AuditNotWritten.code()]).await;
     assert_eq!(sign_once(socket, &key, None, STEP_LIMIT).await, Err(FailureKind::NotInSync));
-    assert_eq!(list(healthy).await.len(), key.rows.len());
+    let read = objects(socket, limits::ATTEMPT).read(readable).await;
+    assert!(
+        read.is_err_and(|failure| failure.message.contains("audit log")),
+        "a value has left without a record"
+    );
+    assert_eq!(list(healthy).await.len(), key.rows.len() + 1);
     sign_once(healthy, &key, None, STEP_LIMIT).await.expect("the other member serves");
 
     set_option(&group, 1, "audit_full", "continue").await;

@@ -1,17 +1,26 @@
 //! The KMIP port, with clients that others have written: PyKMIP and OpenBao.
 
 use crate::audit::wait_for_record;
+use crate::backup::restore;
 use crate::clients::add_client;
+use crate::recovery::new_key;
+use keyraft_client::objects::NewObject;
+use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, Curve, KeyAlgorithm, KeyState};
 use keyraft_core::events::Event;
+use keyraft_core::key_encoding::PrivateKey;
 use keyraft_engine::audit::Outcome;
+use keyraft_kmip::{Tag, ttlv};
+use keyraft_protocol::SecretBytes;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{PIN, check_success, finish, finish_within, module, start, tool};
+use keyraft_tests::clients::{PIN, check_success, finish, finish_within, module, set_user_pin, start, tool};
 use keyraft_tests::group::{free_port, write_private};
+use keyraft_tests::keys::objects;
 use keyraft_tests::logs::wait_logged;
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::fs;
+use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -75,6 +84,76 @@ async fn port_refuses_clients_while_a_member_would_ignore_the_states_of_keys() {
     openssl.args(arguments.split(' ')).current_dir(group.path(""));
     finish(openssl).expect("is disconnected");
     wait_logged([&group.members[0]], &[Event::ConnectionRefused.code(), "KMIP needs feature level 2"]).await;
+}
+
+/// A member that has a KMIP port, and is not started yet.
+fn single_member() -> (Group, u16) {
+    let (group, port) = (Group::prepare(&[Embedded]), free_port());
+    let path = group.members[0].dir.join("keyraft.toml");
+    let text = fs::read_to_string(&path).expect("is there");
+    write_private(&path, &text.replace("[token]", &format!("kmip = '127.0.0.1:{port}'\n[token]")));
+    (group, port)
+}
+
+/// Runs steps of kmip_owner.py, each in its own process, because a process has one configuration of the module.
+fn run_steps(group: &Group, port: u16, clients: &Path, steps: &[&str]) {
+    for step in steps {
+        let mut script = Command::new(tool("python/bin/python"));
+        script.args([concat!(env!("CARGO_MANIFEST_DIR"), "/tests/group/kmip_owner.py"), step]);
+        script.args([&group.program, &module(), &group.path("")]).arg(clients).args([PIN, &port.to_string()]);
+        script.env("XDG_CACHE_HOME", group.path("cache"));
+        let output = finish_within(script, Duration::from_secs(180)).expect("ends");
+        assert_eq!(output.code, 0, "{step}: {}", output.text());
+    }
+}
+
+/// Stores keys as Register did at feature level 2: sensitive, not extractable, and without an owner.
+async fn register_as_at_level_2(group: &Group) {
+    let value = zeroize::Zeroizing::new((0..32).collect::<Vec<u8>>());
+    let ec = PrivateKey { algorithm: KeyAlgorithm::Ec(Curve::P256), values: vec![value.clone()] };
+    let date = ttlv::encode(&[Tag::INITIAL_DATE.with(ttlv::Value::DateTime(1))]);
+    let client = objects(&group.members[0].socket, STEP_LIMIT);
+    for (label, key) in [
+        ("earlier", NewObject::Key(KeyAlgorithm::Aes { bits: 256 }, SecretBytes(value))),
+        ("earlier-ec", NewObject::Key(ec.algorithm, SecretBytes(ec.pkcs8().expect("is a key")))),
+    ] {
+        let template = Attributes::from([
+            (AttributeType::LABEL, AttributeValue::Bytes(label.into())),
+            (AttributeType::KMIP_ATTRIBUTES, AttributeValue::Bytes(date.to_vec())),
+            (AttributeType::STATE, KeyState::Active.value()),
+        ]);
+        client.create_exactly(&key, &template, &Attributes::new()).await.expect("is created");
+    }
+}
+
+#[tokio::test]
+async fn registered_key_is_fetched_by_its_client_and_by_no_other() {
+    let _permit = acquire_group_permit().await;
+    let ((mut group, port), (mut restored, restored_port)) = (single_member(), single_member());
+    let (public, private) = new_key(&restored, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    set_user_pin(&group).await;
+    for client in ["web", "other"] {
+        group.json(0, &["client", "add", client, "--out", client]).await;
+    }
+    register_as_at_level_2(&group).await;
+    let clients = group.path("");
+    run_steps(&group, port, &clients, &["by_kmip", "by_release", "module_of_other", "module_of_owner"]);
+
+    group.json(0, &["smk", "rotate", "--wait"]).await;
+    group.kill(0);
+    group.start(0).await;
+    group.wait_in_sync().await;
+    run_steps(&group, port, &clients, &["fetch"]);
+
+    let file = restored.path("keys.backup").display().to_string();
+    group.json(0, &["backup", "create", &file]).await;
+    group.kill(0);
+    restored.json(0, &restore(&file, &private)).await;
+    restored.start(0).await;
+    restored.wait_in_sync().await;
+    restored.json(0, &["smk", "rotate", "--wait"]).await;
+    run_steps(&restored, restored_port, &clients, &["fetch", "same_name"]);
 }
 
 /// OpenBao's server, which is killed when this is dropped.

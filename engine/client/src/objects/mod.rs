@@ -4,6 +4,7 @@
 pub mod ecdsa; // the formats of ECDSA signatures
 mod encapsulation; // ML-KEM
 mod key_copy; // copies between groups
+mod key_release; // gives a registered key to its client
 mod management; // host configurations
 mod mechanism; // mechanisms by name
 mod slot_calls; // single functions of PKCS#11

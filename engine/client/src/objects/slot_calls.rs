@@ -1,8 +1,10 @@
 //! Calls that correspond to one function of PKCS#11 each, for callers that translate another protocol.
 
-use super::{NewObject, ObjectClient, SendRequest, create_request, created_rows, lock, unexpected_answer};
+use super::{
+    NewObject, ObjectClient, SendRequest, create_request, created_rows, lock, row, unexpected_answer,
+};
 use keyraft_core::domain::{Attributes, Mechanism, ObjectId};
-use keyraft_protocol::{ApiError, CreateMethod, KeyRef, SecretBytes, SlotAnswer, SlotRequest};
+use keyraft_protocol::{ApiError, CreateMethod, KeyRef, ObjectRow, SecretBytes, SlotAnswer, SlotRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// The CKR_ constant with which the group has refused this client's login. It does not try again.
@@ -32,6 +34,20 @@ impl<R: SendRequest> ObjectClient<R> {
         };
         let rows = created_rows(self.change(request).await?, object, attributes)?;
         Ok(rows.iter().map(|row| row.object).collect())
+    }
+
+    /// Like [`ObjectClient::read`], for KMIP's Get. Members leave the values of keys out of all other answers to KMIP,
+    /// so that the audit log names only the keys that its clients have received.
+    ///
+    /// # Errors
+    /// The object does not exist, another client owns it, or the group does not answer in time.
+    pub async fn fetch(&self, object: ObjectId) -> Result<ObjectRow, ApiError> {
+        let record = match self.call(SlotRequest::ReadAhead { object, next: Vec::new() }).await?.0 {
+            SlotAnswer::Record(record) => Some(*record),
+            SlotAnswer::Records(mut records) => records.pop().map(|(_, record)| record),
+            _ => None,
+        };
+        Ok(row(object, record.ok_or_else(unexpected_answer)?))
     }
 
     /// Changes attributes of an object.

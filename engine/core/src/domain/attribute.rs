@@ -73,6 +73,9 @@ const CKA_KEYRAFT_KMIP_ATTRIBUTES: u64 = CKA_VENDOR_DEFINED | 0x4B52_0002;
 /// The ciphertext of a secret key that C_EncapsulateKey has created. It is stored with the key, so that a repeated
 /// request returns the same one, also at another primary. Only the answer to that request contains it.
 const CKA_KEYRAFT_CIPHERTEXT: u64 = CKA_VENDOR_DEFINED | 0x4B52_0003;
+/// The only client that gets the value of a registered key, as text: its name, and the key of its certificate. An empty
+/// value in the template of C_CreateObject stands for the caller.
+const CKA_KEYRAFT_OWNER: u64 = CKA_VENDOR_DEFINED | 0x4B52_0004;
 
 macro_rules! attributes {
     ($($name:ident = $number:ident;)*) => {
@@ -164,6 +167,7 @@ attributes! {
     ENCAPSULATE_TEMPLATE = CKA_ENCAPSULATE_TEMPLATE;
     DECAPSULATE_TEMPLATE = CKA_DECAPSULATE_TEMPLATE;
     CIPHERTEXT = CKA_KEYRAFT_CIPHERTEXT;
+    OWNER = CKA_KEYRAFT_OWNER;
 }
 
 impl AttributeType {

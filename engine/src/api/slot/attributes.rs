@@ -4,11 +4,11 @@ use super::super::delete::{rejection_failure, unexpected};
 use super::super::{Core, consensus_failure};
 use super::{SlotError, SlotResult};
 use crate::virtual_slot::policy::{CallerContext, may_touch};
-use crate::virtual_slot::{ObjectFlags, template, visible};
+use crate::virtual_slot::{ObjectFlags, key_owner, template, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, LogIndex, ObjectId,
-    Principal, Version,
+    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, LogIndex,
+    ObjectId, Principal, Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -27,6 +27,8 @@ struct Swap<'a> {
     expected: Option<(A, Option<&'a AttributeValue>)>,
     /// The client that owns the object if this change enlarges it.
     owner: Option<&'a Principal>,
+    /// The client to which an operator releases the key.
+    release_to: Option<ApplicationName>,
     /// When the caller stops waiting.
     until: Instant,
 }
@@ -80,7 +82,9 @@ impl Core {
         until: Instant,
     ) -> SlotResult {
         let request = self.context(change.request, change.watermark, &(object, attributes))?;
-        let swap = Swap { request, object, attributes, expected: None, owner, until };
+        // Only operators have no quotas. For everybody else, CKA_KEYRAFT_OWNER is read-only.
+        let release_to = key_owner::released_to(attributes).filter(|_| owner.is_none());
+        let swap = Swap { request, object, attributes, expected: None, owner, release_to, until };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
                 self.wait_until_applied(object).await?;
@@ -107,10 +111,11 @@ impl Core {
             attributes,
             expected: Some((attribute, expected.as_ref())),
             owner: None,
+            release_to: None,
             until,
         };
         // Callers of this request have the permissions of a logged-in user.
-        let caller = CallerContext { role: Some(Role::User), delegated: false };
+        let caller = CallerContext { role: Some(Role::User), delegated: false, certificate: None };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
                 self.wait_until_applied(object).await?;
@@ -148,21 +153,26 @@ impl Core {
         let old = self.content(name)?;
         // A caller that may destroy a key may also revoke it, regardless of CKA_MODIFIABLE and of quotas.
         let is_state_only = swap.attributes.keys().eq([&A::STATE]);
-        let permission =
-            if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };
-        may_touch(&ObjectFlags::of(&old.record), permission, caller.role)?;
-        let record = template::change(&old.record, swap.attributes, caller.role)?;
-        let grows = !is_state_only && record.value_bytes() > old.record.value_bytes();
+        let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
+        let (content, grows) = if let Some(client) = &swap.release_to {
+            (self.run_until(swap.until, Box::pin(self.release_key(name, old, client))).await?, false)
+        } else {
+            let permission =
+                if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };
+            may_touch(&ObjectFlags::of(&old.record), permission, caller.role)?;
+            key_owner::check_change(&old.record, swap.attributes, caller.certificate)?;
+            let record = template::change(&old.record, swap.attributes, caller.role)?;
+            let grows = !is_state_only && record.value_bytes() > old.record.value_bytes();
+            (EnvelopeContent { record, wrapped: old.wrapped }, grows)
+        };
         if grows {
             self.check_limits()?;
         }
-        let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
         let command = if differs {
             Command::CompareFailed { request, object, version: name.version }
         } else {
             let generation = self.run_until(swap.until, Box::pin(self.writable_generation())).await?;
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
-            let content = EnvelopeContent { record, wrapped: old.wrapped };
             let rewrapped = Box::pin(self.rewrap_content(content, name.generation, generation));
             let content = self.run_until(swap.until, rewrapped).await?;
             let mut object = self.seal(next, &content, &BTreeMap::new())?;

@@ -5,7 +5,7 @@ use super::super::{Core, token_failure};
 use super::{OpenedObject, SlotError};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
-use crate::virtual_slot::{ObjectFlags, check_usable, template, visible_to_creator};
+use crate::virtual_slot::{ObjectFlags, check_usable, key_owner, template, visible_to_creator};
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID,
     CKR_UNWRAPPING_KEY_HANDLE_INVALID,
@@ -236,6 +236,9 @@ impl Core {
                 let plan = template::generate_pair(mechanism.number, public, private)?;
                 ObjectSource::Pair { plan, mechanism: mechanism.number }
             }
+            CreateMethod::Create { template } if key_owner::is_requested(template) => {
+                self.plan_owned_key(template, caller)?
+            }
             CreateMethod::Create { template } => match template::create(template)? {
                 ImportedObject::Key(plan, value) => ObjectSource::Value { plan, value },
                 ImportedObject::Plain(record) => {
@@ -276,6 +279,12 @@ impl Core {
                 self.plan_encapsulation(mechanism, private, Some(ciphertext), template, caller).await?
             }
         };
+        if let ObjectSource::Unwrapped { plan, .. }
+        | ObjectSource::Derived { plan, .. }
+        | ObjectSource::Encapsulated { plan, .. } = &source
+        {
+            key_owner::check_not_registered(&plan.attributes)?;
+        }
         may_see_private(source.is_private(), caller.role)?;
         Ok(source)
     }
@@ -291,6 +300,7 @@ impl Core {
         let opened = self.open_object(base, CKR_KEY_HANDLE_INVALID).await?;
         let (record, base) = (&opened.content.record, opened.used_key());
         may_use(&ObjectFlags::of(record), KeyUsage::Derive, mechanism.number, caller)?;
+        key_owner::check_derive(record, caller.certificate)?;
         let mechanism = mechanism.clone();
         if mechanism.number == CKM_HKDF_DATA {
             let (record, length) = template::derived_data(template, record)?;

@@ -8,6 +8,7 @@ mod crypto_ops; // operations with keys
 mod delegation; // calls that need another member's token
 mod encapsulation; // checks encapsulations
 mod find; // searches and reads objects
+mod key_owner; // gives registered keys their owner
 mod login; // logins
 mod member_slot; // a member's own slot
 mod pins; // changes PINs
@@ -285,7 +286,7 @@ impl Core {
                 return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, text));
             }
         }
-        Ok(CallerContext { role, delegated: false })
+        Ok(CallerContext { role, delegated: false, certificate: self.certificate_of(&call.who) })
     }
 
     /// Waits until this member has applied everything that the application has already seen.

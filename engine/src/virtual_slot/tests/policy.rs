@@ -7,7 +7,7 @@ use cryptoki_sys::{
 use keyraft_core::domain::{Attributes, KeyAlgorithm};
 use keyraft_protocol::FailureKind;
 
-const USER: CallerContext = CallerContext { role: Some(Role::User), delegated: false };
+const USER: CallerContext = CallerContext { role: Some(Role::User), delegated: false, certificate: None };
 
 fn code(result: Result<(), ApiError>) -> u64 {
     match result.expect_err("refused").kind {
@@ -33,11 +33,8 @@ fn operation_needs_its_usage_flag_mechanism_and_login() {
     };
     let key = secret(&[(A::ENCRYPT, V::Bool(true))]);
     assert_eq!(may(&key, CKM_AES_CBC, USER), Ok(()));
-    assert_eq!(
-        code(may(&key, CKM_AES_CBC, CallerContext { role: None, delegated: false })),
-        CKR_USER_NOT_LOGGED_IN
-    );
-    let officer = CallerContext { role: Some(Role::SecurityOfficer), delegated: false };
+    assert_eq!(code(may(&key, CKM_AES_CBC, CallerContext { role: None, ..USER })), CKR_USER_NOT_LOGGED_IN);
+    let officer = CallerContext { role: Some(Role::SecurityOfficer), ..USER };
     assert_eq!(code(may(&key, CKM_AES_CBC, officer)), CKR_USER_NOT_LOGGED_IN);
     assert_eq!(code(may(&key, 0x1041, USER)), CKR_KEY_TYPE_INCONSISTENT);
     assert_eq!(code(may(&key, 0x4033, USER)), CKR_MECHANISM_INVALID);

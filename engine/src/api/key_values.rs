@@ -1,0 +1,127 @@
+//! The values of keys in an answer of the virtual slot: which of them its caller gets, and which need an audit record.
+//! The member that the caller is connected to applies this to every answer, whichever member has made it. Pure.
+
+use crate::transport::KMIP_PROCESS;
+use crate::virtual_slot::{has_secret_value, key_owner, remove_secret_value};
+use cryptoki_sys::CKR_ACTION_PROHIBITED;
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, ObjectId};
+use keyraft_protocol::{
+    Answer, ApiError, ClientRequest, CreateMethod, InDoubt, KeyRef, SlotAnswer, SlotRequest,
+};
+
+/// What a request has to do with the values in its answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// They are sent to the caller with the other attributes.
+    Attributes,
+    /// The caller has sent them itself.
+    Import,
+    /// KMIP's Get.
+    Get,
+    /// Another operation of KMIP, which does not pass them on to its client.
+    Unused,
+}
+
+/// What is remembered of a request until its answer is there.
+#[derive(Clone, Copy)]
+pub(super) struct ValueRequest {
+    purpose: Purpose,
+    /// The object that is read or changed.
+    object: Option<ObjectId>,
+    by_operator: bool,
+    is_change: bool,
+}
+
+impl ValueRequest {
+    /// None for a request that is no call to a slot.
+    pub fn of(request: &ClientRequest) -> Option<Self> {
+        let (request, by_operator, by_kmip) = match request {
+            ClientRequest::Slot(call) => (&call.request, false, call.process == KMIP_PROCESS),
+            ClientRequest::Operator(call) => (&call.request, true, false),
+            _ => return None,
+        };
+        let purpose = match request {
+            SlotRequest::ReadAhead { next, .. } if by_kmip && next.is_empty() => Purpose::Get,
+            _ if by_kmip => Purpose::Unused,
+            SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Create { .. }) => Purpose::Import,
+            _ => Purpose::Attributes,
+        };
+        let object = match request {
+            SlotRequest::Read(object)
+            | SlotRequest::ReadAhead { object, .. }
+            | SlotRequest::SetAttributes { key: KeyRef::Object(object), .. } => Some(*object),
+            _ => None,
+        };
+        Some(Self { purpose, object, by_operator, is_change: request.in_doubt() != InDoubt::Nothing })
+    }
+
+    /// The object that is read or changed.
+    pub fn key(self) -> Option<KeyRef> {
+        self.object.map(KeyRef::Object)
+    }
+
+    /// Removes the values that a caller with this certificate may not have, or does not need. Returns the keys whose
+    /// values it learns from the rest.
+    ///
+    /// # Errors
+    /// It is a Get of another client's key.
+    pub fn withhold(
+        self,
+        answer: &mut Answer,
+        certificate: Option<Fingerprint>,
+    ) -> Result<Vec<KeyRef>, ApiError> {
+        let mut released = Vec::new();
+        for (key, record) in self.records(answer) {
+            let permitted = key_owner::check_caller(record, certificate, CKR_ACTION_PROHIBITED);
+            if permitted.is_err() || self.purpose == Purpose::Unused {
+                remove_secret_value(record);
+            }
+            match permitted {
+                Err(refusal) if self.purpose == Purpose::Get => return Err(refusal),
+                // Programs such as Java cannot use a key whose attributes promise a value that they do not get.
+                Err(_) if !self.by_operator => {
+                    record
+                        .attributes
+                        .extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))]);
+                }
+                _ if self.purpose != Purpose::Import && has_secret_value(record) => released.push(key),
+                _ => {}
+            }
+        }
+        Ok(released)
+    }
+
+    /// Keeps the values from the caller, because they cannot be recorded. A change has happened, so it is answered
+    /// without them.
+    ///
+    /// # Errors
+    /// `failure` for every other request, which another member can execute.
+    pub fn without_record(self, answer: &mut Answer, failure: ApiError) -> Result<(), ApiError> {
+        self.records(answer).into_iter().for_each(|(_, record)| remove_secret_value(record));
+        if self.is_change { Ok(()) } else { Err(failure) }
+    }
+
+    /// The match has no wildcard, so a new kind of answer does not compile until it is listed here.
+    fn records(self, answer: &mut Answer) -> Vec<(KeyRef, &mut AttributeRecord)> {
+        let (Answer::Slot(reply) | Answer::Operator { reply, .. }) = answer else { return Vec::new() };
+        match &mut reply.answer {
+            // No object has the id 0.
+            SlotAnswer::Record(record) => {
+                vec![(KeyRef::Object(self.object.unwrap_or(ObjectId(0))), &mut **record)]
+            }
+            SlotAnswer::Records(records) => {
+                records.iter_mut().map(|(object, record)| (KeyRef::Object(*object), record)).collect()
+            }
+            SlotAnswer::Created(created) => {
+                created.iter_mut().filter_map(|new| Some((new.key.clone(), new.record.as_mut()?))).collect()
+            }
+            SlotAnswer::Done
+            | SlotAnswer::Info(_)
+            | SlotAnswer::Ticket(_)
+            | SlotAnswer::Found { .. }
+            | SlotAnswer::Output(_)
+            | SlotAnswer::SendSealed(_)
+            | SlotAnswer::Resealed(_) => Vec::new(),
+        }
+    }
+}

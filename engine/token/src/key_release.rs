@@ -1,0 +1,60 @@
+//! Reads the value of a wrapped key, for a registered key that an operator releases to its client.
+
+use super::backend::Session;
+use super::cloning::generate_object_key;
+use super::temp_objects::TempObjects;
+use super::token_state::TokenInner;
+use super::watchdog::Work;
+use super::{Token, TokenError, key_check, key_wrap, template};
+use keyraft_core::domain::{AttributeRecord, Generation, KeyAlgorithm, WrappedKey};
+use zeroize::Zeroizing;
+
+impl Token {
+    /// The value of a key that is wrapped under a generation, as the record of a readable key has it. The caller
+    /// decides whether this key may leave the tokens.
+    ///
+    /// # Errors
+    /// The token does not support the key, has no readable keys, lacks the SMK, or fails.
+    pub async fn read_wrapped_key(
+        &self,
+        generation: Generation,
+        record: &AttributeRecord,
+        key: &WrappedKey,
+    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+        let (record, key) = (record.clone(), key.clone());
+        self.with_session(Work::Write, move |inner, session| {
+            inner.read_wrapped_key(session, generation, &record, &key)
+        })
+        .await
+    }
+}
+
+impl TokenInner {
+    fn read_wrapped_key(
+        &self,
+        session: &Session,
+        generation: Generation,
+        record: &AttributeRecord,
+        wrapped: &WrappedKey,
+    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+        let _exclusive = self.object_lock.write();
+        let mut temporary = TempObjects::new(session);
+        let (algorithm, original) =
+            self.unwrap_extractable(session, &mut temporary, generation, record, wrapped)?;
+        // The SMK unwraps only sensitive keys, so a temporary key makes the readable copy.
+        let wrapping = temporary.add(generate_object_key(session)?);
+        let bytes = session.wrap(&self.abilities.rfc5649, wrapping, original.key)?;
+        let readable = template::key(algorithm, false, false, true)
+            .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
+        let copy = temporary.add(session.unwrap(&self.abilities.rfc5649, wrapping, &bytes, &readable)?);
+        let mut value = key_wrap::read_value(session, copy, algorithm)?;
+        if let KeyAlgorithm::Ec(curve) = algorithm {
+            // Some tokens leave out the leading zeros of a scalar, which PKCS#8 needs.
+            let zeros = vec![0; curve.coordinate_bytes().saturating_sub(value.len())];
+            value = Zeroizing::new([zeros.as_slice(), value.as_slice()].concat());
+        }
+        // The value replaces the wrapped key, so a wrong one would lose the key.
+        key_wrap::recreate_and_verify(session, algorithm, &record.attributes, &original, &value)?;
+        Ok(value)
+    }
+}
