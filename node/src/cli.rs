@@ -362,9 +362,15 @@ pub enum Member {
     Standby(OneMember),
     /// Readmit a member to the in-sync set
     Recover(OneMember),
-    /// Remove a member permanently. Its id is never used again
+    /// Remove a member permanently. Its id is never used again. Its places in host configurations and address
+    /// orders, and its weight, go to the next member that joins with its name
     Remove {
         /// Name or id of the member
+        member: MemberName,
+    },
+    /// Drop the vacant places of a removed member, so that no later member takes them
+    Forget {
+        /// Name or id of the removed member
         member: MemberName,
     },
     /// Set the priority of a member for the selection of the primary

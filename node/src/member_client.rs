@@ -8,8 +8,9 @@ use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::ObjectId;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupStatus};
+use keyraft_core::domain::{FeatureLevel, ObjectId, Places};
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ManagementRequest};
 use std::time::Duration;
 
 /// A member that answers requests, for example over its socket.
@@ -77,6 +78,35 @@ pub async fn status(client: &dyn MemberClient, limit: Duration) -> Result<GroupS
     }
 }
 
+/// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
+/// without a quorum.
+pub async fn places(
+    client: &dyn MemberClient,
+    limit: Duration,
+    group: &GroupStatus,
+) -> Result<Places, CommandError> {
+    let ask = |what, limit| request(client, limit, ClientRequest::Management(Box::new(what)));
+    if group.feature_level >= FeatureLevel::THIRD {
+        return match ask(ManagementRequest::Places, limit).await {
+            Ok(Answer::Places(places)) => Ok(*places),
+            Ok(other) => Err(unexpected_answer(&other)),
+            Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Places::default()),
+            Err(failure) => Err(failure.into()),
+        };
+    }
+    let weights = group.members.iter().map(|row| (row.member, row.weight)).collect();
+    let mut places = Places { weights, ..Places::default() };
+    let limit = limit.min(limits::PLACES_READ_TIMEOUT);
+    if group.primary.is_some()
+        && let Ok(Answer::Settings(settings)) = ask(ManagementRequest::Settings, limit).await
+        && let Ok(Answer::Addresses(addresses)) = request(client, limit, ClientRequest::Addresses).await
+    {
+        places.host_configs = settings.host_configs;
+        places.orders = addresses.into_iter().map(|address| (address.ip, address.order)).collect();
+    }
+    Ok(places)
+}
+
 /// The error for an answer of an unexpected type.
 pub fn unexpected_answer(answer: &Answer) -> CommandError {
     let kind = match answer {
@@ -93,6 +123,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Certified { .. } => "a certificate",
         Answer::Clients(_) => "clients",
         Answer::Settings(_) => "settings",
+        Answer::Places(_) => "the places of members",
         Answer::Quotas(_) => "quotas",
         Answer::Operators(_) => "operators",
         Answer::Synchronized { .. } => "a comparison",

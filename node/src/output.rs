@@ -11,6 +11,7 @@ mod quotas; // quotas of clients
 mod smk; // `smk status`
 mod status; // `status`
 mod table; // the layout of tables
+mod vacancies; // the places of former members
 
 pub use addresses::{AddressRow, addresses};
 pub use audit::{audit_verification, cef_line, syslog_line};
@@ -21,7 +22,7 @@ pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
 pub use quotas::quotas;
 pub use smk::smk;
-pub use status::{status, status_exit};
+pub use status::{SingleMember, status, status_exit, status_with_places};
 
 use crate::encoding::hex;
 use keyraft_core::domain::{

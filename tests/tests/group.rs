@@ -58,6 +58,8 @@ mod on_demand; // small tokens
 mod post_quantum; // ML-DSA, ML-KEM and SLH-DSA
 #[path = "group/recovery.rs"]
 mod recovery; // the offline recovery key
+#[path = "group/replacement.rs"]
+mod replacement; // members that take the places of others
 #[path = "group/rotation.rs"]
 mod rotation; // the rotation of the SMK
 #[path = "group/secrets.rs"]

@@ -91,6 +91,8 @@ events! {
     FeatureLevelRaised = "1119";
     /// This member could not store the feature level on disk.
     FeatureLevelNotSaved = "1120";
+    /// A member joins a group in which former members have left places.
+    VacantPlaces = "1165";
 
     // 12: tokens
     /// This member's token failed.

@@ -376,6 +376,12 @@ pub const HOST_REQUEST_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 pub const HOST_DEADLINE_MAX: Duration = CALLER_WAITS_MAX;
 /// The longest failback delay of a host configuration.
 pub const HOST_FAILBACK_DELAY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Former members whose places stay vacant. Beyond that, those of the earliest removal are dropped.
+pub const FORMER_MEMBERS_MAX: usize = 2 * MEMBERS_MAX;
+/// Places of one member that a sentence names.
+pub const PLACES_NAMED_MAX: usize = 8;
+/// How long a command waits for the host configurations of a group below feature level 3, which need a quorum.
+pub const PLACES_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Operators with a certificate.
 pub const REMOTE_OPERATORS_MAX: usize = 256;
 

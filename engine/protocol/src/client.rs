@@ -335,6 +335,8 @@ pub enum Answer {
     Activity(Vec<(MemberId, Option<MemberActivity>)>),
     /// The answer to CoverageGaps.
     CoverageGaps(CoverageGaps),
+    /// The answer to [`ManagementRequest::Places`].
+    Places(Box<keyraft_core::domain::Places>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -40,6 +40,13 @@ pub enum JoinAnswer {
     },
     /// Admitted.
     Admitted(Box<Delivery>),
+    /// Admitted to a group with vacant places, which has feature level 3.
+    AdmittedWithNotice {
+        /// What it receives.
+        delivery: Box<Delivery>,
+        /// Whether it takes those places, for the operator.
+        notice: String,
+    },
 }
 
 /// What an admitted member receives.

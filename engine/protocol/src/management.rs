@@ -32,6 +32,8 @@ pub enum ManagementRequest {
     Operators,
     /// The quotas and the usage of clients, at the read index.
     Quotas,
+    /// The places of members as this member knows them, also without a quorum. Needs feature level 3.
+    Places,
 }
 
 impl ManagementRequest {
@@ -40,7 +42,7 @@ impl ManagementRequest {
         match self {
             Self::Change { .. } => InDoubt::Modification,
             Self::AddOperator { .. } => InDoubt::Creation,
-            Self::Settings | Self::Operators | Self::Quotas => InDoubt::Nothing,
+            Self::Settings | Self::Operators | Self::Quotas | Self::Places => InDoubt::Nothing,
         }
     }
 
@@ -49,7 +51,7 @@ impl ManagementRequest {
         match self {
             Self::Change { change, .. } => Some(change.label()),
             Self::AddOperator { .. } => Some("operator add"),
-            Self::Settings | Self::Operators | Self::Quotas => None,
+            Self::Settings | Self::Operators | Self::Quotas | Self::Places => None,
         }
     }
 }

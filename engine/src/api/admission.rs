@@ -360,7 +360,7 @@ impl Core {
             [] => Vec::new(),
             request => self.certify(&group.authority, request, member)?,
         };
-        Ok(JoinAnswer::Admitted(Box::new(Delivery {
+        let delivery = Box::new(Delivery {
             group: group.id,
             epoch: group.epoch,
             label: group.label,
@@ -369,7 +369,13 @@ impl Core {
             roster: self.roster(),
             warnings: self.domain_warnings(),
             sealed,
-        })))
+        });
+        // A member with a new token has no signing request, and has its places already.
+        let notice = self.state.read(|state| state.places().join_notice(&state.member(member)?.info.name));
+        Ok(match notice.filter(|_| !request.is_empty()) {
+            Some(notice) => JoinAnswer::AdmittedWithNotice { delivery, notice },
+            None => JoinAnswer::Admitted(delivery),
+        })
     }
 
     /// Signs a new member's certificate with the group's CA.

@@ -249,7 +249,7 @@ impl Core {
         let result = step(request).await;
         let mut record = Record { who: "unknown".into(), ..Record::new(action) };
         match &result {
-            Ok(JoinAnswer::Admitted(delivery)) => {
+            Ok(JoinAnswer::Admitted(delivery) | JoinAnswer::AdmittedWithNotice { delivery, .. }) => {
                 record.who = member_principal(delivery.member);
                 record.add_detail(self.named(delivery.member));
             }

@@ -29,10 +29,13 @@ impl Core {
             let text = format!("{} was removed from the group: run 'keyraft operator refresh'", self.me);
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
-        if !matches!(
-            request,
-            Status | HealthReports | Activity | CoverageGaps | Check | Explain { .. } | Topology { .. }
-        ) {
+        let reads_places = matches!(&request, ClientRequest::Management(what) if matches!(**what, ManagementRequest::Places));
+        if !reads_places
+            && !matches!(
+                request,
+                Status | HealthReports | Activity | CoverageGaps | Check | Explain { .. } | Topology { .. }
+            )
+        {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
             // executed, also after a timeout.
             self.wait_read_index().await.map_err(|failure| {
@@ -75,6 +78,7 @@ impl Core {
                 info!(code = Event::ClientCertified.code(), %name, "an operator has a certificate");
                 Ok(certified)
             }
+            ManagementRequest::Places => Ok(Answer::Places(Box::new(self.state.read(State::places)))),
             ManagementRequest::Quotas => self.list_quotas().await,
             ManagementRequest::Operators => {
                 self.wait_read_index_with_retry().await?;

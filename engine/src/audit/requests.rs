@@ -141,7 +141,10 @@ fn describe_management(request: &ManagementRequest) -> Description {
     match request {
         ManagementRequest::Change { change: edit, .. } => change(edit.label(), format!("{edit:?}")),
         ManagementRequest::AddOperator { name, .. } => change("operator add", name),
-        ManagementRequest::Settings | ManagementRequest::Operators | ManagementRequest::Quotas => None,
+        ManagementRequest::Settings
+        | ManagementRequest::Operators
+        | ManagementRequest::Quotas
+        | ManagementRequest::Places => None,
     }
 }
 

@@ -10,7 +10,7 @@ use crate::raft::SurvivingLog;
 use crate::transport::{Links, Peers, pki};
 use futures::future::join_all;
 use keyraft_core::domain::{
-    CloningKey, ClusterEpoch, FeatureLevel, GroupId, MemberId, MemberInfo, Release, Replication,
+    CloningKey, ClusterEpoch, FeatureLevel, GroupId, MemberId, MemberInfo, Place, Release, Replication,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
@@ -221,6 +221,16 @@ pub(super) fn check_recovery(
             "the token of {me} does not support {count} of the keys. They cannot be used until a member \
              joins whose token supports them: {ids}"
         ));
+    }
+    let places = state.places();
+    for (id, name, ..) in &lost {
+        let left = places.of(*id);
+        if !left.is_empty() {
+            warnings.push(format!(
+                "the places of {id} go to a member that joins as '{name}': {}",
+                Place::list(&left)
+            ));
+        }
     }
     for (id, name, address, _) in lost.iter().filter(|(.., is_running)| *is_running) {
         warnings.push(format!(

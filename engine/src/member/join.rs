@@ -224,13 +224,17 @@ async fn begin_handshake(
 fn into_challenge(answer: JoinAnswer) -> Result<Vec<u8>, StartError> {
     match answer {
         JoinAnswer::Challenge { challenge } => Ok(challenge),
-        JoinAnswer::Admitted(_) => Err(unexpected_answer().into()),
+        JoinAnswer::Admitted(_) | JoinAnswer::AdmittedWithNotice { .. } => Err(unexpected_answer().into()),
     }
 }
 
 fn into_delivery(answer: JoinAnswer) -> Result<Delivery, StartError> {
     match answer {
         JoinAnswer::Admitted(delivery) => Ok(*delivery),
+        JoinAnswer::AdmittedWithNotice { delivery, notice } => {
+            tracing::warn!(code = Event::VacantPlaces.code(), "{notice}");
+            Ok(*delivery)
+        }
         JoinAnswer::Challenge { .. } => Err(unexpected_answer().into()),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::apply::{Applied, malformed};
 use super::{Access, Effects, Rejection, State};
-use keyraft_core::domain::{AddressChange, MemberId, VirtualAddress};
+use keyraft_core::domain::{AddressChange, VirtualAddress};
 use keyraft_core::limits::ADDRESSES_MAX;
 use std::net::SocketAddr;
 
@@ -10,13 +10,6 @@ impl Access {
     /// The virtual addresses, in the order in which they were added.
     pub fn addresses(&self) -> &[VirtualAddress] {
         &self.addresses
-    }
-
-    /// Takes the other members out of all orders. An address whose order becomes empty may be held by any member.
-    pub(super) fn retain_address_holders(&mut self, is_member: impl Fn(MemberId) -> bool) {
-        for address in &mut self.addresses {
-            address.order.retain(|member| is_member(*member));
-        }
     }
 }
 
@@ -26,17 +19,20 @@ impl State {
         match change {
             AddressChange::Add(address) => {
                 self.check_address(&address)?;
-                match position(address.ip) {
+                let (ip, order) = (address.ip, address.order.clone());
+                match position(ip) {
                     Some(at) => self.access.addresses[at] = address,
                     None if self.access.addresses.len() < ADDRESSES_MAX => {
                         self.access.addresses.push(address)
                     }
                     None => return Err(Rejection::TooManyAddresses),
                 }
+                self.change_places(|places| places.put_order(ip, order));
             }
             AddressChange::Remove(ip) => {
                 let at = position(ip).ok_or(Rejection::NoSuchAddress(ip))?;
                 self.access.addresses.remove(at);
+                self.change_places(|places| _ = places.orders.remove(&ip));
             }
         }
         Ok(Effects { group_data_changed: true, ..Effects::default() })
@@ -63,7 +59,7 @@ pub(super) mod tests {
     use crate::fencing::tests::{apply, group_of_three};
     use crate::properties::info;
     use crate::{Command, CommandResult};
-    use keyraft_core::domain::{LogIndex, MemberInfo, WithoutQuorum};
+    use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, WithoutQuorum};
 
     pub(crate) fn address(ip: &str, order: &[u64]) -> VirtualAddress {
         VirtualAddress {

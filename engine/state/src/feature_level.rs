@@ -2,7 +2,7 @@
 
 use super::apply::Applied;
 use super::{Command, Effects, Rejection, State};
-use keyraft_core::domain::{FeatureLevel, Release};
+use keyraft_core::domain::{FeatureLevel, ManagementChange, Release};
 
 impl State {
     /// The group's feature level.
@@ -40,6 +40,9 @@ impl Command {
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
             Self::Admit { info, .. } | Self::Announce { info, .. } => info.profile.feature_level(),
+            Self::Manage { change, .. } if matches!(**change, ManagementChange::ForgetMember(_)) => {
+                FeatureLevel::THIRD
+            }
             Self::Bootstrap(_)
             | Self::Invite { .. }
             | Self::RemoveMember { .. }

@@ -64,7 +64,7 @@ impl State {
         // The survivor's own token may be among the lost ones, and so may members that it has never heard of.
         next.rotation.exposed = self.generation();
         let has_changed_mode = row.info.profile.fips != info.profile.fips;
-        row.info = info;
+        row.info = info.clone();
         row.sync_state = SyncState::InSync;
         row.serving_role = ServingRole::Active;
         row.rejoin_attempts = RejoinAttempts::default();
@@ -73,13 +73,11 @@ impl State {
         if has_changed_mode {
             next.update_fips_exclusions(survivor);
         }
-        next.remove_former_members_from_host_configs();
+        next.vacate_places_of_lost(self, survivor, &info);
         next.access.changed = applied;
-        next.access.retain_address_holders(|member| member == survivor);
         next.next_member += FORCED_MEMBER_GAP;
         next.next_object += FORCED_GAP;
         next.reserved = OrdMap::new();
-        next.access.weights = OrdMap::unit(survivor, self.access.weight(survivor));
         next.invites = OrdMap::new();
         if let Some(fence) = &mut next.fence {
             fence.unconfirmed = BTreeSet::new();

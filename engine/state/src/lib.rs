@@ -16,6 +16,7 @@ mod cloning; // groups without an SMK
 pub mod command; // commands and their results
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
+mod encoding; // the formats of checkpoints
 mod feature_level; // which commands the members may use
 mod fencing; // members without a quorum
 mod fips; // keys that members in FIPS mode may not hold
@@ -24,6 +25,7 @@ mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
 mod objects; // objects
 pub mod pins; // PINs, and counters of wrong ones
+mod places; // the places of removed members
 #[cfg(test)]
 mod properties; // properties of all sequences of commands
 mod quotas; // the quotas of clients
@@ -59,12 +61,13 @@ use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ClusterEpoch, ContentKey, Envelope, FeatureLevel, Generation, GroupId, InviteId, KeyAlgorithm,
-    LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, RejoinAttempts, RequestId,
-    ServingRole,
+    LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, Places, RejoinAttempts,
+    RequestId, ServingRole,
 };
 use keyraft_core::limits::PRIORITY_DEFAULT;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Whether a member belongs to the in-sync set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,6 +184,8 @@ pub struct Group {
 /// The replicated state. Cloning is cheap, because maps share their structure. So a checkpoint is written
 /// from a clone while further entries are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+// The derived code becomes two functions, which `encoding` calls to implement the traits.
+#[serde(remote = "Self")]
 pub struct State {
     feature_level: FeatureLevel,
     applied: LogIndex,
@@ -209,6 +214,8 @@ pub struct State {
     applications: Applications,
     fence: Option<Fence>,
     access: Access,
+    #[serde(skip)]
+    vacancies: Arc<Places>,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

@@ -7,8 +7,8 @@ use super::apply::Applied;
 use super::{CommandResult, Effects, ManagementRejection, Rejection, RequestContext, RequestState, State};
 use imbl::OrdMap;
 use keyraft_core::domain::{
-    ApplicationName, Fingerprint, HostConfig, HostConfigError, LogIndex, LoginMethod, ManagementChange, Name,
-    Principal, Server,
+    ApplicationName, Fingerprint, HostConfig, HostConfigEdit, HostConfigError, LogIndex, LoginMethod,
+    ManagementChange, Name, Principal, Server,
 };
 use keyraft_core::limits::{HOST_CONFIGS_MAX, REMOTE_OPERATORS_MAX};
 
@@ -70,13 +70,6 @@ impl State {
         Ok(Effects { group_data_changed: true, ..Effects::default() })
     }
 
-    pub(super) fn remove_former_members_from_host_configs(&mut self) {
-        let current = |member| self.members.contains_key(&member).then_some(member);
-        let configs =
-            self.access.host_configs().map(|(name, config)| (name.clone(), config.map_members(current)));
-        self.access.host_configs = configs.collect();
-    }
-
     fn apply_management_change(&mut self, change: ManagementChange) -> Result<(), Rejection> {
         match change {
             ManagementChange::CreateHostConfig { name, config } => {
@@ -86,11 +79,7 @@ impl State {
                 self.put_host_config(name, config)
             }
             ManagementChange::PutHostConfig { name, config } => self.put_host_config(name, config),
-            ManagementChange::EditHostConfig { name, edit } => {
-                let edited = self.existing_host_config(&name)?.clone().edited(edit);
-                let config = edited.map_err(|error| invalid(&name, error))?;
-                self.put_host_config(name, config)
-            }
+            ManagementChange::EditHostConfig { name, edit } => self.edit_host_config(name, edit),
             ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
             ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
             ManagementChange::SetLogin { client, method } => self.set_login_method(client, method),
@@ -103,6 +92,11 @@ impl State {
                 self.quotas.reset(client.as_ref());
                 Ok(())
             }
+            ManagementChange::ForgetMember(member) if self.vacancies.is_former(member) => {
+                self.change_places(|places| places.forget(member));
+                Ok(())
+            }
+            ManagementChange::ForgetMember(member) => Err(Rejection::NoSuchMember(member)),
             ManagementChange::RemoveOperator(name) => {
                 self.access.operators.remove(&name).ok_or(ManagementRejection::NoSuchOperator(name))?;
                 // The operator may have created an invitation, and could use it to return as a member.
@@ -113,7 +107,28 @@ impl State {
     }
 
     fn put_host_config(&mut self, name: Name, config: HostConfig) -> Result<(), Rejection> {
-        config.check().map_err(|error| invalid(&name, error))?;
+        self.check_host_config(&name, &config)?;
+        self.change_places(|places| places.put_host_config(name, config));
+        Ok(())
+    }
+
+    /// The edit applies to the vacant places too, so they keep their neighbours and can be removed.
+    fn edit_host_config(&mut self, name: Name, edit: HostConfigEdit) -> Result<(), Rejection> {
+        let config = self.existing_host_config(&name)?;
+        if let HostConfigEdit::AddServer { server: Server::Member(member), .. } = edit
+            && self.vacancies.is_former(member)
+        {
+            return Err(Rejection::NoSuchMember(member));
+        }
+        let config = self.vacancies.host_configs.get(&name).unwrap_or(config);
+        let edited = config.clone().edited(edit).map_err(|error| invalid(&name, error))?;
+        self.check_host_config(&name, &self.vacancies.without_former(&edited))?;
+        self.change_places(|places| _ = places.host_configs.insert(name, edited));
+        Ok(())
+    }
+
+    fn check_host_config(&self, name: &Name, config: &HostConfig) -> Result<(), Rejection> {
+        config.check().map_err(|error| invalid(name, error))?;
         for server in config.all_servers() {
             if let Server::Member(member) = server
                 && !self.members.contains_key(member)
@@ -121,10 +136,9 @@ impl State {
                 return Err(Rejection::NoSuchMember(*member));
             }
         }
-        if self.access.host_config(&name).is_none() && self.access.host_configs.len() >= HOST_CONFIGS_MAX {
+        if self.access.host_config(name).is_none() && self.access.host_configs.len() >= HOST_CONFIGS_MAX {
             return Err(ManagementRejection::TooManyHostConfigs.into());
         }
-        self.access.host_configs.insert(name, config);
         Ok(())
     }
 
@@ -133,7 +147,7 @@ impl State {
         if let Some((client, _)) = self.access.bindings().find(|(_, bound)| *bound == name) {
             return Err(ManagementRejection::HostConfigInUse(name.clone(), client.clone()).into());
         }
-        self.access.host_configs.remove(name);
+        self.change_places(|places| _ = places.host_configs.remove(name));
         Ok(())
     }
 

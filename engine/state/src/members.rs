@@ -110,6 +110,7 @@ impl State {
         let has_changed_mode = member.info.profile.fips != info.profile.fips;
         member.info = info;
         member.index = index;
+        self.fill_vacant_places();
         let objects = if has_changed_mode { self.update_fips_exclusions(id) } else { Vec::new() };
         Ok(Effects { objects, ..members_changed() })
     }
@@ -126,11 +127,9 @@ impl State {
     pub(super) fn remove_member(&mut self, id: MemberId) -> Applied {
         self.check_not_last(id)?;
         self.check_not_last_recipient(id)?;
-        self.members.remove(&id);
-        self.remove_former_members_from_host_configs();
-        self.access.weights.remove(&id);
+        let removed = self.members.remove(&id).ok_or(Rejection::NoSuchMember(id))?;
+        self.vacate_places(id, &removed.info.name);
         self.reserved.remove(&id);
-        self.access.retain_address_holders(|member| member != id);
         self.invites = OrdMap::new();
         self.forget_fence_of(id);
         self.record_former_member(id);
@@ -157,6 +156,7 @@ impl State {
                 member.sync_state = SyncState::InSync;
                 member.rejoin_attempts = RejoinAttempts::default();
                 member.index = index;
+                self.fill_vacant_places();
                 Ok(members_changed())
             }
             _ => Err(Rejection::WrongSyncState(id)),

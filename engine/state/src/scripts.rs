@@ -419,6 +419,10 @@ fn every_command() -> Vec<Command> {
     commands.extend(crate::rotation::tests::samples().map(Command::Rotation));
     commands.push(crate::authority::tests::replace(2, 1));
     commands.push(Command::RaiseFeatureLevel(FeatureLevel(2)));
+    commands.push(management::tests::command(
+        17,
+        keyraft_core::domain::ManagementChange::ForgetMember(MemberId(2)),
+    ));
     commands
 }
 

@@ -1,13 +1,14 @@
 //! Commands for virtual addresses.
 
 use super::member_lookup::find_member;
+use super::places::vacant_places;
 use super::run_change;
 use crate::cli::AddressCommand;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, request, unexpected_answer};
 use crate::output::{self, AddressRow, CommandOutput};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AddressChange, VirtualAddress};
+use keyraft_core::domain::{AddressChange, Place, VirtualAddress};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ClientRequest, MemberHealth};
 use std::time::Duration;
@@ -31,7 +32,8 @@ pub(super) async fn run(
             let addresses = addresses(client, limit).await?;
             let members = health_reports(client, limit).await?;
             let rows: Vec<_> = addresses.iter().map(|address| AddressRow::new(address, &members)).collect();
-            Ok(output::addresses(&rows))
+            let places = vacant_places(client, limit).await?;
+            Ok(output::addresses(&rows).with_vacancies(&places, |place| matches!(place, Place::Order { .. })))
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use super::addresses::addresses;
 use super::member_lookup::{find_member, find_optional_member};
+use super::places::{forget_member, remove_member};
 use super::{member_roles, run_change};
 use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, request, status, unexpected_answer};
+use crate::member_client::{MemberClient, places, request, status, unexpected_answer};
 use crate::option_warning::option_warning;
 use crate::output::{self, CommandOutput};
 use crate::secret;
@@ -59,9 +60,13 @@ pub(crate) async fn status_view(
 ) -> Result<CommandOutput, CommandError> {
     let group = status(client, limit).await?;
     // At the same time, because each waits for silent members.
-    let (reports, callers) = tokio::try_join!(member_reports(client, limit), callers(client, limit))?;
+    let (reports, callers, places) = tokio::try_join!(
+        member_reports(client, limit),
+        callers(client, limit),
+        places(client, limit, &group)
+    )?;
     let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
-    Ok(output::status(&group, reports.as_deref(), &addresses, &callers, Clock.unix()))
+    Ok(output::status_with_places(&group, reports.as_deref(), &addresses, &callers, &places, Clock.unix()))
 }
 
 /// The status of all members. None if this caller does not have the permission.
@@ -143,16 +148,8 @@ pub(super) async fn member(
 ) -> Result<CommandOutput, CommandError> {
     match command {
         Member::List => Ok(output::members(&status(client, limit).await?)),
-        Member::Remove { member } => {
-            let member = find_member(client, limit, member).await?;
-            let mut rest = status(client, limit).await?;
-            rest.members.retain(|row| row.member != member);
-            run_change(client, limit, ClientRequest::RemoveMember(member)).await?;
-            Ok(CommandOutput::done(format!(
-                "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
-            ))
-            .with_warnings(&output::domain_warnings(&rest)))
-        }
+        Member::Remove { member } => remove_member(client, limit, member).await,
+        Member::Forget { member } => forget_member(client, limit, member).await,
         Member::Priority { member, priority } => {
             let member = find_member(client, limit, member).await?;
             let change = ClientRequest::SetPriority { member, priority: *priority };

@@ -22,6 +22,7 @@ pub(crate) mod key_operations; // operations with keys
 mod member_lookup; // finds a member by id or name
 mod member_roles; // roles and recovery of members
 mod operator; // operators with a certificate
+mod places; // `member remove` and `member forget`
 mod quotas; // quotas of clients
 pub(crate) mod restore; // `recover --recovery-key`
 mod settings; // `settings push`

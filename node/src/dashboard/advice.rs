@@ -20,11 +20,16 @@ fn step(text: impl Into<String>, command: Option<&str>, event: Option<Event>) ->
 }
 
 /// The steps, most urgent first. The flags are conclusions of `status`.
-pub(super) fn steps(snapshot: &Snapshot, has_findings: bool, can_change: bool, is_well: bool) -> Vec<Step> {
+pub(super) fn steps(
+    snapshot: &Snapshot,
+    has_findings: bool,
+    can_change: bool,
+    is_redundant: bool,
+) -> Vec<Step> {
     let members = &snapshot.status.members;
     if !has_findings {
         let text = "Add members: a group needs three to tolerate the loss of one.";
-        return if is_well { Vec::new() } else { vec![step(text, Some("keyraft invite"), None)] };
+        return if is_redundant { Vec::new() } else { vec![step(text, Some("keyraft invite"), None)] };
     }
     let mut steps = Vec::new();
     if !can_change {
@@ -41,6 +46,12 @@ pub(super) fn steps(snapshot: &Snapshot, has_findings: bool, can_change: bool, i
         ));
     }
     steps
+}
+
+/// The step for host configurations that depend on one member.
+pub(super) fn add_server_step() -> Step {
+    let text = "Add a second member to the host configurations that are named above.";
+    step(text, Some("keyraft host-config list"), None)
 }
 
 fn member_step(member: &MemberStatus, report: Option<&MemberHealthReport>) -> Option<Step> {

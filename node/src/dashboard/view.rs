@@ -18,15 +18,26 @@ use std::collections::{BTreeMap, BTreeSet};
 const SAME_EVENT_MS: u64 = 2_000;
 
 pub(super) fn view(snapshot: &Snapshot) -> Value {
-    let Snapshot { now, status, reports, addresses, .. } = snapshot;
+    let Snapshot { now, status, reports, addresses, places, .. } = snapshot;
     let known_addresses = addresses.as_deref().unwrap_or_default();
-    let verdict = output::status(status, Some(reports), known_addresses, &Callers::default(), *now).json;
-    let (is_well, can_change) = (verdict["well"] == true, verdict["can_change"] == true);
+    let (callers, known_places) = (Callers::default(), places.clone().unwrap_or_default());
+    let verdict =
+        output::status_with_places(status, Some(reports), known_addresses, &callers, &known_places, *now)
+            .json;
+    let can_change = verdict["can_change"] == true;
+    let is_redundant = verdict["voters_to_spare"] != 0 && verdict["members_serving"].as_u64() > Some(1);
     let has_findings = verdict["findings"].as_array().is_some_and(|findings| !findings.is_empty());
     let mut notes = verdict["notes"].as_array().cloned().unwrap_or_default();
     notes.extend(
         addresses.as_ref().err().map(|why| format!("the virtual addresses are not known: {why}").into()),
     );
+    notes.extend(
+        places.as_ref().err().map(|why| format!("the host configurations are not known: {why}").into()),
+    );
+    let mut steps = advice::steps(snapshot, has_findings, can_change, is_redundant);
+    if verdict["single_member_host_configs"].get(0).is_some() {
+        steps.push(advice::add_server_step());
+    }
     let shares = load_shares(snapshot);
     let roles = verdict["members"].as_array().into_iter().flatten().map(|member| &member["role"]);
     let members = status.members.iter().zip(roles);
@@ -38,7 +49,7 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         "summary": verdict["summary"],
         "findings": verdict["findings"],
         "notes": notes,
-        "steps": advice::steps(snapshot, has_findings, can_change, is_well),
+        "steps": steps,
         "tolerance": tolerance(&verdict, status.options.isolated_service),
         "service": verdict["service"]["sentence"],
         "members": members.map(|(row, role)| member(snapshot, row, role, &shares)).collect::<Value>(),

@@ -1,17 +1,21 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
+mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
 mod service; // which mode, members, addresses and sites serve
 
+pub use places::SingleMember;
+
 use super::addresses::AddressRow;
 use super::member_state::{recovery_text, sync_state};
+use super::vacancies::Vacancy;
 use super::{CommandOutput, members, options, printable, smk, table};
 use crate::exit::Exit;
 use crate::time_format::{format_duration, format_utc};
 use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
 use keyraft_core::domain::{
-    Generation, IsolatedService, LeaveReason, MemberId, RecoveryCopy, VirtualAddress,
+    Generation, IsolatedService, LeaveReason, MemberId, Places, RecoveryCopy, VirtualAddress,
 };
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
@@ -181,7 +185,7 @@ pub(super) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str 
     }
 }
 
-/// `status`. `reports` is None if they were not requested, or the caller may not.
+/// `status` of a group without host configurations.
 pub fn status(
     status: &GroupStatus,
     reports: Option<&[MemberHealth]>,
@@ -189,6 +193,20 @@ pub fn status(
     callers: &Callers,
     now: UnixMillis,
 ) -> CommandOutput {
+    status_with_places(status, reports, addresses, callers, &Places::default(), now)
+}
+
+/// `status`. `reports` is None if they were not requested, or the caller may not.
+pub fn status_with_places(
+    status: &GroupStatus,
+    reports: Option<&[MemberHealth]>,
+    addresses: &[VirtualAddress],
+    callers: &Callers,
+    places: &Places,
+    now: UnixMillis,
+) -> CommandOutput {
+    let (singles, vacancies) =
+        (SingleMember::find(status, addresses, places), Vacancy::find(places, |_| true));
     let last_contact_of_primary = |member: MemberId| {
         let contacts = reports?
             .iter()
@@ -218,11 +236,12 @@ pub fn status(
         .collect();
     let addresses: Vec<_> =
         addresses.iter().map(|address| AddressRow::new(address, reports.unwrap_or_default())).collect();
-    let (mut findings, notes) = (findings(status, &rows), notes(status, &rows));
+    let (mut findings, mut notes) = (findings(status, &rows), notes(status, &rows));
+    notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
     findings.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
     let lines = findings.iter().chain(&notes).map(|line| format!("\n  - {line}")).collect::<String>();
     let service = service::describe(status, reports, &addresses, callers);
-    let summary = summary_line(status, &rows, findings.is_empty());
+    let summary = summary_line(status, &rows, findings.is_empty(), singles.first().map(SingleMember::effect));
     let text = format!(
         "{summary}{lines}\n\n{}\n\n{}\n\n{}\n\n{}",
         service.text,
@@ -236,7 +255,9 @@ pub fn status(
             fields.extend(additional_fields);
         }
     }
-    let mut json = json(status, &rows, &findings, &notes, members);
+    let mut json = json(status, &rows, &summary, &findings, &notes, members);
+    json["single_member_host_configs"] = singles.iter().map(SingleMember::json).collect();
+    json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();
     json["service"] = service.json;
     json["verdict"] = summary.split([':', ',']).next().map(str::to_lowercase).into();
     CommandOutput { text, json }
@@ -252,8 +273,8 @@ pub fn status_exit(view: &CommandOutput) -> Exit {
 }
 
 /// The first lines of `status`. They never report a healthy group without a warning if the loss of one more
-/// member would prevent changes.
-fn summary_line(status: &GroupStatus, rows: &[MemberRow], is_well: bool) -> String {
+/// member would prevent changes. `outage` says which applications the loss of one member would stop.
+fn summary_line(status: &GroupStatus, rows: &[MemberRow], is_well: bool, outage: Option<String>) -> String {
     let (all, quorum) = (rows.len(), Quorum::of(rows));
     if all == 0 {
         return "DOWN: this member has joined, but has not connected to the group yet: check the network, and \
@@ -265,11 +286,9 @@ fn summary_line(status: &GroupStatus, rows: &[MemberRow], is_well: bool) -> Stri
         let primary =
             rows.iter().find(|row| row.role == "primary").map(MemberRow::display_name).unwrap_or_default();
         let which = if all == 1 { "it" } else { "one" };
-        return match next.effect() {
+        return match next.effect().map(|effect| format!("if {which} fails, {effect}")).or(outage) {
             None => format!("OK: {all} of {all} members are in sync, the primary is {primary}"),
-            Some(effect) => {
-                format!("OK, no redundancy: {all} of {all} members in sync; if {which} fails, {effect}")
-            }
+            Some(effect) => format!("OK, no redundancy: {all} of {all} members in sync; {effect}"),
         };
     }
     let fenced = status.options.isolated_service == IsolatedService::Fence;
@@ -378,6 +397,7 @@ fn set_or_not(set: bool) -> &'static str {
 fn json(
     status: &GroupStatus,
     rows: &[MemberRow],
+    summary: &str,
     findings: &[String],
     notes: &[String],
     members: Value,
@@ -386,8 +406,8 @@ fn json(
     json!({
         // Consistent with the first line of the text: false if the loss of one more member would cause an
         // outage.
-        "well": findings.is_empty() && NextLoss::of(status, rows) == NextLoss::Nothing,
-        "summary": summary_line(status, rows, findings.is_empty()),
+        "well": summary.starts_with("OK:"),
+        "summary": summary,
         "findings": findings,
         "notes": notes,
         "can_change": quorum.missing_reason(status).is_none(),

@@ -200,7 +200,7 @@ fn host_config() -> (Name, HostConfig) {
     ("web".parse().expect("a name"), HostConfig { servers, ..HostConfig::default() })
 }
 
-fn management_requests() -> [ClientRequest; 6] {
+fn management_requests() -> [ClientRequest; 7] {
     let (name, config) = host_config();
     let change = ManagementChange::PutHostConfig { name: name.clone(), config };
     let requests = [
@@ -213,11 +213,12 @@ fn management_requests() -> [ClientRequest; 6] {
             id: Change { request: request(), watermark: 1 },
             change: ManagementChange::SetQuotas { client: None, quotas: [(Resource::Calls, 5)].into() },
         },
+        ManagementRequest::Places,
     ];
     requests.map(|request| ClientRequest::Management(Box::new(request)))
 }
 
-fn management_answers() -> [Answer; 4] {
+fn management_answers() -> [Answer; 5] {
     let (name, tls) = (|| host_config().0, Fingerprint([1; 32]));
     let settings = GroupSettings {
         group: GroupId([1; 8]),
@@ -243,6 +244,12 @@ fn management_answers() -> [Answer; 4] {
             client: Some(Default::default()),
             quotas: [(Resource::Bytes, 5)].into(),
         }]),
+        Answer::Places(Box::new(keyraft_core::domain::Places {
+            former: vec![(MEMBER, "a".into())],
+            host_configs: [host_config()].into(),
+            orders: [(address().ip, vec![MEMBER])].into(),
+            weights: [(MEMBER, 40)].into(),
+        })),
     ]
 }
 
@@ -422,6 +429,19 @@ pub fn responses() -> Vec<Response> {
         Response::Member(MemberAnswer::HealthReport(Box::new(health_report()))),
         Response::Member(MemberAnswer::Operations(vec![operation(); 2])),
         Response::Join(JoinAnswer::Challenge { challenge: vec![1; 500] }),
+        Response::Join(JoinAnswer::AdmittedWithNotice {
+            delivery: Box::new(keyraft_protocol::Delivery {
+                group: GroupId([1; 8]),
+                epoch: keyraft_core::domain::ClusterEpoch(1),
+                label: "keys".into(),
+                member: MEMBER,
+                certificate: vec![1; 20],
+                roster: Default::default(),
+                warnings: Vec::new(),
+                sealed: vec![2; 20],
+            }),
+            notice: "a notice".into(),
+        }),
         Response::Failed(ApiError::new(FailureKind::Refused, "a reason")),
     ]);
     responses

@@ -2,6 +2,7 @@
 
 use super::host_config::HostConfig;
 use super::host_config_edit::HostConfigEdit;
+use super::ids::MemberId;
 use super::login::{LoginMethod, Principal};
 use super::name::{ApplicationName, Name};
 use super::quota::Resource;
@@ -59,6 +60,8 @@ pub enum ManagementChange {
     },
     /// Removes the quotas that were set for a client, or with None the defaults that were set.
     ResetQuotas(Option<Principal>),
+    /// Drops the vacant places of a former member. Needs feature level 3.
+    ForgetMember(MemberId),
 }
 
 impl ManagementChange {
@@ -74,6 +77,7 @@ impl ManagementChange {
             Self::SetLogin { .. } => "client set --login",
             Self::SetQuotas { .. } => "client quota set",
             Self::ResetQuotas(_) => "client quota reset",
+            Self::ForgetMember(_) => "member forget",
         }
     }
 }

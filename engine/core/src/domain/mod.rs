@@ -26,6 +26,7 @@ pub mod operation; // operations with keys
 pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
 pub mod pkcs11_names; // names of PKCS#11 constants
+pub mod places; // where members are named, and what former ones have left
 pub mod quota; // how much one client may use
 pub mod release; // releases and feature levels
 pub mod roles; // the roles of members
@@ -67,6 +68,7 @@ pub use options::{
     DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
     WeakKeys,
 };
+pub use places::{Place, Places};
 pub use quota::{QuotaUsage, Resource, UNLIMITED};
 pub use release::{FeatureLevel, Release, UnsupportedLevel};
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};

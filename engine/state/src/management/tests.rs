@@ -18,7 +18,7 @@ fn name(text: &str) -> Name {
     text.parse().expect("a name")
 }
 
-fn command(sequence: u64, change: ManagementChange) -> Command {
+pub(crate) fn command(sequence: u64, change: ManagementChange) -> Command {
     let id = RequestId { client: ClientId { born: LogIndex(1), nonce: 7 }, sequence };
     Command::Manage {
         request: RequestContext {

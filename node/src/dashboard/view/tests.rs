@@ -1,6 +1,7 @@
 use super::*;
 use crate::output::{sample_group, sample_report};
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{HostConfig, Places, Server};
 use keyraft_protocol::{MemberActivity, MemberHealth};
 
 /// A healthy group.
@@ -16,6 +17,7 @@ fn snapshot(size: u64) -> Snapshot {
         status,
         reports: (1..=size).map(health).collect(),
         addresses: Ok(Vec::new()),
+        places: Ok(Places::default()),
         activity: Ok(Vec::new()),
         gaps: Ok(CoverageGaps::default()),
     }
@@ -94,6 +96,16 @@ fn an_event_that_several_members_log_is_shown_once() {
     let rows: Value =
         events.as_array().expect("a list").iter().map(|row| json!([row["code"], row["members"]])).collect();
     assert_eq!(rows, json!([["KR1002", ["m1"]], ["KR1103", ["m1"]], ["KR1002", ["m1", "m2"]]]));
+}
+
+#[test]
+fn host_configuration_with_one_member_is_named_with_its_own_remedy() {
+    let config = HostConfig { servers: vec![Server::Member(MemberId(2))], ..HostConfig::default() };
+    let host_configs = [("site".parse().expect("a name"), config)].into();
+    let view = view(&Snapshot { places: Ok(Places { host_configs, ..Places::default() }), ..snapshot(3) });
+    assert!(view["summary"].to_string().contains("OK, no redundancy"), "{view}");
+    assert!(view["notes"].to_string().contains("'site' depends on one member"), "{view}");
+    assert_eq!(view["steps"], json!([advice::add_server_step()]));
 }
 
 #[test]

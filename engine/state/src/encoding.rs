@@ -1,0 +1,55 @@
+//! How the state is encoded in checkpoints, snapshots and backups. Its feature level selects the format: from level 3
+//! on, the vacant places follow the fields of the earlier levels.
+
+use super::State;
+use keyraft_core::domain::FeatureLevel;
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+use std::sync::Arc;
+
+/// The fields of all levels, which the derived functions of [`State`] write.
+#[derive(Serialize)]
+struct Writing<'a>(#[serde(serialize_with = "write_fields")] &'a State);
+
+#[derive(Deserialize)]
+struct Reading(#[serde(deserialize_with = "State::deserialize")] State);
+
+fn write_fields<S: Serializer>(state: &&State, serializer: S) -> Result<S::Ok, S::Error> {
+    State::serialize(state, serializer)
+}
+
+impl Serialize for State {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.feature_level >= FeatureLevel::THIRD {
+            (Writing(self), &*self.vacancies).serialize(serializer)
+        } else {
+            Writing(self).serialize(serializer)
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for State {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // A tuple has no length in the encoding, so its second part can be absent.
+        deserializer.deserialize_tuple(2, Parts)
+    }
+}
+
+struct Parts;
+
+impl<'de> Visitor<'de> for Parts {
+    type Value = State;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the replicated state")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<State, A::Error> {
+        let Reading(mut state) = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
+        if state.feature_level >= FeatureLevel::THIRD {
+            state.vacancies = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?);
+        }
+        Ok(state)
+    }
+}

@@ -1,0 +1,82 @@
+//! `member remove` and `member forget`, which leave and drop vacant places.
+
+use super::addresses::addresses;
+use super::member_lookup::find_member;
+use super::run_change;
+use crate::cli::MemberName;
+use crate::exit::{CommandError, Exit};
+use crate::member_client::{MemberClient, objects, places, status};
+use crate::output::{self, CommandOutput, SingleMember};
+use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, Places};
+use keyraft_protocol::ClientRequest;
+use std::time::Duration;
+
+/// `member remove`.
+pub(super) async fn remove_member(
+    client: &dyn MemberClient,
+    limit: Duration,
+    member: &MemberName,
+) -> Result<CommandOutput, CommandError> {
+    let member = find_member(client, limit, member).await?;
+    let mut rest = status(client, limit).await?;
+    let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
+    // Asked before the removal, because this member may be the removed one.
+    let mut places = places(client, limit, &rest).await?;
+    rest.members.retain(|row| row.member != member);
+    let mut addresses = addresses(client, limit).await?;
+    addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
+    run_change(client, limit, ClientRequest::RemoveMember(member)).await?;
+
+    let mut view = CommandOutput::done(format!(
+        "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
+    ));
+    let mut warnings = output::domain_warnings(&rest);
+    let left = places.of(member);
+    if let Some(name) = name.filter(|_| rest.feature_level >= FeatureLevel::THIRD) {
+        places.vacate(member, &name);
+        places.former.retain(|(former, _)| *former == member);
+        view = view.with_vacancies(&places, |_| true);
+    } else if !left.is_empty() {
+        warnings.push(format!(
+            "below feature level {}, the places of {member} are not kept. Give them to its replacement yourself: {}",
+            FeatureLevel::THIRD,
+            Place::list(&left)
+        ));
+    }
+    warnings.extend(SingleMember::find(&rest, &addresses, &places).iter().map(SingleMember::warning));
+    Ok(view.with_warnings(&warnings))
+}
+
+/// `member forget`.
+pub(super) async fn forget_member(
+    client: &dyn MemberClient,
+    limit: Duration,
+    member: &MemberName,
+) -> Result<CommandOutput, CommandError> {
+    let places = vacant_places(client, limit).await?;
+    let (former, text) = match member {
+        MemberName::Id(id) => (Some(*id).filter(|id| places.is_former(*id)), id.to_string()),
+        MemberName::Name(name) => (places.former_named(name), format!("'{name}'")),
+    };
+    let former = former.ok_or_else(|| {
+        let what = format!("there is no former member {text} with a vacant place");
+        CommandError::new(Exit::NotFound, what, "'keyraft status' shows the vacant places")
+    })?;
+    objects(client, limit)?.manage(ManagementChange::ForgetMember(former)).await?;
+    Ok(CommandOutput::done(format!(
+        "the vacant places of {text} were dropped: {}",
+        Place::list(&places.of(former))
+    )))
+}
+
+/// The places, if the group's level has vacant ones.
+pub(super) async fn vacant_places(
+    client: &dyn MemberClient,
+    limit: Duration,
+) -> Result<Places, CommandError> {
+    let group = status(client, limit).await?;
+    if group.feature_level < FeatureLevel::THIRD {
+        return Ok(Places::default());
+    }
+    places(client, limit, &group).await
+}

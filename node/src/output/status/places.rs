@@ -1,0 +1,171 @@
+//! The host configurations that depend on one member.
+
+use super::super::printable;
+use keyraft_core::domain::{HostConfig, MemberId, Name, Places, Server, VirtualAddress};
+use keyraft_protocol::{GroupStatus, MemberStatus};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// A host configuration whose applications fail with one member.
+pub struct SingleMember<'a> {
+    host_config: &'a Name,
+    member: &'a MemberStatus,
+    /// Its last cluster with a server. Plain servers are unused while there is one.
+    cluster: Option<&'a Name>,
+}
+
+impl<'a> SingleMember<'a> {
+    /// All such host configurations.
+    pub fn find(status: &'a GroupStatus, addresses: &[VirtualAddress], places: &'a Places) -> Vec<Self> {
+        let examine = |(host_config, config): (&'a Name, &'a HostConfig)| {
+            let exists = |server: &&Server| match server {
+                Server::Member(id) => status.members.iter().any(|row| row.member == *id),
+                Server::Address { .. } => true,
+            };
+            let cluster = config.clusters.iter().rfind(|cluster| cluster.servers.iter().any(|s| exists(&s)));
+            let used: Vec<&Server> = match cluster {
+                Some(_) => config.cluster_servers().filter(exists).collect(),
+                None => config.servers.iter().filter(exists).collect(),
+            };
+            let mut members = BTreeSet::new();
+            for server in used {
+                members.extend(members_behind(server, status, addresses)?);
+            }
+            let member = status.members.iter().find(|row| members.iter().eq([&row.member]))?;
+            Some(Self { host_config, member, cluster: cluster.map(|cluster| &cluster.name) })
+        };
+        places.host_configs.iter().filter_map(examine).collect()
+    }
+
+    /// The problem and its remedy.
+    pub fn warning(&self) -> String {
+        let Self { host_config, member, cluster } = self;
+        let cluster = cluster.map(|cluster| format!(" --cluster {cluster}")).unwrap_or_default();
+        format!(
+            "the host configuration '{host_config}' depends on one member: if {} ('{}') fails, its applications \
+             cannot use keys. Add another with 'keyraft host-config add-server {host_config}{cluster} MEMBER'",
+            member.member,
+            printable(&member.name)
+        )
+    }
+
+    /// The end of the first line of `status`.
+    pub(super) fn effect(&self) -> String {
+        let (member, host_config) = (self.member.member, self.host_config);
+        format!("if {member} fails, the applications of host configuration '{host_config}' cannot use keys")
+    }
+
+    pub(super) fn json(&self) -> Value {
+        json!({"host_config": self.host_config, "member": self.member.member.to_string()})
+    }
+}
+
+/// The members that can answer as this server. None for an unknown address, which may be a load balancer.
+fn members_behind(
+    server: &Server,
+    status: &GroupStatus,
+    addresses: &[VirtualAddress],
+) -> Option<Vec<MemberId>> {
+    let (host, ports) = match server {
+        Server::Member(member) => return Some(vec![*member]),
+        Server::Address { host, ports } => (host, ports),
+    };
+    let ip = host.trim_matches(['[', ']']).parse();
+    if let Some(address) = addresses.iter().find(|address| ip == Ok(address.ip)) {
+        let members = status.members.iter().map(|row| row.member);
+        return Some(members.filter(|member| address.rank(*member).is_some()).collect());
+    }
+    let own = format!("{host}:{}", ports.az);
+    status.members.iter().find(|row| row.address.eq_ignore_ascii_case(&own)).map(|row| vec![row.member])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::group_of;
+    use super::super::{status_exit, status_with_places};
+    use super::*;
+    use crate::exit::Exit;
+    use keyraft_core::clock::UnixMillis;
+    use keyraft_core::domain::{Cluster, WithoutQuorum};
+    use keyraft_protocol::Callers;
+
+    /// The configuration "site". A server is a member's number or an address. m9 is a former member.
+    fn site(plain: &str, clusters: &[&str]) -> Places {
+        let server = |text: &str| {
+            Server::parse_address(text)
+                .unwrap_or_else(|| Server::Member(MemberId(text.parse().expect("an id"))))
+        };
+        let servers = |list: &str| list.split_whitespace().map(server).collect();
+        let cluster = |(number, list): (usize, &&str)| Cluster {
+            name: format!("c{number}").parse().expect("a name"),
+            servers: servers(list),
+        };
+        let clusters = clusters.iter().enumerate().map(cluster).collect();
+        let config = HostConfig { servers: servers(plain), clusters, ..HostConfig::default() };
+        Places {
+            former: vec![(MemberId(9), "old".into())],
+            host_configs: [("site".parse().expect("a name"), config)].into(),
+            ..Places::default()
+        }
+    }
+
+    #[test]
+    fn only_the_servers_in_use_count_and_addresses_stand_for_their_members() {
+        let mut group = group_of(3);
+        group.members[1].address = "two.example:7400".into();
+        let address = |ip: &str, order: &[u64]| VirtualAddress {
+            ip: ip.parse().expect("an address"),
+            prefix: 24,
+            interface: "eth0".into(),
+            order: order.iter().copied().map(MemberId).collect(),
+            preempt: true,
+            without_quorum: WithoutQuorum::Release,
+        };
+        let addresses = [address("fd00::1", &[3]), address("192.0.2.1", &[3, 1]), address("192.0.2.2", &[])];
+        for (plain, clusters, expected) in [
+            ("", &[][..], None),
+            ("9", &["9"], None),
+            ("1", &[], Some(1)),
+            ("1 2", &[], None),
+            ("1 2", &["3 9", ""], Some(3)),
+            ("2", &["9"], Some(2)),
+            ("", &["1", "2"], None),
+            ("1 lb:7400", &[], None),
+            ("2 TWO.example:7400", &[], Some(2)),
+            ("3 [fd00::1]:7400", &[], Some(3)),
+            ("192.0.2.1:7400", &[], None),
+            ("192.0.2.2:7400", &[], None),
+        ] {
+            let places = site(plain, clusters);
+            let found = SingleMember::find(&group, &addresses, &places);
+            assert_eq!(found.first().map(|found| found.member.member.0), expected, "{plain} {clusters:?}");
+        }
+    }
+
+    #[test]
+    fn status_has_no_redundancy_but_keeps_its_exit_code() {
+        let view =
+            |places| status_with_places(&group_of(3), None, &[], &Callers::default(), &places, UnixMillis(0));
+        let single = view(site("", &["1 9"]));
+        assert_eq!(
+            single.text.lines().take(3).collect::<Vec<_>>(),
+            [
+                "OK, no redundancy: 3 of 3 members in sync; if m1 fails, the applications of host configuration \
+                 'site' cannot use keys",
+                "  - the host configuration 'site' depends on one member: if m1 ('n1') fails, its applications cannot \
+                 use keys. Add another with 'keyraft host-config add-server site --cluster c0 MEMBER'",
+                "  - vacant for a member named 'old': server 2 in cluster 'c0' of host configuration 'site'. If none \
+                 will join, run 'keyraft member forget m9'",
+            ]
+        );
+        assert_eq!(single.json["summary"].as_str(), single.text.lines().next());
+        assert_eq!((&single.json["well"], status_exit(&single)), (&json!(false), Exit::Done));
+        assert_eq!(
+            single.json["single_member_host_configs"],
+            json!([{"host_config": "site", "member": "m1"}])
+        );
+        assert_eq!(single.json["vacant_places"][0]["name"], "old");
+        let redundant = view(site("", &["1 2 9"]));
+        assert!(redundant.text.starts_with("OK: ") && redundant.json["well"] == true, "{}", redundant.text);
+    }
+}
