@@ -10,6 +10,7 @@ pub mod api; // requests: create, use and delete keys
 pub mod audit; // the audit log
 pub mod backup; // the backup file
 pub mod blocking; // blocking work
+pub mod discovery; // which process runs each member, and where
 pub mod distribution; // which member serves which process
 pub mod envelope; // how a wrapped key is transported and stored
 #[cfg(feature = "test-hooks")]

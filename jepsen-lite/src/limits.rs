@@ -49,3 +49,5 @@ pub const FINAL_OBSERVATION_TIMEOUT: Duration = Duration::from_secs(30);
 pub const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest time from the start of a rotation to the fault that interrupts it, milliseconds.
 pub const ROTATION_LEAD_MS: u64 = 600;
+/// How long it may take until a copy of a member is refused and reported.
+pub const COPY_REFUSAL_TIMEOUT: Duration = Duration::from_secs(10);

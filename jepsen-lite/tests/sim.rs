@@ -10,6 +10,10 @@ const SEEDS: u64 = 80;
 /// Duration of each, seconds of simulated time.
 const TIME: &str = "10";
 
+/// The faults among which these seeds have selected. With others, they would have other schedules.
+const REGRESSION_FAULTS: &str = "kill,pause,partition,loss,duplicate,delay,clock,disk-full,slow-disk,hung-disk,\
+    erring-disk,power,token-lost,token-slow,token-hung,token-lying,membership,snapshot,rotation";
+
 /// Seed, mode, members, seconds.
 const REGRESSION_SEEDS: [(&str, &str, &str, &str); 7] = [
     // Two primaries in one term, which openraft's default leader ids permit.
@@ -67,7 +71,8 @@ fn seeds_that_once_found_an_error_pass() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let out = dir.path().display().to_string();
     for (seed, mode, members, time) in REGRESSION_SEEDS {
-        let arguments = ["run", "--rung", "sim", "--workload", "mix", "--nemesis", "all", "--out", &out];
+        let arguments =
+            ["run", "--rung", "sim", "--workload", "mix", "--nemesis", REGRESSION_FAULTS, "--out", &out];
         let more = ["--seed", seed, "--mode", mode, "--members", members, "--time", time];
         let output = jepsen_lite(&[&arguments[..], &more].concat());
         assert_eq!(output.status.code(), Some(0), "seed {seed}: {}", output_text(&output));
@@ -131,6 +136,13 @@ fn group_whose_host_configuration_changes_passes_every_checker() {
         results["checkers"]["host configurations"]["numbers"]["revisions"].as_u64() >= Some(5),
         "{results}"
     );
+}
+
+#[test]
+fn members_that_move_and_are_copied_pass_every_checker() {
+    for options in ["--seed 1", "--seed 2 --mode fence"] {
+        passing_seed(&format!("--nemesis move,copy --time 30 {options}"));
+    }
 }
 
 /// Each service mode with an access that is typical for it.

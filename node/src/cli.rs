@@ -373,6 +373,14 @@ pub enum Member {
         /// Name or id of the removed member
         member: MemberName,
     },
+    /// Tell this member where another one is, after all members have moved. It needs no quorum
+    SetAddress {
+        /// Name or id of the member that has moved
+        member: MemberName,
+        /// Its new address
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+    },
     /// Set the priority of a member for the selection of the primary
     Priority {
         /// Name or id of the member

@@ -130,6 +130,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Callers(_) => "callers",
         Answer::Activity(_) => "recent activity",
         Answer::CoverageGaps(_) => "missing objects",
+        Answer::Copies { .. } => "copies",
         Answer::AuditHeads(_) => "heads of an audit log",
         Answer::HealthReports(_) => "health reports",
         Answer::Operations { .. } => "operations",

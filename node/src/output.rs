@@ -22,6 +22,7 @@ pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
 pub use quotas::quotas;
 pub use smk::smk;
+pub use status::copies::with_copies;
 pub use status::{SingleMember, status, status_exit, status_with_places};
 
 use crate::encoding::hex;

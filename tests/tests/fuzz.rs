@@ -17,6 +17,8 @@ mod log; // replicated data
 mod meter; // measures heap memory
 #[path = "fuzz/numbers.rs"]
 mod numbers; // mechanisms, parameters and lengths from applications
+#[path = "fuzz/processes.rs"]
+mod processes; // samples of messages about processes
 #[path = "fuzz/released.rs"]
 mod released; // the messages of earlier releases
 #[path = "fuzz/run.rs"]

@@ -52,6 +52,8 @@ mod members; // removed members
 mod migrate; // data directories of commit b75852a
 #[path = "group/mixed.rs"]
 mod mixed; // different tokens in one group
+#[path = "group/moves.rs"]
+mod moves; // new addresses, and copies of members
 #[path = "group/on_demand.rs"]
 mod on_demand; // small tokens
 #[path = "group/post_quantum/mod.rs"]

@@ -91,6 +91,14 @@ events! {
     FeatureLevelRaised = "1119";
     /// This member could not store the feature level on disk.
     FeatureLevelNotSaved = "1120";
+    /// Another member has a new address.
+    MemberMoved = "1155";
+    /// A copy of a member is running, and is refused.
+    CopyRefused = "1156";
+    /// This process is a copy of a member.
+    ProcessIsCopy = "1157";
+    /// The others reach this member at another address than the advertised one.
+    AdvertisedAddressUnused = "1158";
     /// A member joins a group in which former members have left places.
     VacantPlaces = "1165";
 

@@ -4,6 +4,7 @@ mod audit;
 mod availability;
 mod backup;
 mod dashboard;
+mod discovery;
 mod kmip;
 mod rotation;
 
@@ -11,6 +12,7 @@ pub use audit::*;
 pub use availability::*;
 pub use backup::*;
 pub use dashboard::*;
+pub use discovery::*;
 pub use kmip::*;
 pub use rotation::*;
 

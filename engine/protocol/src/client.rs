@@ -155,6 +155,15 @@ pub enum ClientRequest {
     Activity,
     /// The objects that are not on every member. Unlike Coverage, it needs no quorum.
     CoverageGaps,
+    /// Tells the member where another one is. It needs no quorum. The answer is Findings, with warnings.
+    SetMemberAddress {
+        /// The member that has moved.
+        member: MemberId,
+        /// Its `host:port`.
+        address: String,
+    },
+    /// The copies of members that are running. It needs no quorum.
+    Copies,
 }
 
 impl ClientRequest {
@@ -200,6 +209,7 @@ impl ClientRequest {
             | Self::Callers
             | Self::Activity
             | Self::CoverageGaps
+            | Self::Copies
             | Self::AuditHeads(_)
             | Self::HealthReports
             | Self::Explain { .. } => InDoubt::Nothing,
@@ -220,6 +230,7 @@ impl ClientRequest {
             | Self::KeyAdoption(_)
             | Self::SetWeight { .. }
             | Self::SetPriority { .. }
+            | Self::SetMemberAddress { .. }
             | Self::Adopt(_) => InDoubt::Creation,
         }
     }
@@ -337,6 +348,13 @@ pub enum Answer {
     CoverageGaps(CoverageGaps),
     /// The answer to [`ManagementRequest::Places`].
     Places(Box<keyraft_core::domain::Places>),
+    /// The answer to Copies.
+    Copies {
+        /// True if the process that answers is a copy.
+        is_copy: bool,
+        /// One line for each copy.
+        findings: Vec<String>,
+    },
 }
 
 /// The action of `synchronize` for one object on one member.

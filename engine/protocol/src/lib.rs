@@ -18,6 +18,7 @@ mod key_copy; // copies between groups
 mod management; // host configurations and operators
 mod member; // requests between members
 mod older_releases; // answers for callers of an older release
+mod process; // which process runs a member, and where
 mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
@@ -42,6 +43,7 @@ pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, Q
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
+pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use secret_bytes::SecretBytes;
 pub use service::{
@@ -119,6 +121,8 @@ pub enum Request {
     Client(ClientRequest),
     /// From a joining member.
     Join(JoinRequest),
+    /// Between members, from feature level 3. The answer is [`Response::Member`].
+    Process(ProcessRequest),
 }
 
 /// The body of a response.

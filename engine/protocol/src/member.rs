@@ -210,4 +210,6 @@ pub enum MemberAnswer {
     AuditHead(HeldAuditHeads),
     /// The answer to Activity.
     Activity(Box<super::activity::MemberActivity>),
+    /// The answer to Identify and Introduce.
+    Process(Box<super::process::ProcessReport>),
 }

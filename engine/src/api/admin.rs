@@ -21,6 +21,7 @@ pub(super) type MemberFailures = Option<BTreeMap<ObjectId, (String, u32)>>;
 impl Core {
     pub(super) fn status(&self) -> Answer {
         let leadership = self.consensus.current_leadership();
+        let is_copy = self.check_not_copy().is_err();
         let voters = self.consensus.voters();
         let last_reports = self.primary.reports.lock().latest.clone();
         let leader_changes = self.primary.leaders.lock().changes(self.clock.now());
@@ -76,7 +77,7 @@ impl Core {
                 group: self.group,
                 epoch: self.epoch,
                 label: state.group().map(|g| g.label.clone()).unwrap_or_default(),
-                primary: leadership.leader,
+                primary: leadership.leader.filter(|_| !is_copy),
                 term: leadership.term,
                 applied: state.applied(),
                 objects: active as u64,
@@ -299,7 +300,10 @@ impl Core {
 
     /// The checks that a running member can perform on itself.
     pub(super) async fn check(&self) -> Result<Answer, ApiError> {
-        let mut findings = Vec::new();
+        if let Err(failure) = self.check_not_copy() {
+            return Ok(Answer::Findings(vec![failure.message]));
+        }
+        let mut findings = self.copy_findings().await;
         if let TokenHealth::Failed(why) = self.local.progress.token() {
             findings.push(format!("the token failed: {why}"));
         } else if let Err(error) = self.local.token.check_health().await {

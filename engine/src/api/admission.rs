@@ -418,7 +418,19 @@ impl Core {
                 "a member's TLS key cannot change: let it join as a new one",
             )),
             Some(known) if known == info => Ok(()),
-            Some(_) => {
+            Some(known) => {
+                let is_taken = known.address != info.address
+                    && self
+                        .state
+                        .read(|state| state.members().any(|(_, row)| row.info.address == info.address));
+                if is_taken
+                    && !matches!(
+                        self.identify(member, &info.address).await,
+                        crate::discovery::Found::Process(_)
+                    )
+                {
+                    return Err(super::delete::rejection_failure(&Rejection::MemberExists(info.address)));
+                }
                 let command = Command::Announce { member, info: Box::new(info) };
                 self.propose_simple(command).await.map(|_| self.log_domain_warnings())
             }

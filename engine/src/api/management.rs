@@ -23,7 +23,9 @@ impl Core {
         operator: &OperatorSubject,
         mut request: ClientRequest,
     ) -> Result<Answer, ApiError> {
-        use ClientRequest::{Activity, Check, CoverageGaps, Explain, HealthReports, Status, Topology};
+        use ClientRequest::{
+            Activity, Check, Copies, CoverageGaps, Explain, HealthReports, Status, Topology,
+        };
         // The operator's folder may still list this member, whose diagnostics would say that all others are down.
         if self.removed(self.me).is_some() {
             let text = format!("{} was removed from the group: run 'keyraft operator refresh'", self.me);
@@ -33,7 +35,14 @@ impl Core {
         if !reads_places
             && !matches!(
                 request,
-                Status | HealthReports | Activity | CoverageGaps | Check | Explain { .. } | Topology { .. }
+                Status
+                    | HealthReports
+                    | Activity
+                    | CoverageGaps
+                    | Copies
+                    | Check
+                    | Explain { .. }
+                    | Topology { .. }
             )
         {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was

@@ -25,6 +25,7 @@ mod failures; // errors for the caller
 mod fallback; // the result of a request that is tried at several members (pure)
 pub mod feature_level; // follows the group's feature level
 mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
+mod introductions; // introduces this process to the other members
 mod key_adoption; // takes the keys of this member's token into the group
 mod key_copy; // copies between groups
 mod key_values; // withholds and records the values of keys in answers
@@ -40,6 +41,7 @@ mod operation_log; // records the requests of clients
 mod operator_calls; // calls of operators to the virtual slot
 mod peer_rosters; // recognizes members that joined while this one was away
 mod primary; // the tasks of the primary
+mod processes; // accepts one process of each member, and refuses copies
 mod quotas; // enforces the quotas of clients
 mod read; // lists and reads objects
 mod rejoin; // decides when members are readmitted to the in-sync set (pure)
@@ -63,6 +65,7 @@ pub use domain_store::{DomainStore, DomainStoreError};
 pub use evict::evict_rolled_back_members;
 pub use failures::{consensus_failure, token_failure};
 pub use feature_level::store_feature_level;
+pub use introductions::introduce_process;
 pub use leader_monitor::monitor_leader;
 pub use lease_task::FencingState;
 pub use node_health::NodeHealth;
@@ -91,8 +94,8 @@ use keyraft_core::domain::{ClusterEpoch, FeatureLevel, Generation, GroupId, LogI
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, Comparison, FailureKind, MemberAnswer, MemberRequest, Report,
-    Request, Response, Roster, TokenHealth,
+    Answer, ApiError, ClientRequest, Comparison, FailureKind, MemberAnswer, MemberRequest, Report, Request,
+    Response, Roster, TokenHealth,
 };
 use keyraft_state::{State, SyncState};
 use keyraft_token::Token;
@@ -119,6 +122,8 @@ pub struct Core {
     pub state: Arc<AppliedState>,
     /// Connections to other members.
     pub links: Arc<dyn Peers>,
+    /// The processes and addresses of the members.
+    pub discovery: Arc<crate::discovery::Discovery>,
     /// Its TLS key and certificate.
     pub certificate: Arc<keyraft_client::tls::OwnCertificate>,
     /// The clock.
@@ -255,8 +260,15 @@ impl Service {
             return Response::Failed(failure);
         }
         let response = match (caller, request) {
+            (Caller::Member(from), Request::Process(request)) => {
+                self.0.handle_process_request(connection, from, request).await.map(Response::Member)
+            }
+            (_, Request::Member(_) | Request::Join(_)) if self.0.check_not_copy().is_err() => {
+                Err(ApiError::new(FailureKind::NotInSync, "this process is a copy of a member"))
+            }
             // A recovering member may only ask for its readmission. The transport enforces this.
             (Caller::Member(from) | Caller::Recovering(from), Request::Member(request)) => {
+                self.0.note_older_process(from);
                 self.0.handle_member_request(connection, from, request).await.map(Response::Member)
             }
             (Caller::Application(name), Request::Client(request)) => {
@@ -309,7 +321,7 @@ impl Handler for Service {
         let (uid, mut call) = match (caller, request) {
             // A call under which a member was lost takes the path that logs it.
             (Caller::Local { uid, .. }, Request::Client(ClientRequest::Slot(call)))
-                if call.members_lost == 0 =>
+                if call.members_lost == 0 && self.0.check_not_copy().is_ok() =>
             {
                 (*uid, call)
             }
@@ -511,9 +523,9 @@ impl Core {
     }
 
     /// True after a start until a quorum has confirmed this member's state, but not longer than the isolation
-    /// grace period.
+    /// grace period, unless this process may be a copy.
     pub(super) fn awaiting_quorum(&self) -> bool {
-        !*self.readiness.confirmed.borrow() && self.is_new()
+        !*self.readiness.confirmed.borrow() && (self.is_new() || self.discovery.own.read().awaits_verdict())
     }
 
     /// True after a start until this member has compared its token with the confirmed state, but not longer
@@ -529,6 +541,7 @@ impl Core {
 
     /// Checks whether this member may use keys now.
     pub fn check_may_use_keys(&self) -> Result<(), ApiError> {
+        self.check_not_copy()?;
         self.check_token_works()?;
         self.check_lease()?;
         self.check_not_evicted()?;
@@ -568,24 +581,6 @@ impl Core {
                 FailureKind::Deadline,
                 format!("{} did not reach log index {index} in time", self.named(self.me)),
             )),
-        }
-    }
-
-    /// Calls another member.
-    pub async fn call_member(
-        &self,
-        to: MemberId,
-        request: MemberRequest,
-        limit: Duration,
-    ) -> Result<MemberAnswer, ApiError> {
-        match self.links.call(to, Channel::Calls, Request::Member(request), limit).await {
-            Ok(Response::Member(answer)) => Ok(answer),
-            Ok(Response::Failed(failure)) => Err(failure),
-            Ok(_) => Err(ApiError::new(
-                FailureKind::Internal,
-                format!("{} sent an unexpected answer", self.named(to)),
-            )),
-            Err(error) => Err(failures::link_failure(&self.named(to), &error)),
         }
     }
 }

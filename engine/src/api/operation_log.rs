@@ -129,6 +129,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::ChangeDomain(_) => admin("domain"),
         ClientRequest::ChangeAddress(_) => admin("address"),
         ClientRequest::SetPriority { .. } => admin("member priority"),
+        ClientRequest::SetMemberAddress { .. } => admin("member set-address"),
         ClientRequest::Adopt(_) => admin("adopt"),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
         ClientRequest::Status
@@ -142,6 +143,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         | ClientRequest::Callers
         | ClientRequest::Activity
         | ClientRequest::CoverageGaps
+        | ClientRequest::Copies
         | ClientRequest::AuditHeads(_)
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. } => return None,

@@ -235,6 +235,14 @@ fn cluster_view(core: &Core) -> ClusterView {
 
 /// Confirms once after a start that this member's state is that of the group.
 async fn confirm_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
+    // A copy of the only voter would be its own quorum.
+    if core.consensus.voters().len() == 1 {
+        let mut checked = core.discovery.has_checked_own_address.subscribe();
+        tokio::select! {
+            _ = checked.wait_for(|checked| *checked) => {}
+            _ = stop.changed() => return,
+        }
+    }
     while !*stop.borrow() {
         if let Ok(index) = core.wait_read_index().await {
             core.readiness.confirmed_to.get_or_init(|| index);

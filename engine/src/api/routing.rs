@@ -60,6 +60,8 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::Callers
         | ClientRequest::Activity
         | ClientRequest::CoverageGaps
+        | ClientRequest::SetMemberAddress { .. }
+        | ClientRequest::Copies
         | ClientRequest::AuditHeads(_)
         | ClientRequest::HealthReports
         | ClientRequest::Explain { .. }
@@ -72,6 +74,7 @@ fn route(request: &ClientRequest) -> Route {
 impl Core {
     /// Executes a client's request at the right member. `by` is set to the member that executed it.
     pub(super) async fn client(&self, request: ClientRequest, by: &mut MemberId) -> Result<Answer, ApiError> {
+        self.check_copy_may_answer(&request)?;
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.to_member_slot);
         let result = self.route_request(request, by).await;
@@ -185,6 +188,10 @@ impl Core {
             ClientRequest::SetPriority { member, priority } => {
                 self.propose_simple(Command::SetPriority { member, priority }).await
             }
+            ClientRequest::SetMemberAddress { member, address } => {
+                Box::pin(self.set_member_address(member, address)).await
+            }
+            ClientRequest::Copies => Ok(self.copies().await),
             ClientRequest::KeyCopy(request) => Box::pin(self.execute_key_copy(*request, until)).await,
             ClientRequest::Adopt(adoption) => self.adopt(*adoption, until).await,
             ClientRequest::CompareAndSet(request) => self.compare_and_set(*request, until).await,
@@ -305,6 +312,24 @@ impl Core {
                 FailureKind::Internal,
                 format!("{} sent an unexpected answer", self.named(member)),
             )),
+        }
+    }
+
+    /// Calls another member.
+    pub async fn call_member(
+        &self,
+        to: MemberId,
+        request: MemberRequest,
+        limit: Duration,
+    ) -> Result<MemberAnswer, ApiError> {
+        match self.links.call(to, Channel::Calls, Request::Member(request), limit).await {
+            Ok(Response::Member(answer)) => Ok(answer),
+            Ok(Response::Failed(failure)) => Err(failure),
+            Ok(_) => Err(ApiError::new(
+                FailureKind::Internal,
+                format!("{} sent an unexpected answer", self.named(to)),
+            )),
+            Err(error) => Err(link_failure(&self.named(to), &error)),
         }
     }
 

@@ -46,6 +46,9 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
             change("member priority", format!("{member} {priority}"))
         }
         ClientRequest::SetWeight { member, weight } => change("member weight", format!("{member} {weight}")),
+        ClientRequest::SetMemberAddress { member, address } => {
+            change("member set-address", format!("{member} {address}"))
+        }
         ClientRequest::StepDown { to } => {
             change("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
         }
@@ -72,6 +75,7 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
         | ClientRequest::Callers
         | ClientRequest::Activity
         | ClientRequest::CoverageGaps
+        | ClientRequest::Copies
         | ClientRequest::HealthReports
         | ClientRequest::AuditHeads(_)
         | ClientRequest::Explain { .. } => None,

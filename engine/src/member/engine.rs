@@ -12,10 +12,11 @@ use crate::api::{
     hold_addresses, maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby,
     store_feature_level, update_peer_rosters,
 };
-use crate::api::{AuditLog, write_audit_log};
+use crate::api::{AuditLog, introduce_process, write_audit_log};
+use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
-use crate::raft::{AppliedState, Consensus, LinkFailure, RaftTransport};
+use crate::raft::{Consensus, LinkFailure, RaftTransport};
 use crate::reconciler::{Reconciler, Replica, watch_token};
 use crate::transport;
 use crate::transport::{
@@ -24,12 +25,12 @@ use crate::transport::{
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{FeatureLevel, Fingerprint, Generation, MemberId, Release};
+use keyraft_core::domain::{MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Channel, ClientRequest, Comparison, Hello, MemberAnswer, MemberRequest, RaftCall,
-    Request, Response, Roster,
+    Request, Response,
 };
 use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
@@ -37,9 +38,9 @@ use keyraft_state::store::Store;
 use keyraft_token::{SmkPresence, Token};
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::UnixListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
@@ -64,9 +65,12 @@ impl SendRequest for Engine {
 pub struct Environment {
     /// Its clocks.
     pub clock: MemberClock,
-    /// Connections to the other members.
-    pub peers: Arc<dyn Peers>,
+    /// Creates the connections to the other members.
+    pub peers: CreatePeers,
 }
+
+/// Creates connections to the members in a directory.
+type CreatePeers = Box<dyn FnOnce(Arc<dyn Directory>) -> Arc<dyn Peers> + Send>;
 
 /// The listeners of a member.
 struct Listeners {
@@ -79,7 +83,7 @@ struct Listeners {
 impl Listeners {
     async fn open(config: &MemberConfig) -> Result<Self, StartError> {
         let failed = |source| StartError::Listen { address: config.listen.to_string(), source };
-        let mut listener = TcpListeners::from(TcpListener::bind(config.listen).await.map_err(failed)?);
+        let mut listener = TcpListeners::from(transport::bind_tcp(config.listen).await.map_err(failed)?);
         if let Some(kmip) = &config.kmip {
             let failed = |source| StartError::Listen { address: kmip.listen.to_string(), source };
             listener.kmip = Some(KmipListener::open(kmip).await.map_err(failed)?);
@@ -117,41 +121,6 @@ pub struct FatalError {
     /// True if restarting the process helps: the token's library hangs in this process, or has lost its
     /// login.
     pub restart_helps: bool,
-}
-
-/// The addresses of the members when this one joined.
-pub(super) struct SeedAddresses(pub Roster);
-
-impl Directory for SeedAddresses {
-    fn address(&self, member: MemberId) -> Option<(String, Fingerprint)> {
-        self.0.0.iter().find(|row| row.member == member).map(|row| (row.address.clone(), row.tls))
-    }
-}
-
-/// The replicated member list, or the seed addresses as long as there is none.
-struct RosterDirectory {
-    seeds: SeedAddresses,
-    state: OnceLock<Arc<AppliedState>>,
-}
-
-impl Directory for RosterDirectory {
-    fn address(&self, member: MemberId) -> Option<(String, Fingerprint)> {
-        let state = self.state.get().and_then(|state| {
-            state.read(|state| state.member(member).map(|row| (row.info.address.clone(), row.info.tls)))
-        });
-        state.or_else(|| self.seeds.address(member))
-    }
-
-    fn oldest_proof(&self, me: MemberId, member: MemberId) -> Generation {
-        self.state
-            .get()
-            .map(|state| state.read(|state| state.oldest_proof_between(me, member)))
-            .unwrap_or_default()
-    }
-
-    fn feature_level(&self) -> FeatureLevel {
-        self.state.get().map(|state| state.read(State::feature_level)).unwrap_or_default()
-    }
 }
 
 /// Sends Raft's calls over the connections between members.
@@ -227,12 +196,8 @@ impl Engine {
         let listeners = if environment.is_some() { None } else { Some(Listeners::open(&config).await?) };
         let tls = transport_identity(&identity, Some(keys.clone()));
         let certificate = transport::own_certificate(&tls)?;
-        let seeds = SeedAddresses(identity.roster.clone());
-        let directory = Arc::new(RosterDirectory { seeds, state: OnceLock::new() });
-        let Environment { clock, peers: links } = environment.unwrap_or_else(|| {
-            let links = Links::new(tls.clone(), transport_hello(&identity), directory.clone());
-            Environment { clock: MemberClock::default(), peers: Arc::new(links) }
-        });
+        let (peers, clock) = connect(&config, &identity, tls.clone(), environment)?;
+        let (discovery, links): (_, Arc<dyn Peers>) = (peers.discovery.clone(), Arc::new(peers));
         let raft_links = Arc::new(PeerRaftTransport(links.clone()));
         let consensus = Consensus::start(identity.member, log, store, raft_links, config.timings).await?;
         let state = consensus.state().clone();
@@ -246,7 +211,8 @@ impl Engine {
             consensus.shutdown().await;
             return Err(error);
         }
-        let _ = directory.state.set(state.clone());
+        discovery.directory.follow(state.clone());
+        let listed = discovery.directory.listed(identity.member).map(|(address, _)| address);
 
         let (stop, stopped) = watch::channel(false);
         let (comparisons, comparison_requests) = mpsc::channel(limits::COMPARISONS_MAX);
@@ -274,6 +240,7 @@ impl Engine {
             consensus,
             state,
             links,
+            discovery,
             certificate,
             clock,
             local,
@@ -317,12 +284,7 @@ impl Engine {
             identity.feature_level,
             stopped.clone(),
         ));
-        tasks.spawn(evict_rolled_back_members(core.clone(), stopped.clone()));
-        tasks.spawn(maintain_process_tables(core.clone(), stopped.clone()));
-        tasks.spawn(write_audit_log(core.clone(), stopped.clone()));
-        tasks.spawn(run_standby(core.clone(), stopped.clone()));
-        tasks.spawn(update_peer_rosters(core.clone(), stopped.clone()));
-        tasks.spawn(monitor_leader(core.clone(), stopped.clone()));
+        spawn_group_tasks(&mut tasks, &core, listed, &stopped);
         tasks.spawn(announce(core, own_info, stopped));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
         Ok(Self { service, stop, tasks })
@@ -397,6 +359,40 @@ impl Engine {
         core.local.token.clone().close().await;
         info!(code = Event::MemberStopped.code(), member = %core.me, "the member has stopped");
     }
+}
+
+/// The connections to the other members, and the clock of the environment.
+fn connect(
+    config: &MemberConfig,
+    identity: &Identity,
+    tls: transport::Identity,
+    environment: Option<Environment>,
+) -> Result<(ProcessPeers, MemberClock), StartError> {
+    let process = (u64::from_be_bytes(super::random()?), config.advertise.clone(), config.listen);
+    let discovery = Discovery::open(&config.dir, process, SeedAddresses(identity.roster.clone()));
+    let discovery = Arc::new(discovery.map_err(super::DataDirError::from)?);
+    let directory = Arc::new(discovery.directory.clone());
+    let (links, clock): (Arc<dyn Peers>, _) = match environment {
+        Some(Environment { clock, peers }) => (peers(directory), clock),
+        None => (Arc::new(Links::new(tls, transport_hello(identity), directory)), MemberClock::default()),
+    };
+    Ok((ProcessPeers { links, discovery }, clock))
+}
+
+/// Starts the tasks that follow the other members. `listed` is this member's address in the member list.
+fn spawn_group_tasks(
+    tasks: &mut JoinSet<()>,
+    core: &Arc<Core>,
+    listed: Option<String>,
+    stopped: &watch::Receiver<bool>,
+) {
+    tasks.spawn(evict_rolled_back_members(core.clone(), stopped.clone()));
+    tasks.spawn(maintain_process_tables(core.clone(), stopped.clone()));
+    tasks.spawn(write_audit_log(core.clone(), stopped.clone()));
+    tasks.spawn(run_standby(core.clone(), stopped.clone()));
+    tasks.spawn(update_peer_rosters(core.clone(), stopped.clone()));
+    tasks.spawn(monitor_leader(core.clone(), stopped.clone()));
+    tasks.spawn(introduce_process(core.clone(), listed, stopped.clone()));
 }
 
 /// Logs once that this member's cluster was started by `force-quorum`.
@@ -508,7 +504,20 @@ async fn announce(
     mut stop: watch::Receiver<bool>,
 ) {
     let mut domains = core.admission.domains.subscribe();
+    let (advertised, mut reached) = (info.address.clone(), core.discovery.reached.subscribe());
+    let mut warned_of = None;
     while !*stop.borrow() {
+        reached.mark_unchanged();
+        let listed =
+            core.discovery.directory.listed(core.me).map_or(advertised.clone(), |(address, _)| address);
+        info.address = core.discovery.own.read().address_to_announce(&listed).into();
+        if info.address != advertised && info.address != listed && warned_of.as_ref() != Some(&info.address) {
+            warned_of = Some(info.address.clone());
+            warn!(
+                code = Event::AdvertisedAddressUnused.code(), %advertised, address = %info.address,
+                "the others reach this member only at another address: correct member.advertise"
+            );
+        }
         info.domains = domains.borrow_and_update().ids();
         // While the log is applied after a start, the state has a lower level than the identity file.
         let level = core.feature_level().max(info.profile.feature_level());
@@ -519,6 +528,7 @@ async fn announce(
         tokio::select! {
             () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if !is_announced => {}
             Ok(()) = domains.changed() => {}
+            Ok(()) = reached.changed() => {}
             _ = core.level_above(level) => {}
             _ = stop.changed() => {}
         }

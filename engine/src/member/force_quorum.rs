@@ -2,9 +2,10 @@
 //! Only an operator can start it.
 
 use super::data_dir::{self, Identity};
-use super::engine::{SeedAddresses, transport_hello, transport_identity, unlock};
+use super::engine::{transport_hello, transport_identity, unlock};
 use super::{MemberConfig, StartError, open_token};
 use crate::api::roster_of;
+use crate::discovery::SeedAddresses;
 use crate::raft;
 use crate::raft::SurvivingLog;
 use crate::transport::{Links, Peers, pki};

@@ -1,13 +1,14 @@
 //! How a member joins a group, and how a member with a new token receives the group's keys again.
 
 use super::data_dir::{self, Identity, LockedGeneration};
-use super::engine::{SeedAddresses, transport_hello, transport_identity};
+use super::engine::{transport_hello, transport_identity};
 use super::join_attempts::{JoinAttempts, is_temporary};
 use super::{MemberConfig, StartError, member_info, open_token, random, setup_attempt};
 use crate::admission::{
     ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
 };
 use crate::api::roster_of;
+use crate::discovery::SeedAddresses;
 use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use keyraft_core::domain::{ClusterEpoch, FeatureLevel, Fingerprint, GroupId, MemberId, Release};

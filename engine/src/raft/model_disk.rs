@@ -206,6 +206,16 @@ impl ModelDisk {
         journal.process += 1;
     }
 
+    /// A healthy disk with everything that was written to this one.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        let (original, copy) = (self.journal.lock(), Self::default());
+        let mut journal = copy.journal.lock();
+        (journal.layouts, journal.checkpoint) = ([original.written()].into(), original.checkpoint.clone());
+        drop(journal);
+        copy
+    }
+
     /// The number of checkpoints written by all processes.
     pub fn checkpoints(&self) -> u64 {
         self.journal.lock().checkpoints

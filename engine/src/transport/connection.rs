@@ -39,6 +39,8 @@ pub(super) struct Connection {
     task: AbortHandle,
     /// Closed when the task ends.
     alive: watch::Receiver<()>,
+    /// The highest feature level that both sides support.
+    pub(super) level: keyraft_core::domain::FeatureLevel,
 }
 
 /// The calls that are waiting for an answer.
@@ -171,7 +173,11 @@ impl Connection {
         });
         let in_flight = Semaphore::new(limits::IN_FLIGHT_MAX);
         let task = task.abort_handle();
-        Ok((Self { queue, calls, in_flight, next: AtomicU64::new(NO_REQUEST + 1), task, alive }, welcome))
+        let level = hello.release.newest_level.min(welcome.release.newest_level);
+        Ok((
+            Self { queue, calls, in_flight, next: AtomicU64::new(NO_REQUEST + 1), task, alive, level },
+            welcome,
+        ))
     }
 
     /// Sends a request, and waits for the answer until the deadline.

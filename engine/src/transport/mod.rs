@@ -39,7 +39,7 @@ pub use permissions::is_operator;
 pub use random::random_bytes;
 pub use server::kmip::{KMIP_PROCESS, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
-pub use tcp_listeners::{TcpListeners, VirtualListeners};
+pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp};
 pub use tls::own_certificate;
 pub use unix::{bind_unix, find_inaccessible_directory};
 
@@ -200,6 +200,16 @@ pub trait Peers: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>>;
 
+    /// Sends a request to a member at this address, over a connection of its own. The other connections, and what
+    /// is known about the member, stay as they are.
+    fn call_at<'a>(
+        &'a self,
+        to: MemberId,
+        address: &'a str,
+        request: Request,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Response, NoContact>>;
+
     /// True if a member's process does not run: its machine refused the last connection attempt, and no other
     /// connection is open. False for a member that hangs or is unreachable.
     fn is_absent(&self, member: MemberId) -> bool;
@@ -233,6 +243,17 @@ pub trait JoinConnector: Send + Sync {
 pub trait JoinTarget: Send + Sync {
     /// Sends a request, and waits at most `deadline` for the answer.
     fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, Result<JoinAnswer, ApiError>>;
+}
+
+/// Why a member has not answered at an address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoContact {
+    /// It is not there: nothing listens, or something else does.
+    #[error("{0}")]
+    Absent(String),
+    /// It may be there.
+    #[error("{0}")]
+    Silent(String),
 }
 
 /// Why a call has no answer.

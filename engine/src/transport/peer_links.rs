@@ -4,7 +4,7 @@
 use super::connection::{self, Connection, PeerMonitor};
 use super::pki::PkiError;
 use super::token_proof::{Side, TokenProofs};
-use super::{Directory, Identity, LinkError, Peers, handshake, random, tls};
+use super::{Directory, Identity, LinkError, NoContact, Peers, handshake, random, tls};
 use crate::envelope::EnvelopeKeys;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -22,6 +22,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tracing::{debug, warn};
 
 /// A member's connections to the others. Share it with an [`Arc`]. [`Links::close`] closes all of them.
@@ -101,7 +102,24 @@ impl Peers for Links {
                     LinkError::Unreachable(format!("no connection to {to} before the deadline"))
                 })??,
             };
-            connection.call(&request, deadline).await
+            connection.call(&request.at_level(connection.level), deadline).await
+        }
+        .boxed()
+    }
+
+    fn call_at<'a>(
+        &'a self,
+        to: MemberId,
+        address: &'a str,
+        request: Request,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Response, NoContact>> {
+        let deadline = Instant::now() + deadline;
+        async move {
+            let connected = timeout(limits::CONNECT, self.0.connect_once(to, address)).await;
+            let connection = connected.map_err(|_| NoContact::Silent("no connection in time".into()))??;
+            let answer = connection.call(&request.at_level(connection.level), deadline).await;
+            answer.map_err(|error| NoContact::Silent(error.to_string()))
         }
         .boxed()
     }
@@ -128,7 +146,7 @@ impl Peers for Links {
         table.absent.remove(&member);
         table.refusing.remove(&member);
         for (_, slot) in table.slots.extract_if(|(to, _), _| *to == member) {
-            slot.close("the member was removed");
+            slot.close("the member was removed, or has moved");
         }
     }
 
@@ -238,7 +256,7 @@ impl Inner {
         let mut table = self.table.lock();
         let failures = match table.slots.get(&(to, channel)) {
             Some(Slot::Connecting { number: current, failures, .. }) if *current == number => *failures,
-            _ => return Err(LinkError::Unreachable(format!("{to} was removed"))),
+            _ => return Err(LinkError::Unreachable(format!("{to} was removed, or has moved"))),
         };
         let slot = match &connected {
             Ok(connection) => {
@@ -272,7 +290,7 @@ impl Inner {
         address: &str,
         key: Fingerprint,
     ) -> Result<Connection, LinkError> {
-        let config = self.tls.clone().map_err(|e| LinkError::Refused(e.to_string()))?;
+        self.tls.as_ref().map_err(|e| LinkError::Refused(e.to_string()))?;
         let stream = TcpStream::connect(address).await.map_err(|e| {
             if e.kind() == std::io::ErrorKind::ConnectionRefused {
                 self.table.lock().absent.insert(to);
@@ -280,6 +298,34 @@ impl Inner {
             }
             LinkError::Unreachable(e.to_string())
         })?;
+        let stream = self.open_tls(stream, to, key).await?;
+        self.exchange_hellos(stream, to, channel, || _ = self.table.lock().refusing.insert(to)).await
+    }
+
+    /// Opens a connection that is not stored.
+    async fn connect_once(&self, to: MemberId, address: &str) -> Result<Connection, NoContact> {
+        let listed = self.directory.address(to);
+        let (_, key) =
+            listed.ok_or_else(|| NoContact::Absent(format!("{to} is not a member of the group")))?;
+        let stream = TcpStream::connect(address).await.map_err(|error| match error.kind() {
+            std::io::ErrorKind::ConnectionRefused => NoContact::Absent(error.to_string()),
+            _ => NoContact::Silent(error.to_string()),
+        })?;
+        let stream = self.open_tls(stream, to, key).await.map_err(|error| match error {
+            LinkError::Refused(why) => NoContact::Absent(why),
+            other => NoContact::Silent(other.to_string()),
+        })?;
+        let opened = self.exchange_hellos(stream, to, Channel::Calls, || ()).await;
+        opened.map_err(|error| NoContact::Silent(error.to_string()))
+    }
+
+    async fn open_tls(
+        &self,
+        stream: TcpStream,
+        to: MemberId,
+        key: Fingerprint,
+    ) -> Result<TlsStream<TcpStream>, LinkError> {
+        let config = self.tls.clone().map_err(|e| LinkError::Refused(e.to_string()))?;
         tcp::prepare(&stream).map_err(|e| LinkError::Unreachable(e.to_string()))?;
         let stream = TlsConnector::from(config)
             .connect(tls::server_name(), stream)
@@ -292,6 +338,16 @@ impl Inner {
         if !expected {
             return Err(LinkError::Refused(wrong_certificate(to, self.hello.group)));
         }
+        Ok(stream)
+    }
+
+    async fn exchange_hellos(
+        &self,
+        stream: TlsStream<TcpStream>,
+        to: MemberId,
+        channel: Channel,
+        on_refusal: impl FnOnce(),
+    ) -> Result<Connection, LinkError> {
         let proofs = self.envelope_keys.as_ref().map(|keys| {
             TokenProofs::new(keys, stream.get_ref().1, Side::Caller)
                 .map_err(|e| LinkError::Refused(e.to_string()))
@@ -302,7 +358,7 @@ impl Inner {
         let ours = Hello { channel, ..self.hello.clone() };
         let opened = Connection::open(stream, &ours, PeerMonitor::Pings, proofs.as_ref()).await;
         if matches!(opened, Err(LinkError::Refused(_))) {
-            self.table.lock().refusing.insert(to);
+            on_refusal();
         }
         let (connection, theirs) = opened?;
         handshake::check_member(&ours, &theirs, to).map_err(LinkError::Refused)?;

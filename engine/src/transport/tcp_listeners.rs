@@ -9,7 +9,7 @@ use keyraft_core::limits;
 use rustix::net::sockopt;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -91,6 +91,24 @@ impl VirtualListeners {
     }
 }
 
+/// Listens at an address. `[::]` stands for all addresses: also IPv4 ones whatever `net.ipv6.bindv6only` says, and
+/// only those on a machine without IPv6.
+pub async fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+    if address.ip() != Ipv6Addr::UNSPECIFIED {
+        return TcpListener::bind(address).await;
+    }
+    let socket = match TcpSocket::new_v6() {
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::AFNOSUPPORT.raw_os_error()) => {
+            return TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
+        }
+        other => other?,
+    };
+    sockopt::set_ipv6_v6only(&socket, false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(limits::ADDRESS_LISTEN_BACKLOG)
+}
+
 fn bind_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Linux applies IP_FREEBIND to IPv6 sockets too.
@@ -98,4 +116,16 @@ fn bind_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(limits::ADDRESS_LISTEN_BACKLOG)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn all_addresses_include_ipv4() {
+        let listener = bind_tcp((Ipv6Addr::UNSPECIFIED, 0).into()).await.expect("listens");
+        let port = listener.local_addr().expect("has an address").port();
+        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("connects");
+    }
 }

@@ -8,7 +8,7 @@ use super::{
 };
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{InviteId, LogIndex, MemberId, MemberInfo};
+use keyraft_core::domain::{FeatureLevel, InviteId, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::{
     DOMAINS_MAX, INVITES_MAX, MEMBER_KEY_TYPES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES,
     TOKEN_MECHANISMS_MAX,
@@ -240,7 +240,9 @@ impl State {
             if other.info.name == info.name {
                 return Err(Rejection::MemberExists(info.name.clone()));
             }
-            if other.info.address == info.address {
+            // Members can exchange their addresses, and announce that one after the other.
+            let may_share = except.is_some() && self.feature_level >= FeatureLevel::THIRD;
+            if other.info.address == info.address && !may_share {
                 return Err(Rejection::MemberExists(info.address.clone()));
             }
         }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// may still arrive.
 const TERM_INCREASE_MAX: i64 = 2;
 /// Faults after which the affected members do not respond.
-const UNRESPONSIVE_FAULTS: [&str; 3] = ["kill", "pause", "power"];
+const UNRESPONSIVE_FAULTS: [&str; 4] = ["kill", "pause", "power", "move"];
 
 /// An active fault.
 struct ActiveFault {

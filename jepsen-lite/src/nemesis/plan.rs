@@ -67,6 +67,10 @@ faults! {
     Snapshot = "snapshot",
     /// The SMK is rotated, and again just before every fault that starts in the meantime.
     Rotation = "rotation",
+    /// The process is killed, and returns at another address. The old one stays silent.
+    Move = "move",
+    /// A copy of the member's machine runs beside it.
+    Copy = "copy",
 }
 
 /// The effect of a fault on the affected members.
@@ -90,7 +94,13 @@ impl Fault {
     pub fn forces_election(self) -> bool {
         matches!(
             self,
-            Self::Kill | Self::Pause | Self::Partition | Self::HungDisk | Self::ErringDisk | Self::Power
+            Self::Kill
+                | Self::Move
+                | Self::Pause
+                | Self::Partition
+                | Self::HungDisk
+                | Self::ErringDisk
+                | Self::Power
         )
     }
 
@@ -140,6 +150,7 @@ impl Fault {
             | Self::HungDisk
             | Self::ErringDisk
             | Self::Power
+            | Self::Move
             | Self::Membership => Effect::Unavailable,
             Self::Loss | Self::Delay | Self::SlowDisk => Effect::Unreliable,
             Self::Duplicate
@@ -149,6 +160,7 @@ impl Fault {
             | Self::TokenHung
             | Self::TokenLying
             | Self::Rotation
+            | Self::Copy
             | Self::Snapshot => Effect::Available,
         }
     }
@@ -157,11 +169,11 @@ impl Fault {
     pub(crate) fn possible_targets(self, first: bool) -> &'static [FaultTarget] {
         match (self, first) {
             (Self::Kill | Self::Pause | Self::Power | Self::HungDisk | Self::ErringDisk, true)
-            | (Self::SlowDisk | Self::Clock, true)
+            | (Self::SlowDisk | Self::Clock | Self::Move, true)
             | (Self::TokenLost | Self::TokenSlow | Self::TokenHung | Self::TokenLying, true) => {
                 &[FaultTarget::Primary]
             }
-            (Self::Kill | Self::Power, false) => &[
+            (Self::Kill | Self::Power | Self::Move, false) => &[
                 FaultTarget::Primary,
                 FaultTarget::One,
                 FaultTarget::Minority,
@@ -193,7 +205,7 @@ impl Fault {
                 &[FaultTarget::Primary, FaultTarget::One, FaultTarget::Minority]
             }
             (Self::DiskFull, _) => &[FaultTarget::One],
-            (Self::Membership, _) => &[FaultTarget::One, FaultTarget::Primary],
+            (Self::Membership | Self::Copy, _) => &[FaultTarget::One, FaultTarget::Primary],
             (Self::Snapshot | Self::Rotation, _) => &[FaultTarget::All],
         }
     }

@@ -107,6 +107,7 @@ impl FaultInjector<'_> {
             Fault::Kill => cluster.kill(member),
             Fault::Pause => cluster.pause(member, true)?,
             Fault::Partition | Fault::Snapshot | Fault::Rotation => {}
+            Fault::Move | Fault::Copy => return Err("only the simulation has this fault".into()),
             Fault::Loss => {
                 let loss = 5 + rng.below(20);
                 change_links(&|quality| quality.loss = loss);
@@ -202,7 +203,12 @@ impl FaultInjector<'_> {
         let cluster = &mut *self.cluster;
         let change_links = |change: &dyn Fn(&mut LinkQuality)| cluster.change_link_quality(member, change);
         match fault {
-            Fault::Kill | Fault::Partition | Fault::Snapshot | Fault::Rotation => {}
+            Fault::Kill
+            | Fault::Partition
+            | Fault::Snapshot
+            | Fault::Rotation
+            | Fault::Move
+            | Fault::Copy => {}
             Fault::Pause => cluster.pause(member, false)?,
             Fault::Loss => change_links(&|quality| quality.loss = 0),
             Fault::Duplicate => change_links(&|quality| quality.duplicate = 0),

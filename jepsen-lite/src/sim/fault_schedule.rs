@@ -34,6 +34,8 @@ pub fn next_round(faults: &[Fault], rng: &mut Rng) -> Vec<ScheduledFault> {
         let leaves_quorum = rng.below(2) == 0;
         let Some(target) = rng.choose(fault.possible_targets(leaves_quorum)).copied() else { continue };
         let start_ms = START_MS / 3 + rng.below(START_MS);
+        // Nobody can tell a copy from a move unless the original answers, so the other faults follow it.
+        let start_ms = if fault == Fault::Copy { 0 } else { start_ms };
         let duration_ms = DURATION_MS.0 + rng.below(DURATION_MS.1 - DURATION_MS.0);
         round.push(ScheduledFault { fault, target, start_ms, end_ms: start_ms + duration_ms });
     }

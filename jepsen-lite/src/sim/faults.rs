@@ -1,12 +1,12 @@
 //! Starts and ends faults in the simulation, and records them: the start before it takes effect, and the end
 //! afterwards.
 
-use super::fault_schedule;
 use super::machine::{MemberCommand, PANICKED, SYNC};
 use super::network::LinkFault;
 use super::probes::{self, GroupObserver};
 use super::recorder::Recorder;
 use super::simulation::{OperatorError, Simulation};
+use super::{copies, fault_schedule};
 use crate::nemesis::{AppliedFault, Fault, ScheduledFault, choose_targets, events};
 use crate::rng::Rng;
 use crate::{limits, observations};
@@ -46,6 +46,8 @@ pub struct FaultInjector<'a> {
     removed: BTreeSet<usize>,
     /// Faults since all members were last in sync, with the affected members.
     recent_faults: BTreeSet<(Fault, usize)>,
+    /// What a copy of a member has done wrong.
+    copy_failure: Option<String>,
 }
 
 impl<'a> FaultInjector<'a> {
@@ -58,7 +60,17 @@ impl<'a> FaultInjector<'a> {
         rng: Rng,
     ) -> Self {
         let (active, removed, recent_faults) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        Self { simulation, observer, recorder, faults, rng, active, removed, recent_faults }
+        Self {
+            simulation,
+            observer,
+            recorder,
+            faults,
+            rng,
+            active,
+            removed,
+            recent_faults,
+            copy_failure: None,
+        }
     }
 
     /// Executes rounds until the time is over. False if the group did not recover in time.
@@ -198,6 +210,11 @@ impl<'a> FaultInjector<'a> {
             Fault::TokenSlow => machine.token.set_pause(slow),
             Fault::TokenHung => machine.token.set_hung(true),
             Fault::Snapshot => machine.send_command(MemberCommand::Snapshot),
+            Fault::Move => machine.change_address(),
+            Fault::Copy => {
+                let started = copies::start(self.simulation, member, self.rng.below(2) == 0)?;
+                self.copy_failure = self.copy_failure.take().or(started.err());
+            }
             Fault::Membership => self.remove(member)?,
             Fault::Partition | Fault::Loss | Fault::Duplicate | Fault::Delay | Fault::Rotation => {}
         }
@@ -223,8 +240,13 @@ impl<'a> FaultInjector<'a> {
     }
 
     fn heal(&mut self, fault: Fault, member: usize) -> Result<(), String> {
+        if fault == Fault::Copy {
+            let ended = copies::end(self.simulation, member)?;
+            self.copy_failure = self.copy_failure.take().or(ended.err());
+        }
         let stays_down = self.is_affected(member, Fault::Kill)
             || self.is_affected(member, Fault::Power)
+            || self.is_affected(member, Fault::Move)
             || self.removed.contains(&member);
         let now = self.simulation.now();
         // If two faults of the same kind overlap, the remaining one is started again.
@@ -236,7 +258,7 @@ impl<'a> FaultInjector<'a> {
             token.into_iter().find(|(fault, _)| self.is_affected(member, *fault)).map(|(_, fault)| fault);
         let Some(machine) = self.simulation.machines.get_mut(member) else { return Ok(()) };
         match fault {
-            Fault::Kill | Fault::Power if !stays_down => machine.start(now)?,
+            Fault::Kill | Fault::Power | Fault::Move if !stays_down => machine.start(now)?,
             Fault::Pause => machine.pause(false),
             Fault::Clock => {
                 machine.skew.set_rate(1_000_000);
@@ -365,12 +387,35 @@ impl<'a> FaultInjector<'a> {
         Ok(Err("no member creates an invitation".into()))
     }
 
+    /// If no member has kept its address, an operator tells one of them where the others are.
+    fn set_addresses(&mut self) -> Result<(), String> {
+        let members: Vec<usize> =
+            (0..self.simulation.machines.len()).filter(|member| !self.removed.contains(member)).collect();
+        if !members.iter().all(|member| self.recent_faults.contains(&(Fault::Move, *member))) {
+            return Ok(());
+        }
+        let Some((first, others)) = members.split_first() else { return Ok(()) };
+        for other in others {
+            let Some(member) = self.simulation.network.member_at(*other) else { continue };
+            for _ in 0..OPERATOR_ATTEMPTS {
+                let address = self.simulation.machines[*other].address();
+                let request = ClientRequest::SetMemberAddress { member, address };
+                if self.simulation.operator_request(*first, request, OPERATOR_TIMEOUT)?.is_ok() {
+                    break;
+                }
+                self.wait(OPERATOR_PAUSE)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until every member reports that all are in sync. False after a timeout.
     ///
     /// # Errors
     /// The simulation itself fails.
     pub fn wait_recovered(&mut self) -> Result<bool, String> {
         let began = self.simulation.now();
+        self.set_addresses()?;
         let joined = self.rejoin()?;
         let mut why = joined.err();
         let mut in_time = false;
@@ -386,6 +431,9 @@ impl<'a> FaultInjector<'a> {
                 }
             }
             self.wait(RECOVERY_PAUSE)?;
+        }
+        if let Some(failure) = self.copy_failure.take() {
+            (in_time, why) = (false, Some(failure));
         }
         let took = self.simulation.now().saturating_sub(began);
         self.recorder.record(events::recovery_result(took, (!in_time).then(|| why.unwrap_or_default())));

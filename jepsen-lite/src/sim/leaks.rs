@@ -105,7 +105,10 @@ impl PlaintextSearch {
 fn is_key_import(request: &[u8]) -> bool {
     let request = match decode::<Request>(request, FRAME_MAX_BYTES) {
         Ok(Request::Client(request)) => request,
-        Ok(Request::Member(MemberRequest::Forward(request))) => *request,
+        Ok(
+            Request::Member(MemberRequest::Forward(request))
+            | Request::Process(keyraft_protocol::ProcessRequest::Call(_, MemberRequest::Forward(request))),
+        ) => *request,
         _ => return false,
     };
     let ClientRequest::Slot(call) = request else { return false };

@@ -7,7 +7,7 @@ use super::application::PIN;
 use super::host::Host;
 use super::leaks::PlaintextSearch;
 use super::network::Network;
-use super::peers::{Links, SimJoinConnector, address, serve};
+use super::peers::{Links, SimJoinConnector, address, moved_address, serve};
 use super::shared::{MachineIndex, lock};
 use keyraft_core::clock::{MemberClock, Skew};
 use keyraft_core::limits::{
@@ -17,7 +17,7 @@ use keyraft_engine::admission::{Domain, Invitation};
 use keyraft_engine::member::{Engine, Environment, InitGroup, MemberConfig, data_dir, init, join_through};
 use keyraft_engine::raft::Timings;
 use keyraft_engine::raft::model_disk::ModelDisk;
-use keyraft_engine::transport::pki;
+use keyraft_engine::transport::{Peers, pki};
 use keyraft_token::{ModelToken, ModuleSource, Pin, SlotChoice, TokenConfig, initialize};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -67,6 +67,8 @@ pub struct Machine {
     restart_at: Option<Duration>,
     /// How often this machine was a new member: a removed member joins as another one.
     incarnations: usize,
+    /// How often it has changed its address.
+    moves: usize,
     root: PathBuf,
     search: Arc<PlaintextSearch>,
 }
@@ -133,6 +135,7 @@ impl Machine {
         search: &Arc<PlaintextSearch>,
     ) -> Result<Self, String> {
         let token = token(index)?;
+        network.set_address(index, address(index));
         Ok(Self {
             index,
             config: config(index, root.join(format!("m{index}-0")), &token)?,
@@ -149,6 +152,7 @@ impl Machine {
             restart_delay: RESTART_MIN,
             restart_at: None,
             incarnations: 1,
+            moves: 0,
             root: root.into(),
             search: search.clone(),
         })
@@ -166,9 +170,43 @@ impl Machine {
             self.root.join(format!("m{}-{}", self.index, self.incarnations)),
             &self.token,
         )?;
+        self.config.advertise = self.address();
         self.disk = disk(self.index, &self.search);
         self.incarnations += 1;
         Ok(())
+    }
+
+    /// Its address.
+    pub fn address(&self) -> String {
+        moved_address(self.index, self.moves)
+    }
+
+    /// Kills the process, and gives the machine and its configuration a new address.
+    pub fn change_address(&mut self) {
+        self.kill();
+        self.moves += 1;
+        self.config.advertise = self.address();
+        self.network.set_address(self.index, self.address());
+    }
+
+    /// Another machine with a copy of the data directory, the disk and the token. If `keeps_address`, its
+    /// configuration still advertises this machine.
+    ///
+    /// # Errors
+    /// The files cannot be copied.
+    pub fn copy(&self, index: MachineIndex, keeps_address: bool) -> Result<Self, String> {
+        let mut copy = Self::new(index, &self.root, &self.network, &self.segment, &self.search)?;
+        (copy.token, copy.disk) = (self.token.copy(), self.disk.copy());
+        copy.config = MemberConfig {
+            name: self.config.name.clone(),
+            ..config(index, copy.config.dir.clone(), &copy.token)?
+        };
+        if keeps_address {
+            copy.config.advertise = self.address();
+        }
+        copy_files(&self.config.dir, &copy.config.dir)
+            .map_err(|error| format!("copying a member: {error}"))?;
+        Ok(copy)
     }
 
     /// A task that creates a group with this machine as its first member.
@@ -297,6 +335,21 @@ impl Machine {
     }
 }
 
+/// Replaces a directory by one with the files of another.
+fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
+    if to.exists() {
+        std::fs::remove_dir_all(to)?;
+    }
+    data_dir::prepare(to).map_err(std::io::Error::other)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            std::fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Runs one process of the member.
 async fn run_member(
     config: MemberConfig,
@@ -313,8 +366,10 @@ async fn run_member(
         Ok(subject) => subject,
         Err(why) => return why,
     };
-    let links = Arc::new(Links::new(&network, index, subject));
-    let environment = Environment { clock: MemberClock::skewed(skew), peers: links };
+    let own_network = network.clone();
+    let peers =
+        move |directory| Arc::new(Links::new(&own_network, index, subject, directory)) as Arc<dyn Peers>;
+    let environment = Environment { clock: MemberClock::skewed(skew), peers: Box::new(peers) };
     let log = match disk.log() {
         Ok(log) => log,
         Err(error) => return format!("it cannot read its log: {error}"),

@@ -5,6 +5,7 @@ mod access; // how applications reach the group
 mod addresses; // virtual addresses
 mod application; // an application that uses the virtual slot
 mod clients; // the clients of the workload
+mod copies; // copies of running members
 mod counts; // numbers that are added for many seeds
 pub mod entropy; // replaces random numbers and the time
 mod fault_schedule; // the schedule of faults

@@ -132,6 +132,8 @@ struct Endpoint {
     listener: Option<mpsc::UnboundedSender<Incoming>>,
     absences: Option<Arc<PeerAbsences>>,
     member: Option<MemberId>,
+    /// The address at which members reach it.
+    address: String,
     /// Since when it is stopped, milliseconds.
     paused_since: Option<u64>,
 }
@@ -195,6 +197,25 @@ impl Network {
         endpoint.listener = Some(sender);
         endpoint.member = Some(member);
         receiver
+    }
+
+    /// Gives a machine its address.
+    pub fn set_address(&self, machine: MachineIndex, address: String) {
+        lock(&self.0).endpoints.entry(machine).or_default().address = address;
+    }
+
+    /// The machine that has this address now.
+    pub fn machine_with(&self, address: &str) -> Option<MachineIndex> {
+        lock(&self.0)
+            .endpoints
+            .iter()
+            .find(|(_, endpoint)| endpoint.address == address)
+            .map(|(machine, _)| *machine)
+    }
+
+    /// Removes a machine for good. Nobody is informed.
+    pub fn remove(&self, machine: MachineIndex) {
+        lock(&self.0).endpoints.remove(&machine);
     }
 
     /// Registers a process for information about absent members.
@@ -492,8 +513,10 @@ impl Inner {
 fn in_doubt(request: &[u8]) -> InDoubt {
     match decode::<Request>(request, FRAME_MAX_BYTES) {
         Ok(Request::Client(request)) => request.in_doubt(),
-        Ok(Request::Member(MemberRequest::Forward(request))) => request.in_doubt(),
-        Ok(Request::Member(_) | Request::Join(_)) | Err(_) => InDoubt::Creation,
+        Ok(Request::Process(keyraft_protocol::ProcessRequest::Call(_, MemberRequest::Forward(request)))) => {
+            request.in_doubt()
+        }
+        Ok(Request::Member(_) | Request::Join(_) | Request::Process(_)) | Err(_) => InDoubt::Creation,
     }
 }
 

@@ -7,9 +7,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::{Fingerprint, MemberId};
-use keyraft_core::limits::{FRAME_MAX_BYTES, OVERALL};
+use keyraft_core::limits::{CONNECT, FRAME_MAX_BYTES, OVERALL};
 use keyraft_engine::transport::pki::{CertSubject, MemberSubject};
-use keyraft_engine::transport::{Caller, ConnectionId, Handler, JoinConnector, JoinTarget, LinkError, Peers};
+use keyraft_engine::transport::{
+    Caller, ConnectionId, Directory, Handler, JoinConnector, JoinTarget, LinkError, NoContact, Peers,
+};
 use keyraft_protocol::{ApiError, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +24,7 @@ pub struct Links {
     network: Network,
     machine: MachineIndex,
     cert_subject: MemberSubject,
+    directory: Arc<dyn Directory>,
     absences: Arc<PeerAbsences>,
     /// One for each member and channel.
     connections: Mutex<BTreeMap<(MemberId, Channel), ConnectionId>>,
@@ -30,11 +33,41 @@ pub struct Links {
 
 impl Links {
     /// The connections of a process on this machine with this certificate.
-    pub fn new(network: &Network, machine: MachineIndex, cert_subject: MemberSubject) -> Self {
+    pub fn new(
+        network: &Network,
+        machine: MachineIndex,
+        cert_subject: MemberSubject,
+        directory: Arc<dyn Directory>,
+    ) -> Self {
         let absences = Arc::new(PeerAbsences::default());
         network.register_absences(machine, absences.clone());
         let (network, connections) = (network.clone(), Mutex::default());
-        Self { network, machine, cert_subject, absences, connections, closed: AtomicBool::new(false) }
+        Self {
+            network,
+            machine,
+            cert_subject,
+            directory,
+            absences,
+            connections,
+            closed: AtomicBool::new(false),
+        }
+    }
+
+    /// The machine of a member at this address. An address that no machine has is silent.
+    async fn connect(
+        &self,
+        to: MemberId,
+        address: &str,
+        deadline: Duration,
+    ) -> Result<MachineIndex, NoContact> {
+        match self.network.machine_with(address) {
+            Some(machine) if self.network.member_at(machine) == Some(to) => Ok(machine),
+            Some(_) => Err(NoContact::Absent(format!("{to} is not at {address}"))),
+            None => {
+                tokio::time::sleep(deadline.min(CONNECT)).await;
+                Err(NoContact::Silent(format!("no machine answers at {address}")))
+            }
+        }
     }
 
     async fn send_request(
@@ -47,9 +80,11 @@ impl Links {
         if self.closed.load(Ordering::Relaxed) {
             return Err(LinkError::Unreachable("this member is stopping".into()));
         }
-        let Some(machine) = self.network.machine_of(to) else {
+        let Some((address, _)) = self.directory.address(to) else {
             return Err(LinkError::Unreachable(format!("{to} is not a member of the group")));
         };
+        let machine = self.connect(to, &address, deadline).await;
+        let machine = machine.map_err(|why| LinkError::Unreachable(why.to_string()))?;
         let connection =
             *lock(&self.connections).entry((to, channel)).or_insert_with(|| self.network.connection());
         let route = Route {
@@ -79,6 +114,32 @@ impl Peers for Links {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
         self.send_request(to, channel, request, deadline).boxed()
+    }
+
+    fn call_at<'a>(
+        &'a self,
+        to: MemberId,
+        address: &'a str,
+        request: Request,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Response, NoContact>> {
+        async move {
+            let machine = self.connect(to, address, deadline).await?;
+            let route = Route {
+                from: self.machine,
+                to: machine,
+                caller: Caller::Member(self.cert_subject.member),
+                cert_subject: Some(self.cert_subject),
+                connection: self.network.connection(),
+            };
+            let request = encode(&request).map_err(|error| NoContact::Silent(error.to_string()))?;
+            let answer = self.network.call(route, request, deadline, false).await;
+            answer.and_then(|answer| decode_response(&answer)).map_err(|error| match error {
+                LinkError::Unreachable(why) => NoContact::Absent(why),
+                other => NoContact::Silent(other.to_string()),
+            })
+        }
+        .boxed()
     }
 
     fn is_absent(&self, member: MemberId) -> bool {
@@ -112,7 +173,12 @@ pub fn address(machine: MachineIndex) -> String {
     format!("m{machine}:{PORT}")
 }
 
-/// The machine with the host name of this address.
+/// The address that a member reports after this number of moves.
+pub fn moved_address(machine: MachineIndex, moves: usize) -> String {
+    format!("m{machine}:{}", usize::from(PORT) + moves)
+}
+
+/// The machine with the host name of this address. Applications and joining members follow its moves.
 pub fn machine_at(address: &str) -> Option<MachineIndex> {
     address.strip_prefix('m')?.split_once(':')?.0.parse().ok()
 }

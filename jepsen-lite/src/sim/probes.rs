@@ -171,6 +171,11 @@ pub fn check_recovered(simulation: &mut Simulation) -> Result<Result<LogIndex, S
             Some(Err(why)) => return Ok(Err(format!("member {index}: {why}"))),
             None => return Ok(Err(format!("member {index} does not answer"))),
         };
+        let has_address =
+            |address: &str| simulation.machines.iter().any(|machine| machine.address() == address);
+        if let Some(row) = status.members.iter().find(|row| !has_address(&row.address)) {
+            return Ok(Err(format!("member {index} lists {} at {}", row.member, row.address)));
+        }
         match observations::check_recovered(index, &status, criteria) {
             Ok(applied) => criteria.min_applied = applied,
             Err(why) => return Ok(Err(why)),

@@ -27,6 +27,8 @@ pub struct Simulation {
     pub segment: Segment,
     /// The members' machines by index.
     pub machines: Vec<Machine>,
+    /// The machines that are copies of those.
+    pub copies: Vec<Machine>,
     /// The machine of clients and observers, which no fault affects.
     pub client_host: Host,
     now: Duration,
@@ -65,6 +67,7 @@ impl Simulation {
             machines: (0..machines)
                 .map(|index| Machine::new(index, dir, &network, &segment, search))
                 .collect::<Result<_, _>>()?,
+            copies: Vec::new(),
             network,
             segment,
             client_host,
@@ -97,6 +100,10 @@ impl Simulation {
                 }
                 None => self.client_host.step(),
             }
+        }
+        for copy in &mut self.copies {
+            member_logs::set_machine(copy.index);
+            copy.host.step();
         }
         if let Some(recorder) = &self.recorder {
             self.segment.record_holders(recorder);

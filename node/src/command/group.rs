@@ -66,7 +66,15 @@ pub(crate) async fn status_view(
         places(client, limit, &group)
     )?;
     let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
-    Ok(output::status_with_places(&group, reports.as_deref(), &addresses, &callers, &places, Clock.unix()))
+    let view =
+        output::status_with_places(&group, reports.as_deref(), &addresses, &callers, &places, Clock.unix());
+    if reports.is_none() || group.feature_level < keyraft_core::domain::FeatureLevel::THIRD {
+        return Ok(view);
+    }
+    match request(client, limit, ClientRequest::Copies).await? {
+        Answer::Copies { is_copy, findings } => Ok(output::with_copies(view, is_copy, &findings)),
+        other => Err(unexpected_answer(&other)),
+    }
 }
 
 /// The status of all members. None if this caller does not have the permission.
@@ -155,6 +163,17 @@ pub(super) async fn member(
             let change = ClientRequest::SetPriority { member, priority: *priority };
             run_change(client, limit, change).await?;
             Ok(CommandOutput::done(format!("{member} has priority {priority}")))
+        }
+        Member::SetAddress { member, address } => {
+            let member = find_member(client, limit, member).await?;
+            let change = ClientRequest::SetMemberAddress { member, address: address.clone() };
+            match request(client, limit, change).await? {
+                Answer::Findings(warnings) => {
+                    Ok(CommandOutput::done(format!("{member} is looked for at {address}"))
+                        .with_warnings(&warnings))
+                }
+                other => Err(unexpected_answer(&other)),
+            }
         }
         Member::Weight { member, weight } => {
             let member = find_member(client, limit, member).await?;

@@ -1,5 +1,6 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
+pub(super) mod copies; // copies of members
 mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
 mod service; // which mode, members, addresses and sites serve

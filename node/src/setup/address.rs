@@ -1,7 +1,7 @@
 //! The addresses of a new member, as far as the options do not name them.
 
 use crate::exit::CommandError;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 const DEFAULT_PORT: u16 = 7400;
 /// Addresses for documentation (RFC 5737, RFC 3849), to which only a default route leads.
@@ -35,8 +35,8 @@ pub(super) fn listening(advertised: &str) -> SocketAddr {
     let port = advertised.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(DEFAULT_PORT);
     match advertised.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => address,
-        Ok(SocketAddr::V6(_)) => (Ipv6Addr::UNSPECIFIED, port).into(),
-        _ => (Ipv4Addr::UNSPECIFIED, port).into(),
+        // This includes IPv4, also on a machine without IPv6.
+        _ => (Ipv6Addr::UNSPECIFIED, port).into(),
     }
 }
 
@@ -63,12 +63,12 @@ mod tests {
     #[test]
     fn missing_parts_of_addresses_are_completed() {
         for (given, listen, expected, listens) in [
-            (Some("a.internal"), None, "a.internal:7400", "0.0.0.0:7400"),
-            (Some("a.internal:9"), None, "a.internal:9", "0.0.0.0:9"),
-            (Some("10.0.0.1"), Some("0.0.0.0:9"), "10.0.0.1:9", "0.0.0.0:9"),
+            (Some("a.internal"), None, "a.internal:7400", "[::]:7400"),
+            (Some("a.internal:9"), None, "a.internal:9", "[::]:9"),
+            (Some("10.0.0.1"), Some("0.0.0.0:9"), "10.0.0.1:9", "[::]:9"),
             (Some("fd00::1"), None, "[fd00::1]:7400", "[::]:7400"),
             (Some("[fd00::1]:9"), None, "[fd00::1]:9", "[::]:9"),
-            (None, Some("10.0.0.2:9"), "10.0.0.2:9", "0.0.0.0:9"),
+            (None, Some("10.0.0.2:9"), "10.0.0.2:9", "[::]:9"),
             (None, None, "127.0.0.1:7400", "127.0.0.1:7400"),
         ] {
             let listen = listen.map(|text| text.parse().expect("is an address"));

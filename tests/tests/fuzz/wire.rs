@@ -318,6 +318,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(management_requests().map(Request::Client));
     requests.extend(members.map(Request::Member));
     requests.extend(rotation_requests());
+    requests.extend(crate::processes::requests());
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
     requests
 }
@@ -444,6 +445,7 @@ pub fn responses() -> Vec<Response> {
         }),
         Response::Failed(ApiError::new(FailureKind::Refused, "a reason")),
     ]);
+    responses.extend(crate::processes::responses());
     responses
 }
 

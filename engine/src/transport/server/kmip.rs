@@ -58,7 +58,7 @@ impl KmipListener {
     pub async fn open(config: &KmipConfig) -> io::Result<Self> {
         let certificate =
             config.certificate.as_ref().map(|(chain, key)| read_certificate(chain, key)).transpose()?;
-        Ok(Self { listener: TcpListener::bind(config.listen).await?, certificate })
+        Ok(Self { listener: crate::transport::bind_tcp(config.listen).await?, certificate })
     }
 }
 

@@ -111,7 +111,9 @@ impl Handler for Arc<Echo> {
                     b"long" => Response::Member(MemberAnswer::Raft(vec![0; limits::FRAME_MAX_BYTES])),
                     _ => Response::Member(MemberAnswer::Raft(body)),
                 },
-                Request::Member(_) => Response::Member(MemberAnswer::ReadIndex(LogIndex(5))),
+                Request::Member(_) | Request::Process(_) => {
+                    Response::Member(MemberAnswer::ReadIndex(LogIndex(5)))
+                }
                 Request::Client(ClientRequest::Slot(call)) if call.seen == SLOW_CALL => {
                     echo.gate.notified().await;
                     Response::Client(Answer::Done)

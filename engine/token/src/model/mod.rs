@@ -83,6 +83,16 @@ impl ModelToken {
         Arc::new(Self { number, state: Mutex::new(state), pace: Pace::default() })
     }
 
+    /// A healthy token with the PINs and objects of this one. [`ModelToken::reboot`] ends the copied sessions.
+    pub fn copy(&self) -> Arc<Self> {
+        let (original, copy) = (self.state.lock(), Self::new(self.number));
+        let mut state = copy.state.lock();
+        (state.label, state.objects) = (original.label.clone(), original.objects.clone());
+        (state.so_pin, state.pin) = (original.so_pin.clone(), original.pin.clone());
+        drop(state);
+        copy
+    }
+
     /// Sets a fault, or removes it with None. It applies to all further calls, including those of running
     /// tasks.
     pub fn set_fault(&self, fault: Option<TokenFault>) {

@@ -50,6 +50,7 @@ const SUPPORTED: [A; 22] = [
 ];
 
 /// An object. Its value is a secret's bytes or a pair's PKCS#8. A public key has none.
+#[derive(Clone)]
 struct Object {
     attributes: Attributes,
     value: Zeroizing<Vec<u8>>,
@@ -82,7 +83,7 @@ impl Object {
 }
 
 /// The objects and the sessions.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Objects {
     table: BTreeMap<Handle, Object>,
     sessions: BTreeSet<u64>,

@@ -1,0 +1,74 @@
+//! Which process runs a member, and where. These messages need [`FeatureLevel::THIRD`].
+
+use super::{MemberRequest, Request};
+use keyraft_core::domain::{FeatureLevel, MemberId};
+use serde::{Deserialize, Serialize};
+
+/// What a member's process says about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberProcess {
+    /// A random number, new at each start.
+    pub id: u64,
+    /// The `host:port` that its configuration advertises.
+    pub address: String,
+    /// Its machine's address, if the machine does not have the advertised one.
+    pub machine_address: Option<String>,
+    /// True if it knows that it is a copy.
+    pub is_copy: bool,
+}
+
+/// A request between the processes of members. The order of the variants is the wire format.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ProcessRequest {
+    /// A request that is executed only if the receiver accepts the sender as its member's process.
+    Call(MemberProcess, MemberRequest),
+    /// Asks which process answers.
+    Identify,
+    /// The same, and asks whether the receiver accepts the sender.
+    Introduce(MemberProcess),
+}
+
+/// Whether a process is accepted as its member. The order of the variants is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProcessVerdict {
+    /// It is.
+    Accepted {
+        /// The address at which it has answered, if any.
+        reached_at: Option<String>,
+    },
+    /// It is not known yet whether another process runs the member.
+    Pending,
+    /// It is a copy.
+    Copy {
+        /// The address at which another process of the member answers.
+        original_at: String,
+    },
+}
+
+/// The answer to Identify and Introduce.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProcessReport {
+    /// The process that answers.
+    pub process: MemberProcess,
+    /// Its verdict on the sender of Introduce. A copy has none.
+    pub verdict: Option<ProcessVerdict>,
+    /// The addresses at which it calls the members.
+    pub addresses: Vec<(MemberId, String)>,
+    /// The copies that have called it recently, with their addresses.
+    pub copies: Vec<(MemberId, String)>,
+}
+
+impl Request {
+    /// The request for a member that supports levels up to `level`. Any answer of an older member identifies it as
+    /// such.
+    #[must_use]
+    pub fn at_level(self, level: FeatureLevel) -> Self {
+        match self {
+            Self::Process(request) if level < FeatureLevel::THIRD => Self::Member(match request {
+                ProcessRequest::Call(_, request) => request,
+                ProcessRequest::Identify | ProcessRequest::Introduce(_) => MemberRequest::ServiceState,
+            }),
+            other => other,
+        }
+    }
+}

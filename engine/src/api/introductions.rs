@@ -1,0 +1,192 @@
+//! Introduces this process to the other members: they learn its address, and it learns theirs and whether it is a
+//! copy. This needs no primary.
+
+use super::Core;
+use crate::blocking::spawn_blocking;
+use crate::discovery::machine_address;
+use crate::transport::NoContact;
+use futures::future::join_all;
+use keyraft_core::domain::MemberId;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, FailureKind, MemberAnswer, ProcessRequest, ProcessVerdict, Request, Response,
+};
+use keyraft_state::Rejection;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tracing::error;
+
+/// Addresses at which other members call members.
+type Addresses = Vec<(MemberId, String)>;
+
+/// Runs until `stop`. `listed` is this member's address in the member list at its start.
+pub async fn introduce_process(core: Arc<Core>, listed: Option<String>, mut stop: watch::Receiver<bool>) {
+    let introduce = async {
+        core.update_machine_address();
+        let ((), mut heard) = tokio::join!(core.check_own_addresses(listed), core.introduce_to_all(&[]));
+        core.discovery.own.write().note_round_ended();
+        core.discovery.reached.send_replace(());
+        loop {
+            tokio::time::sleep(limits::INTRODUCTION_INTERVAL).await;
+            core.update_machine_address();
+            heard = core.introduce_to_all(&heard).await;
+        }
+    };
+    tokio::select! {
+        () = introduce => {}
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+impl Core {
+    fn update_machine_address(&self) {
+        let others = self.known_members().into_iter().filter(|member| *member != self.me);
+        let peers: Vec<String> = others.filter_map(|member| self.address_of(member)).collect();
+        let advertised = self.discovery.own.read().describe().address;
+        let address = machine_address(&advertised, self.discovery.listen, &peers);
+        self.discovery.own.write().set_machine_address(address);
+    }
+
+    /// Looks for the original. In a group of one, nobody else can tell.
+    async fn check_own_addresses(&self, listed: Option<String>) {
+        let own = self.discovery.own.read().describe();
+        let addresses: BTreeSet<String> = listed.into_iter().chain([own.address.clone()]).collect();
+        let own = &own;
+        let check = |address: String| async move {
+            if self.identify(self.me, &address).await.is_other_than(own) {
+                self.become_copy(address).await;
+            }
+        };
+        join_all(addresses.into_iter().map(check)).await;
+        self.discovery.has_checked_own_address.send_replace(true);
+    }
+
+    async fn become_copy(&self, original_at: String) {
+        if !self.discovery.own.write().become_copy(&original_at) {
+            return;
+        }
+        let discovery = self.discovery.clone();
+        let saved = spawn_blocking(move || discovery.save_copy(&original_at).map_err(io::Error::other)).await;
+        let not_saved = saved.flatten().err().map(|error| error.to_string());
+        if let Err(failure) = self.check_not_copy() {
+            error!(code = Event::ProcessIsCopy.code(), not_saved, "{failure}");
+        }
+    }
+
+    /// One round. Members that have reached this process are left out while it has a primary, which tells it all
+    /// addresses. A copy keeps calling, also the original, so that their `status` shows it.
+    async fn introduce_to_all(&self, heard: &[(MemberId, String)]) -> Addresses {
+        let original_at = self.discovery.own.read().original_at().map(String::from);
+        let calls_all = original_at.is_some() || !self.has_primary_contact();
+        let mut members = self.known_members();
+        members.retain(|id| *id != self.me && (calls_all || !self.discovery.own.read().is_reached_by(*id)));
+        let hints = self.discovery.hints.lock().await.clone();
+        let mut targets: BTreeSet<(MemberId, String)> =
+            original_at.map(|at| (self.me, at)).into_iter().collect();
+        for member in members {
+            let listed = self.discovery.directory.listed(member).map(|(address, _)| address);
+            let known = [self.address_of(member), listed, hints.get(&member).cloned()];
+            targets.extend(known.into_iter().flatten().map(|address| (member, address)));
+            targets.extend(heard.iter().filter(|(id, _)| *id == member).cloned());
+        }
+        let introduce =
+            |(member, address): (MemberId, String)| async move { self.introduce(member, &address).await };
+        join_all(targets.into_iter().map(introduce)).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// Introduces this process to a member at one address.
+    async fn introduce(&self, member: MemberId, address: &str) -> Result<Addresses, NoContact> {
+        let own = self.discovery.own.read().describe();
+        let is_known = || self.address_of(member).as_deref() == Some(address);
+        let request = Request::Process(ProcessRequest::Introduce(own.clone()));
+        let answer = self.links.call_at(member, address, request, limits::INTRODUCTION_TIMEOUT).await;
+        let mut report = match answer {
+            Ok(Response::Member(MemberAnswer::Process(report))) => *report,
+            other => {
+                if is_known() {
+                    self.discovery.own.write().set_verdict(member, None);
+                }
+                return other.map(|_| Vec::new());
+            }
+        };
+        if own.is_copy {
+            return Ok(Vec::new());
+        }
+        if !is_known() {
+            self.check_process(member, &report.process, Some(address)).await;
+        }
+        // A process that this one does not accept has no say.
+        match report.verdict {
+            _ if !is_known() => {}
+            Some(ProcessVerdict::Copy { original_at }) => self.become_copy(original_at).await,
+            verdict => {
+                self.discovery.own.write().set_verdict(member, verdict);
+                self.discovery.reached.send_replace(());
+            }
+        }
+        report.addresses.truncate(limits::MEMBERS_MAX);
+        Ok(report.addresses)
+    }
+
+    /// `member set-address`: looks for a member at this address too, until it is found. The answer has a warning if
+    /// it does not answer there now.
+    pub(super) async fn set_member_address(
+        &self,
+        member: MemberId,
+        address: String,
+    ) -> Result<Answer, ApiError> {
+        let members = self.known_members();
+        if !members.contains(&member) {
+            return Err(super::delete::rejection_failure(&Rejection::NoSuchMember(member)));
+        }
+        let is_address = address
+            .rsplit_once(':')
+            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0));
+        if !is_address
+            || address.len() > limits::TEXT_MAX_BYTES
+            || !address.bytes().all(|b| b.is_ascii_graphic())
+        {
+            let text = "the address is not of the form host:port: write it like 192.0.2.7:7400";
+            return Err(ApiError::new(FailureKind::BadRequest, text));
+        }
+        if member == self.me {
+            return self.set_own_address(address).await;
+        }
+        let mut stored = self.discovery.hints.lock().await;
+        let mut hints = stored.clone();
+        hints.retain(|id, _| members.contains(id));
+        hints.insert(member, address.clone());
+        let discovery = self.discovery.clone();
+        let save = move || discovery.save_hints(&hints).map(|()| hints).map_err(io::Error::other);
+        *stored =
+            spawn_blocking(save).await.flatten().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        drop(stored);
+        self.discovery.own.write().set_verdict(member, None);
+        let warning = self.introduce(member, &address).await.err().map(|why| {
+            format!(
+                "{} does not answer at {address} now ({why}): this member keeps trying",
+                self.named(member)
+            )
+        });
+        Ok(Answer::Findings(warning.into_iter().collect()))
+    }
+
+    async fn set_own_address(&self, address: String) -> Result<Answer, ApiError> {
+        let own = self.discovery.own.read().describe();
+        if address != own.address && !self.identify(self.me, &address).await.is(&own) {
+            let text = format!(
+                "{} does not answer at {address}: change member.listen and member.advertise in its configuration, \
+                 and restart it",
+                self.named(self.me)
+            );
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
+        let verdict = ProcessVerdict::Accepted { reached_at: Some(address) };
+        self.discovery.own.write().set_verdict(self.me, Some(verdict));
+        self.discovery.reached.send_replace(());
+        Ok(Answer::Findings(Vec::new()))
+    }
+}

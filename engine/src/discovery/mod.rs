@@ -1,0 +1,90 @@
+//! Which process runs each member, and at which address. The member list has addresses too, but it can only be
+//! changed with a quorum, and cannot tell a member from a copy of it.
+//!
+//! Invariants: a member executes the requests of one process of each other member. A process counts as a copy only
+//! if another process of its member has answered while it was running, and then it stays one.
+
+mod directory; // where members are called
+mod own_process; // what this process knows about itself (pure)
+mod peers; // names this process in its requests
+mod process_table; // the processes of the other members (pure)
+mod source_address; // the address of this machine
+
+pub use directory::{MemberDirectory, SeedAddresses};
+pub use own_process::OwnProcess;
+pub use peers::ProcessPeers;
+pub use process_table::{Decision, Found, ProcessTable};
+pub use source_address::machine_address;
+
+use keyraft_core::atomic_file::{self, AtomicFileError};
+use keyraft_core::domain::MemberId;
+use keyraft_core::limits::ADDRESS_FILE_MAX_BYTES;
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+const COPY_FILE: &str = "refused-copy";
+const ADDRESSES_FILE: &str = "member-addresses";
+
+/// What a member knows about its own process and those of the others.
+pub struct Discovery {
+    /// This process.
+    pub own: RwLock<OwnProcess>,
+    /// Notified when another member has reached this process, which can change the address to announce.
+    pub reached: watch::Sender<()>,
+    /// True once this process has looked for another one at its member's addresses.
+    pub has_checked_own_address: watch::Sender<bool>,
+    /// The other members' addresses and processes.
+    pub directory: MemberDirectory,
+    /// The addresses from `member set-address`.
+    pub hints: tokio::sync::Mutex<BTreeMap<MemberId, String>>,
+    /// Where this process listens.
+    pub listen: SocketAddr,
+    check_locks: Mutex<BTreeMap<MemberId, Arc<tokio::sync::Mutex<()>>>>,
+    dir: PathBuf,
+}
+
+impl Discovery {
+    /// Reads what the data directory has about copies and addresses.
+    pub fn open(
+        dir: &Path,
+        (id, advertise, listen): (u64, String, SocketAddr),
+        seeds: SeedAddresses,
+    ) -> Result<Self, AtomicFileError> {
+        let original_at = atomic_file::read(&dir.join(COPY_FILE), ADDRESS_FILE_MAX_BYTES)?;
+        let hints = atomic_file::read(&dir.join(ADDRESSES_FILE), ADDRESS_FILE_MAX_BYTES)?;
+        Ok(Self {
+            own: RwLock::new(OwnProcess::new(id, advertise, original_at)),
+            reached: watch::Sender::new(()),
+            has_checked_own_address: watch::Sender::new(false),
+            directory: MemberDirectory::new(seeds),
+            hints: tokio::sync::Mutex::new(hints.unwrap_or_default()),
+            listen,
+            check_locks: Mutex::default(),
+            dir: dir.into(),
+        })
+    }
+
+    /// Held while a process of this member is checked.
+    pub fn check_lock(&self, member: MemberId) -> Arc<tokio::sync::Mutex<()>> {
+        self.check_locks.lock().entry(member).or_default().clone()
+    }
+
+    /// The file that marks the data directory as a copy.
+    pub fn copy_file(&self) -> PathBuf {
+        self.dir.join(COPY_FILE)
+    }
+
+    /// Marks the data directory as a copy, so that it cannot take over while the original restarts. Blocks.
+    pub fn save_copy(&self, original_at: &str) -> Result<(), AtomicFileError> {
+        atomic_file::write(&self.copy_file(), &original_at, ADDRESS_FILE_MAX_BYTES)
+    }
+
+    /// Stores the addresses from `member set-address`. Blocks.
+    pub fn save_hints(&self, hints: &BTreeMap<MemberId, String>) -> Result<(), AtomicFileError> {
+        atomic_file::write(&self.dir.join(ADDRESSES_FILE), hints, ADDRESS_FILE_MAX_BYTES)
+    }
+}

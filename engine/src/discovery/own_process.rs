@@ -1,0 +1,135 @@
+//! What this process knows about itself: whether the others accept it, and where they reach it. Pure.
+
+use keyraft_core::domain::MemberId;
+use keyraft_protocol::{MemberProcess, ProcessVerdict};
+use std::collections::BTreeMap;
+
+/// This process.
+#[derive(Debug)]
+pub struct OwnProcess {
+    id: u64,
+    advertised: String,
+    machine_address: Option<String>,
+    original_at: Option<String>,
+    verdicts: BTreeMap<MemberId, ProcessVerdict>,
+    has_asked_all: bool,
+}
+
+impl OwnProcess {
+    /// A process that starts. `original_at` is set if an earlier one in its data directory was a copy.
+    pub fn new(id: u64, advertised: String, original_at: Option<String>) -> Self {
+        Self {
+            id,
+            advertised,
+            machine_address: None,
+            original_at,
+            verdicts: BTreeMap::new(),
+            has_asked_all: false,
+        }
+    }
+
+    /// What it tells the others.
+    pub fn describe(&self) -> MemberProcess {
+        MemberProcess {
+            id: self.id,
+            address: self.advertised.clone(),
+            machine_address: self.machine_address.clone(),
+            is_copy: self.original_at.is_some(),
+        }
+    }
+
+    /// If it is a copy: where the original has answered.
+    pub fn original_at(&self) -> Option<&str> {
+        self.original_at.as_deref()
+    }
+
+    /// Makes it a copy for good. False if it was one.
+    pub fn become_copy(&mut self, original_at: &str) -> bool {
+        let is_new = self.original_at.is_none();
+        self.original_at.get_or_insert_with(|| original_at.into());
+        is_new
+    }
+
+    /// If the address has changed, all members have to reach this process again.
+    pub fn set_machine_address(&mut self, address: Option<String>) {
+        if self.machine_address != address {
+            self.machine_address = address;
+            self.verdicts.clear();
+        }
+    }
+
+    /// Stores the verdict of a member. With None, the member is asked again.
+    pub fn set_verdict(&mut self, by: MemberId, verdict: Option<ProcessVerdict>) {
+        match verdict {
+            Some(verdict) => self.verdicts.insert(by, verdict),
+            None => self.verdicts.remove(&by),
+        };
+    }
+
+    /// Every member has answered, or had the time to.
+    pub fn note_round_ended(&mut self) {
+        self.has_asked_all = true;
+    }
+
+    /// True if this member accepts the process, and can call it.
+    pub fn is_reached_by(&self, member: MemberId) -> bool {
+        matches!(self.verdicts.get(&member), Some(ProcessVerdict::Accepted { reached_at: Some(_) }))
+    }
+
+    /// True while it may still turn out to be a copy. A process that reaches nobody is isolated instead.
+    pub fn awaits_verdict(&self) -> bool {
+        let is_accepted = |verdict| matches!(verdict, &ProcessVerdict::Accepted { .. });
+        let is_pending = self.verdicts.values().any(|verdict| *verdict == ProcessVerdict::Pending);
+        !self.verdicts.values().any(is_accepted) && (is_pending || !self.has_asked_all)
+    }
+
+    /// The address for the member list, which has `listed` now: the advertised one, unless members reach this
+    /// process only at another.
+    pub fn address_to_announce<'a>(&'a self, listed: &'a str) -> &'a str {
+        let reached = || {
+            self.verdicts.values().filter_map(|verdict| match verdict {
+                ProcessVerdict::Accepted { reached_at } => reached_at.as_deref(),
+                ProcessVerdict::Pending | ProcessVerdict::Copy { .. } => None,
+            })
+        };
+        let advertised = self.advertised.as_str();
+        let keeps_listed = !self.has_asked_all || self.machine_address.as_deref() == Some(listed);
+        let unverified = if keeps_listed { listed } else { advertised };
+        reached().find(|address| *address == advertised).or_else(|| reached().next()).unwrap_or(unverified)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reached_at(address: &str) -> Option<ProcessVerdict> {
+        Some(ProcessVerdict::Accepted { reached_at: Some(address.into()) })
+    }
+
+    #[test]
+    fn process_waits_for_a_verdict_unless_it_is_isolated() {
+        let mut own = OwnProcess::new(1, "a:1".into(), None);
+        assert!(own.awaits_verdict());
+        own.note_round_ended();
+        assert!(!own.awaits_verdict());
+        own.set_verdict(MemberId(2), Some(ProcessVerdict::Pending));
+        assert!(own.awaits_verdict());
+        own.set_verdict(MemberId(3), reached_at("a:1"));
+        assert!(!own.awaits_verdict() && own.is_reached_by(MemberId(3)) && !own.is_reached_by(MemberId(2)));
+    }
+
+    #[test]
+    fn advertised_address_is_announced_unless_only_another_works() {
+        let mut own = OwnProcess::new(1, "new:1".into(), None);
+        assert_eq!(own.address_to_announce("old:1"), "old:1");
+        own.note_round_ended();
+        assert_eq!(own.address_to_announce("old:1"), "new:1");
+        own.set_machine_address(Some("dhcp:1".into()));
+        assert_eq!(own.address_to_announce("dhcp:1"), "dhcp:1");
+        own.set_verdict(MemberId(2), reached_at("dhcp:1"));
+        assert_eq!(own.address_to_announce("old:1"), "dhcp:1");
+        own.set_verdict(MemberId(3), reached_at("new:1"));
+        assert_eq!(own.address_to_announce("dhcp:1"), "new:1");
+    }
+}

@@ -1,0 +1,68 @@
+//! Names this process in all of its requests to other members. A copy sends none.
+
+use super::Discovery;
+use crate::transport::{LinkError, NoContact, Peers};
+use futures::future::BoxFuture;
+use keyraft_core::domain::MemberId;
+use keyraft_protocol::{Channel, ProcessRequest, Request, Response};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The connections of this process to the other members.
+pub struct ProcessPeers {
+    /// The connections.
+    pub links: Arc<dyn Peers>,
+    /// Knows this process.
+    pub discovery: Arc<Discovery>,
+}
+
+impl Peers for ProcessPeers {
+    fn call(
+        &self,
+        to: MemberId,
+        channel: Channel,
+        request: Request,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Result<Response, LinkError>> {
+        let process = self.discovery.own.read().describe();
+        if process.is_copy {
+            return Box::pin(async { Err(LinkError::Refused("this process is a copy of a member".into())) });
+        }
+        let request = match request {
+            Request::Member(request) => Request::Process(ProcessRequest::Call(process, request)),
+            other => other,
+        };
+        self.links.call(to, channel, request, deadline)
+    }
+
+    fn call_at<'a>(
+        &'a self,
+        to: MemberId,
+        address: &'a str,
+        request: Request,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Response, NoContact>> {
+        self.links.call_at(to, address, request, deadline)
+    }
+
+    fn is_absent(&self, member: MemberId) -> bool {
+        self.links.is_absent(member)
+    }
+
+    fn is_refused_by(&self, member: MemberId) -> bool {
+        self.links.is_refused_by(member)
+    }
+
+    fn absences(&self) -> watch::Receiver<u64> {
+        self.links.absences()
+    }
+
+    fn forget(&self, member: MemberId) {
+        self.links.forget(member);
+    }
+
+    fn close(&self) {
+        self.links.close();
+    }
+}
