@@ -3,6 +3,7 @@
 use crate::exit::CommandError;
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use pem_rfc7468::LineEnding;
+use zeroize::Zeroizing;
 
 /// The encoding of bytes in a file or on the terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -27,12 +28,15 @@ impl Encoding {
 
     /// Decodes bytes. White space is ignored, except for Raw. `name` is used in errors.
     pub fn decode(self, text: &[u8], name: &str) -> Result<Vec<u8>, CommandError> {
-        let without_spaces =
-            || text.iter().copied().filter(|b| !b.is_ascii_whitespace()).collect::<Vec<u8>>();
+        let without_spaces = || {
+            let mut text = as_text(text);
+            text.retain(|character| !character.is_ascii_whitespace());
+            text
+        };
         let decoded = match self {
             Self::Raw => return Ok(text.to_vec()),
-            Self::Hex => HEXLOWER_PERMISSIVE.decode(&without_spaces()),
-            Self::Base64 => BASE64.decode(&without_spaces()),
+            Self::Hex => HEXLOWER_PERMISSIVE.decode(without_spaces().as_bytes()),
+            Self::Base64 => BASE64.decode(without_spaces().as_bytes()),
         };
         decoded.map_err(|e| {
             CommandError::usage(
@@ -45,13 +49,40 @@ impl Encoding {
     /// Decodes input that is raw by default. Without `--encoding`, base64 or hexadecimal is a usage error rather than
     /// a wrong value.
     pub fn decode_or_raw(encoding: Option<Self>, input: &[u8], name: &str) -> Result<Vec<u8>, CommandError> {
-        let is_text = input.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
-        if encoding.is_none() && is_text && !input.is_empty() {
+        if encoding.is_none() && is_text(input) {
             let remedy = "add --encoding base64 or --encoding hex";
             return Err(CommandError::usage(format!("{name} is text, not raw bytes"), remedy));
         }
         encoding.unwrap_or(Self::Raw).decode(input, name)
     }
+}
+
+/// The text of a file as editors save it: UTF-8, or UTF-16 after a byte order mark. Invalid characters are replaced.
+fn as_text(file: &[u8]) -> Zeroizing<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let characters = char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit));
+        characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+    };
+    Zeroizing::new(match file {
+        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
+    })
+}
+
+/// True if a file has only printable ASCII characters and white space, and is not empty.
+pub fn is_text(file: &[u8]) -> bool {
+    let text = as_text(file);
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
+}
+
+/// True if a file could be hexadecimal, also with `0x` or separators, or lines of base64 in either alphabet.
+pub fn looks_encoded(file: &[u8]) -> bool {
+    let text = as_text(file);
+    let is_hex = |c: char| c.is_ascii_hexdigit() || c.is_ascii_whitespace() || "xX:,-".contains(c);
+    let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/-_=".contains(c);
+    !text.trim_ascii().is_empty()
+        && (text.chars().all(is_hex) || text.lines().all(|line| line.trim_ascii().chars().all(is_base64)))
 }
 
 /// Encodes bytes in lower-case hexadecimal.
@@ -70,12 +101,21 @@ pub fn authority_pem(topology: &keyraft_protocol::Topology) -> String {
         + &keyraft_client::trust::KnownMembers::from(topology).pem_lines()
 }
 
+const PEM_BEGIN: &str = "-----BEGIN ";
+
+/// The number of blocks in a PEM file.
+pub fn count_pem_blocks(file: &[u8]) -> usize {
+    as_text(file).matches(PEM_BEGIN).count()
+}
+
 /// The first block of a PEM file: its label and content. None if it is not PEM.
 pub fn from_pem(text: &[u8]) -> Option<(String, Vec<u8>)> {
     const END: &str = "-----END ";
     const DASHES: &str = "-----";
     // The library accepts only one block, but a file may contain a chain of certificates.
-    let text = std::str::from_utf8(text).ok()?;
+    let text = as_text(text);
+    let lines = text[text.find(PEM_BEGIN)?..].split(['\r', '\n']).map(str::trim_ascii);
+    let text = Zeroizing::new(lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join("\n"));
     let label = text.find(END)? + END.len();
     let end = label + text[label..].find(DASHES)? + DASHES.len();
     let mut block = pem_rfc7468::Decoder::new_detect_wrap(&text.as_bytes()[..end]).ok()?;

@@ -223,6 +223,7 @@ pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
     let Ok(identity) = data_dir::load(&config.data) else {
         return Ok(member::check(&member).await);
     };
+    let mut certificates = member::StoredCertificates::default();
     // The store stays open during the checks, so that no other process opens the token.
     let (store_error, open_store) = match open_storage_when_unlocked(config).await {
         Err(error) if error.is_full() => {
@@ -235,10 +236,13 @@ pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
         Err(error) => (Some(member_storage_error(identity.member, error).to_string()), None),
         Ok(Storage { log, store, .. }) => {
             let result = member::check_store(&member, log.clone(), store.clone()).await;
-            (result.err().map(|error| error.to_string()), Some((log, store)))
+            (
+                result.map(|stored| certificates = stored).err().map(|error| error.to_string()),
+                Some((log, store)),
+            )
         }
     };
-    let mut findings = member::check(&member).await;
+    let mut findings = member::check_with_certificates(&member, &certificates).await;
     // If the store is in use, the member is running and uses its own ports.
     if open_store.is_some() {
         let metrics = config.metrics.map(|address| check_address_free(config, "member.metrics", address));

@@ -2,6 +2,7 @@
 //! operation, which any member can execute. Pure.
 
 use cryptoki_sys::{CK_MECHANISM_TYPE, CKM_AES_CBC, CKM_AES_CBC_PAD, CKM_AES_CTR, CKM_AES_ECB};
+use keyraft_client::domain::input_lengths::fits_counter;
 use keyraft_client::domain::{Mechanism, Parameters};
 use zeroize::Zeroizing;
 
@@ -24,8 +25,8 @@ enum CipherMode {
     Ecb,
     /// The last ciphertext block is the IV of the next piece. If `pad` is true, the last block is padded.
     Cbc { iv: [u8; BLOCK], pad: bool },
-    /// The counter of the next piece is this one plus the number of blocks.
-    Ctr { counter_bits: u64, block: [u8; BLOCK] },
+    /// The counter of the next piece is that of the `first` block plus the number of blocks that are `done`.
+    Ctr { counter_bits: u64, first: [u8; BLOCK], done: u128 },
 }
 
 /// The state between the parts of a multi-part operation.
@@ -57,8 +58,8 @@ impl CipherStream {
             (CKM_AES_CBC_PAD, Parameters::Bytes(iv)) if plain_cbc => {
                 CipherMode::Cbc { iv: iv.as_slice().try_into().ok()?, pad: true }
             }
-            (CKM_AES_CTR, Parameters::Ctr { counter_bits, block }) => {
-                CipherMode::Ctr { counter_bits: *counter_bits, block: *block }
+            (CKM_AES_CTR, Parameters::Ctr { counter_bits: counter_bits @ 1..=128, block }) => {
+                CipherMode::Ctr { counter_bits: *counter_bits, first: *block, done: 0 }
             }
             _ => return None,
         };
@@ -75,7 +76,14 @@ impl CipherStream {
         available.saturating_sub(withheld) / BLOCK * BLOCK
     }
 
-    /// Adds data. Returns the piece to process next, if there is one.
+    /// False if `more` bytes would overflow the counter of AES-CTR. A member sees only one piece, so it cannot
+    /// know that.
+    pub fn has_room_for(&self, more: usize) -> bool {
+        let CipherMode::Ctr { counter_bits, first, done } = self.mode else { return true };
+        fits_counter(first, counter_bits, done * BLOCK as u128 + (self.buffered.len() + more) as u128)
+    }
+
+    /// Adds data for which it [has room](Self::has_room_for). Returns the piece to process next, if there is one.
     pub fn update(&mut self, part: &[u8]) -> Option<StreamPiece> {
         let length = self.update_length(part.len());
         self.buffered.extend_from_slice(part);
@@ -97,9 +105,7 @@ impl CipherStream {
                     *iv = *last;
                 }
             }
-            CipherMode::Ctr { counter_bits, block } => {
-                *block = advance_counter(*block, *counter_bits, data.len().div_ceil(BLOCK) as u128);
-            }
+            CipherMode::Ctr { done, .. } => *done += data.len().div_ceil(BLOCK) as u128,
         }
     }
 
@@ -118,20 +124,13 @@ impl CipherStream {
             CipherMode::Cbc { iv, pad } => {
                 (if *pad && is_last { CKM_AES_CBC_PAD } else { CKM_AES_CBC }, Parameters::Bytes(iv.to_vec()))
             }
-            CipherMode::Ctr { counter_bits, block } => {
-                (CKM_AES_CTR, Parameters::Ctr { counter_bits: *counter_bits, block: *block })
+            CipherMode::Ctr { counter_bits, first, done } => {
+                let block = u128::from_be_bytes(*first).wrapping_add(*done).to_be_bytes();
+                (CKM_AES_CTR, Parameters::Ctr { counter_bits: *counter_bits, block })
             }
         };
         Mechanism { number, parameters }
     }
-}
-
-/// Adds a number of blocks to a counter block. Only its lowest `counter_bits` change (NIST SP 800-38A,
-/// appendix B.1).
-fn advance_counter(block: [u8; BLOCK], counter_bits: u64, blocks: u128) -> [u8; BLOCK] {
-    let value = u128::from_be_bytes(block);
-    let mask = if counter_bits >= 128 { u128::MAX } else { (1 << counter_bits) - 1 };
-    ((value & !mask) | (value.wrapping_add(blocks) & mask)).to_be_bytes()
 }
 
 #[cfg(test)]
@@ -176,19 +175,18 @@ mod tests {
     }
 
     #[test]
-    fn ctr_counter_wraps_within_its_bits() {
-        let block = [0xFF; BLOCK];
-        assert_eq!(advance_counter(block, 128, 1), [0; BLOCK]);
-        let mut expected = [0xFF; BLOCK];
-        expected[12..].fill(0);
-        assert_eq!(advance_counter(block, 32, 1), expected);
+    fn ctr_counter_advances_until_it_would_overflow() {
         let number = CKM_AES_CTR;
         let mechanism =
-            Mechanism { number, parameters: Parameters::Ctr { counter_bits: 64, block: [0; BLOCK] } };
+            Mechanism { number, parameters: Parameters::Ctr { counter_bits: 2, block: [0; BLOCK] } };
         let mut stream = CipherStream::new(&mechanism, Direction::Encrypt, false).expect("can be split");
         let piece = stream.update(&[0; 48]).expect("three blocks");
         stream.advance(&piece.data, &piece.data);
-        let piece = stream.update(&[0; 16]).expect("one");
+        assert!(stream.update(&[0; 10]).is_none());
+        assert!(stream.has_room_for(6) && !stream.has_room_for(7));
+        let piece = stream.update(&[0; 6]).expect("one");
+        stream.advance(&piece.data, &piece.data);
+        assert!(stream.has_room_for(0) && !stream.has_room_for(1));
         let Parameters::Ctr { block, .. } = piece.mechanism.parameters else { panic!("is CTR") };
         assert_eq!(u128::from_be_bytes(block), 3);
     }

@@ -36,7 +36,7 @@ const MUCH_DATA_BYTES: usize = 64 * 1024;
 enum CollectedData {
     /// No data.
     Empty,
-    /// All data, at most [`limits::OPERATION_DATA_MAX_BYTES`].
+    /// All data, at most [`OperationKind::data_max_bytes`].
     Buffered(Zeroizing<Vec<u8>>),
     /// Its digest.
     Digest(HashAndSign, Box<Hasher>),
@@ -216,14 +216,11 @@ impl KeyedOperation {
         if is_long
             && let Some(mut stream) = CipherStream::new(&self.mechanism, self.direction(), self.plain_cbc)
         {
-            let mut output = Zeroizing::new(Vec::with_capacity(data.len() + 16));
-            for part in data.chunks(limits::OPERATION_DATA_MAX_BYTES / 2) {
-                output.extend_from_slice(&self.update_stream(slot, &mut stream, part)?);
-            }
-            output.extend_from_slice(&self.finish_stream(slot, &mut stream)?);
-            return Ok(output);
+            let output = self.update_stream(slot, &mut stream, data)?;
+            let last = self.finish_stream(slot, &mut stream)?;
+            return Ok(Zeroizing::new([output.as_slice(), &last].concat()));
         }
-        if is_long {
+        if data.len() > self.kind.data_max_bytes() {
             return Err(Rv(CKR_DATA_LEN_RANGE));
         }
         self.run(slot, &self.mechanism, data, signature)
@@ -326,7 +323,7 @@ impl KeyedOperation {
         signature: Option<&[u8]>,
     ) -> Result<Zeroizing<Vec<u8>>> {
         self.check_authenticated()?;
-        if data.len() > limits::OPERATION_DATA_MAX_BYTES {
+        if data.len() > self.kind.data_max_bytes() {
             return Err(Rv(CKR_DATA_LEN_RANGE));
         }
         let mechanism = Mechanism { number: self.mechanism.number, parameters };
@@ -376,7 +373,7 @@ impl KeyedOperation {
                 Ok(Zeroizing::default())
             }
             CollectedData::Stream(stream) => self.update_stream(slot, stream, part),
-            CollectedData::Buffered(data) if data.len() + part.len() <= limits::OPERATION_DATA_MAX_BYTES => {
+            CollectedData::Buffered(data) if data.len() + part.len() <= self.kind.data_max_bytes() => {
                 data.extend_from_slice(part);
                 Ok(Zeroizing::default())
             }
@@ -422,7 +419,10 @@ impl KeyedOperation {
         stream: &mut CipherStream,
         part: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>> {
-        let mut output = Zeroizing::new(Vec::new());
+        if !stream.has_room_for(part.len()) {
+            return Err(Rv(CKR_DATA_LEN_RANGE));
+        }
+        let mut output = Zeroizing::new(Vec::with_capacity(stream.update_length(part.len())));
         for chunk in part.chunks(limits::OPERATION_DATA_MAX_BYTES / 2) {
             if let Some(piece) = stream.update(chunk) {
                 output.extend_from_slice(&self.run_piece(slot, stream, &piece)?);

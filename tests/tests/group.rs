@@ -24,6 +24,10 @@ mod faulty_token; // faulty tokens
 mod fips; // members in FIPS mode
 #[path = "group/full.rs"]
 mod full; // full tokens and disks
+#[path = "group/imports.rs"]
+mod imports; // certificates and check values
+#[path = "group/input_lengths.rs"]
+mod input_lengths; // wrong lengths, and the limits of all interfaces
 #[path = "group/invalid_input.rs"]
 mod invalid_input; // invalid input
 #[path = "group/isolation.rs"]

@@ -102,6 +102,14 @@ pub const ENVELOPE_MAX_BYTES: usize = 256 * 1024;
 pub const SECRET_MAX_BYTES: usize = 1024;
 /// Data passed to one single-part operation, bytes.
 pub const OPERATION_DATA_MAX_BYTES: usize = 1024 * 1024;
+/// The most that a mode of AES adds to that much data, as a tag or as padding, bytes.
+pub const CIPHER_OVERHEAD_MAX_BYTES: usize = 16;
+/// Data passed to one decryption, bytes: whatever an encryption can return.
+pub const CIPHERTEXT_MAX_BYTES: usize = OPERATION_DATA_MAX_BYTES + CIPHER_OVERHEAD_MAX_BYTES;
+/// The input of `key decrypt`, bytes. It has space for the longest ciphertext in hexadecimal, with white space.
+pub const CIPHERTEXT_FILE_MAX_BYTES: usize = 4 * OPERATION_DATA_MAX_BYTES;
+/// Invalid certificate objects that one `keyraft check` names.
+pub const CHECK_CERTIFICATES_MAX: usize = 1000;
 /// One byte string in a mechanism's parameter (additional data, salt, label), bytes.
 pub const PARAMETER_MAX_BYTES: usize = 64 * 1024;
 /// Salt of an RSA-PSS signature, bytes. A longer one does not fit in a 4,096-bit modulus.

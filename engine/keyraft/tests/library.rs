@@ -53,6 +53,19 @@ fn sockets(dir: &Path) -> [PathBuf; 3] {
 }
 
 #[tokio::test]
+async fn what_was_encrypted_around_the_limit_is_decrypted() {
+    const LIMIT: usize = keyraft_client::limits::OPERATION_DATA_MAX_BYTES;
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let key = member.group().generate(KeySpec::aes(256)).await.expect("generates");
+    for length in [0, 1, LIMIT - 16, LIMIT - 15, LIMIT - 1, LIMIT] {
+        let encrypted = key.encrypt(vec![7; length]).await.expect("encrypts");
+        assert!(**key.decrypt(encrypted).await.expect("decrypts") == vec![7; length], "{length} bytes");
+    }
+    assert!(matches!(key.encrypt(vec![7; LIMIT + 1]).await, Err(Error::Refused(_))));
+}
+
+#[tokio::test]
 async fn keys_of_all_types_are_generated_used_found_and_deleted() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let options = options(dir.path(), "a");

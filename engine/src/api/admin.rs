@@ -3,7 +3,10 @@
 use super::exclusions::may_pass_by_value;
 use super::{Core, consensus_failure};
 use crate::admission::Invitation;
+use crate::blocking::spawn_blocking;
+use crate::reconciler::open_stored;
 use crate::transport::{find_inaccessible_directory, random_bytes};
+use crate::virtual_slot::certificate;
 use keyraft_core::domain::{GroupOption, InviteId, KeyAlgorithm, MemberId, ObjectId, Role, ServingRole};
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -344,7 +347,18 @@ impl Core {
         for (id, failure) in self.local.progress.reconcile_failures() {
             findings.push(format!("object {id}: {} (tried {} times)", failure.reason, failure.tries));
         }
+        findings.extend(self.certificate_findings().await?);
         Ok(Answer::Findings(findings))
+    }
+
+    /// The certificate objects that are no certificates. The reconciler reports those that cannot be read.
+    async fn certificate_findings(&self) -> Result<Vec<String>, ApiError> {
+        let (state, keys, group) = (self.state.clone(), self.local.keys.clone(), self.group);
+        let search = spawn_blocking(move || {
+            let open = |name| open_stored(&state, &keys, group, name).ok().map(|content| content.record);
+            certificate::findings(&state.read(certificate::contents), open)
+        });
+        search.await.map_err(|error| ApiError::new(FailureKind::Internal, error))
     }
 }
 

@@ -2,12 +2,17 @@
 
 use super::engine::unlock;
 use super::{MemberConfig, StartError, check_member_name, check_same_epoch, data_dir, open_token};
+use crate::envelope::{self, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
 use crate::raft;
 use crate::transport::find_inaccessible_directory;
-use keyraft_core::domain::{KeyAlgorithm, TokenCapabilities, UnsupportedReason};
+use crate::virtual_slot::certificate;
+use keyraft_core::domain::{
+    ContentKey, Envelope, GroupId, KeyAlgorithm, TokenCapabilities, UnsupportedReason,
+};
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Problems that prevent a member from serving (errors), and other observations (notes).
@@ -19,17 +24,34 @@ pub struct Findings {
     pub notes: Vec<String>,
 }
 
+/// The encrypted certificate objects of a store, which only the member's token can open.
+#[derive(Default)]
+pub struct StoredCertificates(BTreeMap<ContentKey, Envelope>);
+
+impl StoredCertificates {
+    fn findings(&self, group: GroupId, keys: &EnvelopeKeys) -> Vec<String> {
+        let open = |name: ContentKey| {
+            let key = keys.get_even_if_retired(name.generation)?;
+            envelope::open(&key, group, name, self.0.get(&name)?).ok().map(|content| content.record)
+        };
+        certificate::findings(&self.0.keys().copied().collect::<Vec<_>>(), open)
+    }
+}
+
 /// Checks the store of a member that is not running: its cluster epoch, and whether the configuration belongs
 /// to it. Changes nothing.
 pub async fn check_store<L: LogStorage>(
     config: &MemberConfig,
     mut log: L,
     store: Arc<dyn Store>,
-) -> Result<(), StartError> {
+) -> Result<StoredCertificates, StartError> {
     let identity = data_dir::load(&config.dir)?;
-    let state = raft::read_surviving_log(&mut log, &store).await?.state;
+    let raft::SurvivingLog { state, contents, .. } = raft::read_surviving_log(&mut log, &store).await?;
     check_same_epoch(&identity, &state)?;
-    check_member_name(config, identity.member, &state)
+    check_member_name(config, identity.member, &state)?;
+    let mut in_log: BTreeMap<_, _> = contents.into_iter().collect();
+    let read = |name: ContentKey| Some((name, in_log.remove(&name).or_else(|| store.content(name).ok()?)?));
+    Ok(StoredCertificates(certificate::contents(&state).into_iter().filter_map(read).collect()))
 }
 
 /// Opens the token of a member that is not running. Returns its envelope keys, and the data that it would announce.
@@ -50,6 +72,11 @@ pub async fn unlock_stopped(
 
 /// Checks the member of this configuration, which must not be running.
 pub async fn check(config: &MemberConfig) -> Findings {
+    check_with_certificates(config, &StoredCertificates::default()).await
+}
+
+/// The same, with a note for each certificate object that is no certificate.
+pub async fn check_with_certificates(config: &MemberConfig, certificates: &StoredCertificates) -> Findings {
     let mut findings = Findings::default();
     let identity = match data_dir::load(&config.dir) {
         Ok(identity) => Some(identity),
@@ -106,6 +133,7 @@ pub async fn check(config: &MemberConfig) -> Findings {
     if let Some(identity) = &identity {
         token.set_group(identity.group);
         let unlocked = unlock(&token, identity).await.and_then(|keys| {
+            findings.notes.extend(certificates.findings(identity.group, &keys));
             Ok(LocalChanges::open(&config.dir, identity.group, identity.member, Arc::new(keys))?)
         });
         findings.errors.extend(unlocked.err().map(|error| error.to_string()));

@@ -13,7 +13,7 @@ mod restore; // restores a group that lost all of its tokens
 mod restore_backup; // creates a group from a backup file
 pub mod setup_attempt; // remembers unfinished commands
 
-pub use check::{Findings, check, check_store, unlock_stopped};
+pub use check::{Findings, StoredCertificates, check, check_store, check_with_certificates, unlock_stopped};
 pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};

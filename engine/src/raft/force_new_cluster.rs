@@ -23,7 +23,8 @@ pub struct SurvivingLog {
     pub uncertain: u64,
     last: Option<LogId>,
     vote: Option<Vote>,
-    contents: Vec<(ContentKey, Envelope)>,
+    /// The envelopes in the log, which the store may lack.
+    pub(crate) contents: Vec<(ContentKey, Envelope)>,
 }
 
 /// Refuses a log that does not continue the checkpoint without a gap. The missing entries would be lost

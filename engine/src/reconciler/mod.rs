@@ -14,5 +14,6 @@ pub use compare::Replica;
 pub use import_progress::{Progress, ReconcileFailure};
 pub use object_index::ObjectIndex;
 pub use plan::held_before_restart;
+pub(crate) use stored_keys::open_stored;
 pub use task::{Reconciler, Reporter};
 pub use token_monitor::watch_token;

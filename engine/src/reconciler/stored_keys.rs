@@ -51,7 +51,7 @@ impl StoredKeys {
 }
 
 /// Reads an envelope from the store, and decrypts it.
-pub(super) fn open_stored(
+pub(crate) fn open_stored(
     state: &AppliedState,
     keys: &EnvelopeKeys,
     group: GroupId,

@@ -5,12 +5,13 @@
 use super::attribute_rules::{
     READ_ONLY, extends_kmip_attributes, has_attribute, has_valid_type, is_value_part,
 };
+use super::certificate;
 use super::object_flags::FLAGS;
 use super::value::{self, number, required_bytes};
 use cryptoki_sys::{
-    CK_UNAVAILABLE_INFORMATION, CKC_X_509, CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY,
-    CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID, CKR_CURVE_NOT_SUPPORTED, CKR_KEY_SIZE_RANGE,
-    CKR_MECHANISM_INVALID, CKR_TEMPLATE_INCONSISTENT,
+    CK_UNAVAILABLE_INFORMATION, CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID,
+    CKR_ATTRIBUTE_VALUE_INVALID, CKR_CURVE_NOT_SUPPORTED, CKR_KEY_SIZE_RANGE, CKR_MECHANISM_INVALID,
+    CKR_TEMPLATE_INCONSISTENT,
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState,
@@ -176,6 +177,8 @@ pub fn defaults(class: ObjectClass, key_type: Option<u64>) -> Attributes {
 fn key_attributes(class: ObjectClass, key_type: u64, template: &Attributes) -> Attributes {
     let mut attributes = defaults(class, Some(key_type));
     attributes.extend(template.iter().filter(|(a, _)| !is_value_part(**a)).map(|(a, v)| (*a, v.clone())));
+    // The token compares it with the key's.
+    attributes.extend(template.get(&A::CHECK_VALUE).map(|given| (A::CHECK_VALUE, given.clone())));
     // Many programs request the same usages for every key. Those that the key type does not support are not
     // granted.
     for usage in class.usages().iter().filter(|usage| !can_have_usage(class, key_type, **usage)) {
@@ -212,9 +215,7 @@ pub fn generate(mechanism: u64, template: &Attributes) -> Result<KeyPlan, ApiErr
     check_no_value(template, &[A::VALUE_LEN])?;
     let algorithm = value::secret_kind(key_type, number(template, A::VALUE_LEN)?)?;
     check_kind(template, algorithm)?;
-    let mut attributes = key_attributes(ObjectClass::SecretKey, key_type, template);
-    attributes.remove(&A::CHECK_VALUE);
-    Ok(KeyPlan { algorithm, attributes })
+    Ok(KeyPlan { algorithm, attributes: key_attributes(ObjectClass::SecretKey, key_type, template) })
 }
 
 /// C_GenerateKeyPair.
@@ -293,12 +294,7 @@ pub fn create(template: &Attributes) -> Result<ImportedObject, ApiError> {
     let mut attributes = defaults(class, None);
     attributes.extend(template.iter().filter(|(a, _)| **a != A::CLASS).map(|(a, v)| (*a, v.clone())));
     if class == ObjectClass::Certificate {
-        if number(template, A::CERTIFICATE_TYPE)? != CKC_X_509 {
-            return Err(refuse(CKR_ATTRIBUTE_VALUE_INVALID, "the group supports only X.509 certificates"));
-        }
-        if !template.contains_key(&A::URL) && required_bytes(template, A::VALUE)?.is_empty() {
-            return Err(refuse(CKR_ATTRIBUTE_VALUE_INVALID, "the certificate's CKA_VALUE is empty"));
-        }
+        certificate::check_new(template)?;
     }
     Ok(ImportedObject::Plain(AttributeRecord { class, algorithm: None, attributes }))
 }
@@ -440,6 +436,9 @@ pub fn copy(
     role: Option<Role>,
 ) -> Result<AttributeRecord, ApiError> {
     check(original.class, template)?;
+    if original.class == ObjectClass::Certificate {
+        certificate::check_new(&original.attributes)?;
+    }
     let mut record = original.clone();
     for (attribute, value) in template.iter().filter(|(attribute, _)| **attribute != A::CLASS) {
         check_copied(original, *attribute, value, role)?;
@@ -551,6 +550,7 @@ pub fn key_record(plan: KeyPlan, public_attributes: &Attributes, provenance: Pro
     let KeyPlan { algorithm, mut attributes } = plan;
     let is_true = |attributes: &Attributes, a| attributes.get(&a) == Some(&V::Bool(true));
     let (sensitive, extractable) = (is_true(&attributes, A::SENSITIVE), is_true(&attributes, A::EXTRACTABLE));
+    attributes.remove(&A::CHECK_VALUE);
     attributes.extend(public_attributes.iter().map(|(a, v)| (*a, v.clone())));
     attributes.remove(&A::EC_POINT);
     let (was_sensitive, was_inside) = match provenance {

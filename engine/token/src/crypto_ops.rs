@@ -10,8 +10,10 @@ use super::template::Template;
 use super::token_state::TokenInner;
 use super::{Inventory, TokenError, UsedKey, trim};
 use cryptoki_sys::{CKF_WRAP, CKR_SIGNATURE_INVALID};
+use keyraft_core::domain::input_lengths::{data_max_bytes, fits_counter};
 use keyraft_core::domain::{
-    AttributeType as A, Mechanism, MechanismError, UseKind, is_slow_signature, oaep_overhead_bytes,
+    AttributeType as A, Mechanism, MechanismError, Parameters, UseKind, is_slow_signature,
+    oaep_overhead_bytes,
 };
 use keyraft_core::limits;
 use std::collections::BTreeMap;
@@ -27,7 +29,7 @@ impl TokenInner {
         mechanism: &Mechanism,
         data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
-        if data.len() > limits::OPERATION_DATA_MAX_BYTES {
+        if data.len() > data_max_bytes(kind) {
             return Err(TokenError::TooLong(data.len()));
         }
         check_mechanism(&self.state.profile, mechanism, kind.function(), data)?;
@@ -38,6 +40,8 @@ impl TokenInner {
             let signed = session.finish(Operation::Sign, mechanism.number, data);
             return signed.map_err(|fault| self.classify(fault.into()).into_caller_error());
         }
+        let widened = with_wide_counter(kind, mechanism, data).filter(|_| self.state.profile.is_embedded());
+        let mechanism = widened.as_ref().unwrap_or(mechanism);
         self.with_keys([key], |[handle]| {
             check_modulus_length(session, mechanism, handle)?;
             operate(session, handle, kind, mechanism, data)
@@ -119,6 +123,16 @@ impl TokenInner {
         inventory.ours.sort_unstable();
         Ok(inventory)
     }
+}
+
+/// The same decryption with AES-CTR, with the whole block as its counter. kryoptic 1.5.4 refuses the last two values
+/// of a narrower one, which other tokens encrypt with. For encryption that refusal stays, because it keeps modules
+/// of earlier releases from repeating the key stream.
+fn with_wide_counter(kind: &UseKind, mechanism: &Mechanism, data: &[u8]) -> Option<Mechanism> {
+    let Parameters::Ctr { counter_bits, block } = mechanism.parameters else { return None };
+    let parameters = Parameters::Ctr { counter_bits: 128, block };
+    (*kind == UseKind::Decrypt && fits_counter(block, counter_bits, data.len() as u128))
+        .then_some(Mechanism { number: mechanism.number, parameters })
 }
 
 /// Refuses an RSA key whose modulus is too short for OAEP with the hash in the parameter. Some tokens do not

@@ -125,6 +125,9 @@ pub enum TokenError {
     /// Secret keys of this type cannot have this length.
     #[error("a secret key of this type cannot have {0} bytes")]
     KeyLength(u64),
+    /// The template has the CKA_CHECK_VALUE of another key.
+    #[error("CKA_CHECK_VALUE is not that of the key: check the key's value")]
+    WrongCheckValue,
     /// The token does not support this key type.
     #[error("a key of type {algorithm} is refused: {why}")]
     UnsupportedReason {
@@ -224,7 +227,9 @@ impl TokenError {
             Self::Busy(_) | Self::TooLong(_) => TokenErrorCause::Limit,
             Self::BadInput(_) => TokenErrorCause::Caller(CKR_ARGUMENTS_BAD),
             Self::Foreign(_) => TokenErrorCause::Refused,
-            Self::UnknownKind(_) => TokenErrorCause::Caller(CKR_ATTRIBUTE_VALUE_INVALID),
+            Self::UnknownKind(_) | Self::WrongCheckValue => {
+                TokenErrorCause::Caller(CKR_ATTRIBUTE_VALUE_INVALID)
+            }
             Self::KeyLength(_) => TokenErrorCause::Caller(CKR_KEY_SIZE_RANGE),
             Self::Mechanism(MechanismError::BadParameter(_)) => {
                 TokenErrorCause::Caller(CKR_MECHANISM_PARAM_INVALID)

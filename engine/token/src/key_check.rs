@@ -9,8 +9,8 @@ use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use aws_lc_rs::{digest, kem};
 use const_oid::db::rfc5912::ID_SHA_256;
 use cryptoki_sys::{
-    CKM_AES_ECB, CKM_ECDSA, CKM_EDDSA, CKM_ML_DSA, CKM_ML_KEM, CKM_RSA_PKCS, CKM_SHA_1_HMAC, CKM_SHA256_HMAC,
-    CKM_SLH_DSA,
+    CKM_AES_ECB, CKM_ECDSA, CKM_EDDSA, CKM_ML_DSA, CKM_ML_KEM, CKM_RSA_PKCS, CKM_SHA_1, CKM_SHA_1_HMAC,
+    CKM_SHA256_HMAC, CKM_SLH_DSA,
 };
 use keyraft_core::domain::{AttributeType as A, Curve, KeyAlgorithm, Mechanism, MlDsa, MlKem, digest_info};
 use keyraft_core::key_encoding::PublicKey;
@@ -66,6 +66,24 @@ pub(super) fn fingerprint(
         _ => return Err(TokenError::BadInput("a key pair is checked with its public key")),
     };
     Ok(session.run(Operation::Sign, &Mechanism::plain(mac), key, MESSAGE)?.to_vec())
+}
+
+/// Compares a CKA_CHECK_VALUE with that of a secret key: the first three bytes of an encrypted block of zeros for
+/// AES, and of the SHA-1 hash of the value otherwise. An empty one only says that the application wants none.
+pub(super) fn verify_check_value(
+    session: &Session,
+    key: Handle,
+    algorithm: KeyAlgorithm,
+    value: Option<&[u8]>,
+    given: &[u8],
+) -> Result<(), TokenError> {
+    let whole = match (algorithm, value) {
+        _ if given.is_empty() => return Ok(()),
+        (KeyAlgorithm::Aes { .. }, _) => encrypt_zeros(session, key)?,
+        (_, Some(value)) => digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, value).as_ref().to_vec(),
+        (_, None) => session.digest_key(&Mechanism::plain(CKM_SHA_1), key)?,
+    };
+    if whole.get(..3) == Some(given) { Ok(()) } else { Err(TokenError::WrongCheckValue) }
 }
 
 /// Checks that a private key belongs to a public key: it signs, and the signature is verified outside of the token.

@@ -112,6 +112,9 @@ impl TokenInner {
         generated: &GeneratedKey,
         value: Option<&[u8]>,
     ) -> Result<WrappedNewKey, TokenError> {
+        if let Some(V::Bytes(given)) = requested.get(&A::CHECK_VALUE) {
+            key_check::verify_check_value(session, generated.key, algorithm, value, given)?;
+        }
         let mut public_attributes = match &generated.public {
             Some(public) => public.attributes(),
             None => secret_attributes(session, algorithm, generated.key)?,

@@ -154,9 +154,10 @@ pub struct KeyImport {
     /// is detected automatically
     #[arg(long = "in", value_name = "FILE")]
     pub input: Option<PathBuf>,
-    /// Encoding of the value, unless it is PEM
-    #[arg(long, value_enum, default_value = "raw")]
-    pub encoding: Encoding,
+    /// Encoding of the value, unless it is PEM. By default raw, but a secret that looks like hexadecimal or
+    /// base64 text is then refused
+    #[arg(long, value_enum)]
+    pub encoding: Option<Encoding>,
 }
 
 /// The type of an imported object.

@@ -1,18 +1,17 @@
 //! Commands that create, import, list, show and delete keys.
 
 use super::key_lookup::{KeyLookup, KeyRole, with_label};
-use super::{key_copy, key_csr, key_encapsulation, key_operations, streams};
-use crate::cli::{ImportKind, Key, KeyImport, KeyTraits, Usage};
+use super::{key_copy, key_csr, key_encapsulation, key_import, key_operations};
+use crate::cli::{Key, KeyTraits, Usage};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, Objects, delete_all, objects};
 use crate::output::{self, CommandOutput};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
-use keyraft_protocol::{ObjectRow, SecretBytes};
+use keyraft_protocol::ObjectRow;
 use serde_json::json;
 use std::time::Duration;
-use zeroize::Zeroizing;
 
 pub(super) async fn run(
     client: &dyn MemberClient,
@@ -24,9 +23,13 @@ pub(super) async fn run(
     let lookup = KeyLookup::new(&objects);
     let view = match command {
         Key::Create(create) => {
-            create_object(&objects, &NewObject::Generated(create.algorithm), &create.traits).await?
+            create_object(&objects, &NewObject::Generated(create.algorithm), &create.traits, Vec::new())
+                .await?
         }
-        Key::Import(import) => create_object(&objects, &read_import(import)?, &import.traits).await?,
+        Key::Import(import) => {
+            let (object, warnings) = key_import::read(import)?;
+            create_object(&objects, &object, &import.traits, warnings).await?
+        }
         Key::Adopt { label } => super::key_adoption::run(client, limit, label.as_deref()).await?,
         Key::List { label, limit: max } => {
             let template = label.as_deref().map(with_label).unwrap_or_default();
@@ -74,9 +77,10 @@ async fn create_object(
     objects: &Objects<'_>,
     object: &NewObject,
     traits: &KeyTraits,
+    mut warnings: Vec<String>,
 ) -> Result<CommandOutput, CommandError> {
     let rows = objects.create(object, &attributes(traits, object.class())).await?;
-    let warnings: Vec<String> = rows.iter().flat_map(|row| row.warnings.clone()).collect();
+    warnings.extend(rows.iter().flat_map(|row| row.warnings.clone()));
     Ok(output::objects(&rows, false).with_warnings(&warnings))
 }
 
@@ -148,100 +152,10 @@ fn attributes(traits: &KeyTraits, class: ObjectClass) -> Attributes {
     out
 }
 
-fn read_import(import: &KeyImport) -> Result<NewObject, CommandError> {
-    let class = match import.kind {
-        ImportKind::Certificate => ObjectClass::Certificate,
-        ImportKind::Data => ObjectClass::Data,
-        ImportKind::Key(kind) if import.public && kind.is_pair() => ObjectClass::PublicKey,
-        ImportKind::Key(kind) => kind.resident_class(),
-    };
-    if import.public && class != ObjectClass::PublicKey {
-        return Err(CommandError::usage(
-            "--public requires a key type with a public key",
-            "omit it, or use the type of a key pair, such as ec:p256",
-        ));
-    }
-    let value = decode_value(import, class, &streams::read(import.input.as_deref())?)?;
-    if value.is_empty() {
-        return Err(CommandError::usage(
-            "the value to import is empty",
-            "pass it with --in FILE or on standard input",
-        ));
-    }
-    Ok(match import.kind {
-        ImportKind::Certificate => NewObject::Certificate(value.to_vec()),
-        ImportKind::Data => NewObject::Data(SecretBytes(value)),
-        ImportKind::Key(kind) if import.public => NewObject::PublicKey(kind, value.to_vec()),
-        ImportKind::Key(kind) => NewObject::Key(kind, SecretBytes(value)),
-    })
-}
-
-fn decode_value(
-    import: &KeyImport,
-    class: ObjectClass,
-    input: &[u8],
-) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    let expected = match class {
-        ObjectClass::PrivateKey => "PRIVATE KEY",
-        ObjectClass::PublicKey => "PUBLIC KEY",
-        ObjectClass::Certificate => "CERTIFICATE",
-        _ => return import.encoding.decode(input, "the value").map(Zeroizing::new),
-    };
-    match encoding::from_pem(input) {
-        Some((label, der)) if label == expected => Ok(Zeroizing::new(der)),
-        Some((label, _)) => Err(CommandError::usage(
-            format!("the PEM file contains a {label}, not a {expected}"),
-            "convert it, for example with 'openssl pkcs8 -topk8 -nocrypt' or 'openssl pkey -pubout'",
-        )),
-        None => import.encoding.decode(input, "the value").map(Zeroizing::new),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::{Bytes, Cli, Command};
-    use clap::Parser;
-
-    fn import(line: &str, value: &[u8]) -> Result<NewObject, CommandError> {
-        let file = tempfile::NamedTempFile::new().expect("creates a file");
-        std::fs::write(file.path(), value).expect("writes");
-        let path = file.path().display().to_string();
-        let arguments =
-            ["keyraft", "key", "import"].into_iter().chain(line.split(' ')).chain(["--in", &path]);
-        let cli = Cli::try_parse_from(arguments).expect("parses");
-        let Command::Key(Key::Import(import)) = cli.command else { panic!("is an import") };
-        read_import(&import)
-    }
-
-    #[test]
-    fn key_type_determines_the_object_class() {
-        let cases = [
-            ("aes:256", ObjectClass::SecretKey),
-            ("rsa:2048", ObjectClass::PrivateKey),
-            ("ec:p256 --public", ObjectClass::PublicKey),
-            ("data", ObjectClass::Data),
-            ("certificate", ObjectClass::Certificate),
-        ];
-        for (line, class) in cases {
-            assert_eq!(import(line, b"x").map(|object| object.class()).expect(line), class);
-        }
-        assert!(import("aes:128 --public", b"x").is_err());
-        assert!(import("aes:128", b"").is_err());
-    }
-
-    #[test]
-    fn pem_is_recognised_and_the_wrong_type_is_refused() {
-        let value = |line, input| match import(line, input) {
-            Ok(NewObject::Key(_, value)) => value.0.to_vec(),
-            other => panic!("{other:?}"),
-        };
-        let pem = encoding::to_pem("PRIVATE KEY", &[1, 2]);
-        assert_eq!(value("rsa:2048", pem.as_bytes()), [1, 2]);
-        let problem = import("rsa:2048 --public", pem.as_bytes()).map(|_| ()).expect_err("is refused");
-        assert!(problem.help.contains("openssl"), "{problem}");
-        assert_eq!(value("secret:2 --encoding hex", b"0102\n"), [1, 2]);
-    }
+    use crate::cli::Bytes;
 
     #[test]
     fn template_contains_only_the_specified_attributes() {

@@ -12,6 +12,7 @@ use crate::output::CommandOutput;
 use aws_lc_rs::rand;
 use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
 use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
+use keyraft_core::limits;
 use keyraft_protocol::{ObjectRow, SecretBytes};
 use serde_json::json;
 use std::time::Duration;
@@ -192,12 +193,13 @@ pub(crate) fn decryption(
     aad: &[u8],
     at: Option<MemberId>,
 ) -> Result<KeyOperation, CommandError> {
-    let (prefix, ciphertext) = input.split_at_checked(named.prefix_bytes()).ok_or_else(|| {
-        CommandError::usage(
-            "the ciphertext is too short",
-            "use the output of 'keyraft key encrypt', with the same --encoding",
-        )
-    })?;
+    let refuse =
+        |what| CommandError::usage(what, "use the output of 'keyraft key encrypt', with the same --encoding");
+    let parts = input.split_at_checked(named.prefix_bytes());
+    let (prefix, ciphertext) = parts.ok_or_else(|| refuse("the ciphertext is too short"))?;
+    if ciphertext.len() > limits::CIPHERTEXT_MAX_BYTES {
+        return Err(refuse("the ciphertext is too long"));
+    }
     let mechanism = named.mechanism(prefix, aad);
     Ok(KeyOperation {
         object,
@@ -235,7 +237,7 @@ pub(super) async fn decrypt(
     let row = KeyLookup::new(&objects(client, limit)?).find(&cipher.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
     check_aad(named, cipher)?;
-    let input = streams::read(cipher.streams.input.as_deref())?;
+    let input = streams::read_up_to(cipher.streams.input.as_deref(), limits::CIPHERTEXT_FILE_MAX_BYTES)?;
     let ciphertext = cipher.encoding.decode(&input, "the ciphertext")?;
     let at = find_optional_member(client, limit, cipher.with.at.as_ref()).await?;
     let operation = decryption(row.object, named, &ciphertext, cipher.aad.as_bytes(), at)?;

@@ -17,6 +17,7 @@ mod key_adoption; // `key adopt`
 mod key_copy; // `key copy`
 mod key_csr; // `key csr`
 mod key_encapsulation; // `key encapsulate` and `key decapsulate`
+mod key_import; // reads the file of `key import`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod member_lookup; // finds a member by id or name

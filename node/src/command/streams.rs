@@ -11,9 +11,13 @@ use zeroize::Zeroizing;
 
 /// Reads a file, or standard input for `-` and None. An error if it is longer than an operation permits.
 pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    match path {
-        None => read_limited(io::stdin().lock(), "standard input"),
-        Some(path) if path == Path::new("-") => read_limited(io::stdin().lock(), "standard input"),
+    read_up_to(path, limits::OPERATION_DATA_MAX_BYTES)
+}
+
+/// The same with a limit of `max` bytes.
+pub(crate) fn read_up_to(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    match file(path) {
+        None => read_limited(io::stdin().lock(), "standard input", max),
         Some(path) => {
             let file = File::open(path).map_err(|e| {
                 CommandError::usage(
@@ -21,13 +25,12 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>, CommandErr
                     "use a file that you can read",
                 )
             })?;
-            read_limited(file, &path.display().to_string())
+            read_limited(file, &path.display().to_string(), max)
         }
     }
 }
 
-fn read_limited(from: impl Read, name: &str) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    let max = limits::OPERATION_DATA_MAX_BYTES;
+fn read_limited(from: impl Read, name: &str, max: usize) -> Result<Zeroizing<Vec<u8>>, CommandError> {
     let mut data = Zeroizing::new(Vec::new());
     from.take(max as u64 + 1).read_to_end(&mut data).map_err(|e| {
         CommandError::usage(format!("cannot read {name}: {e}"), "use a file that you can read")
@@ -119,8 +122,8 @@ mod tests {
 
     #[test]
     fn too_long_input_is_refused() {
-        let long = vec![0; limits::OPERATION_DATA_MAX_BYTES + 1];
-        assert!(read_limited(&long[..], "x").expect_err("is refused").message.contains("x is longer"));
-        assert_eq!(read_limited(&long[1..], "x").map(|d| d.len()), Ok(limits::OPERATION_DATA_MAX_BYTES));
+        let long = [0; 11];
+        assert!(read_limited(&long[..], "x", 10).expect_err("is refused").message.contains("x is longer"));
+        assert_eq!(read_limited(&long[1..], "x", 10).map(|d| d.len()), Ok(10));
     }
 }

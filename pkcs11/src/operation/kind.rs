@@ -5,6 +5,7 @@ use cryptoki_sys::{
     CKF_SIGN, CKF_SIGN_RECOVER, CKF_VERIFY, CKF_VERIFY_RECOVER,
 };
 use keyraft_client::domain::{AttributeType as A, ObjectClass};
+use keyraft_client::limits;
 
 /// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +21,11 @@ pub(crate) enum OperationKind {
 }
 
 impl OperationKind {
+    /// The most data of one call to a member, bytes.
+    pub fn data_max_bytes(self) -> usize {
+        if self == Self::Decrypt { limits::CIPHERTEXT_MAX_BYTES } else { limits::OPERATION_DATA_MAX_BYTES }
+    }
+
     /// All kinds.
     pub const ALL: [Self; 7] = [
         Self::Sign,

@@ -3,6 +3,8 @@
 use super::error::GroupCallError;
 use crate::health::{CallClass, LostMembers};
 use keyraft_core::clock::Clock;
+use keyraft_core::domain::UseKind;
+use keyraft_core::limits::CIPHER_OVERHEAD_MAX_BYTES;
 use keyraft_protocol::{Answer, ClientRequest, InDoubt, SlotRequest};
 use std::time::{Duration, Instant};
 
@@ -135,6 +137,10 @@ impl PendingCall {
 fn data_bytes(request: &ClientRequest) -> usize {
     match request {
         ClientRequest::Slot(call) => match &call.request {
+            // If an encryption may be repeated, so may the decryption of its result.
+            SlotRequest::Use { kind: UseKind::Decrypt, data, .. } => {
+                data.0.len().saturating_sub(CIPHER_OVERHEAD_MAX_BYTES)
+            }
             SlotRequest::Use { data, .. } => data.0.len(),
             _ => 0,
         },

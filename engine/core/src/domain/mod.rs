@@ -13,6 +13,7 @@ pub mod host_config; // the servers that an application uses
 pub mod host_config_check; // limits of host configurations, and warnings
 pub mod host_config_edit; // changes to a host configuration
 pub mod ids; // identifiers and counters
+pub mod input_lengths; // the lengths that keys and mechanisms permit
 pub mod key_state; // the life cycle of a key
 pub mod key_types; // key types
 pub mod login; // roles and users of a login

@@ -5,7 +5,7 @@ use super::super::{Core, token_failure};
 use super::{OpenedObject, SlotError};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
-use crate::virtual_slot::{ObjectFlags, check_usable, key_owner, template, visible_to_creator};
+use crate::virtual_slot::{ObjectFlags, check_usable, inputs, key_owner, template, visible_to_creator};
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID,
     CKR_UNWRAPPING_KEY_HANDLE_INVALID,
@@ -262,6 +262,7 @@ impl Core {
                 let required = record.attributes.get(&A::UNWRAP_TEMPLATE);
                 let plan = template::unwrap_or_derive_template(template, required, None)?;
                 template::check_trusted(&plan.attributes, caller.role)?;
+                inputs::check_unwrap(record.algorithm, mechanism, wrapped)?;
                 ObjectSource::Unwrapped {
                     plan,
                     mechanism: mechanism.clone(),
@@ -303,8 +304,9 @@ impl Core {
         key_owner::check_derive(record, caller.certificate)?;
         let mechanism = mechanism.clone();
         if mechanism.number == CKM_HKDF_DATA {
-            let (record, length) = template::derived_data(template, record)?;
-            return Ok(ObjectSource::DerivedData { record, length, mechanism, base });
+            let (data, length) = template::derived_data(template, record)?;
+            inputs::check_derive(record.algorithm, &mechanism, length)?;
+            return Ok(ObjectSource::DerivedData { record: data, length, mechanism, base });
         }
         let required = record.attributes.get(&A::DERIVE_TEMPLATE);
         let default = Some((ObjectClass::SecretKey, CKK_GENERIC_SECRET));
@@ -314,6 +316,7 @@ impl Core {
         };
         let plan = template::unwrap_or_derive_template(template, required, default)?;
         template::check_trusted(&plan.attributes, caller.role)?;
+        inputs::check_derive(record.algorithm, &mechanism, plan.value_len)?;
         Ok(ObjectSource::Derived { plan, mechanism, base, provenance })
     }
 

@@ -2,9 +2,9 @@
 
 use super::super::{Core, token_failure};
 use super::{ObjectRef, OpenedObject, SlotError, SlotResult, to_slot_result, use_limit};
-use crate::virtual_slot::ObjectFlags;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use, may_wrap};
-use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
+use crate::virtual_slot::{ObjectFlags, inputs};
+use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{ContentKey, Mechanism, ObjectClass, ObjectId, UseKind, is_slow_signature};
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -28,7 +28,7 @@ impl Core {
         if let KeyRef::Object(object) = key {
             self.linearizable_lookup(*object, usage.bad_handle()).await?;
         }
-        let used = self.permitted_key(key, usage, mechanism, data, caller)?;
+        let used = self.permitted_key(key, kind, mechanism, data, caller)?;
         let before = self.version_of(key);
         let output = self
             .with_timeout(use_limit(kind, mechanism), self.local.token.operate(used, kind, mechanism, data))
@@ -79,7 +79,7 @@ impl Core {
             let text = format!("{} does not know object {object} yet", self.me);
             return Err(ApiError::new(FailureKind::NotInSync, text).into());
         }
-        let used = self.permitted_key(key, usage, mechanism, data, caller)?;
+        let used = self.permitted_key(key, kind, mechanism, data, caller)?;
         let before = self.version_of(key);
         let output = self.local.token.operate_blocking(&used, kind, mechanism, data);
         let output = output.map_err(|error| token_failure(self.me, &error))?;
@@ -88,30 +88,31 @@ impl Core {
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
 
-    /// The key for the token, if the operation is permitted.
+    /// The key for the token, if the operation is permitted and its inputs fit.
     fn permitted_key(
         &self,
         key: &KeyRef,
-        usage: KeyUsage,
+        kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
         caller: CallerContext,
     ) -> Result<UsedKey, SlotError> {
-        if data.len() > limits::OPERATION_DATA_MAX_BYTES {
-            let text = format!("more than {} bytes in one operation", limits::OPERATION_DATA_MAX_BYTES);
-            return Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text).into());
-        }
         self.check_may_serve(caller)?;
+        let usage = KeyUsage::from(kind);
+        let check = |traits: &ObjectFlags| {
+            may_use(traits, usage, mechanism.number, caller)?;
+            inputs::check_use(traits.algorithm, kind, mechanism, data)
+        };
         match key {
             KeyRef::Object(object) => {
                 let name = self.active_content(*object).ok_or_else(|| usage.unknown())?;
                 let (traits, used) = self.known_key(*object, name)?;
-                may_use(&traits, usage, mechanism.number, caller)?;
+                check(&traits)?;
                 Ok(used)
             }
             KeyRef::Session { name, sealed } => {
                 let opened = self.open_session_object(*name, sealed.as_deref(), usage.bad_handle())?;
-                may_use(&opened.traits, usage, mechanism.number, caller)?;
+                check(&opened.traits)?;
                 Ok(match &opened.public {
                     Some(public) => UsedKey::Public(public.clone()),
                     None => UsedKey::Session {
@@ -154,6 +155,8 @@ impl Core {
         let by = self.open_object(wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
         let target = self.open_object(key, CKR_KEY_HANDLE_INVALID).await?;
         may_wrap(&by.content.record, &target.content.record, mechanism.number, caller)?;
+        let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
+        inputs::check_wrap(wrapping_type, mechanism, key_type, self.local.token.profile())?;
         let wrap = self.local.token.wrap_key(mechanism, by.used_key(), target.used_key());
         let wrapped = self.with_timeout(limits::ATTEMPT, wrap).await?;
         self.check_lease()?;

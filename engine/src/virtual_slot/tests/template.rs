@@ -102,20 +102,23 @@ fn public_and_private_key_templates_are_kept_apart() {
 
 #[test]
 fn certificates_and_data_objects_are_created() {
+    let der = certificate::tests::certificate();
     let certificate = template(&[
         (A::CLASS, V::Number(1)),
         (A::CERTIFICATE_TYPE, V::Number(0)),
         (A::SUBJECT, V::Bytes(vec![0x30, 0])),
-        (A::VALUE, V::Bytes(vec![0x30, 0])),
+        (A::VALUE, V::Bytes(der.clone())),
     ]);
     let Ok(ImportedObject::Plain(record)) = create(&certificate) else { panic!("no certificate") };
-    assert_eq!((record.class, record.bytes(A::VALUE)), (ObjectClass::Certificate, &[0x30, 0][..]));
+    assert_eq!((record.class, record.bytes(A::VALUE)), (ObjectClass::Certificate, &der[..]));
     assert!(!record.flag(A::PRIVATE) && record.attributes.contains_key(&A::ISSUER));
     let mut bad = certificate.clone();
     bad.remove(&A::VALUE);
     assert_eq!(code(create(&bad)), CKR_TEMPLATE_INCOMPLETE);
-    bad.insert(A::VALUE, V::Bytes(vec![]));
-    assert_eq!(code(create(&bad)), CKR_ATTRIBUTE_VALUE_INVALID);
+    for value in [vec![], vec![0x30, 0]] {
+        bad.insert(A::VALUE, V::Bytes(value));
+        assert_eq!(code(create(&bad)), CKR_ATTRIBUTE_VALUE_INVALID);
+    }
     let Ok(ImportedObject::Plain(data)) = create(&template(&[(A::CLASS, V::Number(0))])) else {
         panic!("no data")
     };

@@ -1,0 +1,135 @@
+//! Certificate objects. Everybody can read them, and Java fails to load a token if it cannot parse one of them. So
+//! their value must be one X.509 certificate, and nothing else.
+
+use super::value::{number, required_bytes};
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use cryptoki_sys::{CKC_X_509, CKR_ATTRIBUTE_VALUE_INVALID};
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, Attributes, ContentKey, ObjectClass};
+use keyraft_core::limits;
+use keyraft_protocol::ApiError;
+use keyraft_state::{Phase, State};
+use x509_parser::certificate::X509CertificateParser;
+use x509_parser::nom::Parser;
+
+/// Why a value is not a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotACertificate {
+    /// It cannot be parsed.
+    #[error("it is not an X.509 certificate in DER")]
+    Unparsable,
+    /// More bytes follow, which could be a private key.
+    #[error("other bytes follow the X.509 certificate")]
+    TrailingBytes,
+}
+
+/// Checks that a value is one certificate in DER. Its algorithms, dates and extensions may be any.
+///
+/// # Errors
+/// It is something else, or more.
+pub fn check_value(value: &[u8]) -> Result<(), NotACertificate> {
+    let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
+    let (rest, certificate) = parser.parse(value).map_err(|_| NotACertificate::Unparsable)?;
+    // The parser skips what follows the signature within the certificate.
+    if rest.is_empty() && value.ends_with(&certificate.signature_value.data) {
+        Ok(())
+    } else {
+        Err(NotACertificate::TrailingBytes)
+    }
+}
+
+/// A certificate that is given by CKA_URL needs no value.
+fn is_only_a_url(attributes: &Attributes) -> bool {
+    let is_empty = |attribute| required_bytes(attributes, attribute).unwrap_or_default().is_empty();
+    is_empty(A::VALUE) && !is_empty(A::URL)
+}
+
+/// Checks the attributes of a new certificate object.
+pub(super) fn check_new(attributes: &Attributes) -> Result<(), ApiError> {
+    let refuse = |text: String| ApiError::pkcs11(CKR_ATTRIBUTE_VALUE_INVALID, text);
+    if number(attributes, A::CERTIFICATE_TYPE)? != CKC_X_509 {
+        return Err(refuse("the group supports only X.509 certificates".into()));
+    }
+    if is_only_a_url(attributes) {
+        return Ok(());
+    }
+    let value = required_bytes(attributes, A::VALUE)?;
+    check_value(value).map_err(|why| refuse(format!("the certificate's value is refused: {why}")))?;
+    // PKCS#11 v3.1, 4.6.2.
+    let given = required_bytes(attributes, A::CHECK_VALUE).unwrap_or_default();
+    if !given.is_empty() && *given != digest(&SHA1_FOR_LEGACY_USE_ONLY, value).as_ref()[..3] {
+        return Err(refuse("CKA_CHECK_VALUE is not that of the certificate".into()));
+    }
+    Ok(())
+}
+
+/// The contents of all certificate objects.
+pub fn contents(state: &State) -> Vec<ContentKey> {
+    let rows = state.objects().map(|(_, row)| row);
+    let certificates = rows.filter(|row| row.class == ObjectClass::Certificate && row.phase == Phase::Active);
+    certificates.map(|row| row.content).collect()
+}
+
+/// For `keyraft check`: the first objects that are no certificates, which earlier releases accepted. `open`
+/// decrypts a record, or returns None if it cannot.
+pub fn findings(
+    contents: &[ContentKey],
+    open: impl Fn(ContentKey) -> Option<AttributeRecord>,
+) -> Vec<String> {
+    let finding = |name: &ContentKey| {
+        let record = open(*name).filter(|record| !is_only_a_url(&record.attributes))?;
+        let why = check_value(record.bytes(A::VALUE)).err()?;
+        let (object, label) = (name.object, record.label());
+        Some(format!(
+            "object {object} ('{}') is stored as a certificate, but {why}. Programs such as Java fail on it: \
+             delete it with 'keyraft key delete {object}'. If it contains a private key, replace that key, \
+             because certificates can be read without a login",
+            label.escape_debug()
+        ))
+    };
+    contents.iter().filter_map(finding).take(limits::CHECK_CERTIFICATES_MAX).collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use keyraft_core::domain::AttributeValue as V;
+    use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
+
+    /// A certificate without a subject, with a long serial number, and with a critical extension of its own.
+    pub fn certificate() -> Vec<u8> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        params.serial_number = Some(vec![0xFF; 30].into());
+        let mut extension = CustomExtension::from_oid_content(&[2, 999, u64::MAX], b"not DER".to_vec());
+        extension.set_criticality(true);
+        params.custom_extensions.push(extension);
+        params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate").der().to_vec()
+    }
+
+    #[test]
+    fn only_one_whole_certificate_is_a_certificate() {
+        let (der, key) = (certificate(), KeyPair::generate().expect("a key").serialize_der());
+        assert_eq!(check_value(&der), Ok(()));
+        assert_eq!(check_value(&key), Err(NotACertificate::Unparsable));
+        assert_eq!(check_value(&[&der[..], &key].concat()), Err(NotACertificate::TrailingBytes));
+        for length in 0..der.len() {
+            assert_eq!(check_value(&der[..length]), Err(NotACertificate::Unparsable), "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn url_and_check_value_do_not_excuse_a_wrong_value() {
+        let der = certificate();
+        let is_accepted = |more: &[(A, &[u8])]| {
+            let more = more.iter().map(|(attribute, bytes)| (*attribute, V::Bytes(bytes.to_vec())));
+            check_new(&more.chain([(A::CERTIFICATE_TYPE, V::Number(CKC_X_509))]).collect()).is_ok()
+        };
+        assert!(is_accepted(&[(A::URL, b"https://example.com/a.der"), (A::VALUE, b"")]));
+        assert!(!is_accepted(&[(A::URL, b"https://example.com/a.der"), (A::VALUE, b"key")]));
+        assert!(!is_accepted(&[(A::URL, b""), (A::VALUE, b"")]));
+        let mut sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()[..3].to_vec();
+        assert!(is_accepted(&[(A::VALUE, &der), (A::CHECK_VALUE, &sum)]));
+        sum[2] ^= 1;
+        assert!(!is_accepted(&[(A::VALUE, &der), (A::CHECK_VALUE, &sum)]));
+    }
+}
