@@ -39,7 +39,7 @@ fn addresses(topology: &Topology) -> Vec<&str> {
     topology.members.iter().map(|member| member.address.as_str()).collect()
 }
 
-/// The configuration with another list of members for its first group. None if it has no such list.
+/// The configuration with another list of members for its first group. None if it has no such list, or a fixed one.
 fn with_members(config: &str, addresses: &[&str]) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct File {
@@ -48,8 +48,17 @@ fn with_members(config: &str, addresses: &[&str]) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct Group {
         members: Option<toml::Spanned<Vec<String>>>,
+        #[serde(default)]
+        fixed_members: bool,
     }
-    let span = toml::from_str::<File>(config).ok()?.group.first()?.members.as_ref()?.span();
+    let span = toml::from_str::<File>(config)
+        .ok()?
+        .group
+        .first()
+        .filter(|group| !group.fixed_members)?
+        .members
+        .as_ref()?
+        .span();
     Some(format!(
         "{}{}{}",
         config.get(..span.start)?,
@@ -149,5 +158,10 @@ mod tests {
         let replaced = with_members(&file("[\n  'a:1',\n]"), &["a:1", "b:2"]);
         assert_eq!(replaced, Some(file(r#"["a:1", "b:2"]"#)));
         assert_eq!(with_members("[[group]]\n[[group.cluster]]\nmembers = ['a:1']\n", &["b:2"]), None);
+    }
+
+    #[test]
+    fn fixed_list_is_kept() {
+        assert_eq!(with_members("[[group]]\nmembers = ['a:1']\nfixed_members = true\n", &["b:2"]), None);
     }
 }

@@ -128,6 +128,7 @@ pub fn unexpected_answer(answer: &Answer) -> CommandError {
         Answer::Operators(_) => "operators",
         Answer::Synchronized { .. } => "a comparison",
         Answer::Callers(_) => "callers",
+        Answer::DependentApplications(_) => "dependent applications",
         Answer::Activity(_) => "recent activity",
         Answer::CoverageGaps(_) => "missing objects",
         Answer::Copies { .. } => "copies",

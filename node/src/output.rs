@@ -23,7 +23,7 @@ pub use operations::operations;
 pub use quotas::quotas;
 pub use smk::smk;
 pub use status::copies::with_copies;
-pub use status::{SingleMember, status, status_exit, status_with_places};
+pub use status::{SingleMember, add_dependent_applications, status, status_exit, status_with_places};
 
 use crate::encoding::hex;
 use keyraft_core::domain::{

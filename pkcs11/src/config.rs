@@ -4,13 +4,15 @@ use keyraft_client::Credentials;
 use keyraft_client::balance::{Clusters, Ranking};
 use keyraft_client::domain::Name;
 use keyraft_client::limits;
-use keyraft_client::topology::{Overrides, Subscription};
+use keyraft_client::topology::{ClientFiles, Overrides, Subscription};
+use keyraft_client::trust::KnownMembers;
 use rustix::process::{getegid, geteuid, getgid, getuid};
 use serde::Deserialize;
 use sha2::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -128,6 +130,8 @@ struct GroupTable {
     weights: BTreeMap<String, u32>,
     replay_bytes_max: Option<usize>,
     ha_only: Option<bool>,
+    #[serde(default)]
+    fixed_members: bool,
     failover_threshold: Option<u8>,
     #[serde(default)]
     cluster: Vec<ClusterTable>,
@@ -160,8 +164,30 @@ pub(crate) fn load(path: &Path) -> Result<Config, String> {
     let file_error = |what: &dyn std::fmt::Display| format!("{}: {what}", path.display());
     let text = String::from_utf8(read(path)?.to_vec()).map_err(|e| file_error(&e))?;
     // A file name without a directory refers to the current directory.
-    let config = parse(&text, path.parent().unwrap_or(Path::new(""))).map_err(|e| file_error(&e))?;
+    let mut config = parse(&text, path.parent().unwrap_or(Path::new(""))).map_err(|e| file_error(&e))?;
+    for remote in config.groups.iter_mut().filter_map(|group| group.remote.as_mut()) {
+        if let (Some(subscription), Ok(path)) = (&mut remote.subscription, std::path::absolute(path)) {
+            let certificate = remote.credentials.certificate().first().to_vec();
+            subscription.files = Some(Arc::new(GroupFiles { path, certificate }));
+        }
+    }
     Ok(Config { path: Some(path.to_path_buf()), ..config })
+}
+
+/// A group in a file, which is recognized by the application's certificate.
+#[derive(Debug)]
+struct GroupFiles {
+    path: PathBuf,
+    certificate: Vec<u8>,
+}
+
+impl ClientFiles for GroupFiles {
+    fn read_members(&self) -> Option<(Vec<String>, Arc<KnownMembers>)> {
+        let mut remotes = load(&self.path).ok()?.groups.into_iter().filter_map(|group| group.remote);
+        let remote =
+            remotes.find(|remote| remote.credentials.certificate().first()[..] == self.certificate[..])?;
+        Some((remote.members, remote.credentials.trust().known()))
+    }
 }
 
 /// Advice for a user without permission to read a file.
@@ -446,7 +472,7 @@ fn remote(table: &GroupTable, clusters: &Clusters, dir: &Path) -> Result<Option<
         ranking: table.ranking.as_deref().map(|name| ranking(Some(name))).transpose()?,
         failover_threshold: table.failover_threshold,
         weights: table.weights.clone(),
-        clusters: (!table.cluster.is_empty()).then(|| clusters.of_members().to_vec()),
+        clusters: (table.fixed_members || !table.cluster.is_empty()).then(|| clusters.of_members().to_vec()),
     };
     let subscription = credentials.subscription(table.members.clone(), table.host_config.clone());
     let subscription = Some(Subscription { overrides, ..subscription });

@@ -62,9 +62,10 @@ impl Signers {
     }
 }
 
-/// Replaces the addresses in a file that `keyraft client add` has written.
+/// Replaces the addresses in a file that `keyraft client add` has written. The application uses no others.
 pub fn set_members(config: &Path, addresses: &[&str]) {
     let text = std::fs::read_to_string(config).expect("was written");
     let members = text.lines().find(|line| line.starts_with("members = [")).expect("has members");
-    write_private(config, &text.replace(members, &format!("members = {addresses:?}")));
+    let fixed = if text.contains("\nfixed_members") { "" } else { "\nfixed_members = true" };
+    write_private(config, &text.replace(members, &format!("members = {addresses:?}{fixed}")));
 }

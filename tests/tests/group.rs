@@ -36,6 +36,8 @@ mod isolation; // members without a quorum
 mod key_adoption; // keys that a token already holds
 #[path = "group/kmip.rs"]
 mod kmip; // the KMIP port
+#[path = "group/lagging.rs"]
+mod lagging; // applications at members that are not up to date
 #[path = "group/limits.rs"]
 mod limits; // quotas, and attacks on logins
 #[path = "group/listener.rs"]
@@ -50,6 +52,8 @@ mod long_running; // applications that run for months
 mod lost; // lost tokens and data directories
 #[path = "group/management.rs"]
 mod management; // host configurations, operators and `settings push`
+#[path = "group/member_list.rs"]
+mod member_list; // applications that use the members that the group lists
 #[path = "group/members.rs"]
 mod members; // removed members
 #[path = "group/migrate.rs"]

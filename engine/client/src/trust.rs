@@ -96,12 +96,27 @@ impl KnownMembers {
 pub struct Trust {
     known: ArcSwap<KnownMembers>,
     has_refused: AtomicBool,
+    /// True if only listed keys are accepted, whatever a topology says about the CA.
+    ignores_authority: bool,
 }
 
 impl Trust {
     /// Starts with these members.
     pub fn new(known: KnownMembers) -> Arc<Self> {
-        Arc::new(Self { known: ArcSwap::from_pointee(known), has_refused: AtomicBool::new(false) })
+        Self::build(known, false)
+    }
+
+    /// The same for operators, who never rely on the CA.
+    pub(crate) fn without_authority(known: KnownMembers) -> Arc<Self> {
+        Self::build(known, true)
+    }
+
+    fn build(known: KnownMembers, ignores_authority: bool) -> Arc<Self> {
+        Arc::new(Self {
+            known: ArcSwap::from_pointee(known),
+            has_refused: AtomicBool::new(false),
+            ignores_authority,
+        })
     }
 
     /// What is known now.
@@ -123,7 +138,8 @@ impl Trust {
 
     /// Uses the members of a verified topology, unless newer ones are known.
     pub fn update(&self, new: KnownMembers) {
-        let new = Arc::new(new);
+        let authority = new.authority.filter(|_| !self.ignores_authority);
+        let new = Arc::new(KnownMembers { authority, ..new });
         self.known.rcu(|old| if new.version > old.version { new.clone() } else { old.clone() });
         self.has_refused.store(false, Ordering::Relaxed);
     }

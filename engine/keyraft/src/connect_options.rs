@@ -38,6 +38,7 @@ pub struct ConnectOptions {
     /// The cluster of each member.
     clusters: Vec<usize>,
     next_cluster: usize,
+    is_fixed: bool,
     failover_threshold: Option<u8>,
     pub(crate) pin: Option<Zeroizing<String>>,
     timeout: Option<Duration>,
@@ -95,6 +96,12 @@ impl ConnectOptions {
         Self { failover_threshold: Some(percent), ..self }
     }
 
+    /// Uses only the members that are added here, and no others that the group lists.
+    #[must_use]
+    pub fn fixed_members(self) -> Self {
+        Self { is_fixed: true, ..self }
+    }
+
     fn add(mut self, member: MemberAddress) -> Self {
         self.members.push(member);
         self.clusters.push(self.next_cluster);
@@ -143,7 +150,7 @@ impl ConnectOptions {
         let overrides = Overrides {
             timeout: self.timeout,
             failover_threshold: self.failover_threshold,
-            clusters: (self.next_cluster > 0).then(|| self.clusters.clone()),
+            clusters: (self.is_fixed || self.next_cluster > 0).then(|| self.clusters.clone()),
             ..Overrides::default()
         };
         Some(Subscription { overrides, ..credentials.subscription(seeds, None) })

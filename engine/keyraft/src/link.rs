@@ -54,6 +54,10 @@ impl Io for Link {
         self.sockets()?.for_servers(servers).map(Self::Sockets)
     }
 
+    fn with_listed(&self, addresses: &[&str], current: &Self) -> Option<Self> {
+        self.sockets()?.with_listed(addresses, current.sockets()?).map(Self::Sockets)
+    }
+
     fn close(&self, member: usize) {
         if let Some(sockets) = self.sockets() {
             sockets.close(member);

@@ -11,7 +11,7 @@ use crate::operation::Call;
 use crate::ttlv::Item;
 use crate::{Tag, algorithm, mechanism};
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID};
-use keyraft_client::objects::NewObject;
+use keyraft_client::objects::{Found, NewObject};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyState, ObjectClass,
 };
@@ -143,7 +143,7 @@ impl Call<'_> {
         let end =
             offset.saturating_add(payload.optional(Tag::MAXIMUM_ITEMS, Item::count)?.unwrap_or(usize::MAX));
         let (template, others) = search(payload)?;
-        let (candidates, more) = self.objects.find(&template, None).await?;
+        let Found { objects: candidates, more, is_confirmed } = self.objects.search(&template, None).await?;
         if more {
             let text =
                 format!("Locate compares at most {} objects: add a Name or Object Type", limits::FOUND_MAX);
@@ -167,6 +167,11 @@ impl Call<'_> {
             found.push(id);
         }
         let found = found.get(offset..).unwrap_or_default();
+        // Clients take the result as complete, and ask no other server.
+        if !is_confirmed && (found.is_empty() || !template.contains_key(&A::LABEL)) {
+            let text = "no quorum of members is reachable, and this member may not know the newest objects";
+            return Err(ApiError::new(FailureKind::NoQuorum, text).into());
+        }
         *self.placeholder = found.first().copied().filter(|_| found.len() == 1);
         Ok(found.iter().map(|id| identifier_item(Tag::UNIQUE_IDENTIFIER, *id)).collect())
     }

@@ -256,4 +256,48 @@ mod tests {
         let short = reasons(Version::V1_4, &[Tag::MAXIMUM_RESPONSE_SIZE.integer(512)], &[QUERY; 3]);
         assert_eq!(short.1, [None, Some(Reason::ResponseTooLarge as u32)]);
     }
+
+    /// A slot without a quorum, in which every search finds these objects.
+    fn isolated_slot(objects: &'static [ObjectId]) -> Slot {
+        use keyraft_core::domain::{GroupId, LogIndex};
+        use keyraft_protocol::{PinState, SlotInfo, SlotReply, Ticket};
+        Slot::new(move |request| {
+            let ClientRequest::Slot(call) = request else { panic!("{request:?}") };
+            let pin = PinState { set: true, tries: 0, tries_max: 3 };
+            let answer = match call.request {
+                SlotRequest::Find { .. } => SlotAnswer::Found { objects: objects.to_vec(), more: false },
+                SlotRequest::Login { role, attempt, .. } => {
+                    SlotAnswer::Ticket(Ticket { client: attempt.client, who: call.who, role, pin: None })
+                }
+                _ => SlotAnswer::Info(Box::new(SlotInfo {
+                    group: GroupId([1; 8]),
+                    label: String::new(),
+                    applied: LogIndex(1),
+                    mechanisms: Vec::new(),
+                    fences: false,
+                    login: LoginMethod::Certificate,
+                    user_pin: pin,
+                    so_pin: pin,
+                    member: None,
+                })),
+            };
+            let reply = SlotReply { may_be_stale: true, ..SlotReply::new(LogIndex(1), answer) };
+            async move { Ok(Answer::Slot(Box::new(reply))) }.boxed()
+        })
+    }
+
+    #[test]
+    fn unconfirmed_locate_fails_if_it_is_empty_or_a_listing() {
+        const LOCATE: u32 = 0x08;
+        const RESULTS: [&[ObjectId]; 2] = [&[], &[ObjectId(1)]];
+        for objects in RESULTS {
+            let header = Tag::REQUEST_HEADER.structure([Version::V1_4.item(), Tag::BATCH_COUNT.integer(1)]);
+            let payload = Tag::REQUEST_PAYLOAD.structure([Tag::MAXIMUM_ITEMS.integer(5)]);
+            let item = Tag::BATCH_ITEM.structure([Tag::OPERATION.enumeration(LOCATE), payload]);
+            let request = ttlv::encode(&[Tag::REQUEST_MESSAGE.structure([header, item])]);
+            let mut session = Session::new(isolated_slot(objects));
+            let response = session.answer(&request, UnixMillis(0)).now_or_never().expect("does not wait");
+            assert!(String::from_utf8_lossy(&response).contains("no quorum"), "{objects:?}");
+        }
+    }
 }

@@ -164,6 +164,10 @@ pub enum ClientRequest {
     },
     /// The copies of members that are running. It needs no quorum.
     Copies,
+    /// An application reports that its configuration allows this member only. Needs feature level 3.
+    FixedMember,
+    /// Asks all members which connected applications could use no other one. Needs feature level 3.
+    DependentApplications,
 }
 
 impl ClientRequest {
@@ -207,6 +211,8 @@ impl ClientRequest {
             | Self::Check
             | Self::Clients
             | Self::Callers
+            | Self::FixedMember
+            | Self::DependentApplications
             | Self::Activity
             | Self::CoverageGaps
             | Self::Copies
@@ -355,6 +361,8 @@ pub enum Answer {
         /// One line for each copy.
         findings: Vec<String>,
     },
+    /// The answer to DependentApplications.
+    DependentApplications(Vec<super::service::DependentApplication>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -9,6 +9,9 @@ use keyraft_core::domain::{MemberId, is_indeterminate};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// Ends the message of an unconfirmed refusal. Older releases could not decode another field.
+const UNCONFIRMED: &str = " (according to a member without a quorum, which may have missed a change)";
+
 /// What a caller should do after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetryAdvice {
@@ -108,6 +111,17 @@ impl ApiError {
     /// member's token can decide that.
     pub fn is_doubtful(&self) -> bool {
         matches!(self.kind, FailureKind::Pkcs11 { code } if is_indeterminate(code))
+    }
+
+    /// The same refusal by a member that may not be up to date.
+    #[must_use]
+    pub fn unconfirmed(self) -> Self {
+        Self { message: self.message + UNCONFIRMED, ..self }
+    }
+
+    /// True if a member that is up to date may accept what was refused.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.message.ends_with(UNCONFIRMED)
     }
 
     /// True if it means that an object does not exist.

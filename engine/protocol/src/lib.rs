@@ -47,7 +47,8 @@ pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use secret_bytes::SecretBytes;
 pub use service::{
-    Callers, ClientProcesses, ElectionRank, SeenProcesses, ServiceState, SourceBatch, SourceEntry,
+    Callers, ClientProcesses, Dependence, DependentApplication, ElectionRank, SeenProcesses, ServiceState,
+    SourceBatch, SourceEntry,
 };
 pub use slot::{
     Change, CreatedObject, KeyRef, OperatorCall, PinMark, PinProof, PinState, Principal, Role, Sealed,

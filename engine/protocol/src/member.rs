@@ -80,6 +80,8 @@ pub enum MemberRequest {
     AuditHead(AuditHeadRequest),
     /// Asks for this member's recent activity.
     Activity,
+    /// Asks which connected applications could use no other member. Needs feature level 3.
+    DependentApplications,
 }
 
 /// The kinds of Raft requests.
@@ -212,4 +214,6 @@ pub enum MemberAnswer {
     Activity(Box<super::activity::MemberActivity>),
     /// The answer to Identify and Introduce.
     Process(Box<super::process::ProcessReport>),
+    /// The answer to DependentApplications.
+    DependentApplications(Vec<super::service::DependentApplication>),
 }

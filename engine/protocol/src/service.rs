@@ -74,3 +74,25 @@ pub struct Callers {
     /// Their host configurations.
     pub host_configs: Vec<(Name, HostConfig)>,
 }
+
+/// A connected application that could use no other member.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DependentApplication {
+    /// Its client.
+    pub client: Principal,
+    /// The member that it is connected to.
+    pub member: MemberId,
+    /// The reason.
+    pub why: Dependence,
+}
+
+/// Why an application could use no other member. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Dependence {
+    /// It knows one socket.
+    OneSocket,
+    /// Its fixed list has only this member's address.
+    FixedList,
+    /// It knows one address, which may be a load balancer's, and is too old to use the group's list.
+    OlderRelease,
+}

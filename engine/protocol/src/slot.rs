@@ -407,7 +407,7 @@ pub struct SlotReply {
     pub answer: SlotAnswer,
     /// True if a search was answered without contact to a primary, so that new objects may be missing.
     pub may_be_stale: bool,
-    /// Set for applications with a certificate, by the member that they are connected to.
+    /// Set for applications and operators with a certificate, by the member that they are connected to.
     pub topology: Option<TopologyHint>,
     /// The member's newest generation. Older session objects need [`SlotRequest::Reseal`].
     pub generation: Generation,

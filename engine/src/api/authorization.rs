@@ -52,7 +52,7 @@ pub(super) fn authorize_application(
             call.who = Principal::of_application(name);
             Ok(ClientRequest::Slot(call))
         }
-        ClientRequest::Status => Ok(ClientRequest::Status),
+        request @ (ClientRequest::Status | ClientRequest::FixedMember) => Ok(request),
         ClientRequest::Topology { host_config, renew, .. } => {
             Ok(ClientRequest::Topology { application: Some(name.clone()), host_config, renew })
         }

@@ -67,7 +67,7 @@ impl Core {
         if let ClientRequest::Slot(call) = &mut request {
             call.who = who.clone();
         }
-        self.execute_and_record(who, request).await
+        self.execute_and_record(who, request).await.map(|answer| self.with_topology_hint(answer))
     }
 
     pub(super) fn is_listed_operator(&self, operator: &OperatorSubject) -> bool {

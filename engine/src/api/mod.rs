@@ -14,6 +14,7 @@ mod callers; // counts the processes that members serve
 mod certificates; // rotates the CA, and renews certificates
 mod create; // creates objects
 mod delete; // deletes objects, and waits until a change is finalized
+mod dependent_applications; // applications that could use no other member
 mod diagnostics; // the status of all members, and recent operations
 mod distributor; // sends uses of keys where the service mode wants them
 mod domain_store; // stores this member's cloning domains
@@ -103,7 +104,6 @@ use member_reports::{LastReport, MemberReports};
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tracing::info;
 
@@ -355,10 +355,20 @@ impl Handler for Service {
     fn closed(&self, connection: ConnectionId) {
         self.0.audit.certificate_logins.lock().remove(&connection);
         self.0.admission.joins.forget(connection);
+        self.0.telemetry.dependent_applications.lock().remove(&connection);
+    }
+
+    fn observe(&self, connection: ConnectionId, caller: &Caller, level: FeatureLevel, request: &Request) {
+        self.0.record_dependence(connection, caller, level, request);
     }
 
     fn admits(&self, bearer: &CertSubject) -> bool {
         self.0.is_listed(bearer)
+    }
+
+    fn confirm_lists(&self) -> BoxFuture<'_, bool> {
+        let confirmation = tokio::time::timeout(limits::NEW_CLIENT_WAIT, self.0.wait_read_index());
+        Box::pin(async { matches!(confirmation.await, Ok(Ok(_))) })
     }
 
     fn connection_quota(&self, caller: &Caller) -> Option<usize> {
@@ -474,6 +484,9 @@ impl Core {
                 self.answer_head_request(from, request).await.map(MemberAnswer::AuditHead)
             }
             MemberRequest::Activity => Ok(MemberAnswer::Activity(Box::new(self.own_activity()))),
+            MemberRequest::DependentApplications => {
+                Ok(MemberAnswer::DependentApplications(self.dependents()))
+            }
             MemberRequest::Callers => Ok(MemberAnswer::Callers(self.own_callers())),
             MemberRequest::Compare(index) => Ok(MemberAnswer::Compared(self.compare_here(index).await?)),
             MemberRequest::ResolveLocalChanges => {
@@ -569,18 +582,5 @@ impl Core {
     pub fn named(&self, member: MemberId) -> String {
         let name = self.state.read(|state| state.member(member).map(|row| row.info.name.clone()));
         name.map_or_else(|| member.to_string(), |name| format!("{member} ('{name}')"))
-    }
-
-    /// Waits until this member has applied an index.
-    pub async fn wait_applied(&self, index: LogIndex, limit: Duration) -> Result<(), ApiError> {
-        let mut applied = self.state.applied();
-        let reached = tokio::time::timeout(limit, applied.wait_for(|at| *at >= index)).await;
-        match reached {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(ApiError::new(
-                FailureKind::Deadline,
-                format!("{} did not reach log index {index} in time", self.named(self.me)),
-            )),
-        }
     }
 }

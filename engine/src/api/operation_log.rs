@@ -33,6 +33,8 @@ pub struct OperationLog {
     clients: Mutex<ClientTable>,
     /// The processes that it has served recently.
     pub(super) callers: Mutex<CallerTable>,
+    /// The connections of applications that could use no other member.
+    pub(super) dependent_applications: Mutex<super::dependent_applications::DependentConnections>,
     /// Operations per second over the last few seconds.
     pub(super) rate: Mutex<f64>,
     /// Whether each member is in sync, and since when this member has observed that.
@@ -64,6 +66,7 @@ impl OperationLog {
             recent_operations: Ring::new(limits::EXPLAIN_MAX),
             clients: Mutex::default(),
             callers: Mutex::default(),
+            dependent_applications: Mutex::default(),
             rate: Mutex::default(),
             known_members: Mutex::default(),
             removed: Ring::new(limits::REMOVED_MEMBERS_MAX),
@@ -141,6 +144,8 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         | ClientRequest::Addresses
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::FixedMember
+        | ClientRequest::DependentApplications
         | ClientRequest::Activity
         | ClientRequest::CoverageGaps
         | ClientRequest::Copies

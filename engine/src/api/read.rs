@@ -43,6 +43,19 @@ impl Core {
         }
     }
 
+    /// Waits until this member has applied an index.
+    pub async fn wait_applied(&self, index: LogIndex, limit: Duration) -> Result<(), ApiError> {
+        let mut applied = self.state.applied();
+        let reached = tokio::time::timeout(limit, applied.wait_for(|at| *at >= index)).await;
+        match reached {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(ApiError::new(
+                FailureKind::Deadline,
+                format!("{} did not reach log index {index} in time", self.named(self.me)),
+            )),
+        }
+    }
+
     /// Waits until this member has applied everything that was acknowledged before this call.
     pub(super) async fn wait_read_index(&self) -> Result<LogIndex, ApiError> {
         let leadership = self.consensus.current_leadership();

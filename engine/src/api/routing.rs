@@ -58,6 +58,8 @@ fn route(request: &ClientRequest) -> Route {
         | ClientRequest::ChangeDomain(_)
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::FixedMember
+        | ClientRequest::DependentApplications
         | ClientRequest::Activity
         | ClientRequest::CoverageGaps
         | ClientRequest::SetMemberAddress { .. }
@@ -182,6 +184,9 @@ impl Core {
                 self.propose_simple(Command::SetWeight { member, weight }).await
             }
             ClientRequest::AuditHeads(member) => Ok(self.audit_heads(member).await),
+            // It was recorded when it arrived.
+            ClientRequest::FixedMember => Ok(Answer::Done),
+            ClientRequest::DependentApplications => Ok(self.dependents_of_all_members().await),
             ClientRequest::Callers => Ok(self.callers().await),
             ClientRequest::Activity => Ok(self.activity().await),
             ClientRequest::CoverageGaps => Box::pin(self.coverage_gaps()).await,

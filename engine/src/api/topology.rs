@@ -49,7 +49,7 @@ impl Core {
 
     /// Adds the newest version of the topology to an answer of the virtual slot.
     pub(super) fn with_topology_hint(&self, mut answer: Answer) -> Answer {
-        if let Answer::Slot(reply) = &mut answer {
+        if let Answer::Slot(reply) | Answer::Operator { reply, .. } = &mut answer {
             reply.topology =
                 Some(TopologyHint { version: self.state.read(|state| self.topology_version(state)) });
         }

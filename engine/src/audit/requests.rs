@@ -73,6 +73,8 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
         | ClientRequest::Addresses
         | ClientRequest::Clients
         | ClientRequest::Callers
+        | ClientRequest::FixedMember
+        | ClientRequest::DependentApplications
         | ClientRequest::Activity
         | ClientRequest::CoverageGaps
         | ClientRequest::Copies

@@ -138,6 +138,10 @@ pub trait Handler: Send + Sync + 'static {
     /// A request was refused without a call of [`Handler::handle`], because its caller may not send it.
     fn record_forbidden(&self, _caller: &Caller, _request: &Request, _failure: &ApiError) {}
 
+    /// A request has arrived from a caller that supports feature levels up to `level`.
+    fn observe(&self, _connection: ConnectionId, _caller: &Caller, _level: FeatureLevel, _request: &Request) {
+    }
+
     /// The connection is closed, and none of its requests is in progress.
     fn closed(&self, _connection: ConnectionId) {}
 
@@ -145,6 +149,11 @@ pub trait Handler: Send + Sync + 'static {
     /// opened, and again every [`keyraft_core::limits::PING_EVERY`], so that a removed member or application
     /// loses its connections.
     fn admits(&self, subject: &pki::CertSubject) -> bool;
+
+    /// Waits briefly until this member knows all applications and operators. False if no primary confirms that.
+    fn confirm_lists(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
 
     /// The number of connections that this caller may have as an application, if it has a quota.
     fn connection_quota(&self, _caller: &Caller) -> Option<usize> {

@@ -14,7 +14,10 @@ pub(super) fn may_send(caller: &Caller, request: &Request) -> bool {
             matches!(
                 request,
                 Request::Client(
-                    ClientRequest::Slot(_) | ClientRequest::Status | ClientRequest::Topology { .. }
+                    ClientRequest::Slot(_)
+                        | ClientRequest::Status
+                        | ClientRequest::Topology { .. }
+                        | ClientRequest::FixedMember
                 )
             )
         }

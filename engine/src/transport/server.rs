@@ -2,6 +2,7 @@
 //! many at once.
 
 pub(super) mod kmip; // the KMIP port
+mod new_clients; // callers that this member may not know yet
 
 use super::caller_limits::{CallerLimits, in_flight_max};
 use super::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
@@ -227,8 +228,8 @@ impl Server {
         let (mut reader, activity) = monitored_stream::monitor(reader);
         let theirs =
             self.read_hello(&mut reader).await.map_err(|e| self.refusals.log_frame_error(&e, origin)).ok()?;
-        let admits = |subject: &CertSubject| self.handler.admits(subject);
-        let mut checked = handshake::check_caller(&self.hello, &theirs, subject.as_ref(), admits);
+        let mut checked =
+            new_clients::check_caller(&*self.handler, &self.hello, &theirs, subject.as_ref()).await;
         let (mut ours, mut event) = (None, None);
         if let Ok(Caller::Member(_) | Caller::Recovering(_)) = checked
             && let Err(why) = handshake::check_feature_level(&theirs, self.handler.feature_level())
@@ -488,6 +489,7 @@ impl Server {
                 let _ = queue.send(encode(id, ResponseFrame::Response(Response::Failed(failure)))).await;
                 continue;
             }
+            self.handler.observe(connection, caller, *level, &request);
             let handler = self.handler.clone();
             let (caller, level) = (caller.clone(), *level);
             let queue = queue.clone();

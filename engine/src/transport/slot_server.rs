@@ -126,6 +126,7 @@ impl ApplicationConnection<'_> {
             };
             let response = if may_send(&self.caller, &request) {
                 self.keepalive.begin(id);
+                self.handler.observe(self.connection, &self.caller, self.level, &request);
                 self.answer(request).at_level(self.level)
             } else {
                 Response::Failed(ApiError::new(

@@ -11,8 +11,12 @@ use crate::option_warning::option_warning;
 use crate::output::{self, CommandOutput};
 use crate::secret;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys};
-use keyraft_protocol::{Answer, Callers, ClientRequest, CoverageRow, FailureKind, MemberHealth};
+use keyraft_core::domain::{
+    DirectChanges, FeatureLevel, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys,
+};
+use keyraft_protocol::{
+    Answer, Callers, ClientRequest, CoverageRow, DependentApplication, FailureKind, GroupStatus, MemberHealth,
+};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -60,20 +64,39 @@ pub(crate) async fn status_view(
 ) -> Result<CommandOutput, CommandError> {
     let group = status(client, limit).await?;
     // At the same time, because each waits for silent members.
-    let (reports, callers, places) = tokio::try_join!(
+    let (reports, callers, places, dependents) = tokio::try_join!(
         member_reports(client, limit),
         callers(client, limit),
-        places(client, limit, &group)
+        places(client, limit, &group),
+        dependent_applications(client, &group, limit)
     )?;
     let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
-    let view =
+    let mut view =
         output::status_with_places(&group, reports.as_deref(), &addresses, &callers, &places, Clock.unix());
-    if reports.is_none() || group.feature_level < keyraft_core::domain::FeatureLevel::THIRD {
+    output::add_dependent_applications(&mut view, &dependents);
+    if reports.is_none() || group.feature_level < FeatureLevel::THIRD {
         return Ok(view);
     }
     match request(client, limit, ClientRequest::Copies).await? {
         Answer::Copies { is_copy, findings } => Ok(output::with_copies(view, is_copy, &findings)),
         other => Err(unexpected_answer(&other)),
+    }
+}
+
+/// Empty if the group has no other member or is too old to tell, or if this caller does not have the permission.
+async fn dependent_applications(
+    client: &dyn MemberClient,
+    group: &GroupStatus,
+    limit: Duration,
+) -> Result<Vec<DependentApplication>, CommandError> {
+    if group.members.len() < 2 || group.feature_level < FeatureLevel::THIRD {
+        return Ok(Vec::new());
+    }
+    match request(client, limit, ClientRequest::DependentApplications).await {
+        Ok(Answer::DependentApplications(applications)) => Ok(applications),
+        Ok(other) => Err(unexpected_answer(&other)),
+        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Vec::new()),
+        Err(failure) => Err(failure.into()),
     }
 }
 

@@ -1,10 +1,12 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
 pub(super) mod copies; // copies of members
+mod dependent_applications; // applications that could use no other member
 mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
 mod service; // which mode, members, addresses and sites serve
 
+pub use dependent_applications::add_dependent_applications;
 pub use places::SingleMember;
 
 use super::addresses::AddressRow;

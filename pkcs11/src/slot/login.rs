@@ -165,7 +165,10 @@ impl Slot {
             }
             Err(error) if error.is_temporary() => Err(error),
             Err(error) => {
-                self.end_login_if(|current| current.is_pending(&login));
+                // A member that is up to date may still accept it.
+                if !matches!(&error, GroupCallError::Failed(failure) if failure.is_unconfirmed()) {
+                    self.end_login_if(|current| current.is_pending(&login));
+                }
                 // Only few functions may return the error of a wrong PIN.
                 let text = format!("the login that waited for a member was refused: {error}");
                 Err(GroupCallError::Failed(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text)))

@@ -175,6 +175,8 @@ pub fn client_requests() -> Vec<ClientRequest> {
         key_export(),
         ClientRequest::Coverage { after: None },
         ClientRequest::Callers,
+        ClientRequest::FixedMember,
+        ClientRequest::DependentApplications,
         ClientRequest::Activity,
         ClientRequest::CoverageGaps,
         ClientRequest::ChangeDomain(keyraft_protocol::DomainChange::Add {
@@ -284,6 +286,7 @@ pub fn requests() -> Vec<Request> {
         MemberRequest::SelectedAsPrimary(4),
         MemberRequest::ServiceState,
         MemberRequest::Callers,
+        MemberRequest::DependentApplications,
         MemberRequest::Activity,
         MemberRequest::CommitJoin(keyraft_protocol::ProvenJoin {
             kind: keyraft_protocol::JoinKind::NewToken(MEMBER),
@@ -388,6 +391,11 @@ pub fn responses() -> Vec<Response> {
             host_configs: Vec::new(),
         }),
         Answer::ComparedAndSet(true),
+        Answer::DependentApplications(vec![keyraft_protocol::DependentApplication {
+            client: Principal("client:web".into()),
+            member: MEMBER,
+            why: keyraft_protocol::Dependence::FixedList,
+        }]),
         Answer::Activity(vec![(MEMBER, Some(activity())), (MEMBER, None)]),
         Answer::CoverageGaps(CoverageGaps { rows: Vec::new(), total: 70, silent: vec![MEMBER] }),
         Answer::AuditHeads(vec![(

@@ -12,6 +12,8 @@ pub struct Clusters {
     failover_threshold: u8,
     /// The number of members that are used before all others, whatever their health is. They are the first ones.
     preferred: usize,
+    /// The number of members in the client's configuration. The rest is known only from the group's list.
+    configured: usize,
     /// How long an earlier cluster must have reached its threshold before it serves again.
     failback_delay: Duration,
 }
@@ -62,7 +64,13 @@ impl Clusters {
     /// The cluster of each member, and the failover threshold in percent.
     pub fn new(of_members: Vec<usize>, failover_threshold: u8) -> Self {
         let preferred = of_members.len();
-        Self { of_members, failover_threshold, preferred, failback_delay: Duration::ZERO }
+        Self {
+            of_members,
+            failover_threshold,
+            preferred,
+            configured: preferred,
+            failback_delay: Duration::ZERO,
+        }
     }
 
     /// Delays the return to an earlier cluster, unless the serving one is below its threshold.
@@ -79,6 +87,18 @@ impl Clusters {
     /// One cluster whose first members are used before all others, whatever their health is.
     pub fn with_preferred(preferred: usize, members: usize) -> Self {
         Self { preferred, ..Self::single(members) }
+    }
+
+    /// Adds members from the group's list to a single cluster. Reserves form a second cluster.
+    pub(crate) fn with_listed(&self, listed: usize, are_reserves: bool) -> Self {
+        let of_members = [self.of_members.clone(), vec![usize::from(are_reserves); listed]].concat();
+        let preferred = if self.preferred == self.configured { of_members.len() } else { self.preferred };
+        Self { of_members, preferred, failover_threshold: 0, ..*self }
+    }
+
+    /// The members that only the group's list names.
+    pub(crate) fn listed(&self) -> std::ops::Range<usize> {
+        self.configured..self.of_members.len()
     }
 
     /// True if this member is used before those that are not preferred.

@@ -237,6 +237,11 @@ impl Balancer {
         let is_preferred =
             |member| self.clusters.is_preferred(member) || best.is_none_or(|best| best.is_other);
         due.retain(|member| may_serve(*member) && is_preferred(*member));
+        // Listed members may be out of reach. Without a healthy member, the call greets all of them anyway.
+        let is_configured = |member: &usize| !self.clusters.listed().contains(member);
+        if best.is_none() && due.iter().any(is_configured) {
+            due.retain(is_configured);
+        }
         let count = due.len() as u64;
         // A random one, because the first may be down for long.
         if count == 0 { None } else { due.get((rng() % count) as usize).copied() }

@@ -16,8 +16,8 @@ pub use sockets::{MemberAddress, Sockets, run_blocking};
 
 use crate::CallError;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::MemberId;
 use keyraft_core::domain::Release;
+use keyraft_core::domain::{FeatureLevel, MemberId};
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
 use keyraft_protocol::frames::frame;
@@ -95,6 +95,8 @@ pub struct Connection {
     file: Option<FileId>,
     /// The member that has answered the hello.
     member: Option<MemberId>,
+    /// The highest feature level that it supports.
+    level: FeatureLevel,
 }
 
 impl Connection {
@@ -134,7 +136,13 @@ impl Connection {
 
     fn new(stream: Stream) -> Self {
         let file = stream.file();
-        Self { frames: FrameStream::new(stream), next_id: NO_REQUEST + 1, file, member: None }
+        Self {
+            frames: FrameStream::new(stream),
+            next_id: NO_REQUEST + 1,
+            file,
+            member: None,
+            level: FeatureLevel::FIRST,
+        }
     }
 
     /// Closes the connection in a forked child, which inherited it. A child that closed all descriptors and
@@ -176,7 +184,7 @@ impl Connection {
             (_, ResponseFrame::Welcome(hello)) => {
                 let level = Release::current().common_level(hello.release);
                 level.map_err(|why| ApiError::new(FailureKind::Forbidden, why))?;
-                self.member = hello.member;
+                (self.member, self.level) = (hello.member, hello.release.newest_level);
                 Ok(())
             }
             (_, ResponseFrame::Refused(failure)) => Err(failure.into()),
@@ -195,6 +203,10 @@ impl Connection {
         deadline: Instant,
         byte_timeout: Duration,
     ) -> Result<PendingRequest, CallError> {
+        if matches!(request, ClientRequest::FixedMember) && self.level < FeatureLevel::THIRD {
+            let text = "the member is too old to report applications that use no other one";
+            return Err(ApiError::new(FailureKind::Unsupported, text).into());
+        }
         let id = self.next_id;
         self.next_id += 1;
         let frame =

@@ -76,7 +76,7 @@ impl Credentials {
     /// The same credentials for members with these keys only.
     pub(crate) fn trusting(self, keys: BTreeSet<Fingerprint>) -> Self {
         let known = KnownMembers { version: self.trust.known().version, keys, authority: None };
-        Self { trust: Trust::new(known), ..self }
+        Self { trust: Trust::without_authority(known), ..self }
     }
 }
 

@@ -124,6 +124,23 @@ impl Io for Sockets {
         Some(Self { members: servers.endpoints.iter().map(member).collect(), log: self.log })
     }
 
+    fn with_listed(&self, addresses: &[&str], current: &Self) -> Option<Self> {
+        let credentials = self.members.iter().find_map(|member| match &member.pools[0].address {
+            MemberAddress::HostPort(_, credentials) => Some(credentials),
+            MemberAddress::Socket(_) => None,
+        })?;
+        let listed = addresses.iter().map(|address| {
+            let old = current.members.iter().find_map(|member| member.pool_at(address));
+            old.filter(|old| old.size == UNLIMITED).cloned().unwrap_or_else(|| {
+                let address = MemberAddress::HostPort(address.to_string(), credentials.clone());
+                Arc::new(ConnectionPool::new(address, UNLIMITED))
+            })
+        });
+        let pools = self.members.iter().map(|member| member.pools[0].clone()).chain(listed);
+        let member = |pool| Member { pools: vec![pool], endpoint: None, last_problem: Mutex::default() };
+        Some(Self { members: pools.map(member).collect(), log: self.log })
+    }
+
     fn close(&self, member: usize) {
         for pool in &self.members[member].pools {
             pool.close_idle();

@@ -65,6 +65,11 @@ impl GroupCallError {
         matches!(self, Self::Failed(failure) if failure.kind == FailureKind::NoQuorum)
     }
 
+    /// True if the member may well be able to answer, but has not done so in time.
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(self, Self::Failed(ApiError { kind: FailureKind::Busy | FailureKind::Deadline, .. }))
+    }
+
     /// True if it only says that no result has arrived in time.
     pub(super) fn is_timeout(&self) -> bool {
         matches!(self, Self::Unreachable | Self::Failed(ApiError { kind: FailureKind::Deadline, .. }))

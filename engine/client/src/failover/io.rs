@@ -37,6 +37,12 @@ pub trait Io: Send + Sync + Sized {
         None
     }
 
+    /// A transport to the same members, followed by those at `addresses`. It continues with the connections that
+    /// `current` has to these. None if this transport cannot reach other servers.
+    fn with_listed(&self, _addresses: &[&str], _current: &Self) -> Option<Self> {
+        None
+    }
+
     /// A member does not respond: closes the connections to it, including those that are being opened.
     fn close(&self, _member: usize) {}
 

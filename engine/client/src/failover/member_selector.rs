@@ -57,8 +57,10 @@ impl MemberSelector {
         let mut seed = [0; 8];
         // Without random numbers, all processes make the same choices, which is harmless.
         let _ = getrandom::fill(&mut seed);
+        let mut health = HealthTracker::new(clusters.of_members());
+        health.require_probes(clusters.listed(), Clock.now());
         let state = State {
-            health: HealthTracker::new(clusters.of_members()),
+            health,
             balancer: Balancer::new(ranking, weights, clusters.clone()),
             budget: RetryBudget::new(Clock.now()),
             rng_state: u64::from_ne_bytes(seed) | 1,
@@ -85,6 +87,24 @@ impl MemberSelector {
     /// The number of members.
     pub fn members(&self) -> usize {
         self.clusters.of_members().len()
+    }
+
+    /// The members that only the group's list names.
+    pub fn listed(&self) -> std::ops::Range<usize> {
+        self.clusters.listed()
+    }
+
+    /// True if a call to this member could have gone to another one. A listed member counts once it was reached, and
+    /// not as a reserve: behind a single address, members forward and distribute calls.
+    pub fn has_alternative(&self, member: usize) -> bool {
+        let is_peer =
+            |other| self.is_same_cluster(member, other) && self.state.lock().health.is_admitted(other);
+        self.listed().start > 1 || self.listed().contains(&member) || self.listed().any(is_peer)
+    }
+
+    /// True if a member has answered a call since it was last down.
+    pub fn has_answered(&self, member: usize) -> bool {
+        self.state.lock().health.has_answered(member)
     }
 
     /// True if these members belong to the same cluster.

@@ -12,7 +12,8 @@ mod io; // how requests reach members
 mod member_selector; // selects members by load and health
 mod options; // the options of a client
 mod pending_call; // a call in progress
-mod refresh; // follows the host configuration
+mod refresh; // follows the host configuration and the list of members
+mod search; // searches that no primary has confirmed
 mod servers; // one attempt at each server
 #[cfg(test)]
 mod tests;
@@ -144,15 +145,21 @@ impl<I: Io> GroupClient<I> {
             let servers = self.servers.get();
             match servers.try_members(call).await {
                 Ok((server, answer)) => {
-                    if let Answer::Slot(reply) = &answer
+                    if let Answer::Slot(reply) | Answer::Operator { reply, .. } = &answer
                         && let Some(hint) = reply.topology
                     {
                         self.servers.refresh(hint, &servers, server, call.time_left()).await;
+                        if matches!(answer, Answer::Slot(_)) {
+                            self.servers.report_fixed_member(call.time_left()).await;
+                        }
                     }
                     return Ok(answer);
                 }
                 Err(error) => {
-                    if !(error.is_temporary() && self.servers.refresh_from_others(call.time_left()).await) {
+                    let has_new_servers = error.is_temporary()
+                        && (self.servers.reload()
+                            || self.servers.refresh_from_others(call.time_left()).await);
+                    if !has_new_servers {
                         return Err(error);
                     }
                 }

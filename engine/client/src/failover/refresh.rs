@@ -6,11 +6,11 @@ use super::options::ClientOptions;
 use super::pending_call::PendingCall;
 use super::servers::Servers;
 use crate::health::CallClass;
-use crate::topology::{Endpoint, Routes, Subscription, verify};
+use crate::topology::{Endpoint, ListedMembers, Routes, Subscription, verify};
 use arc_swap::ArcSwap;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ClientRequest, Topology, TopologyHint, TopologyVersion};
+use keyraft_protocol::{Answer, ClientRequest, ListedState, Topology, TopologyHint, TopologyVersion};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +21,12 @@ pub(super) struct CurrentServers<I> {
     /// Those in the client's own configuration, which are used without a host configuration.
     seeds: Arc<Servers<I>>,
     current: ArcSwap<Installed<I>>,
-    subscription: Option<Subscription>,
+    /// The client's own configuration.
+    options: ClientOptions,
     /// The start of a fetch that is in progress, or that brought nothing new.
     last_fetch: Mutex<Option<Instant>>,
+    last_reload: Mutex<Option<Instant>>,
+    last_report: Mutex<Option<Instant>>,
 }
 
 struct Installed<I> {
@@ -31,22 +34,85 @@ struct Installed<I> {
     servers: Arc<Servers<I>>,
     /// The other known addresses of the group.
     others: Option<Servers<I>>,
+    /// The members that are used in addition to the seeds. None with a host configuration or a fixed list.
+    listed: Option<ListedMembers>,
+    /// True if the client's fixed list has the address of one member, and nothing else.
+    is_fixed_to_one: bool,
+}
+
+/// True at most once in each interval.
+fn is_due(last: &Mutex<Option<Instant>>, interval: Duration) -> bool {
+    let (now, mut last) = (Clock.now(), last.lock());
+    last.take_if(|last| now >= *last + interval);
+    let is_due = last.is_none();
+    last.get_or_insert(now);
+    is_due
 }
 
 impl<I: Io> CurrentServers<I> {
     /// Starts with the cached topology, if there is one.
     pub fn new(io: I, options: ClientOptions) -> Self {
-        let subscription = options.subscription.clone();
-        let seeds = Arc::new(Servers::new(io, options));
-        let current =
-            ArcSwap::from_pointee(Installed { version: None, servers: seeds.clone(), others: None });
-        let servers = Self { seeds, current, subscription, last_fetch: Mutex::default() };
-        if let Some(subscription) = &servers.subscription
-            && let Some(cached) = subscription.cache.as_ref().and_then(|cache| cache.load())
-        {
-            servers.install(&cached, subscription);
-        }
+        let seeds = Arc::new(Servers::new(io, options.clone()));
+        let follows_list = options.subscription.as_ref().is_some_and(|own| own.overrides.clusters.is_none());
+        let current = ArcSwap::from_pointee(Installed {
+            version: None,
+            servers: seeds.clone(),
+            others: None,
+            listed: follows_list.then(ListedMembers::default),
+            is_fixed_to_one: false,
+        });
+        let (last_fetch, last_reload, last_report) = Default::default();
+        let servers = Self { seeds, current, options, last_fetch, last_reload, last_report };
+        servers.install_cached();
         servers
+    }
+
+    /// False if the cache has no newer topology.
+    fn install_cached(&self) -> bool {
+        let Some(subscription) = &self.options.subscription else { return false };
+        let cached = subscription.cache.as_ref().and_then(|cache| cache.load());
+        cached.is_some_and(|cached| self.install(&cached, subscription))
+    }
+
+    /// Looks for members in the cache and in the client's files, because an idle client hears of none. True if
+    /// there may be new ones.
+    pub fn reload(&self) -> bool {
+        self.current.load().listed.is_some()
+            && is_due(&self.last_reload, limits::TOPOLOGY_FETCH_INTERVAL)
+            && (self.install_cached() || self.add_members_of_files().is_some())
+    }
+
+    /// None if the files name no further member.
+    fn add_members_of_files(&self) -> Option<()> {
+        let subscription = self.options.subscription.as_ref()?;
+        let (addresses, known) = subscription.files.as_ref()?.read_members()?;
+        subscription.trust.update((*known).clone());
+        let _installing = self.last_fetch.lock();
+        let current = self.current.load();
+        let mut listed = current.listed.clone()?;
+        let is_new = |address: &String| {
+            !subscription.seeds.contains(address) && listed.members.iter().all(|(old, _)| old != address)
+        };
+        let new: Vec<_> = addresses.into_iter().filter(is_new).collect();
+        if new.is_empty() || listed.members.len() >= limits::MEMBERS_MAX {
+            return None;
+        }
+        listed.members.extend(new.into_iter().map(|address| (address, ListedState::InSync)));
+        let servers = Arc::new(self.seeds.with_listed(&self.options, &listed, &current.servers)?);
+        self.current.store(Arc::new(Installed { servers, others: None, listed: Some(listed), ..**current }));
+        Some(())
+    }
+
+    /// Tells the only member of a fixed list that it is, for `status`.
+    pub async fn report_fixed_member(&self, limit: Duration) {
+        if self.current.load().is_fixed_to_one
+            && is_due(&self.last_report, limits::FIXED_MEMBER_REPORT_INTERVAL)
+        {
+            let limit = limit.min(limits::TOPOLOGY_FETCH);
+            let mut report =
+                PendingCall::new(ClientRequest::FixedMember, CallClass::Search, limit, usize::MAX);
+            self.get().try_member(0, &mut report).await;
+        }
     }
 
     /// The servers to use now.
@@ -56,7 +122,7 @@ impl<I: Io> CurrentServers<I> {
 
     /// Fetches the topology from a server whose answer shows that it has a newer one, within `limit`.
     pub async fn refresh(&self, hint: TopologyHint, servers: &Servers<I>, server: usize, limit: Duration) {
-        let Some(subscription) = &self.subscription else { return };
+        let Some(subscription) = &self.options.subscription else { return };
         let version = self.current.load().version;
         if Some(hint.version) > version
             && let Some(mut fetch) = self.begin_fetch(subscription, limit)
@@ -70,7 +136,7 @@ impl<I: Io> CurrentServers<I> {
     /// been replaced. True if there is one.
     pub async fn refresh_from_others(&self, limit: Duration) -> bool {
         let current = self.current.load_full();
-        if let (Some(subscription), Some(others)) = (&self.subscription, &current.others)
+        if let (Some(subscription), Some(others)) = (&self.options.subscription, &current.others)
             && others.count() > 0
             // Without a host configuration, a newer topology helps only if it lists a server that was refused.
             && (!Arc::ptr_eq(&current.servers, &self.seeds) || subscription.trust.has_refused())
@@ -147,8 +213,18 @@ impl<I: Io> CurrentServers<I> {
         let others = current.servers.with_routes(Routes::to_others(&used, members, seeds));
         let configured = routes.and_then(|routes| current.servers.with_routes(routes));
         let replaces_seeds = configured.is_some();
-        let servers = configured.map_or_else(|| self.seeds.clone(), Arc::new);
-        self.current.store(Arc::new(Installed { version, servers, others }));
+        let is_fixed = subscription.overrides.clusters.is_some();
+        let listed = (!replaces_seeds && !is_fixed).then(|| ListedMembers::new(members, seeds));
+        let extended = listed
+            .as_ref()
+            .and_then(|listed| self.seeds.with_listed(&self.options, listed, &current.servers));
+        // Every call that fails tries the listed members, without waiting for them.
+        let others = others.filter(|_| extended.is_none());
+        let servers = configured.or(extended).map_or_else(|| self.seeds.clone(), Arc::new);
+        let is_fixed_to_one = is_fixed
+            && self.seeds.count() == 1
+            && members.iter().any(|member| seeds.contains(&member.address));
+        self.current.store(Arc::new(Installed { version, servers, others, listed, is_fixed_to_one }));
         if replaces_seeds {
             // Their connections would stay open unused.
             (0..self.seeds.count()).for_each(|seed| self.seeds.io.close(seed));

@@ -5,14 +5,17 @@ use super::io::{Attempt, AttemptEnd, AttemptResult, Hedge, Io};
 use super::member_selector::MemberSelector;
 use super::options::ClientOptions;
 use super::pending_call::PendingCall;
+use super::search::UnconfirmedSearch;
 use crate::CallError;
 use crate::health::{Call, CallOutcome, DEAD_AFTER, Probe, RetryDecision, evaluate_error};
-use crate::topology::{Endpoint, Routes};
+use crate::topology::{Endpoint, ListedMembers, Routes};
 use keyraft_core::clock::Clock;
-use keyraft_protocol::{Answer, ApiError, FailureKind, SlotAnswer};
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, FailureKind, ListedState};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A list of servers, with their connections and their health.
 pub(super) struct Servers<I> {
@@ -22,7 +25,9 @@ pub(super) struct Servers<I> {
     /// The silence after which a member counts as dead.
     pub request_timeout: Duration,
     pub selector: MemberSelector,
-    /// Identifies the servers when the list is replaced. Empty without a subscription.
+    /// When a search last waited in vain for the greetings of members.
+    pub greetings_missed: Mutex<Option<Instant>>,
+    /// Identifies the servers when the list is replaced.
     endpoints: Vec<Endpoint>,
 }
 
@@ -39,12 +44,16 @@ pub(super) enum NextStep {
 impl<I: Io> Servers<I> {
     /// The members in a client's own configuration.
     pub fn new(io: I, options: ClientOptions) -> Self {
-        let seeds = options.subscription.iter().flat_map(|subscription| &subscription.seeds);
+        let seeds = options.subscription.as_ref().map_or(&[][..], |subscription| &subscription.seeds);
+        // Sockets come first, and have no address.
+        let sockets = (seeds.len()..options.weights.len()).map(|number| format!("socket {number}"));
+        let endpoints = sockets.chain(seeds.iter().cloned()).map(|name| Endpoint::single(&name)).collect();
         Self {
             io: Arc::new(io),
             timeout: options.timeout,
             request_timeout: DEAD_AFTER,
-            endpoints: seeds.map(|seed| Endpoint::single(seed)).collect(),
+            greetings_missed: Mutex::default(),
+            endpoints,
             selector: MemberSelector::new(options.ranking, options.weights, options.clusters),
         }
     }
@@ -54,17 +63,45 @@ impl<I: Io> Servers<I> {
     pub fn with_routes(&self, routes: Routes) -> Option<Self> {
         let io = Arc::new(self.io.for_servers(&routes.servers)?);
         let endpoints = routes.servers.endpoints;
-        let old_index = |endpoint| self.endpoints.iter().position(|old| old == endpoint);
-        let old_indexes: Vec<_> = endpoints.iter().map(old_index).collect();
         let mut selector = MemberSelector::new(routes.ranking, routes.weights, routes.clusters);
-        selector.inherit(&self.selector, &old_indexes, &routes.states);
+        selector.inherit(&self.selector, &self.indexes_of(&endpoints), &routes.states);
         Some(Self {
             io,
             timeout: routes.timeout,
             request_timeout: routes.request_timeout,
             selector,
+            greetings_missed: Mutex::default(),
             endpoints,
         })
+    }
+
+    /// These members, which were configured with `options`, and the listed ones. All keep the health that they have
+    /// in `current`. None if none is listed, or if the transport cannot reach other servers.
+    pub fn with_listed(
+        &self,
+        options: &ClientOptions,
+        listed: &ListedMembers,
+        current: &Self,
+    ) -> Option<Self> {
+        let addresses: Vec<&str> = listed.members.iter().map(|(address, _)| address.as_str()).collect();
+        if addresses.is_empty() {
+            return None;
+        }
+        let io = Arc::new(self.io.with_listed(&addresses, &current.io)?);
+        let mut endpoints = self.endpoints.clone();
+        endpoints.extend(addresses.iter().copied().map(Endpoint::single));
+        let mut states = vec![ListedState::InSync; self.count()];
+        states.extend(listed.members.iter().map(|(_, state)| *state));
+        let weights = [options.weights.clone(), vec![1; addresses.len()]].concat();
+        let clusters = options.clusters.with_listed(addresses.len(), listed.are_reserves);
+        let mut selector = MemberSelector::new(options.ranking, weights, clusters);
+        selector.inherit(&current.selector, &current.indexes_of(&endpoints), &states);
+        let (timeout, request_timeout) = (self.timeout, self.request_timeout);
+        Some(Self { io, timeout, request_timeout, selector, greetings_missed: Mutex::default(), endpoints })
+    }
+
+    fn indexes_of(&self, endpoints: &[Endpoint]) -> Vec<Option<usize>> {
+        endpoints.iter().map(|endpoint| self.endpoints.iter().position(|own| own == endpoint)).collect()
     }
 
     /// The number of servers.
@@ -97,14 +134,14 @@ impl<I: Io> Servers<I> {
         let others = order.members.into_iter().filter(|member| Some(*member) != returned_member);
         let mut members: VecDeque<usize> = returned_member.into_iter().chain(others).collect();
         let mut was_repeated = false;
-        let mut stale_answer = None;
-        while let Some(member) = members.pop_front() {
+        let mut unreached: Vec<usize> =
+            self.selector.listed().filter(|other| !members.contains(other)).collect();
+        let mut asked = Vec::new();
+        while let Some(member) = self.next_member(&mut members, &mut unreached, call).await {
             let sent = first_call.take().unwrap_or_else(|| self.selector.begin(member, call.class));
             let (error, mut is_free) = match self.attempt_with_hedge(sent, call, &mut members).await {
-                NextStep::End(Ok(answer)) if is_stale_and_empty(&answer) => {
-                    stale_answer = Some((member, answer));
-                    members.retain(|other| !self.selector.is_same_cluster(member, *other));
-                    continue;
+                NextStep::End(Ok(answer)) if UnconfirmedSearch::of(&call.request, &answer).is_some() => {
+                    return Box::pin(self.confirm_search((member, answer), &asked, call)).await;
                 }
                 NextStep::End(result) => {
                     return result.map(|answer| (call.last_member.unwrap_or(member), answer));
@@ -112,9 +149,12 @@ impl<I: Io> Servers<I> {
                 NextStep::Retry(error) => (error, true),
                 NextStep::RetryWithinBudget(error) => (error, false),
             };
+            if !error.is_busy() {
+                asked.push(member);
+            }
             call.refusals += usize::from(error.is_refusal());
             self.selector.reorder(members.make_contiguous());
-            is_free |= error.is_no_quorum() && self.leave_cluster(member, &mut members);
+            is_free |= error.is_no_quorum() && self.leave_cluster(member, &mut members, &mut unreached);
             // A member that does not serve forwards a repeated call. The other members know this application by another name, for
             // which it is not logged in.
             let others_follow = members.front().is_some_and(|next| !self.selector.is_preferred(*next));
@@ -127,18 +167,67 @@ impl<I: Io> Servers<I> {
                 last = error;
             }
             // If no member is left, the retry budget is not the reason.
-            if call.time_left().is_zero() || members.is_empty() || !(is_free || self.selector.may_retry()) {
+            let is_last = members.is_empty() && unreached.is_empty();
+            if call.time_left().is_zero() || is_last || !(is_free || self.selector.may_retry()) {
                 break;
             }
         }
-        stale_answer.ok_or(last)
+        Err(last)
+    }
+
+    /// The next available member, or else a listed one that greets now. The others may be out of this client's
+    /// reach, so no call waits long for them.
+    async fn next_member(
+        &self,
+        available: &mut VecDeque<usize>,
+        unreached: &mut Vec<usize>,
+        call: &PendingCall,
+    ) -> Option<usize> {
+        match available.pop_front() {
+            Some(member) => Some(member),
+            None => {
+                Box::pin(self.next_greeting(unreached, Clock.now() + limits::LISTED_GREETING_WAIT, call))
+                    .await
+            }
+        }
+    }
+
+    /// Connects to all of these members at once, and returns the first that greets by `until`. It is removed from
+    /// them, as are those that are down.
+    pub async fn next_greeting(
+        &self,
+        waiting: &mut Vec<usize>,
+        until: Instant,
+        call: &PendingCall,
+    ) -> Option<usize> {
+        while !call.time_left().is_zero() {
+            let mut position = 0;
+            while let Some(member) = waiting.get(position).copied() {
+                match self.io.probe(member, DEAD_AFTER.min(call.time_left()), false).await {
+                    Ok(false) => position += 1,
+                    Ok(true) | Err(CallError::Failed(_)) => {
+                        self.selector.probe_succeeded(member);
+                        return Some(waiting.remove(position));
+                    }
+                    Err(error) => self.report_error(waiting.remove(position), &error, call),
+                }
+            }
+            if waiting.is_empty() || Clock.now() >= until {
+                break;
+            }
+            self.io.sleep(limits::PROBE_CHECK_INTERVAL.min(call.time_left())).await;
+        }
+        None
     }
 
     /// A member reaches no quorum. Its whole site may be cut off, so other clusters are tried first. True if there
     /// is one.
-    fn leave_cluster(&self, member: usize, rest: &mut VecDeque<usize>) -> bool {
+    fn leave_cluster(&self, member: usize, rest: &mut VecDeque<usize>, unreached: &mut Vec<usize>) -> bool {
         // The application is not logged in under the name that the other members know.
-        rest.retain(|other| self.selector.is_preferred(*other) == self.selector.is_preferred(member));
+        let has_same_name =
+            |other: &usize| self.selector.is_preferred(*other) == self.selector.is_preferred(member);
+        rest.retain(has_same_name);
+        unreached.retain(has_same_name);
         let is_same = |other: &usize| self.selector.is_same_cluster(member, *other);
         rest.make_contiguous().sort_by_key(is_same);
         rest.front().is_some_and(|next| !is_same(next))
@@ -154,7 +243,8 @@ impl<I: Io> Servers<I> {
             None => return false,
         };
         // Calls do not wait for a member that may be down, unless there is no other one.
-        match self.io.probe(member, limit, self.selector.has_no_healthy()).await {
+        let may_wait = self.selector.has_no_healthy() && !self.selector.listed().contains(&member);
+        match self.io.probe(member, limit, may_wait).await {
             Ok(true) => {
                 self.selector.probe_succeeded(member);
                 true
@@ -187,7 +277,7 @@ impl<I: Io> Servers<I> {
     /// Updates a call for its next attempt.
     pub fn prepare_attempt(&self, sent: &Call, call: &mut PendingCall) {
         call.last_member = Some(sent.member);
-        call.describe_attempt(self.count() > 1);
+        call.describe_attempt(self.selector.has_alternative(sent.member));
         call.attempt_timeout = call.attempt_timeout.max(self.request_timeout);
     }
 
@@ -354,10 +444,4 @@ impl<I: Io> Servers<I> {
 fn outcome_at_deadline(sent: &Call, call: &PendingCall) -> CallOutcome {
     let had_full_time = Clock.now().saturating_duration_since(sent.started) >= call.class.attempt();
     if had_full_time { CallOutcome::Late } else { CallOutcome::Unknown }
-}
-
-/// True if a search found nothing at a member that may not know the newest objects. Another cluster may have them.
-fn is_stale_and_empty(answer: &Answer) -> bool {
-    let Answer::Slot(reply) = answer else { return false };
-    reply.may_be_stale && matches!(&reply.answer, SlotAnswer::Found { objects, .. } if objects.is_empty())
 }

@@ -103,6 +103,16 @@ impl MemberHealth {
         self.listed = listed;
     }
 
+    /// It gets no call before it has answered a probe.
+    pub fn require_probe(&mut self, now: Instant) {
+        self.state = State::Ejected { at: now, until: now, cause: EjectionCause::Gone };
+    }
+
+    /// True if it has answered a call since it was last down.
+    pub fn has_answered(&self) -> bool {
+        self.has_answered
+    }
+
     /// True if it counts for the failover threshold of its cluster.
     pub fn is_available(&self) -> bool {
         (self.is_admitted() || self.is_outlier()) && self.is_expected_to_serve() && self.not_serving.is_none()

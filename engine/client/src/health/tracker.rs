@@ -57,6 +57,21 @@ impl HealthTracker {
         self.0.get(member).is_some_and(MemberHealth::is_outlier)
     }
 
+    /// These members may be out of reach: they get no call before they have answered a probe.
+    pub(crate) fn require_probes(&mut self, members: std::ops::Range<usize>, now: Instant) {
+        self.0[members].iter_mut().for_each(|health| health.require_probe(now));
+    }
+
+    /// True if a member has answered a call since it was last down.
+    pub(crate) fn has_answered(&self, member: usize) -> bool {
+        self.0.get(member).is_some_and(MemberHealth::has_answered)
+    }
+
+    /// True if a member accepts calls from everyone.
+    pub(crate) fn is_admitted(&self, member: usize) -> bool {
+        self.0.get(member).is_some_and(MemberHealth::is_admitted)
+    }
+
     /// True if no member is healthy.
     pub fn has_no_healthy(&self) -> bool {
         !self.0.iter().any(MemberHealth::is_admitted)

@@ -25,7 +25,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Change, ClientRequest, CreatedObject, FailureKind, InDoubt, KeyRef, OperatorCall,
-    Persistence, RetryAdvice, Role, SecretBytes, SlotAnswer, SlotCall, SlotRequest, Ticket,
+    Persistence, RetryAdvice, Role, SecretBytes, SlotAnswer, SlotCall, SlotReply, SlotRequest, Ticket,
 };
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -79,6 +79,17 @@ pub struct ObjectClient<R> {
     changes: Mutex<ChangeNumbers>,
     /// None for an operator, who needs no PIN.
     login: Option<Login>,
+}
+
+/// The result of a search.
+#[derive(Debug)]
+pub struct Found {
+    /// The ids, ascending.
+    pub objects: Vec<ObjectId>,
+    /// True if there are more.
+    pub more: bool,
+    /// False if no primary has confirmed it, so that new objects may be missing.
+    pub is_confirmed: bool,
 }
 
 /// The login of a user.
@@ -188,7 +199,8 @@ impl<R: SendRequest> ObjectClient<R> {
     }
 
     /// The ids of objects after `after` whose attributes are equal to those in the template, ascending. True if
-    /// there are more. What is not found without a quorum may exist, so this is an error.
+    /// there are more. What is not found without a quorum may exist, so this is an error for operators. Users get
+    /// an empty result after all members were asked.
     ///
     /// # Errors
     /// The group does not answer in time.
@@ -197,8 +209,19 @@ impl<R: SendRequest> ObjectClient<R> {
         template: &Attributes,
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, bool), ApiError> {
-        match self.call(SlotRequest::Find { template: template.clone(), after }).await?.0 {
-            SlotAnswer::Found { objects, more } => Ok((objects, more)),
+        self.search(template, after).await.map(|found| (found.objects, found.more))
+    }
+
+    /// The same, for callers that need to know whether a primary has confirmed the result.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::find`].
+    pub async fn search(&self, template: &Attributes, after: Option<ObjectId>) -> Result<Found, ApiError> {
+        let (reply, _) = self.call_for_reply(SlotRequest::Find { template: template.clone(), after }).await?;
+        match reply.answer {
+            SlotAnswer::Found { objects, more } => {
+                Ok(Found { objects, more, is_confirmed: !reply.may_be_stale })
+            }
             _ => Err(unexpected_answer()),
         }
     }
@@ -300,6 +323,10 @@ impl<R: SendRequest> ObjectClient<R> {
 
     /// Sends a call, after a login if that is necessary. Returns the answer, and the member that executed it.
     async fn call(&self, request: SlotRequest) -> Result<(SlotAnswer, Option<MemberId>), ApiError> {
+        self.call_for_reply(request).await.map(|(reply, by)| (reply.answer, by))
+    }
+
+    async fn call_for_reply(&self, request: SlotRequest) -> Result<(SlotReply, Option<MemberId>), ApiError> {
         let Some(login) = &self.login else { return self.send(request, None).await };
         let ticket = lock(&login.ticket).clone();
         let ticket = match ticket {
@@ -325,13 +352,13 @@ impl<R: SendRequest> ObjectClient<R> {
         let attempt = open.change.request;
         let request = SlotRequest::Login { role: Role::User, pin: login.pin.clone(), attempt };
         match self.send(request, None).await {
-            Ok((SlotAnswer::Ticket(ticket), _)) => {
+            Ok((SlotReply { answer: SlotAnswer::Ticket(ticket), .. }, _)) => {
                 *lock(&login.ticket) = Some(ticket.clone());
                 Ok(ticket)
             }
             Ok(_) => Err(unexpected_answer()),
             Err(failure) => {
-                if failure.retry_advice() == RetryAdvice::Fail {
+                if failure.retry_advice() == RetryAdvice::Fail && !failure.is_unconfirmed() {
                     *lock(&login.refused) = Some(failure.clone());
                 }
                 Err(failure)
@@ -343,7 +370,7 @@ impl<R: SendRequest> ObjectClient<R> {
         &self,
         request: SlotRequest,
         ticket: Option<Ticket>,
-    ) -> Result<(SlotAnswer, Option<MemberId>), ApiError> {
+    ) -> Result<(SlotReply, Option<MemberId>), ApiError> {
         let seen = LogIndex(self.seen.load(Ordering::Relaxed));
         let request = if self.login.is_some() {
             ClientRequest::Slot(Box::new(SlotCall { ticket, seen, ..SlotCall::new(request) }))
@@ -362,14 +389,14 @@ impl<R: SendRequest> ObjectClient<R> {
             Err(failure) => return Err(failure),
         };
         self.seen.fetch_max(reply.index.0, Ordering::Relaxed);
-        Ok((reply.answer, by))
+        Ok((*reply, by))
     }
 
     async fn open_change(&self) -> Result<OpenChange<'_>, ApiError> {
         let client = lock(&self.changes).client;
         let client = match client {
             Some(client) => client,
-            None => match self.send(SlotRequest::Info, None).await?.0 {
+            None => match self.send(SlotRequest::Info, None).await?.0.answer {
                 SlotAnswer::Info(info) => ClientId { born: info.applied, nonce: self.nonce },
                 _ => return Err(unexpected_answer()),
             },

@@ -1,7 +1,8 @@
 //! Host configurations, as an application follows them. Each answer of a member carries the version of the
 //! group's topology. If it is newer, the client fetches the topology, verifies its signature, stores it, and
 //! uses the servers that it names. The topology also brings the keys of the members, the current CA, and a
-//! renewed certificate, so applications without a host configuration fetch it too.
+//! renewed certificate, so applications without a host configuration fetch it too. They use
+//! its members in addition to their own.
 
 mod cache; // keeps the newest topology for later processes
 mod routes; // the servers and timeouts that follow from a topology (pure)
@@ -9,7 +10,7 @@ mod signature; // signs and verifies topologies
 mod subscription; // what a client needs to follow its host configuration
 
 pub use cache::TopologyCache;
-pub(crate) use routes::Routes;
 pub use routes::{Endpoint, Overrides, ServerList};
+pub(crate) use routes::{ListedMembers, Routes};
 pub use signature::{TopologyError, sign, verify};
-pub use subscription::Subscription;
+pub use subscription::{ClientFiles, Subscription};

@@ -19,7 +19,8 @@ pub struct Overrides {
     pub failover_threshold: Option<u8>,
     /// The weights of servers by `host:port`.
     pub weights: BTreeMap<String, u32>,
-    /// The cluster of each seed, if the client has clusters of its own. They replace all servers.
+    /// The cluster of each seed, if the client has clusters of its own. They replace all servers. A fixed list is
+    /// a single cluster.
     pub clusters: Option<Vec<usize>>,
 }
 
@@ -136,6 +137,24 @@ impl Routes {
             request_timeout: DEAD_AFTER,
             timeout: limits::TOPOLOGY_FETCH,
         }
+    }
+}
+
+/// The members that a client without a host configuration uses in addition to its own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ListedMembers {
+    /// The address and the state of each.
+    pub members: Vec<(String, ListedState)>,
+    /// True if they serve only while the client's own addresses do not.
+    pub are_reserves: bool,
+}
+
+impl ListedMembers {
+    /// A client that names no member by its address is meant to use a load balancer, a virtual address or NAT.
+    pub fn new(members: &[TopologyMember], seeds: &[String]) -> Self {
+        let others = members.iter().filter(|member| !seeds.contains(&member.address));
+        let others: Vec<_> = others.map(|member| (member.address.clone(), member.state)).collect();
+        Self { are_reserves: others.len() == members.len(), members: others }
     }
 }
 

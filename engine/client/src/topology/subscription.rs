@@ -3,7 +3,7 @@
 use super::cache::TopologyCache;
 use super::routes::Overrides;
 use crate::tls::OwnCertificate;
-use crate::trust::Trust;
+use crate::trust::{KnownMembers, Trust};
 use keyraft_core::domain::Name;
 use std::sync::Arc;
 
@@ -22,6 +22,14 @@ pub struct Subscription {
     pub overrides: Overrides,
     /// Keeps the topology beyond the life of the client.
     pub cache: Option<TopologyCache>,
+    /// The client's own files, which may learn of new members while it is idle.
+    pub files: Option<Arc<dyn ClientFiles>>,
+}
+
+/// The files of a client. They are read again while no member answers.
+pub trait ClientFiles: std::fmt::Debug + Send + Sync {
+    /// The addresses and keys of the members that they name now. None if they cannot be read.
+    fn read_members(&self) -> Option<(Vec<String>, Arc<KnownMembers>)>;
 }
 
 impl Subscription {
@@ -34,6 +42,7 @@ impl Subscription {
             host_config: None,
             overrides: Overrides::default(),
             cache: None,
+            files: None,
         }
     }
 }

@@ -185,6 +185,12 @@ pub const PICKUP_REFRESH: Duration = Duration::from_secs(60);
 pub const PICKUP_BYTES_PER_SECOND: usize = 1_000_000;
 /// Entries in one request of session pickup, bytes.
 pub const PICKUP_BATCH_MAX_BYTES: usize = 32 * 1024;
+/// How long a member catches up before it refuses an unknown client: less than the silence that clients tolerate.
+pub const NEW_CLIENT_WAIT: Duration = Duration::from_millis(600);
+/// How long a call that has failed at all usable members waits for the greeting of one that only the group lists.
+pub const LISTED_GREETING_WAIT: Duration = Duration::from_millis(50);
+/// How often an application that uses only one member tells it so.
+pub const FIXED_MEMBER_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Processes that a member counts for `status`.
 pub const CALLERS_MAX: usize = 16_384;
 /// How long a process is counted after its last use of a key.

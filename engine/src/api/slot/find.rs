@@ -2,12 +2,18 @@
 
 use super::super::Core;
 use super::SlotResult;
+use crate::transport::KMIP_PROCESS;
 use crate::virtual_slot::policy::{CallerContext, may_see};
 use crate::virtual_slot::{ObjectFlags, mechanisms, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
-use keyraft_core::domain::{AttributeRecord, Attributes, ContentKey, IsolatedService, ObjectId, WeakKeys};
+use futures::stream::{FuturesUnordered, StreamExt};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType, Attributes, ContentKey, IsolatedService, ObjectId, WeakKeys,
+};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, RetryAdvice, Role, SlotAnswer, SlotCall, SlotInfo};
+use keyraft_protocol::{
+    Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, Role, SlotAnswer, SlotCall, SlotInfo,
+};
 use keyraft_state::Phase;
 
 impl Core {
@@ -38,14 +44,15 @@ impl Core {
 
     /// Searches at the read index, so that everything that was acknowledged before is found. If there is no
     /// quorum and isolated members may serve, the member answers from its own state. An operator only gets
-    /// this answer if it contains the requested objects: that others do not exist is not certain.
+    /// this answer if it contains the requested objects: that others do not exist is not certain. Neither does
+    /// a KMIP client, which asks no other member. Also returns whether a primary has confirmed the answer.
     pub(super) async fn slot_find(
         &self,
         call: &SlotCall,
         template: &Attributes,
         after: Option<ObjectId>,
         caller: CallerContext,
-    ) -> SlotResult {
+    ) -> Result<(SlotAnswer, bool), ApiError> {
         let no_quorum = || ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable");
         let patience = self.quorum_patience(limits::FIND_WAIT);
         let is_confirmed = match tokio::time::timeout(patience, self.wait_read_index_with_retry()).await {
@@ -64,11 +71,44 @@ impl Core {
             let active = |id| state.object(id).is_some_and(|row| row.phase == Phase::Active);
             self.local.index.search(template, private, after, limits::FOUND_MAX, active)
         });
-        if !is_confirmed && call.who.is_operator() && (template.is_empty() || page.objects.is_empty()) {
+        let needs_confirmation = if call.who.is_operator() {
+            template.is_empty() || page.objects.is_empty()
+        } else if call.process == KMIP_PROCESS {
+            !template.contains_key(&AttributeType::LABEL) || page.objects.is_empty()
+        } else {
+            // Modules of level 2 ask other members only after an error.
+            page.objects.is_empty() && call.ranked && call.tries == 1
+        };
+        if needs_confirmation && !is_confirmed {
             return Err(no_quorum());
         }
         self.wait_deletions_finished().await?;
-        Ok(SlotAnswer::Found { objects: page.objects, more: page.more })
+        Ok((SlotAnswer::Found { objects: page.objects, more: page.more }, is_confirmed))
+    }
+
+    /// Asks the other members for a caller that knows only this one, if an unconfirmed search has found nothing.
+    /// This member may reach some that have a primary.
+    pub(super) async fn confirm_empty_search(&self, call: &SlotCall, own: Answer) -> Answer {
+        let is_doubtful = |answer: &Answer| {
+            matches!(answer, Answer::Slot(reply) if reply.may_be_stale
+                && matches!(&reply.answer, SlotAnswer::Found { objects, .. } if objects.is_empty()))
+        };
+        if call.ranked || !is_doubtful(&own) {
+            return own;
+        }
+        let others: Vec<_> =
+            self.state.read(|state| state.members().map(|(id, _)| id).filter(|id| *id != self.me).collect());
+        let limit = limits::MEMBER_DEAD.min(call.time_left() / 2);
+        let mut answers = FuturesUnordered::new();
+        for member in others {
+            answers.push(self.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
+        }
+        while let Some(answer) = answers.next().await {
+            if let Some(answer) = answer.ok().filter(|answer| !is_doubtful(answer)) {
+                return answer;
+            }
+        }
+        own
     }
 
     pub(super) async fn slot_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {
@@ -135,7 +175,7 @@ fn fitting(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass};
+    use keyraft_core::domain::{AttributeValue, ObjectClass};
 
     fn record(id: u64, bytes: usize) -> (ObjectId, AttributeRecord) {
         let attributes = [(AttributeType::VALUE, AttributeValue::Bytes(vec![0; bytes]))].into();

@@ -65,6 +65,8 @@ pub struct Logins {
     uncounted: Mutex<BTreeSet<Client>>,
     /// Wrong PINs that this member checked without a quorum, until the client's next correct one.
     isolated: Mutex<BTreeMap<Client, u32>>,
+    /// Identifies these attempts, so that repeating one does not count again.
+    isolated_attempts: Mutex<BTreeMap<Client, Vec<[u8; 32]>>>,
 }
 
 impl Default for Logins {
@@ -75,6 +77,7 @@ impl Default for Logins {
             cached_pins: Mutex::default(),
             uncounted: Mutex::default(),
             isolated: Mutex::default(),
+            isolated_attempts: Mutex::default(),
         }
     }
 }
@@ -113,6 +116,7 @@ impl Logins {
 
     fn clear(&self, client: &Client) {
         self.isolated.lock().remove(client);
+        self.isolated_attempts.lock().remove(client);
     }
 }
 
@@ -187,7 +191,24 @@ impl Core {
         {
             self.warn_about_client(Event::TicketNotVerified, &call.who, &error);
         }
+        if matches!(checked, Err(TicketError::OldPin | TicketError::PinRequired))
+            && self.may_be_behind(call, ticket)
+        {
+            let text = format!("{} is not up to date, and cannot check this login", self.named(self.me));
+            return Err(ApiError::new(FailureKind::NotInSync, text));
+        }
         checked.map(|()| Some(ticket.role)).map_err(not_logged_in)
+    }
+
+    /// True if a ticket may have been issued under a PIN or a login method that this member does not know yet.
+    fn may_be_behind(&self, call: &SlotCall, ticket: &Ticket) -> bool {
+        // Before its own admission, a new member's state may be as old as the epoch, or empty.
+        let (is_admitted, applied) =
+            self.state.read(|state| (state.member(self.me).is_some(), state.applied()));
+        match &ticket.pin {
+            None => !is_admitted || applied < call.seen,
+            Some(proof) => !is_admitted || (proof.mark.epoch > self.epoch && !self.has_primary_contact()),
+        }
     }
 
     /// True if the client's connection is sufficient for this role.
@@ -375,9 +396,23 @@ impl Core {
         if !serves || self.check_may_answer().is_err() {
             return Err(failure);
         }
-        let ticket = self.run_in_turn(&pin_attempt, self.verify_pin_isolated(&pin_attempt)).await?;
+        let checked = self.run_in_turn(&pin_attempt, self.verify_pin_isolated(&pin_attempt)).await;
+        let ticket = checked.map_err(|refusal| self.unconfirmed_refusal(&call, refusal))?;
         let index = self.state.read(|state| state.applied());
         Ok(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Ticket(ticket)))))
+    }
+
+    /// A member without a quorum may have missed a new PIN. Its refusal is temporary until the caller has had an
+    /// attempt for each member.
+    fn unconfirmed_refusal(&self, call: &SlotCall, refusal: ApiError) -> ApiError {
+        let members = self.state.read(|state| state.members().count());
+        match refusal.retry_advice() {
+            RetryAdvice::Fail if (1..=members).contains(&usize::from(call.tries)) => {
+                ApiError::new(FailureKind::NoQuorum, refusal.unconfirmed())
+            }
+            RetryAdvice::Fail => refusal.unconfirmed(),
+            RetryAdvice::RetrySame | RetryAdvice::RetryElsewhere => refusal,
+        }
     }
 
     /// True if an error means that there is no quorum: there is no leader, or this member is the leader and
@@ -394,9 +429,16 @@ impl Core {
     /// Checks a PIN without a quorum. The replicated counter still applies, and this member allows only a
     /// limited number of further attempts.
     async fn verify_pin_isolated(&self, pin_attempt: &PinAttempt<'_>) -> Result<Ticket, ApiError> {
-        let PinAttempt { who, role, pin, .. } = *pin_attempt;
+        let PinAttempt { who, role, pin, attempt, .. } = *pin_attempt;
         let client = (who.clone(), role);
         let current = self.current_pin(role)?;
+        let id = [attempt.client.nonce, attempt.sequence, current.version.into()].map(u64::to_be_bytes);
+        let tag = self
+            .envelope_key(self.local.keys.newest())?
+            .mac(b"keyraft isolated attempt", &[id.as_flattened(), &pin.0]);
+        if self.logins.isolated_attempts.lock().get(&client).is_some_and(|wrong| wrong.contains(&tag)) {
+            return Err(wrong_pin());
+        }
         let counted = self.state.read(|state| state.pins().tries(who, role));
         let remaining = limits::PIN_TRIES_MAX.saturating_sub(counted);
         let budget = remaining.min(limits::PIN_TRIES_ISOLATED_MAX);
@@ -410,6 +452,7 @@ impl Core {
         })?;
         let key = self.derive_key(&current, pin).await?;
         if !current.verifier.accepts(&key) {
+            self.logins.isolated_attempts.lock().entry(client).or_default().push(tag);
             tokio::time::sleep(delay(counted.saturating_add(tries))).await;
             return Err(wrong_pin());
         }

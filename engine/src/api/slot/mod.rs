@@ -117,6 +117,9 @@ impl Core {
                 return Box::pin(self.delegate(call, refusal, until, by)).await;
             }
             Err(failure) if repeatable && failure.is_doubtful() => failure,
+            Ok(answer) if matches!(call.request, SlotRequest::Find { .. }) => {
+                return Ok(Box::pin(self.confirm_empty_search(&call, answer)).await);
+            }
             final_result => return final_result,
         };
         let not_serving = self.does_not_serve(&failure);
@@ -203,11 +206,17 @@ impl Core {
 
     async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> Result<Answer, ApiError> {
         self.wait_for_seen_index(call).await?;
-        let answer = self.slot_answer(call, until).await;
-        let answer = answer.map_err(|failure| self.explain_missing_key(&call.request, failure))?;
+        let answer = match &call.request {
+            SlotRequest::Find { template, after } => {
+                let found = self.slot_find(call, template, *after, self.check_call(call)?).await;
+                found.map(|(answer, is_confirmed)| (answer, !is_confirmed))
+            }
+            _ => self.slot_answer(call, until).await.map(|answer| (answer, false)),
+        };
+        let (answer, may_be_stale) =
+            answer.map_err(|failure| self.explain_missing_key(&call.request, failure))?;
         self.record_caller(call);
         let index = self.state.read(|state| state.applied());
-        let may_be_stale = matches!(answer, SlotAnswer::Found { .. }) && !self.has_primary_contact();
         Ok(Answer::Slot(Box::new(SlotReply { may_be_stale, ..self.slot_reply(index, answer) })))
     }
 
@@ -229,7 +238,6 @@ impl Core {
         }
         let caller = self.check_call(call)?;
         match &call.request {
-            SlotRequest::Find { template, after } => self.slot_find(call, template, *after, caller).await,
             SlotRequest::Read(object) => self.slot_read(*object, caller).await,
             SlotRequest::ReadAhead { object, next } => self.slot_read_ahead(*object, next, caller).await,
             SlotRequest::Create { change, keep, by } => {
@@ -252,6 +260,7 @@ impl Core {
                 Box::pin(self.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)
             }
             SlotRequest::Info
+            | SlotRequest::Find { .. }
             | SlotRequest::Login { .. }
             | SlotRequest::Renew
             | SlotRequest::SetPin { .. }

@@ -206,6 +206,9 @@ impl Server {
         let log = |event, failure| {
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), &failure, origin)
         };
+        if subject.as_ref().is_some_and(|named| !self.handler.admits(named)) {
+            self.handler.confirm_lists().await;
+        }
         let caller =
             handshake::check_kmip_caller(&self.hello, subject.as_ref(), |named| self.handler.admits(named));
         let caller = caller.map_err(|failure| log(Event::CertificateRefused, failure)).ok()?;

@@ -30,6 +30,8 @@ struct FakeGroup {
     attempts: Vec<(u64, bool)>,
     fetches: u32,
     silence_max: Duration,
+    /// True if the transport can add listed members.
+    reaches_listed: bool,
 }
 
 type Shared = Arc<Mutex<FakeGroup>>;
@@ -66,6 +68,7 @@ impl FakeGroup {
             attempts: Vec::new(),
             fetches: 0,
             silence_max: Duration::ZERO,
+            reaches_listed: false,
         }))
     }
 
@@ -89,6 +92,9 @@ impl FakeGroup {
             self.connect(member)?;
             self.fetches += 1;
             return Ok(Answer::Topology(topology::sign(&self.topology, &self.signer).expect("signs")));
+        }
+        if let ClientRequest::FixedMember = attempt.request {
+            return Ok(Answer::Done);
         }
         self.silence_max = attempt.silence_max;
         self.attempts.push((member, !self.faults.contains_key(&member)));
@@ -120,6 +126,12 @@ impl Io for FakeIo {
 
     async fn sleep(&self, time: Duration) {
         std::thread::sleep(time);
+    }
+
+    fn with_listed(&self, addresses: &[&str], _: &Self) -> Option<Self> {
+        let listed = addresses.iter().map(|address| address[1..].parse::<u64>().expect("is a member"));
+        let members = self.members.iter().copied().chain(listed).collect();
+        self.group.lock().reaches_listed.then(|| Self { group: self.group.clone(), members })
     }
 
     fn for_servers(&self, servers: &ServerList) -> Option<Self> {
@@ -332,4 +344,33 @@ fn topology_is_kept_in_the_cache_directory_or_else_in_memory() {
     assert_eq!(first_attempt(&on_disk), 6);
     let in_memory = TopologyCache::new(Some("/dev/null/cache".into()), b"in memory", None);
     assert_eq!([first_attempt(&in_memory), first_attempt(&in_memory)], [6, 1]);
+}
+
+#[test]
+fn listed_members_get_calls_only_if_they_are_reached() {
+    let group = FakeGroup::start(None);
+    group.lock().reaches_listed = true;
+    group.lock().faults.extend([1, 2, 3].map(|member| (member, Fault::Silent)));
+    let attempts = attempts(&client_with(&group, |_| {}), 30);
+    assert!(attempts.iter().all(|(_, executed)| *executed), "{attempts:?}");
+    assert_eq!(executed_by(attempts), [4, 5, 6]);
+    let fixed = client_with(&group, |subscription| subscription.overrides.clusters = Some(vec![0]));
+    assert_eq!(serving(&fixed), [6]);
+}
+
+#[test]
+fn listed_members_are_reserves_behind_a_load_balancer() {
+    let group = FakeGroup::start(None);
+    group.lock().reaches_listed = true;
+    // Now m6 is an address that no member has.
+    group.lock().change().members.pop();
+    let client = client_with(&group, |_| {});
+    assert_eq!(serving(&client), [6]);
+    assert!(!client.servers.get().selector.has_alternative(0), "members still distribute its calls");
+    group.lock().faults.extend([(6, Fault::Down), (1, Fault::Silent), (2, Fault::Silent)]);
+    let attempts = attempts(&client, 30);
+    assert!(attempts.iter().all(|(member, executed)| *executed || *member == 6), "{attempts:?}");
+    group.lock().faults.clear();
+    std::thread::sleep(limits::DOWN_PAUSE_MAX);
+    assert_eq!(serving(&client), [6]);
 }

@@ -1,0 +1,93 @@
+//! Searches that no primary has confirmed. Their member may have missed acknowledged objects, so all others are
+//! asked, including those that were down a moment ago.
+
+use super::error::GroupCallError;
+use super::io::Io;
+use super::pending_call::PendingCall;
+use super::servers::{NextStep, Servers};
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::LogIndex;
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, SlotAnswer};
+use std::collections::VecDeque;
+
+/// The result of a search at a member without a primary.
+#[derive(Clone, Copy)]
+pub(super) struct UnconfirmedSearch {
+    index: LogIndex,
+    is_empty: bool,
+}
+
+impl UnconfirmedSearch {
+    /// None for all other answers, and if the request names its member.
+    pub fn of(request: &ClientRequest, answer: &Answer) -> Option<Self> {
+        let reply = match (request, answer) {
+            (_, Answer::Slot(reply)) => reply,
+            (ClientRequest::Operator(call), Answer::Operator { reply, .. }) if call.at.is_none() => reply,
+            _ => return None,
+        };
+        let SlotAnswer::Found { objects, .. } = &reply.answer else { return None };
+        reply.may_be_stale.then_some(Self { index: reply.index, is_empty: objects.is_empty() })
+    }
+}
+
+impl<I: Io> Servers<I> {
+    /// Asks the members that were not `asked` yet. Returns the first confirmed result, or else that of the newest
+    /// state. An empty one counts only if every other member has answered, or is out of reach.
+    pub(super) async fn confirm_search(
+        &self,
+        mut best: (usize, Answer),
+        asked: &[usize],
+        call: &mut PendingCall,
+    ) -> Result<(usize, Answer), GroupCallError> {
+        let Some(mut newest) = UnconfirmedSearch::of(&call.request, &best.1) else { return Ok(best) };
+        let others = (0..self.count()).filter(|member| *member != best.0 && !asked.contains(member));
+        let (mut connected, mut waiting): (Vec<_>, Vec<_>) =
+            others.partition(|member| self.selector.has_answered(*member));
+        // Programs search many times in a row, and a site that is cut off must not wait each time.
+        let pause = if newest.is_empty { limits::SILENT_MIN } else { limits::SILENT_MAX };
+        let may_wait = self.greetings_missed.lock().is_none_or(|missed| Clock.now() >= missed + pause);
+        let (mut until, mut obstacle) = (None, None);
+        while !call.time_left().is_zero() {
+            let member = match connected.pop() {
+                Some(member) => member,
+                None => {
+                    let wait = self.request_timeout * u32::from(may_wait);
+                    let until = *until.get_or_insert_with(|| Clock.now() + wait);
+                    let Some(member) = self.next_greeting(&mut waiting, until, call).await else { break };
+                    member
+                }
+            };
+            let sent = self.selector.begin(member, call.class);
+            match self.attempt_with_hedge(sent, call, &mut VecDeque::new()).await {
+                NextStep::End(Ok(answer)) => match UnconfirmedSearch::of(&call.request, &answer) {
+                    None => return Ok((member, answer)),
+                    Some(other) if other.index > newest.index => (newest, best) = (other, (member, answer)),
+                    Some(_) => {}
+                },
+                // It may know this application by another name. That must not end the login.
+                NextStep::End(Err(error)) => obstacle = Some(error),
+                NextStep::Retry(error) | NextStep::RetryWithinBudget(error) if error.is_busy() => {
+                    obstacle = Some(error);
+                }
+                NextStep::Retry(_) | NextStep::RetryWithinBudget(_) => {}
+            }
+        }
+        if call.time_left().is_zero() {
+            obstacle = obstacle.or(Some(GroupCallError::Unreachable));
+        } else if may_wait && !waiting.is_empty() {
+            *self.greetings_missed.lock() = Some(Clock.now());
+            // The kernel would repeat these connection attempts less and less often.
+            waiting.iter().for_each(|member| self.io.close(*member));
+        }
+        match obstacle.filter(|_| newest.is_empty) {
+            None => Ok(best),
+            Some(error) => {
+                let text = format!(
+                    "a member without a quorum has found nothing, and another one has not searched: {error}"
+                );
+                Err(GroupCallError::Failed(ApiError::new(FailureKind::NoQuorum, text)))
+            }
+        }
+    }
+}

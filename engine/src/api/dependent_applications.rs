@@ -1,0 +1,98 @@
+//! The connected applications that could use no other member, for `status`.
+
+use super::Core;
+use super::authorization::local_user;
+use crate::transport::{Caller, ConnectionId};
+use keyraft_core::domain::{FeatureLevel, MemberId, Principal};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ClientRequest, Dependence, DependentApplication, MemberAnswer, MemberRequest, Request,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An entry ends with its connection.
+pub(super) type DependentConnections = BTreeMap<ConnectionId, DependentApplication>;
+
+/// What a request shows about its sender. Only the sender knows whether its single address is a member's own.
+fn dependence(caller: &Caller, level: FeatureLevel, request: &Request) -> Option<(Principal, Dependence)> {
+    let Request::Client(request) = request else { return None };
+    let has_no_choice = matches!(request, ClientRequest::Slot(call) if !call.ranked && !call.to_member_slot);
+    match (caller, request) {
+        (Caller::Local { uid, .. }, _) if has_no_choice => Some((local_user(*uid), Dependence::OneSocket)),
+        (Caller::Application(name), ClientRequest::FixedMember) => {
+            Some((Principal::of_application(name), Dependence::FixedList))
+        }
+        (Caller::Application(name), _) if has_no_choice && level < FeatureLevel::THIRD => {
+            Some((Principal::of_application(name), Dependence::OlderRelease))
+        }
+        _ => None,
+    }
+}
+
+impl Core {
+    pub(super) fn record_dependence(
+        &self,
+        connection: ConnectionId,
+        caller: &Caller,
+        level: FeatureLevel,
+        request: &Request,
+    ) {
+        if let Some((client, why)) = dependence(caller, level, request) {
+            let application = DependentApplication { client, member: self.me, why };
+            self.telemetry.dependent_applications.lock().insert(connection, application);
+        }
+    }
+
+    /// Those that are connected to this member.
+    pub(super) fn dependents(&self) -> Vec<DependentApplication> {
+        let mut all: BTreeSet<_> = self.telemetry.dependent_applications.lock().values().cloned().collect();
+        // Older releases follow host configurations too.
+        let is_bound = |client: &Principal| {
+            client
+                .application()
+                .is_some_and(|name| self.state.read(|state| state.access().binding(&name).is_some()))
+        };
+        all.retain(|application| {
+            application.why != Dependence::OlderRelease || !is_bound(&application.client)
+        });
+        all.into_iter().collect()
+    }
+
+    /// A member that does not answer is left out: `status` shows it by its health report.
+    pub(super) async fn dependents_of_all_members(&self) -> Answer {
+        let mut others: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
+        others.retain(|member| *member != self.me && self.feature_level() >= FeatureLevel::THIRD);
+        let ask = |member| {
+            self.call_member(member, MemberRequest::DependentApplications, limits::HEALTH_REPORT_TIMEOUT)
+        };
+        let mut all = self.dependents();
+        for answer in futures::future::join_all(others.into_iter().map(ask)).await {
+            if let Ok(MemberAnswer::DependentApplications(applications)) = answer {
+                all.extend(applications);
+            }
+        }
+        all.sort();
+        Answer::DependentApplications(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_protocol::{SlotCall, SlotRequest};
+
+    #[test]
+    fn single_address_counts_only_for_sockets_and_older_releases() {
+        let why = |caller: &Caller, level, ranked, to_member_slot| {
+            let call = SlotCall { ranked, to_member_slot, ..SlotCall::new(SlotRequest::Info) };
+            dependence(caller, FeatureLevel(level), &Request::Client(ClientRequest::Slot(Box::new(call))))
+                .map(|(_, why)| why)
+        };
+        let (local, web) =
+            (Caller::Local { uid: 33, pid: None }, Caller::Application("web".parse().expect("a name")));
+        assert_eq!(why(&local, 2, false, false), Some(Dependence::OneSocket));
+        assert_eq!(why(&web, 2, false, false), Some(Dependence::OlderRelease));
+        assert_eq!([why(&local, 3, true, false), why(&local, 3, false, true)], [None, None]);
+        assert_eq!([why(&web, 2, true, false), why(&web, 3, false, false)], [None, None]);
+    }
+}

@@ -1,0 +1,112 @@
+//! A member that is not up to date neither hides a key, nor ends a login, nor refuses a new client for good.
+
+use super::clients::add_client;
+use super::member_list::{config_with, log_in};
+use keyraft_client::{CallError, Connection, Credentials};
+use keyraft_protocol::FailureKind;
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::{Target, set_user_pin};
+use keyraft_tests::group::write_private;
+use keyraft_tests::network::Network;
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root};
+use std::fs;
+use std::path::Path;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn isolated_member_hides_neither_new_keys_nor_a_new_pin() {
+    if !root("cutting a member's network") {
+        return;
+    }
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded; 3]);
+    let network = Network::for_group(&mut group);
+    group.create_group().await;
+    let old_pin = group.path("old-pin");
+    write_private(&old_pin, "the old PIN");
+    group.json(0, &["pin", "set", "--role", "user", "--pin-file", &old_pin.display().to_string()]).await;
+    group.json(0, &["key", "create", "aes:256", "--label", "twice"]).await;
+    group.wait_in_sync().await;
+    network.isolate(2);
+    group.wait_members_report(&[0, 1], 2).await;
+    set_user_pin(&group).await;
+    for label in ["new", "twice"] {
+        group.json(0, &["key", "create", "aes:256", "--label", label]).await;
+    }
+    // The others are asked only if the isolated member gives no result.
+    let [first, second] = [0, 1].map(|index| group.members[index].dir.join("sock"));
+    Target::group_as(
+        "all",
+        &group,
+        "client.toml",
+        0..3,
+        &format!("weights = {{ {first:?} = 0, {second:?} = 0 }}"),
+    );
+    for (label, count) in [("new", 1), ("twice", 2), ("nowhere", 0)] {
+        let (mut process, session) = log_in(&group.path("client.toml"));
+        let found: Vec<u64> =
+            serde_json::from_str(&process.request_ok(&format!("find {session} {label}"))).expect("is a list");
+        assert_eq!(found.len(), count, "{label}");
+    }
+}
+
+/// The kind of error with which a member refuses a client.
+fn refusal(address: &str, client: &Path) -> Option<FailureKind> {
+    let [certificate, key, authority] = ["certificate.pem", "key.pem", "authority.pem"]
+        .map(|name| fs::read(client.join(name)).expect("reads"));
+    let credentials = Credentials::from_pem(&certificate, &key, &authority).expect("belong together");
+    match Connection::open_remote(address, &credentials, STEP_LIMIT) {
+        Err(CallError::Failed(failure)) => Some(failure.kind),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unknown_client_is_refused_for_good_only_with_a_quorum() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 3]).await;
+    let address = group.status(0).await.members[2].address.clone();
+    group.stop(2).await;
+    let web = add_client(&group).await;
+    group.kill(0);
+    group.kill(1);
+    group.start(2).await;
+    let wait_for = async |expected: FailureKind| {
+        eventually(async || match refusal(&address, &web) {
+            Some(kind) if kind == expected => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+    };
+    wait_for(FailureKind::NotInSync).await;
+    group.start(0).await;
+    group.wait_applied().await;
+    log_in(&config_with(&web, "fixed", &format!("members = ['{address}']\nfixed_members = true")));
+    group.json(0, &["client", "remove", "web"]).await;
+    wait_for(FailureKind::Forbidden).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_joins_after_force_quorum_ends_no_login() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 2]).await;
+    set_user_pin(&group).await;
+    Target::group_as("both", &group, "client.toml", 0..2, "timeout_ms = 5000");
+    let (mut process, session) = log_in(&group.path("client.toml"));
+    let sign = format!("sign {session} {}", process.request_ok(&format!("ec {session} token key")));
+    group.kill(1);
+    group.stop(0).await;
+    group.json(0, &["force-quorum", "--discard-other-members"]).await;
+    group.start(0).await;
+    group.wait_count_in_sync(1).await;
+    fs::remove_dir_all(group.members[1].data()).expect("is removed");
+    let _ = fs::remove_dir_all(group.members[1].token(Embedded));
+    let so_pin = group.path("so-pin").display().to_string();
+    let joined = group.join(1, 0, &["--create-token", "--so-pin-file", &so_pin]).await;
+    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.kill(0);
+    group.start(1).await;
+    assert_eq!(process.request_error(&sign), "0x30", "CKR_DEVICE_ERROR, because the new member has no state");
+    group.start(0).await;
+    group.wait_in_sync().await;
+    process.request_ok(&sign);
+}

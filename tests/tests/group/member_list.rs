@@ -1,0 +1,81 @@
+//! Applications without a host configuration use the members that the group lists, and `status` names those that
+//! cannot.
+
+use super::clients::add_client;
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::Target;
+use keyraft_tests::group::{free_port, write_private};
+use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
+use keyraft_tests::{Group, acquire_group_permit, eventually};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Writes a configuration with this line in place of the members, and a cache of its own.
+pub(super) fn config_with(client: &Path, name: &str, line: &str) -> PathBuf {
+    let dir = client.with_file_name(name);
+    keyraft_tests::copy_folder(client, &dir);
+    let text = fs::read_to_string(dir.join("client.toml")).expect("was written");
+    let members = text.lines().find(|line| line.starts_with("members")).expect("has members");
+    write_private(&dir.join("client.toml"), &text.replace(members, line));
+    dir.join("client.toml")
+}
+
+/// A process that is logged in, and its session.
+pub(super) fn log_in(config: &Path) -> (TestApplication, String) {
+    let mut process =
+        TestApplication::start(client_command_with_config(Command::new(program()), config, "commands"));
+    let session = process.login();
+    (process, session)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_status() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 3]).await;
+    let web = add_client(&group).await;
+    let address = group.status(0).await.members[0].address.clone();
+    let (direct, alias) = (format!("members = ['{address}']"), address.replace("127.0.0.1", "localhost"));
+    let (mut running, session) = log_in(&config_with(&web, "direct", &direct));
+    let key = running.request_ok(&format!("ec {session} token key"));
+    let sign = |session: &str| format!("sign {session} {key}");
+    let (mut behind_nat, nat_session) = log_in(&config_with(&web, "nat", &format!("members = ['{alias}']")));
+    let (mut fixed, fixed_session) =
+        log_in(&config_with(&web, "fixed", &format!("{direct}\nfixed_members = true\ntimeout_ms = 5000")));
+    Target::group_as("one socket", &group, "socket.toml", 1..2, "");
+    let (mut local, _) = log_in(&group.path("socket.toml"));
+
+    let wait_for_dependents = async |group: &Group, expected: &[&str]| {
+        eventually(async || {
+            let output = group.run(2, &["--json", "status"]).await;
+            let status: serde_json::Value =
+                serde_json::from_str(&output.stdout).map_err(|e| e.to_string())?;
+            let rows = status["dependent_applications"].as_array().into_iter().flatten();
+            let found: Vec<_> =
+                rows.map(|row| format!("{} {}", row["member"], row["reason"]).replace('"', "")).collect();
+            let first_line = status["summary"].as_str().unwrap_or_default();
+            let is_shown = first_line.starts_with("OK: 3 of 3") && first_line.ends_with("on one member");
+            if found == expected && is_shown && output.code == 0 { Ok(()) } else { Err(output.text()) }
+        })
+        .await;
+    };
+    wait_for_dependents(&group, &["m1 fixed-list", "m2 one-socket"]).await;
+    local.kill();
+    wait_for_dependents(&group, &["m1 fixed-list"]).await;
+
+    group.kill(0);
+    running.request_ok(&sign(&session));
+    behind_nat.request_ok(&sign(&nat_session));
+    assert_eq!(fixed.request_error(&sign(&fixed_session)), "0x32", "CKR_DEVICE_REMOVED");
+    let (mut restarted, restarted_session) = log_in(&group.path("direct/client.toml"));
+    restarted.request_ok(&sign(&restarted_session));
+
+    // This process has never had an answer, so only its file can name another member.
+    let config = config_with(&web, "idle", &format!("members = ['127.0.0.1:{}']", free_port()));
+    let mut idle =
+        TestApplication::start(client_command_with_config(Command::new(program()), &config, "commands"));
+    idle.request_ok("slot");
+    write_private(&config, &fs::read_to_string(web.join("client.toml")).expect("was written"));
+    let idle_session = idle.login();
+    idle.request_ok(&sign(&idle_session));
+}
