@@ -4,6 +4,8 @@
 mod apply; // applies log entries
 mod files; // reads the store
 mod requests; // the results of requests
+#[cfg(test)]
+mod tests;
 mod types; // the state and the commands
 
 pub(crate) use files::Directory;
