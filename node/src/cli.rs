@@ -43,6 +43,7 @@ pub use setup::Setup;
 pub use smk::SmkCommand;
 
 use crate::exit::{CommandError, Exit};
+use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use keyraft_core::domain::Replication;
@@ -304,6 +305,12 @@ pub struct Join {
 
 /// Options of `recover`.
 #[derive(Debug, Args)]
+#[command(
+    mut_arg("so_pin_file", |arg| arg.requires(Resettable::<clap::Id>::Reset).help(
+        "File (mode 600) with the PIN of the token's security officer. Without --create-token, it unlocks the token"
+    )),
+    mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("The same in an environment variable")),
+)]
 pub struct Recover {
     /// PEM file (mode 600) with the private recovery key. Use it if the group has lost all of its tokens: a
     /// new token receives all keys from this member's data directory. The other members must be stopped, and
@@ -346,6 +353,14 @@ pub struct Serve {
     /// Internal: the member was running before
     #[arg(long, hide = true, requires = "supervised")]
     pub again: bool,
+
+    /// Internal: the descriptor of the pipe for the exit code
+    #[arg(long, hide = true, value_name = "FD", requires = "supervised")]
+    pub exit_pipe: Option<u32>,
+
+    /// Internal: only test whether the token answers
+    #[arg(long, hide = true)]
+    pub find_token: bool,
 }
 
 /// Commands for members.

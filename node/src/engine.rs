@@ -5,7 +5,7 @@ pub mod migrate; // `migrate`
 mod new_member; // creates a member
 
 use new_member::check_address_free;
-pub use new_member::{NewMember, already_created, clear_attempt};
+pub use new_member::{NewMember, already_created, clear_attempt, existing_member};
 
 use crate::addresses::LinuxHost;
 use crate::config::Config;
@@ -13,6 +13,7 @@ use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
 use crate::member_client::MemberClient;
 use crate::process;
+use crate::restart_note::RestartNote;
 use crate::secret::{SecretPurpose, SecretSource};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -72,7 +73,13 @@ impl SocketClient {
             }
             FailureKind::Forbidden | FailureKind::BadRequest => failure.into(),
             _ => {
-                let remedy = "start the member with 'keyraft serve', or specify another socket with --socket";
+                let remedy = match RestartNote::read(&self.path) {
+                    Some(reason) => {
+                        format!("it is started again by itself. Its last attempt ended with: {reason}")
+                    }
+                    None => "start the member with 'keyraft serve', or specify another socket with --socket"
+                        .into(),
+                };
                 CommandError::new(
                     Exit::Unreachable,
                     format!("no member answers at {}", failure.message),
@@ -217,6 +224,38 @@ pub async fn check(config: &Config) -> Result<Findings, CommandError> {
     Ok(member::check(&member_config(config)?).await)
 }
 
+/// The same before a start, which uses the open token.
+pub async fn examine(config: &Config) -> Result<member::Examination, CommandError> {
+    Ok(member::examine(&member_config(config)?, &member::StoredCertificates::default()).await)
+}
+
+/// Sets the token's PIN to the configured one, unless the token accepts that.
+pub async fn unlock_token(config: &Config, so_pin: &str) -> Result<(), CommandError> {
+    member::unlock_token(&member_config(config)?, Pin::new(so_pin.to_string())).await.map_err(|error| {
+        let is_so_pin = matches!(
+            error,
+            StartError::Token(TokenError::WrongPin | TokenError::PinLocked) | StartError::PinRefusedBefore(_)
+        );
+        let help = if is_so_pin { "this concerns the PIN of the token's security officer" } else { "" };
+        CommandError { help: help.into(), ..start_error(error) }
+    })
+}
+
+/// Finds the configured token, without a login.
+pub fn find_token(config: &Config) -> Result<(), CommandError> {
+    token::identify(&module_source(config), &slot_choice(config)).map(drop).map_err(|e| start_error(e.into()))
+}
+
+/// Says that the member waits for its token, and returns the error that makes the supervisor try again.
+pub fn wait_for_token(reason: &str) -> CommandError {
+    tracing::warn!(code = Event::WaitingForToken.code(), "the member waits for its token: {reason}");
+    CommandError::new(
+        Exit::Again,
+        format!("the member waits for its token: {reason}"),
+        "the member starts when the token answers. If the token is lost, stop the member and run 'keyraft recover'",
+    )
+}
+
 /// Checks the disk, the store and the token of a member that is not running.
 pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
     let member = member_config(config)?;
@@ -277,28 +316,20 @@ pub struct RunningMember(Engine);
 impl RunningMember {
     /// Starts the configured member with its store.
     ///
-    /// If the member was running before (`again`) and its token is missing or fails, the exit code asks for
-    /// another start.
-    pub async fn start(config: &Config, storage: Storage, again: bool) -> Result<Self, CommandError> {
+    /// If its token is missing or fails, the exit code asks for another start.
+    pub async fn start(
+        config: &Config,
+        storage: Storage,
+        token: Option<token::Token>,
+        again: bool,
+    ) -> Result<Self, CommandError> {
         let member = member_config(config)?;
-        Engine::start(member, storage.log, storage.store).await.map(Self).map_err(|error| {
-            // Not for a wrong or missing PIN, because further attempts would lock the token.
-            let may_recover = match &error {
-                StartError::Token(error) | StartError::Locked(error) => matches!(
-                    error,
-                    TokenError::Call { .. }
-                        | TokenError::NoSlot { .. }
-                        | TokenError::Module { .. }
-                        | TokenError::Hangs(_)
-                        | TokenError::Closed
-                ),
-                _ => false,
-            };
-            let mut problem = start_error(error);
-            if again && may_recover {
-                problem.exit = Exit::Again;
-            }
-            problem
+        let started = Engine::start_after_check(member, token, storage.log, storage.store).await;
+        started.map(Self).map_err(|error| match error {
+            // The library has worked before.
+            StartError::Token(TokenError::Module { .. }) if again => wait_for_token(&error.to_string()),
+            _ if error.is_token_unavailable() => wait_for_token(&error.to_string()),
+            _ => start_error(error),
         })
     }
 
@@ -313,8 +344,8 @@ impl RunningMember {
     }
 
     /// Resolves with the reason when the member cannot continue.
-    pub async fn failed(&self) -> FatalError {
-        self.0.failed().await
+    pub async fn failed(&self, probe: &member::TokenProbe) -> FatalError {
+        self.0.failed_with_probe(probe).await
     }
 
     /// Shuts the member down.
@@ -327,6 +358,14 @@ fn module_source(config: &Config) -> ModuleSource {
     match &config.token.module {
         Some(path) => ModuleSource::Library { path: path.clone() },
         None => ModuleSource::Embedded { dir: config.data.join("token") },
+    }
+}
+
+fn slot_choice(config: &Config) -> SlotChoice {
+    match (&config.token.label, &config.token.serial) {
+        (_, Some(serial)) => SlotChoice::Serial(serial.clone()),
+        (Some(label), None) if config.token.module.is_some() => SlotChoice::Label(label.clone()),
+        _ => SlotChoice::Only,
     }
 }
 
@@ -355,11 +394,7 @@ fn read_cloning_domain(config: &Config) -> Result<Domain, CommandError> {
 fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
     let (pin, domain) = (inputs.take(read_token_pin(config)), inputs.take(read_cloning_domain(config)));
     let (pin, domain) = (pin?, domain?);
-    let slot = match (&config.token.label, &config.token.serial) {
-        (_, Some(serial)) => SlotChoice::Serial(serial.clone()),
-        (Some(label), None) if config.token.module.is_some() => SlotChoice::Label(label.clone()),
-        _ => SlotChoice::Only,
-    };
+    let slot = slot_choice(config);
     Some(MemberConfig {
         dir: config.data.clone(),
         name: config.name.clone(),
@@ -485,6 +520,8 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::RecoveryKeyRefused(_)
         | StartError::SmkAbsent { .. }
         | StartError::SmkForeign { .. }
+        | StartError::PinRefusedBefore(_)
+        | StartError::RefusedPins(_)
         | StartError::Locked(_) => Exit::Token,
         StartError::Handshake(_)
         | StartError::Pin(_)

@@ -14,6 +14,7 @@ pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures
 pub mod engine; // creates, starts, checks and recovers a member
 pub mod event_recorder; // keeps log events for the dashboard
 pub mod exit; // exit codes and errors
+mod exit_pipe; // tells the supervisor which exit code the member has chosen
 pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once
 mod manuals; // man pages and shell completions
@@ -24,6 +25,7 @@ pub mod option_warning; // warnings about combinations of options (pure)
 pub mod output; // tables and JSON
 mod passwd; // the users and groups of this machine (pure)
 pub mod process; // environment, core files and signals
+mod restart_note; // tells commands why the member is restarted
 pub mod run; // executes the command line
 pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member

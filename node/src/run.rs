@@ -2,11 +2,12 @@
 
 use crate::cli::{
     AuditCommand, BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken,
-    Global, GroupPins, Init, Join, Key,
+    Global, GroupPins, Init, Join, Key, Recover,
 };
 use crate::config::{self, Config, LogSection};
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
 use crate::exit::{CommandError, Exit};
+use crate::exit_pipe::ExitSender;
 use crate::inputs::Inputs;
 use crate::member_client::MemberClient;
 use crate::operator_client::OperatorClient;
@@ -27,10 +28,19 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Executes the command line. The exit codes are defined in `exit`.
 pub fn main() -> ExitCode {
     let cli = Cli::read();
+    let mut supervisor = None;
     let result = match &cli.command {
+        Command::Serve(options) if options.find_token => load_member_config(&cli)
+            .and_then(|config| engine::find_token(&config))
+            .map(|()| Exit::Done.code()),
         Command::Serve(options) if options.supervised.is_none() => supervise(&cli, options.end_with_parent),
+        Command::Serve(options) => options.exit_pipe.map(ExitSender::open).transpose().and_then(|pipe| {
+            supervisor = pipe;
+            dispatch(&cli).map(|()| Exit::Done.code())
+        }),
         _ => dispatch(&cli).map(|()| Exit::Done.code()),
     };
+    let message = result.as_ref().err().map(|problem| problem.message.clone()).unwrap_or_default();
     let code = match result {
         Ok(code) => code,
         Err(problem) => {
@@ -42,6 +52,9 @@ pub fn main() -> ExitCode {
             problem.exit.code()
         }
     };
+    if let Some(supervisor) = supervisor {
+        supervisor.send(code, &message);
+    }
     ExitCode::from(code)
 }
 
@@ -53,7 +66,7 @@ fn supervise(cli: &Cli, parent: Option<u32>) -> Result<u8, CommandError> {
     }
     serve::start_log(&config.log)?;
     // A single thread, because the member's process ends with the thread that has started it.
-    runtime(false)?.block_on(supervisor::supervise())
+    runtime(false)?.block_on(supervisor::supervise(&config.socket))
 }
 
 fn dispatch(cli: &Cli) -> Result<(), CommandError> {
@@ -93,29 +106,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Join(options) => join(cli, options),
         Command::Backup(BackupCommand::Restore(options)) => restore_backup(cli, options),
         Command::Check if !is_member_running(cli)? => check(cli),
-        Command::Recover(options) if !is_member_running(cli)? => {
-            let config = load_stopped_member_config(cli)?;
-            start_quiet_log()?;
-            let runtime = runtime(true)?;
-            if let Some(key) = &options.recovery_key {
-                let restore = runtime.block_on(command::restore::examine(
-                    &config,
-                    key,
-                    options.discard_other_members,
-                ))?;
-                replace_token(&config, &options.token)?;
-                return print(cli, &runtime.block_on(command::restore::finish(&config, restore))?);
-            }
-            // If the member is starting, or its supervisor is waiting, no other process may use its token.
-            let storage = runtime.block_on(engine::open_member_storage(&config))?;
-            replace_token(&config, &options.token)?;
-            let created = runtime.block_on(engine::recover(&config, storage))?;
-            let text = format!(
-                "{} of group {} can use its token again: start it with 'keyraft serve'",
-                created.member, created.group
-            );
-            print(cli, &CommandOutput::line(text, created_member_json(&created)))
-        }
+        Command::Recover(options) if !is_member_running(cli)? => recover(cli, options),
         Command::Recover(options) if options.recovery_key.is_some() => Err(CommandError::usage(
             "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
             "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this \
@@ -125,6 +116,10 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             "--create-token creates a new token, but the member is still running with its old one",
             "stop the member, then run this command again. To continue with the old token, omit \
              --create-token",
+        )),
+        Command::Recover(options) if so_pin_source(&options.token).is_some() => Err(CommandError::usage(
+            "the security officer's PIN unlocks a token, but the member is still running with it",
+            "stop the member, then run this command again",
         )),
         Command::ForceQuorum(options) => {
             let config = load_stopped_member_config(cli)?;
@@ -248,11 +243,44 @@ fn created_member_json(created: &engine::CreatedMember) -> serde_json::Value {
     json!({"group": created.group.to_string(), "member": created.member.to_string(), "recoverable": created.recoverable})
 }
 
-fn replace_token(config: &Config, options: &CreateToken) -> Result<(), CommandError> {
-    match new_token_so_pin(options)? {
-        Some(so_pin) => engine::replace_token(config, &so_pin),
-        None => Ok(()),
+/// `recover` for a member that is not running.
+fn recover(cli: &Cli, options: &Recover) -> Result<(), CommandError> {
+    let config = load_stopped_member_config(cli)?;
+    start_quiet_log()?;
+    let runtime = runtime(true)?;
+    if let Some(key) = &options.recovery_key {
+        let restore =
+            runtime.block_on(command::restore::examine(&config, key, options.discard_other_members))?;
+        prepare_token(&config, &options.token, &runtime)?;
+        return print(cli, &runtime.block_on(command::restore::finish(&config, restore))?);
     }
+    // If the member is starting, or its supervisor is waiting, no other process may use its token.
+    let storage = runtime.block_on(engine::open_member_storage(&config))?;
+    let is_unlocked = prepare_token(&config, &options.token, &runtime)?;
+    // A token that has kept its keys needs no other member.
+    let created = if is_unlocked && runtime.block_on(engine::check(&config))?.errors.is_empty() {
+        engine::existing_member(&config)?
+    } else {
+        runtime.block_on(engine::recover(&config, storage))?
+    };
+    let text = format!(
+        "{} of group {} can use its token again: start it with 'keyraft serve'",
+        created.member, created.group
+    );
+    print(cli, &CommandOutput::line(text, created_member_json(&created)))
+}
+
+/// Creates or unlocks the token, if the options ask for that. True if an existing token accepts the PIN now.
+fn prepare_token(config: &Config, options: &CreateToken, runtime: &Runtime) -> Result<bool, CommandError> {
+    if let Some(so_pin) = new_token_so_pin(options)? {
+        return engine::replace_token(config, &so_pin).map(|()| false);
+    }
+    let Some(source) = so_pin_source(options) else { return Ok(false) };
+    runtime.block_on(engine::unlock_token(config, &source.read(SecretPurpose::NewTokenSoPin)?)).map(|()| true)
+}
+
+fn so_pin_source(options: &CreateToken) -> Option<SecretSource> {
+    secret::first_source(options.so_pin_file.as_ref(), options.so_pin_env.as_ref(), None)
 }
 
 /// The security officer's PIN for a new token. None if no token has to be created.
@@ -260,8 +288,7 @@ fn new_token_so_pin(options: &CreateToken) -> Result<Option<Zeroizing<String>>, 
     if !options.create_token {
         return Ok(None);
     }
-    let source = secret::first_source(options.so_pin_file.as_ref(), options.so_pin_env.as_ref(), None);
-    let source = source.ok_or_else(|| {
+    let source = so_pin_source(options).ok_or_else(|| {
         CommandError::usage(
             "a new token requires a security officer's PIN",
             "use --so-pin-file or --so-pin-env, and keep the PIN in a safe place",

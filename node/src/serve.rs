@@ -8,8 +8,11 @@ use crate::event_recorder;
 use crate::exit::{CommandError, Exit};
 use crate::http::MonitoringPort;
 use crate::process;
+use crate::supervisor;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_engine::member::Examination;
+use keyraft_token::Token;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
@@ -40,20 +43,17 @@ pub fn lock_memory() {
 }
 
 /// Serves until SIGTERM or SIGINT (then the result is Ok), or until the member cannot continue. `again` is
-/// true if the member's process ended unexpectedly before: it skips the checks, and waits for a missing
-/// token.
+/// true if the member's process ended unexpectedly before: it skips the checks.
 pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
     // The lock of the store prevents two processes from using the same token, so it comes first.
     let storage = engine::open_storage_to_serve(config, again).await?;
     let disk_full = storage.disk_full.clone();
-    if !again {
-        with_open_timeout(false, check_before_start(config)).await?;
-    }
+    let token = if again { None } else { with_open_timeout(check_before_start(config)).await? };
     let port = match config.metrics {
         Some(address) => Some(MonitoringPort::bind(address).await?),
         None => None,
     };
-    let result = with_open_timeout(again, RunningMember::start(config, storage, again)).await;
+    let result = with_open_timeout(RunningMember::start(config, storage, token, again)).await;
     let running = result.map_err(|problem| retry_if_full(problem, &disk_full))?;
     // Ends with this function, before the member stops.
     let mut monitors = tokio::task::JoinSet::new();
@@ -67,7 +67,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
             tracing::info!(code = Event::MemberStopping.code(), signal, "stopping");
             None
         }
-        error = running.failed() => Some(error),
+        error = running.failed(&|| Box::pin(supervisor::is_token_found_by_new_process())) => Some(error),
         never = client_folder::keep_updated(config) => match never {},
     };
     match &error {
@@ -113,28 +113,25 @@ fn retry_if_full(problem: CommandError, disk_full: &AtomicBool) -> CommandError 
 
 /// Opens the token with a timeout, because its library may hang in C_Initialize.
 async fn with_open_timeout<T>(
-    again: bool,
     work: impl Future<Output = Result<T, CommandError>>,
 ) -> Result<T, CommandError> {
     let limit = limits::TOKEN_OPEN;
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-        let exit = if again { Exit::Again } else { Exit::Token };
-        let what = format!("the token's library did not open the token within {} s", limit.as_secs());
-        Err(CommandError::new(
-            exit,
-            what,
-            "check the token and its library's own log, then start the member again",
-        ))
+        let what = format!("its library did not open it within {} s", limit.as_secs());
+        Err(engine::wait_for_token(&what))
     })
 }
 
-/// An error if `check` finds a problem.
-async fn check_before_start(config: &Config) -> Result<(), CommandError> {
-    let findings = engine::check(config).await?;
+/// The open token, or an error if `check` finds a problem.
+async fn check_before_start(config: &Config) -> Result<Option<Token>, CommandError> {
+    let Examination { findings, token, is_token_unavailable } = engine::examine(config).await?;
+    if let Some(reason) = findings.errors.last().filter(|_| is_token_unavailable) {
+        return Err(engine::wait_for_token(reason));
+    }
     for note in &findings.notes {
         tracing::info!(code = Event::CheckWarning.code(), "{note}");
     }
-    let Some(first) = findings.errors.first() else { return Ok(()) };
+    let Some(first) = findings.errors.first() else { return Ok(token) };
     for error in &findings.errors {
         tracing::error!(code = Event::CheckFailed.code(), "{error}");
     }

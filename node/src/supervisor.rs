@@ -1,19 +1,23 @@
-//! The parent of a member's process. A PKCS#11 library can hang or crash the process that uses it. This
-//! process never loads a library, and restarts the member's process if that happens. It exits when the member
-//! stops normally. If this process is killed, the kernel kills the member's process.
+//! The parent of a member's process. A PKCS#11 library can hang, crash or end the process that uses it. This
+//! process never loads a library, and restarts the member's process after every end that the member has not
+//! chosen. If this process is killed, the kernel kills the member's process.
 
 use crate::addresses::release_addresses_of;
 use crate::exit::{CommandError, Exit};
+use crate::exit_pipe::ExitReceiver;
+use crate::process::notify_systemd;
+use crate::restart_note::RestartNote;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_engine::member::RestartBackoff;
 use rustix::process::{Pid, Signal};
 use std::ffi::OsString;
 use std::fmt;
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
-use std::process::ExitStatus;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
@@ -23,6 +27,9 @@ const PANICKED: i32 = 101;
 /// How a member's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProcessEnd {
+    /// The member has chosen this exit code, whatever the token's library did afterwards.
+    Chosen(u8),
+    /// Something else has ended the process with this status.
     Code(i32),
     Signal(i32),
 }
@@ -40,10 +47,9 @@ impl fmt::Display for ProcessEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Code(PANICKED) => f.write_str("it panicked"),
-            Self::Code(code) if *code == i32::from(Exit::Again.code()) => {
-                f.write_str("it asked for a restart")
-            }
-            Self::Code(code) => write!(f, "it exited with {code}"),
+            Self::Chosen(code) if *code == Exit::Again.code() => f.write_str("it asked for a restart"),
+            Self::Chosen(code) => write!(f, "it exited with {code}"),
+            Self::Code(code) => write!(f, "it exited with {code}, which keyraft did not choose"),
             Self::Signal(signal) => write!(f, "it was killed by signal {signal}"),
         }
     }
@@ -57,39 +63,12 @@ impl ProcessEnd {
     /// The exit code for this process. None if the member has to be restarted.
     fn exit_code(self, stopping: bool) -> Option<u8> {
         match self {
-            Self::Code(code) if code == i32::from(Exit::Again.code()) => {
-                if stopping {
-                    Some(Exit::Done.code())
-                } else {
-                    None
-                }
-            }
-            Self::Code(PANICKED) | Self::Signal(_) if !stopping => None,
-            // It was stopped before it handled signals.
-            Self::Signal(TERM | INT) => Some(Exit::Done.code()),
-            Self::Code(code) => Some(u8::try_from(code).unwrap_or(Exit::Unexpected.code())),
-            Self::Signal(_) => Some(Exit::Unexpected.code()),
+            Self::Chosen(code) if code != Exit::Again.code() => Some(code),
+            _ if !stopping => None,
+            // The signal may have come before the member handled signals.
+            Self::Chosen(_) | Self::Code(0) | Self::Signal(TERM | INT) => Some(Exit::Done.code()),
+            Self::Code(_) | Self::Signal(_) => Some(Exit::Unexpected.code()),
         }
-    }
-}
-
-/// The pauses between restarts.
-#[derive(Debug)]
-struct RestartBackoff(Duration);
-
-impl RestartBackoff {
-    fn new() -> Self {
-        Self(limits::RESTART_MIN)
-    }
-
-    /// The pause after a process that has run for this long.
-    fn next(&mut self, uptime: Duration) -> Duration {
-        if uptime >= limits::RESTART_PAUSE_RESET {
-            *self = Self::new();
-        }
-        let pause = self.0;
-        self.0 = (pause * 2).min(limits::RESTART_MAX);
-        pause
     }
 }
 
@@ -113,29 +92,31 @@ impl StopSignals {
 }
 
 /// Runs the member's process, and restarts it if necessary. Returns the exit code.
-pub async fn supervise() -> Result<u8, CommandError> {
+pub async fn supervise(socket: &Path) -> Result<u8, CommandError> {
     let mut signals = StopSignals::new().map_err(|e| CommandError::io("listening for signals", &e))?;
-    let mut backoff = RestartBackoff::new();
-    let mut again = false;
+    let mut backoff = RestartBackoff::default();
+    let (mut again, mut note) = (false, None);
     loop {
         let start = Clock.now();
-        let reason = match spawn(again) {
-            Ok(mut child) => {
+        let (reason, message) = match spawn(again) {
+            Ok((mut child, exit_pipe)) => {
                 let process = child.id();
                 let (end, stopping) = wait_for_end(&mut child, &mut signals)
                     .await
                     .map_err(|e| CommandError::io("waiting for the member's process", &e))?;
-                if let Some(process) = process.filter(|_| end != ProcessEnd::Code(0)) {
+                let (code, message) = exit_pipe.receive().unzip();
+                let end = code.map_or(end, ProcessEnd::Chosen);
+                if let Some(process) = process.filter(|_| end != ProcessEnd::Chosen(0)) {
                     release_addresses(process);
                 }
                 if let Some(code) = end.exit_code(stopping) {
                     return Ok(code);
                 }
-                end.to_string()
+                (end.to_string(), message)
             }
             // The system may temporarily be unable to start a process. The member was running before, so it
             // can be started later.
-            Err(error) if again => format!("it could not be started: {error}"),
+            Err(error) if again => (format!("it could not be started: {error}"), None),
             Err(error) => return Err(CommandError::io("starting the member's process", &error)),
         };
         let pause = backoff.next(Clock.now().saturating_duration_since(start));
@@ -144,6 +125,13 @@ pub async fn supervise() -> Result<u8, CommandError> {
             "restarting the member's process in {} ms: {reason}",
             pause.as_millis()
         );
+        let message = message.unwrap_or(reason).replace('\n', " ");
+        drop(note.take());
+        // The log has the same information.
+        note = RestartNote::write(socket, &message).ok();
+        // systemd stops a unit that takes too long to start, unless its timeout is extended.
+        let extension = pause + limits::TOKEN_OPEN * 2;
+        notify_systemd(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS=waits: {message}", extension.as_micros()));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             _ = signals.next() => return Ok(Exit::Done.code()),
@@ -188,13 +176,24 @@ fn release_addresses(process: u32) {
     }
 }
 
-fn spawn(again: bool) -> std::io::Result<Child> {
+fn spawn(again: bool) -> std::io::Result<(Child, ExitReceiver)> {
+    let (exit_pipe, inherited) = ExitReceiver::new()?;
     let mut command = Command::new(program_path()?);
     command
         .args(std::env::args_os().skip(1))
-        .args(member_arguments(std::process::id(), again))
+        .args(member_arguments(std::process::id(), inherited.as_raw_fd(), again))
         .kill_on_drop(true);
-    command.spawn()
+    Ok((command.spawn()?, exit_pipe))
+}
+
+/// True if a new process finds the token. Called by the member's process, with whose arguments it is started.
+pub async fn is_token_found_by_new_process() -> bool {
+    let Ok(program) = program_path() else { return false };
+    let mut command = Command::new(program);
+    command.args(std::env::args_os().skip(1)).arg("--find-token").kill_on_drop(true);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let status = tokio::time::timeout(limits::TOKEN_OPEN, command.status()).await;
+    matches!(status, Ok(Ok(status)) if status.success())
 }
 
 /// The path of this program. If the file was replaced, the kernel's link to the original.
@@ -204,8 +203,13 @@ fn program_path() -> std::io::Result<PathBuf> {
 }
 
 /// Additional arguments for the member's process. They follow `serve`, which is the last command.
-fn member_arguments(parent: u32, again: bool) -> Vec<OsString> {
-    let mut arguments: Vec<OsString> = vec!["--supervised".into(), parent.to_string().into()];
+fn member_arguments(parent: u32, exit_pipe: RawFd, again: bool) -> Vec<OsString> {
+    let mut arguments: Vec<OsString> = vec![
+        "--supervised".into(),
+        parent.to_string().into(),
+        "--exit-pipe".into(),
+        exit_pipe.to_string().into(),
+    ];
     arguments.extend(again.then(|| OsString::from("--again")));
     arguments
 }
@@ -213,27 +217,30 @@ fn member_arguments(parent: u32, again: bool) -> Vec<OsString> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     #[test]
-    fn member_restarts_only_after_a_crash_or_on_request() {
-        let again = i32::from(Exit::Again.code());
+    fn member_restarts_on_request_and_after_every_end_that_it_did_not_choose() {
+        for status in 0..=255 {
+            assert_eq!(ProcessEnd::Code(status).exit_code(false), None, "{status}");
+        }
         for end in [
             ProcessEnd::Signal(6),
             ProcessEnd::Signal(9),
             ProcessEnd::Code(PANICKED),
-            ProcessEnd::Code(again),
+            ProcessEnd::Chosen(Exit::Again.code()),
         ] {
             assert_eq!(end.exit_code(false), None, "{end}");
             assert!(end.exit_code(true).is_some(), "{end}: it was asked to stop");
         }
         for exit in [Exit::Done, Exit::Config, Exit::Token, Exit::CheckFailed, Exit::Unexpected] {
-            assert_eq!(ProcessEnd::Code(exit.code().into()).exit_code(false), Some(exit.code()));
+            assert_eq!(ProcessEnd::Chosen(exit.code()).exit_code(false), Some(exit.code()));
         }
     }
 
     #[test]
     fn restart_pause_grows_until_the_member_stays_up() {
-        let mut backoff = RestartBackoff::new();
+        let mut backoff = RestartBackoff::default();
         let short: Vec<Duration> = (0..3).map(|_| backoff.next(Duration::ZERO)).collect();
         assert_eq!(short, [limits::RESTART_MIN, limits::RESTART_MIN * 2, limits::RESTART_MIN * 4]);
         for _ in 0..20 {

@@ -84,6 +84,8 @@ mod standby; // standby members and recovery
 mod store_attacks; // altered and rolled back stores
 #[path = "group/telemetry.rs"]
 mod telemetry; // diagnostics
+#[path = "group/token_outage.rs"]
+mod token_outage; // tokens that go away, and refused PINs
 #[path = "group/topology.rs"]
 mod topology; // applications with host configurations
 #[path = "group/under_load.rs"]

@@ -121,6 +121,10 @@ events! {
     TokenNotClosed = "1208";
     /// A copy of a deleted object stays in the token until the member's process exits.
     DeletedCopyNotDestroyed = "1209";
+    /// The member waits for its token.
+    WaitingForToken = "1250";
+    /// A refused PIN could not be recorded.
+    RefusedPinNotRecorded = "1251";
 
     // 13: admission and authentication
     /// A member was admitted.

@@ -101,6 +101,8 @@ mod server; // the servers of host configurations
 #[cfg(feature = "member")]
 pub mod setup; // creates members
 mod signing_key; // keys for other libraries
+#[cfg(feature = "member")]
+mod supervisor; // restarts the member in this process
 
 pub use connect_options::ConnectOptions;
 pub use error::Error;

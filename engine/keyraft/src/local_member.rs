@@ -7,19 +7,39 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 /// The member in this process, until it is stopped. Keys refer to it, and must not keep its data directory open.
 #[derive(Clone)]
-pub(crate) struct LocalMember(Arc<RwLock<Option<Service>>>);
+pub(crate) struct LocalMember(Arc<RwLock<State>>);
+
+#[derive(Clone)]
+enum State {
+    Running(Service),
+    Restarting,
+    Stopped,
+}
 
 impl LocalMember {
     pub fn new(service: Service) -> Self {
-        Self(Arc::new(RwLock::new(Some(service))))
+        Self(Arc::new(RwLock::new(State::Running(service))))
     }
 
-    /// Executes a request. An error if the member was stopped.
+    /// Executes a request. An error if the member does not run.
     pub async fn call(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        let service = self.0.read().unwrap_or_else(PoisonError::into_inner).clone();
-        match service {
-            Some(service) => service.call(request).await,
-            None => Err(ApiError::new(FailureKind::Refused, "the member in this process was stopped")),
+        let state = self.0.read().unwrap_or_else(PoisonError::into_inner).clone();
+        match state {
+            State::Running(service) => service.call(request).await,
+            State::Restarting => {
+                Err(ApiError::new(FailureKind::Busy, "the member in this process opens its token anew"))
+            }
+            State::Stopped => {
+                Err(ApiError::new(FailureKind::Refused, "the member in this process was stopped"))
+            }
+        }
+    }
+
+    /// Sets where requests go, unless the member was stopped. None while it restarts.
+    pub fn replace(&self, service: Option<Service>) {
+        let mut state = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if !matches!(*state, State::Stopped) {
+            *state = service.map_or(State::Restarting, State::Running);
         }
     }
 
@@ -31,6 +51,6 @@ impl LocalMember {
 
     /// Later requests fail.
     pub fn stop(&self) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = State::Stopped;
     }
 }

@@ -5,18 +5,21 @@ use crate::link::Link;
 use crate::local_member::LocalMember;
 use crate::runtime::spawn;
 use crate::setup::{self, NewToken, SetupError};
+use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking};
+use keyraft_client::domain::MemberId;
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::limits;
-use keyraft_client::protocol::{Answer, ClientRequest};
+use keyraft_client::protocol::{Answer, ClientRequest, FailureKind};
 use keyraft_engine::admission::{Domain, Invitation};
-use keyraft_engine::member::{DataDirError, Engine, InitGroup, MemberConfig, StartError, data_dir};
+use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, StartError, data_dir};
 use keyraft_engine::raft::Timings;
-use keyraft_storage::Storage;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
 /// How long an invitation is valid.
@@ -184,12 +187,14 @@ impl MemberOptions {
 }
 
 async fn start(config: MemberConfig) -> Result<Member, Error> {
-    let storage = Storage::open(&config.dir).map_err(SetupError::Storage)?;
-    let engine = Engine::start(config, storage.log, storage.store).await.map_err(SetupError::Start)?;
+    let engine = start_engine(&config).await?;
     let local = LocalMember::new(engine.service());
     let group =
         blocking::Group::new(Link::Member(local.clone()), ClientOptions::new(1, limits::OVERALL), None)?;
-    Ok(Member { engine, local: StopOnDrop(local), group: group.into() })
+    let (id, mut supervisor) = (engine.member(), JoinSet::new());
+    let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
+    supervisor.spawn(supervise(engine, config, local.clone(), failed, stopped));
+    Ok(Member { id, supervisor, stop, failure, local: StopOnDrop(local), group: group.into() })
 }
 
 impl From<SetupError> for Error {
@@ -202,7 +207,8 @@ impl From<SetupError> for Error {
 }
 
 /// A member that runs in this process. If it is dropped, it ends like a process that was killed, and can be started
-/// again.
+/// again. If its token goes away, it opens the token anew when that returns. For that, it may finalise and initialise the
+/// token's library, unless the program has initialised the library first.
 ///
 /// ```no_run
 /// # async fn example(member: keyraft::Member) -> Result<(), keyraft::Error> {
@@ -216,7 +222,11 @@ impl From<SetupError> for Error {
 /// # }
 /// ```
 pub struct Member {
-    engine: Engine,
+    id: MemberId,
+    /// Dropped before `stop`, so that the member ends without a shutdown.
+    supervisor: JoinSet<()>,
+    stop: oneshot::Sender<()>,
+    failure: watch::Receiver<Option<String>>,
     local: StopOnDrop,
     group: Group,
 }
@@ -241,15 +251,18 @@ impl Member {
     /// # Errors
     /// The member was stopped.
     pub async fn ready(&self) -> Result<(), Error> {
-        let (local, me) = (self.local.0.clone(), self.engine.member());
+        let (local, me) = (self.local.0.clone(), self.id);
         spawn(async move {
             loop {
-                if let Answer::Status(status) = local.call(ClientRequest::Status).await?
-                    && status.members.iter().any(|row| row.member == me && row.in_sync)
-                {
-                    return Ok(());
+                match local.call(ClientRequest::Status).await {
+                    Ok(Answer::Status(status))
+                        if status.members.iter().any(|row| row.member == me && row.in_sync) =>
+                    {
+                        return Ok(());
+                    }
+                    Err(error) if error.kind != FailureKind::Busy => return Err(error.into()),
+                    _ => tokio::time::sleep(READY_POLL).await,
                 }
-                tokio::time::sleep(READY_POLL).await;
             }
         })
         .await
@@ -271,12 +284,16 @@ impl Member {
 
     /// Resolves with the reason when the member cannot continue, for example because its disk has failed.
     pub async fn failed(&self) -> String {
-        Box::pin(self.engine.failed()).await.reason
+        let mut failure = self.failure.clone();
+        let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        reason.unwrap_or_else(|| "the member has ended unexpectedly".into())
     }
 
     /// Shuts the member down. The others continue without it.
     pub async fn stop(self) {
         drop(self.local);
-        spawn(self.engine.stop()).await;
+        // This fails if the member has ended already.
+        let _ = self.stop.send(());
+        spawn(self.supervisor.join_all()).await;
     }
 }

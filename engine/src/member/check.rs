@@ -12,6 +12,7 @@ use keyraft_core::domain::{
 };
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
+use keyraft_token::Token;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -59,7 +60,7 @@ pub async fn unlock_stopped(
     config: &MemberConfig,
     identity: &data_dir::Identity,
 ) -> Result<(crate::envelope::EnvelopeKeys, keyraft_core::domain::MemberInfo), StartError> {
-    let token = open_token(config.token.clone()).await?;
+    let token = open_token(config).await?;
     token.set_group(identity.group);
     let unlocked = async {
         let keys = unlock(&token, identity).await?;
@@ -70,6 +71,16 @@ pub async fn unlock_stopped(
     unlocked
 }
 
+/// The result of a check before a start.
+pub struct Examination {
+    /// What was found.
+    pub findings: Findings,
+    /// The token, which is still open, so that a start needs no second login.
+    pub token: Option<Token>,
+    /// True if the last error is that of a token that may only be away.
+    pub is_token_unavailable: bool,
+}
+
 /// Checks the member of this configuration, which must not be running.
 pub async fn check(config: &MemberConfig) -> Findings {
     check_with_certificates(config, &StoredCertificates::default()).await
@@ -77,6 +88,15 @@ pub async fn check(config: &MemberConfig) -> Findings {
 
 /// The same, with a note for each certificate object that is no certificate.
 pub async fn check_with_certificates(config: &MemberConfig, certificates: &StoredCertificates) -> Findings {
+    let Examination { findings, token, .. } = examine(config, certificates).await;
+    if let Some(token) = token {
+        token.close().await;
+    }
+    findings
+}
+
+/// Like [`check_with_certificates`], but leaves the token open.
+pub async fn examine(config: &MemberConfig, certificates: &StoredCertificates) -> Examination {
     let mut findings = Findings::default();
     let identity = match data_dir::load(&config.dir) {
         Ok(identity) => Some(identity),
@@ -88,16 +108,16 @@ pub async fn check_with_certificates(config: &MemberConfig, certificates: &Store
     if !config.socket_users.is_empty() {
         findings.notes.extend(find_inaccessible_directory(&config.socket));
     }
-    let token = match open_token(config.token.clone()).await {
+    let token = match open_token(config).await {
         Ok(token) => token,
         Err(error) => {
-            findings.errors.push(StartError::Token(error).to_string());
-            if identity.is_some() {
+            findings.errors.push(error.to_string());
+            if identity.is_some() && !error.is_pin_refused() {
                 let hint = "if this member's token is lost, 'keyraft recover --create-token --so-pin-file \
                             FILE' creates a new one with the group's keys";
                 findings.notes.push(hint.to_string());
             }
-            return findings;
+            return Examination { findings, token: None, is_token_unavailable: error.is_token_unavailable() };
         }
     };
     let profile = token.profile().clone();
@@ -130,13 +150,14 @@ pub async fn check_with_certificates(config: &MemberConfig, certificates: &Store
                 .to_string(),
         );
     }
+    let mut errors = Vec::new();
     if let Some(identity) = &identity {
         token.set_group(identity.group);
         let unlocked = unlock(&token, identity).await.and_then(|keys| {
             findings.notes.extend(certificates.findings(identity.group, &keys));
             Ok(LocalChanges::open(&config.dir, identity.group, identity.member, Arc::new(keys))?)
         });
-        findings.errors.extend(unlocked.err().map(|error| error.to_string()));
+        errors.extend(unlocked.err());
     }
     match token.inventory().await {
         Ok(inventory) => {
@@ -153,10 +174,11 @@ pub async fn check_with_certificates(config: &MemberConfig, certificates: &Store
                 ));
             }
         }
-        Err(error) => findings.errors.push(StartError::Token(error).to_string()),
+        Err(error) => errors.push(StartError::Token(error)),
     }
-    token.close().await;
-    findings
+    findings.errors.extend(errors.iter().map(ToString::to_string));
+    let is_token_unavailable = errors.last().is_some_and(StartError::is_token_unavailable);
+    Examination { findings, token: Some(token), is_token_unavailable }
 }
 
 /// Says which post-quantum keys a token lacks, and which it can only import by value.

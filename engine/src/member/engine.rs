@@ -2,8 +2,8 @@
 
 use super::data_dir::{self, Identity};
 use super::{
-    MemberConfig, Monitor, StartError, check_member_name, check_same_epoch, member_info, open_token,
-    setup_attempt,
+    MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, member_info,
+    open_token, setup_attempt, token_reopening,
 };
 use crate::addresses::NoAddressHost;
 use crate::api::{
@@ -35,7 +35,7 @@ use keyraft_protocol::{
 use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
-use keyraft_token::{SmkPresence, Token};
+use keyraft_token::{ModuleSource, SlotChoice, SmkPresence, Token};
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -51,6 +51,7 @@ pub struct Engine {
     service: Service,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
+    token: (ModuleSource, SlotChoice),
 }
 
 impl SendRequest for Engine {
@@ -118,8 +119,8 @@ impl Listeners {
 pub struct FatalError {
     /// A message for the operator.
     pub reason: String,
-    /// True if restarting the process helps: the token's library hangs in this process, or has lost its
-    /// login.
+    /// True if restarting the process helps: the token's library hangs in this process, or the token has
+    /// to be opened anew.
     pub restart_helps: bool,
 }
 
@@ -156,8 +157,21 @@ impl Engine {
         log: L,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
+        Self::start_after_check(config, None, log, store).await
+    }
+
+    /// Like [`Engine::start`], with the token that [`examine`](super::examine) has left open.
+    pub async fn start_after_check<L: RaftLogStorage<TypeConfig>>(
+        config: MemberConfig,
+        token: Option<Token>,
+        log: L,
+        store: Arc<dyn Store>,
+    ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
-        let token = open_token(config.token.clone()).await?;
+        let token = match token {
+            Some(token) => token,
+            None => open_token(&config).await?,
+        };
         let started = Self::start_with_token(config, identity, token.clone(), (log, store), None).await;
         if started.is_err() {
             token.close().await;
@@ -178,7 +192,7 @@ impl Engine {
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
-        let token = open_token(config.token.clone()).await?;
+        let token = open_token(&config).await?;
         Self::start_with_token(config, identity, token, (log, store), Some(environment)).await
     }
 
@@ -287,7 +301,7 @@ impl Engine {
         spawn_group_tasks(&mut tasks, &core, listed, &stopped);
         tasks.spawn(announce(core, own_info, stopped));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
-        Ok(Self { service, stop, tasks })
+        Ok(Self { service, stop, tasks, token: (config.token.source, config.token.slot) })
     }
 
     /// The request handler of this member, for callers that do not use its listeners.
@@ -308,6 +322,11 @@ impl Engine {
         self.service.0.me
     }
 
+    /// Its token.
+    pub fn token(&self) -> Token {
+        self.service.0.local.token.clone()
+    }
+
     /// Status and metrics of this member, for monitoring.
     pub fn monitor(&self) -> Monitor {
         Monitor::new(&self.service.0)
@@ -325,6 +344,11 @@ impl Engine {
 
     /// Resolves with the reason when the member cannot continue and its process should exit.
     pub async fn failed(&self) -> FatalError {
+        self.failed_with_probe(&|| Box::pin(async { false })).await
+    }
+
+    /// Like [`Engine::failed`], and also if only a new process finds the failed token.
+    pub async fn failed_with_probe(&self, probe: &TokenProbe) -> FatalError {
         let mut fatal = self.service.0.consensus.fatal();
         let mut given_up = self.service.0.local.progress.given_up();
         let reason = tokio::select! {
@@ -333,6 +357,9 @@ impl Engine {
                 Err(_) => "Raft has stopped".to_string(),
             },
             unsupported = self.service.0.unsupported_level() => unsupported.to_string(),
+            reason = token_reopening::wait_until_needed(&self.service.0.local.progress, &self.token, probe) => {
+                return FatalError { reason, restart_helps: true };
+            }
             Ok(reason) = given_up.wait_for(Option::is_some) => {
                 return FatalError { reason: reason.clone().unwrap_or_default(), restart_helps: true };
             }

@@ -142,7 +142,7 @@ fn missing_generations(identity: &Identity, state: &keyraft_state::State) -> Vec
 
 /// The cloning key of the survivor's token. Its state may still show that of a token that was replaced.
 async fn cloning_key(config: &MemberConfig, identity: &Identity) -> Result<CloningKey, StartError> {
-    let token = open_token(config.token.clone()).await?;
+    let token = open_token(config).await?;
     token.set_group(identity.group);
     let key = match unlock(&token, identity).await {
         Ok(_) => token.get_or_create_cloning_key().await.map_err(StartError::from),

@@ -134,7 +134,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let pins = pin_commands(&group, &envelope_key)?;
     data_dir::prepare(&config.dir)?;
     let id = GroupId(random()?);
-    let token = open_token(config.token.clone()).await?;
+    let token = open_token(config).await?;
     token.set_group(id);
     let keys = token.get_or_create_member_keys().await?;
     let locked_envelope_key = token.encrypt_to_self(envelope_key.expose()).await?;

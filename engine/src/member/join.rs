@@ -53,7 +53,7 @@ pub async fn join_through(
     data_dir::check_vacant(&config.dir)?;
     data_dir::prepare(&config.dir)?;
     let tls_key = reuse_or_create_tls_key(config)?;
-    let token = open_token(config.token.clone()).await?;
+    let token = open_token(config).await?;
     let joined = join_with(config, &invitation, connector, &token, tls_key).await;
     token.close().await;
     save_identity(config, &joined?)
@@ -140,7 +140,7 @@ pub async fn rejoin_with_new_token<L: LogStorage>(
     if old.roster.0.iter().all(|row| row.member == old.member) {
         return Err(StartError::NoOtherMember(old.member));
     }
-    let token = open_token(config.token.clone()).await?;
+    let token = open_token(config).await?;
     let recovered = request_secrets(config, &old, &token).await;
     token.close().await;
     save_identity(config, &recovered?)

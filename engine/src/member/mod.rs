@@ -9,31 +9,40 @@ mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
 pub mod old_data_dir; // recognizes data directories that need a migration
+mod restart_backoff; // the pauses between restarts
 mod restore; // restores a group that lost all of its tokens
 mod restore_backup; // creates a group from a backup file
 pub mod setup_attempt; // remembers unfinished commands
+mod token_login; // opens and unlocks the token, and remembers refused PINs
+mod token_reopening; // decides when a failed token is opened anew
 
-pub use check::{Findings, StoredCertificates, check, check_store, check_with_certificates, unlock_stopped};
+pub use check::{
+    Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
+    unlock_stopped,
+};
 pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};
 pub use init::{InitGroup, InitReport, init};
 pub use join::{JoinReport, join, join_through, rejoin_with_new_token};
 pub use monitor::{Health, Monitor};
+pub use restart_backoff::RestartBackoff;
 pub use restore::Restore;
 pub use restore_backup::{RestoreReport, VerifiedBackup};
 pub use setup_attempt::SetupAttempt;
+use token_login::open_token;
+pub use token_login::unlock_token;
+pub use token_reopening::TokenProbe;
 
 pub use crate::api::Service;
 
 use crate::addresses::AddressHost;
 use crate::admission::Domain;
-use crate::blocking;
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};
 use keyraft_core::domain::{FeatureLevel, Generation, MemberId, MemberInfo, Release, UnsupportedLevel};
 use keyraft_state::State;
-use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError};
+use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError, TokenErrorCause};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -244,15 +253,34 @@ pub enum StartError {
          Remove a permanently lost member with 'keyraft member remove'", .0.iter().map(MemberId::to_string).collect::<Vec<_>>().join(", ")
     )]
     QuorumReachable(Vec<MemberId>),
+    /// The token has refused this PIN before, according to this file.
+    #[error(
+        "the token refuses the PIN: it did so before, and the PIN was not tried again, because that would lock the \
+         token. Correct the PIN. If the token's PIN was changed to this one, remove the file {}", .0.display()
+    )]
+    PinRefusedBefore(PathBuf),
+    /// The record of refused PINs.
+    #[error("the record of refused PINs cannot be read: {0}. Check the token's PIN, then remove that file")]
+    RefusedPins(keyraft_core::atomic_file::AtomicFileError),
+}
+
+impl StartError {
+    /// True if the token may only be away, so that a later start can succeed without any change.
+    pub fn is_token_unavailable(&self) -> bool {
+        match self {
+            Self::Token(error) => error.may_be_temporary(),
+            Self::Locked(error) => error.may_be_temporary() && error.cause() == TokenErrorCause::Failed,
+            _ => false,
+        }
+    }
+
+    fn is_pin_refused(&self) -> bool {
+        matches!(self, Self::Token(TokenError::WrongPin | TokenError::PinLocked) | Self::PinRefusedBefore(_))
+    }
 }
 
 fn random<const N: usize>() -> Result<[u8; N], StartError> {
     crate::transport::random_bytes().map_err(|error| StartError::Random(error.to_string()))
-}
-
-/// Opens the token on a separate thread.
-async fn open_token(config: TokenConfig) -> Result<Token, TokenError> {
-    blocking::spawn_blocking(move || Token::open(config)).await.expect("opening a token does not panic")
 }
 
 /// Refuses a configuration with the name of another member. Addresses are not compared: while this member was

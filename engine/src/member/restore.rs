@@ -67,7 +67,7 @@ impl<L: LogStorage> Restore<L> {
         mut self,
         config: &MemberConfig,
     ) -> Result<super::RecoveryCheck, StartError> {
-        let token = open_token(config.token.clone()).await?;
+        let token = open_token(config).await?;
         let restored = RestoredMember {
             member: self.plan.identity.member,
             group: self.group,

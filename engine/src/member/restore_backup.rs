@@ -92,7 +92,7 @@ impl VerifiedBackup {
             state,
             recovery: self.recovery.clone(),
         };
-        let token = open_token(config.token.clone()).await?;
+        let token = open_token(config).await?;
         token.set_group(restored.group.id);
         // The member would destroy them when it starts, and they may be the last copies.
         let has_other_keys = token.stored_smks().iter().any(|generation| !self.keys.contains_key(generation))

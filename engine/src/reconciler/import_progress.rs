@@ -30,6 +30,8 @@ pub struct Progress {
     scanned: watch::Sender<LogIndex>,
     /// Why the token can only be used by a new process.
     given_up: watch::Sender<Option<String>>,
+    /// The error of a health check that has failed for too long.
+    lasting_failure: watch::Sender<Option<String>>,
     inner: Mutex<Inner>,
 }
 
@@ -45,6 +47,7 @@ impl Default for Progress {
         Self {
             scanned: watch::Sender::new(LogIndex(0)),
             given_up: watch::Sender::new(None),
+            lasting_failure: watch::Sender::new(None),
             inner: Mutex::new(Inner {
                 reached: LogIndex(0),
                 pending: Vec::new(),
@@ -101,6 +104,15 @@ impl Progress {
     /// The reason why only a new process can use the token again, once that is the case.
     pub fn given_up(&self) -> watch::Receiver<Option<String>> {
         self.given_up.subscribe()
+    }
+
+    pub(super) fn set_lasting_failure(&self, error: Option<String>) {
+        self.lasting_failure.send_if_modified(|old| std::mem::replace(old, error) != *old);
+    }
+
+    /// The error of the token's health check, while it has failed for too long.
+    pub fn lasting_failure(&self) -> watch::Receiver<Option<String>> {
+        self.lasting_failure.subscribe()
     }
 
     /// The current report. The sender adds the member's fitness to lead.

@@ -19,8 +19,8 @@ struct TokenMonitor {
     last_check: Instant,
     /// The time of the next health check.
     next_check: Instant,
-    /// Since when the token has answered as if this process were not logged in.
-    login_lost_since: Option<Instant>,
+    /// Since when every health check has failed.
+    failing_since: Option<Instant>,
 }
 
 /// Monitors the token until `stop`. Marks it as failed when a call hangs or the health check fails, and as
@@ -35,8 +35,7 @@ pub async fn watch_token(
 ) {
     let mut tick = tokio::time::interval(limits::TOKEN_HANG_CHECK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut monitor =
-        TokenMonitor { last_check: clock.now(), next_check: clock.now(), login_lost_since: None };
+    let mut monitor = TokenMonitor { last_check: clock.now(), next_check: clock.now(), failing_since: None };
     let mut running_check = None;
     loop {
         let health = tokio::select! {
@@ -107,7 +106,8 @@ fn process_health_check(
 ) {
     let error = match health {
         Ok(()) => {
-            monitor.login_lost_since = None;
+            monitor.failing_since = None;
+            progress.set_lasting_failure(None);
             if progress.note_token(TokenHealth::Healthy) {
                 info!(
                     code = Event::TokenRecovered.code(),
@@ -119,12 +119,14 @@ fn process_health_check(
             }
             return;
         }
+        // It was closed in order to reconnect. The failure before that says more.
+        Err(TokenError::Closed) if progress.lasting_failure().borrow().is_some() => return,
         Err(error) => error,
     };
-    let since = error.is_login_lost().then(|| monitor.login_lost_since.unwrap_or(now));
-    monitor.login_lost_since = since;
-    if since.is_some_and(|since| now.saturating_duration_since(since) >= limits::LOGIN_LOST_MAX) {
-        progress.give_up(format!("the token no longer recognizes this process: {error}"));
+    let failing = now.saturating_duration_since(*monitor.failing_since.get_or_insert(now));
+    let limit = if error.is_login_lost() { limits::LOGIN_LOST_MAX } else { limits::TOKEN_FAILURE_MAX };
+    if failing >= limit {
+        progress.set_lasting_failure(Some(error.to_string()));
     }
     report_token_failure(progress, error.to_string());
 }

@@ -13,8 +13,8 @@ impl Session {
         attribute: A,
     ) -> Result<Option<Zeroizing<Vec<u8>>>, Fault> {
         match self.read(object, attribute) {
-            Err(fault) if fault.may_be_temporary() => Err(fault),
-            value => Ok(value.ok()),
+            Err(fault) if fault.means_absent() => Ok(None),
+            value => value.map(Some),
         }
     }
 

@@ -102,11 +102,11 @@ impl TokenInner {
                 }
                 ObjectState::Complete(None) => inventory.foreign += 1,
                 // This also finds session objects. Only an object without a class is certainly incomplete.
-                ObjectState::Partial if session.read_number(object, A::CLASS).is_none() => {
+                ObjectState::Partial if session.read_number_if_present(object, A::CLASS)?.is_none() => {
                     inventory.partial_objects += 1
                 }
                 ObjectState::Partial => {
-                    let id = session.read(object, A::ID).ok();
+                    let id = session.read_if_present(object, A::ID)?;
                     if let Some(Tag::Key(g, name)) = id.and_then(|id| Tag::parse(&id))
                         && Some(g) == group
                     {

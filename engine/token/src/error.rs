@@ -1,11 +1,12 @@
 //! Errors of tokens, and who caused them.
 
 use cryptoki_sys::{
-    CKR_ARGUMENTS_BAD, CKR_ATTRIBUTE_VALUE_INVALID, CKR_CRYPTOKI_NOT_INITIALIZED, CKR_DEVICE_REMOVED,
-    CKR_HOST_MEMORY, CKR_KEY_HANDLE_INVALID, CKR_KEY_SIZE_RANGE, CKR_MECHANISM_INVALID,
-    CKR_MECHANISM_PARAM_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_SESSION_CLOSED, CKR_SESSION_HANDLE_INVALID,
-    CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_NOT_RECOGNIZED, CKR_UNWRAPPING_KEY_HANDLE_INVALID,
-    CKR_USER_NOT_LOGGED_IN, CKR_WRAPPING_KEY_HANDLE_INVALID,
+    CKR_ARGUMENTS_BAD, CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
+    CKR_CRYPTOKI_NOT_INITIALIZED, CKR_DEVICE_REMOVED, CKR_HOST_MEMORY, CKR_KEY_HANDLE_INVALID,
+    CKR_KEY_SIZE_RANGE, CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID, CKR_OBJECT_HANDLE_INVALID,
+    CKR_PIN_EXPIRED, CKR_SESSION_CLOSED, CKR_SESSION_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT,
+    CKR_TOKEN_NOT_RECOGNIZED, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN,
+    CKR_USER_PIN_NOT_INITIALIZED, CKR_VENDOR_DEFINED, CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
@@ -23,9 +24,10 @@ pub(super) struct Fault {
 }
 
 impl Fault {
-    /// True if the code may describe the device at this moment, and so says nothing about the object.
-    pub fn may_be_temporary(self) -> bool {
-        is_fatal(self.code) || is_indeterminate(self.code)
+    /// True if the token says that an object or its attribute is not there. Any other code, also an unknown one,
+    /// says nothing about the object.
+    pub fn means_absent(self) -> bool {
+        matches!(self.code, CKR_ATTRIBUTE_TYPE_INVALID | CKR_ATTRIBUTE_SENSITIVE | CKR_OBJECT_HANDLE_INVALID)
     }
 }
 
@@ -107,7 +109,10 @@ pub enum TokenError {
     )]
     NeedsPin,
     /// The token has locked its PIN.
-    #[error("the token has locked its PIN: its security officer must set a new one")]
+    #[error(
+        "the token has locked its PIN: its security officer must set a new one. 'keyraft recover --so-pin-file FILE' \
+         sets the configured PIN, and keeps all keys"
+    )]
     PinLocked,
     /// A PKCS#11 function failed.
     #[error("{call} returned {name}", name = return_value(*.code))]
@@ -209,6 +214,25 @@ pub enum TokenError {
     /// The token was closed.
     #[error("the token was closed")]
     Closed,
+    /// C_Initialize failed, as it does in many libraries while their device or daemon is away.
+    #[error(
+        "the PKCS#11 library {path} cannot be used: C_Initialize returned {name}. Check the token and the \
+         library's configuration", name = return_value(*.code)
+    )]
+    NotInitialized {
+        /// The library.
+        path: PathBuf,
+        /// The CKR_ number.
+        code: u64,
+    },
+    /// More than one slot matches the configuration.
+    #[error("several tokens match {choice}: {found}. Set token.label or token.serial in the configuration")]
+    SeveralSlots {
+        /// The configured token.
+        choice: String,
+        /// The available tokens.
+        found: String,
+    },
 }
 
 impl From<Fault> for TokenError {
@@ -243,6 +267,8 @@ impl TokenError {
             Self::Module { .. }
             | Self::Folder { .. }
             | Self::NoSlot { .. }
+            | Self::NotInitialized { .. }
+            | Self::SeveralSlots { .. }
             | Self::Exists { .. }
             | Self::InUse
             | Self::WrongPin
@@ -261,6 +287,21 @@ impl TokenError {
         }
     }
 
+    /// True if a token that could not be opened may only be away, so that opening it later can succeed. Never for a
+    /// refused PIN, because further attempts would lock the token.
+    pub fn may_be_temporary(&self) -> bool {
+        match self {
+            Self::Call { code, .. } => !matches!(*code, CKR_PIN_EXPIRED | CKR_USER_PIN_NOT_INITIALIZED),
+            Self::NotInitialized { .. }
+            | Self::NoSlot { .. }
+            | Self::Unreadable(_)
+            | Self::Unhealthy(_)
+            | Self::Hangs(_)
+            | Self::Closed => true,
+            _ => false,
+        }
+    }
+
     /// True if only another operation can show whether the token is broken or has refused the request:
     /// vendors return the same code for both.
     pub fn is_ambiguous(&self) -> bool {
@@ -268,6 +309,14 @@ impl TokenError {
             self,
             Self::Call { code, cause: TokenErrorCause::Refused | TokenErrorCause::Failed, .. } if is_indeterminate(*code)
         )
+    }
+
+    /// True if an error with a key that was just created does not show that the token lacks a feature.
+    pub(super) fn suggests_device_failure(&self) -> bool {
+        self.cause() == TokenErrorCause::Failed
+            || self.is_ambiguous()
+            || self.is_invalid_handle()
+            || matches!(self, Self::Call { code: CKR_VENDOR_DEFINED.., .. })
     }
 
     /// True if the cause is concluded from the token's answers, which mean nothing if the token is broken.

@@ -9,10 +9,8 @@ use super::template::Template;
 use cryptoki_sys::{
     CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_FUNCTION_LIST_3_2, CK_INTERFACE,
     CK_MECHANISM_INFO, CK_TOKEN_INFO, CK_ULONG, CK_VERSION, CKF_OS_LOCKING_OK, CKF_RW_SESSION,
-    CKF_SERIAL_SESSION, CKR_CRYPTOKI_ALREADY_INITIALIZED, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID,
-    CKU_SO, CKU_USER,
+    CKF_SERIAL_SESSION, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID, CKU_SO, CKU_USER,
 };
-use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo, SupportedMechanism};
 use std::ffi::CString;
 use std::path::Path;
@@ -70,7 +68,7 @@ macro_rules! call {
 }
 
 impl Module {
-    /// Loads and initialises a vendor's library. The error describes the problem.
+    /// Loads a vendor's library, not initialised yet. The error describes the problem.
     pub fn load(path: &Path) -> Result<Self, String> {
         // SAFETY: loading runs the library's constructors. The operator has configured this file as the
         // token's library.
@@ -91,11 +89,7 @@ impl Module {
         // SAFETY: the arguments are those that `list_3_2` passes.
         let list_3_2 =
             get.and_then(|get| list_3_2(|name, version, found| unsafe { get(name, version, found, 0) }));
-        let module = Self { list, list_3_2, _library: Some(library) };
-        match module.initialize(None) {
-            Ok(()) | Err(Fault { code: CKR_CRYPTOKI_ALREADY_INITIALIZED, .. }) => Ok(module),
-            Err(fault) => Err(format!("{} returned {}", fault.call, return_value(fault.code))),
-        }
+        Ok(Self { list, list_3_2, _library: Some(library) })
     }
 
     /// The embedded kryoptic, not initialised yet. Before that, OpenSSL is told not to read its configuration
@@ -131,6 +125,11 @@ impl Module {
             pReserved: reserved.as_ref().map_or(null_mut(), |text| text.as_ptr().cast_mut().cast()),
         };
         call!(self, C_Initialize((&raw mut args).cast()))
+    }
+
+    /// C_Finalize. No other call may be in progress.
+    pub fn finalize(&self) -> Result<(), Fault> {
+        call!(self, C_Finalize(null_mut()))
     }
 
     /// The slots that contain a token.

@@ -266,14 +266,13 @@ impl TokenInner {
             return Ok(());
         }
         // A handle that the token does not know any more, or of a session object, cannot be used.
-        let is_token_object = |handle: &Handle| self.owner_session.read_flag(*handle, A::TOKEN) == Some(true);
-        let candidates: Vec<Handle> = before
-            .tagged
-            .iter()
-            // A rewrapped key is the same key, so the generation in its tag does not matter.
-            .filter(|(name, handle)| name.version == key.name.version && is_token_object(handle))
-            .map(|(_, handle)| *handle)
-            .collect();
+        let mut candidates = Vec::new();
+        // A rewrapped key is the same key, so the generation in its tag does not matter.
+        for (_, handle) in before.tagged.iter().filter(|(name, _)| name.version == key.name.version) {
+            if retry(|| self.owner_session.read_flag_if_present(*handle, A::TOKEN))? == Some(true) {
+                candidates.push(*handle);
+            }
+        }
         if self.state.profile.residency != Residency::Token && candidates.is_empty() {
             let handle = key.make(self, false, true)?;
             after.tagged = vec![(key.name, handle)];

@@ -24,6 +24,7 @@ mod key_release; // reads the value of a key that an operator releases
 mod key_wrap; // creates and wraps keys
 mod keys; // the group's keys in the token
 mod keys_in_use; // finds or imports the keys of an operation
+mod library; // loads and reconnects the libraries of vendors
 #[cfg(feature = "test-hooks")]
 mod model; // a simulated token
 mod probe; // tests the capabilities of a token
@@ -57,10 +58,11 @@ pub use error::{TokenError, TokenErrorCause};
 pub use foreign::ForeignRecord;
 pub use key_check::ecdsa;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
+pub use library::reconnect;
 pub use recovery_key::RecoveryKey;
 pub use rotation::GeneratedSmk;
 pub use session_object_cache::{KeySource, UsedKey};
-pub use slot::{finish_initialize, initialize, refuse_existing};
+pub use slot::{finish_initialize, identify, initialize, refuse_existing, unlock};
 pub use smk::check_recovery_key;
 #[cfg(feature = "test-hooks")]
 pub use tag::Tag;
@@ -133,7 +135,7 @@ pub struct TokenConfig {
     pub source: ModuleSource,
     /// Which token.
     pub slot: SlotChoice,
-    /// The user's PIN. Not used if the token has a protected authentication path. None if it must use that.
+    /// The user's PIN. None to use the protected authentication path of the token.
     pub pin: Option<Pin>,
     /// How imported keys are stored. By default as token objects for a library, and as session objects for
     /// the embedded token.

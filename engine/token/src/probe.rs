@@ -30,16 +30,10 @@ pub(super) fn probe(
     let mut temporary = TempObjects::new(session);
     let smk = temporary.add(session.generate(&generator(SMK), &wrapping_key().number(A::VALUE_LEN, 32))?);
     // This and the abilities are tried repeatedly, because keys keep the format and the protection that they select.
-    let rfc5649 = RFC5649
-        .map(Mechanism::plain)
-        .into_iter()
-        .find(|mechanism| retry(|| round_trip(session, mechanism, smk, SMK)).is_ok());
-    let Some(rfc5649) = rfc5649 else {
-        return Err(TokenError::Module {
-            path: identity.model.clone().into(),
-            reason: "its token has no AES key wrap with padding (RFC 5649) that works".to_string(),
-        });
-    };
+    let rfc5649 = find_rfc5649(session, smk)?.ok_or_else(|| TokenError::Module {
+        path: identity.model.clone().into(),
+        reason: "its token has no AES key wrap with padding (RFC 5649) that works".to_string(),
+    })?;
     let is_supported = |algorithm| {
         (!is_fips || fips::is_approved_key(algorithm))
             && round_trip(session, &rfc5649, smk, algorithm).is_ok()
@@ -87,6 +81,19 @@ pub(super) fn probe(
         mechanisms,
     };
     Ok((abilities, profile))
+}
+
+/// The first mechanism for RFC 5649 that works. An error if none does because the device fails.
+fn find_rfc5649(session: &Session, smk: Handle) -> Result<Option<Mechanism>, TokenError> {
+    let mut result = Ok(None);
+    for mechanism in RFC5649.map(Mechanism::plain) {
+        match retry(|| round_trip(session, &mechanism, smk, SMK)) {
+            Ok(()) => return Ok(Some(mechanism)),
+            Err(error) if error.suggests_device_failure() => result = Err(error),
+            Err(_) => {}
+        }
+    }
+    result
 }
 
 /// The RSA key sizes that a token supports, among those that it claims to generate. The smallest working size

@@ -3,13 +3,15 @@
 
 use super::backend::{Handle, Module, Session, TokenInfo, User};
 use super::error::{Fault, retry};
+use super::library::{self, load};
 use super::tag::Tag;
 use super::template::{self, Template};
 use super::token_state::{Abilities, HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
 use super::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, fips, key_check, key_wrap, probe};
 use cryptoki_sys::{
-    CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_INITIALIZED, CKR_PIN_INCORRECT,
-    CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN,
+    CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_COUNT_LOW, CKF_USER_PIN_FINAL_TRY,
+    CKF_USER_PIN_INITIALIZED, CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL, CKR_PIN_INCORRECT, CKR_PIN_INVALID,
+    CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN,
 };
 use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
@@ -27,19 +29,22 @@ use std::sync::atomic::AtomicU64;
 /// Digits after the name of a token that is being created.
 const TEMPORARY_DIR_HEX_DIGITS: usize = 16;
 
-static LIBRARIES: Mutex<BTreeMap<PathBuf, &'static Module>> = Mutex::new(BTreeMap::new());
 /// Opens a token without starting its threads.
 pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
+    let _library = library::hold();
     let (module, slot) = find(&config.source, &config.slot)?;
     let slot_lock = SlotLock::take(module, slot)?;
     let info = module.token_info(slot)?;
     let owner_session = module.open(slot)?;
-    let has_protected_path = info.flags & CKF_PROTECTED_AUTHENTICATION_PATH != 0;
-    match &config.pin {
-        _ if has_protected_path => log_in(&owner_session, User::Normal, None)?,
-        Some(pin) => log_in(&owner_session, User::Normal, Some(pin))?,
-        None => return Err(TokenError::NeedsPin),
+    if config.pin.is_none() && info.flags & CKF_PROTECTED_AUTHENTICATION_PATH == 0 {
+        return Err(TokenError::NeedsPin);
     }
+    log_in(&owner_session, User::Normal, config.pin.as_ref()).map_err(|error| {
+        // Some tokens refuse a PIN with a code of their own. Their flags show that they have counted the attempt.
+        let counted = (CKF_USER_PIN_COUNT_LOW | CKF_USER_PIN_FINAL_TRY | CKF_USER_PIN_LOCKED) & !info.flags;
+        let was_counted = || module.token_info(slot).is_ok_and(|after| after.flags & counted != 0);
+        if error.may_be_temporary() && was_counted() { TokenError::WrongPin } else { error }
+    })?;
     // Partly created objects look like session objects, so this has to happen before the first session object
     // is created.
     let found = remove_partial_objects(&owner_session)?;
@@ -50,12 +55,7 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         ModuleSource::Model(_) => Residency::Token,
     };
     let residency = config.residency.unwrap_or(default);
-    let identity = TokenIdentity {
-        manufacturer: info.manufacturer,
-        model: info.model,
-        serial: info.serial,
-        label: info.label,
-    };
+    let identity = identity_of(info);
     let is_fips = config.fips.map_or_else(|| fips::has_fips_validation(&owner_session), Ok)?;
     let (abilities, mut profile) = probe_in_own_session(module, slot, identity, residency, is_fips)?;
     if matches!(config.source, ModuleSource::Embedded { .. }) {
@@ -66,7 +66,7 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
     let health_check_key = HealthCheckKey {
         key,
         expected,
-        signer: signer(&owner_session, &profile),
+        signer: signer(&owner_session, &profile)?,
         file: database(&config.source),
     };
     let index = Mutex::new(Index { found, ..Index::default() });
@@ -82,6 +82,33 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         health_check: health_check_key,
         _slot_lock: slot_lock,
     })
+}
+
+fn identity_of(info: TokenInfo) -> TokenIdentity {
+    let TokenInfo { manufacturer, model, serial, label, .. } = info;
+    TokenIdentity { manufacturer, model, serial, label }
+}
+
+/// Finds the configured token, without a session or a login. Blocks.
+///
+/// # Errors
+/// The library cannot be used, or the token does not answer.
+pub fn identify(source: &ModuleSource, choice: &SlotChoice) -> Result<TokenIdentity, TokenError> {
+    let _library = library::hold();
+    let (module, slot) = find(source, choice)?;
+    Ok(identity_of(module.token_info(slot)?))
+}
+
+/// Sets the user's PIN to the configured one as the security officer, which unlocks it. Blocks.
+///
+/// # Errors
+/// No PIN is configured, the token is open or does not answer, or it refuses one of the PINs.
+pub fn unlock(config: &TokenConfig, so_pin: &Pin) -> Result<(), TokenError> {
+    let pin = config.pin.as_ref().ok_or(TokenError::BadInput("no PIN is configured for the token"))?;
+    let _library = library::hold();
+    let (module, slot) = find(&config.source, &config.slot)?;
+    let _slot_lock = SlotLock::take(module, slot)?;
+    set_user_pin(module, slot, so_pin, pin)
 }
 
 /// The probe causes errors on purpose, and a failed operation can invalidate its session.
@@ -102,18 +129,6 @@ fn database(source: &ModuleSource) -> Option<(PathBuf, u64, u64)> {
     let path = std::fs::canonicalize(dir).ok()?.join("token.sql");
     let meta = std::fs::metadata(&path).ok()?;
     Some((path, meta.dev(), meta.ino()))
-}
-
-fn load(path: &Path) -> Result<&'static Module, TokenError> {
-    let module_error = |reason: String| TokenError::Module { path: path.to_path_buf(), reason };
-    let canonical = std::fs::canonicalize(path).map_err(|error| module_error(error.to_string()))?;
-    let mut libraries = LIBRARIES.lock();
-    if let Some(module) = libraries.get(&canonical) {
-        return Ok(module);
-    }
-    let module: &'static Module = Box::leak(Box::new(Module::load(&canonical).map_err(module_error)?));
-    libraries.insert(canonical, module);
-    Ok(module)
 }
 
 #[cfg(feature = "embedded")]
@@ -148,18 +163,32 @@ fn find(source: &ModuleSource, choice: &SlotChoice) -> Result<(&'static Module, 
         ModuleSource::Model(token) => return model_slot(token.module(), choice),
     };
     let module = load(path)?;
-    let mut tokens = Vec::new();
+    let (mut tokens, failures) = list_slots(module)?;
+    tokens.retain(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0);
+    let matching: Vec<u64> =
+        tokens.iter().filter(|(_, info)| is_match(choice, info)).map(|(slot, _)| *slot).collect();
+    let infos: Vec<TokenInfo> = tokens.into_iter().map(|(_, info)| info).collect();
+    let (choice, found) = describe(choice, &infos);
+    match matching[..] {
+        [slot] => Ok((module, slot)),
+        [] => Err(TokenError::NoSlot { choice, found: [vec![found], failures].concat().join("; ") }),
+        _ => Err(TokenError::SeveralSlots { choice, found }),
+    }
+}
+
+/// The slots that answer, and the errors of the others.
+type Slots = (Vec<(u64, TokenInfo)>, Vec<String>);
+
+/// A slot that fails may belong to any other device, so it does not hide the others.
+fn list_slots(module: &Module) -> Result<Slots, TokenError> {
+    let (mut tokens, mut failures) = (Vec::new(), Vec::new());
     for slot in module.slots()? {
-        let info = module.token_info(slot)?;
-        if info.flags & CKF_TOKEN_INITIALIZED != 0 {
-            tokens.push((slot, info));
+        match module.token_info(slot) {
+            Ok(info) => tokens.push((slot, info)),
+            Err(fault) => failures.push(format!("in slot {slot}, {}", TokenError::from(fault))),
         }
     }
-    let mut matching = tokens.iter().filter(|(_, info)| is_match(choice, info));
-    match (matching.next(), matching.next()) {
-        (Some((slot, _)), None) => Ok((module, *slot)),
-        _ => Err(no_slot(choice, &tokens.into_iter().map(|(_, info)| info).collect::<Vec<_>>())),
-    }
+    Ok((tokens, failures))
 }
 
 /// The only slot, if its token is initialised and matches the configuration.
@@ -179,6 +208,12 @@ fn is_match(choice: &SlotChoice, info: &TokenInfo) -> bool {
 }
 
 fn no_slot(choice: &SlotChoice, tokens: &[TokenInfo]) -> TokenError {
+    let (choice, found) = describe(choice, tokens);
+    TokenError::NoSlot { choice, found }
+}
+
+/// The configured token and the available ones, for a message.
+fn describe(choice: &SlotChoice, tokens: &[TokenInfo]) -> (String, String) {
     let choice = match choice {
         SlotChoice::Only => "'the only token'".to_string(),
         SlotChoice::Label(label) => format!("label '{label}'"),
@@ -187,7 +222,7 @@ fn no_slot(choice: &SlotChoice, tokens: &[TokenInfo]) -> TokenError {
     let names: Vec<String> = tokens.iter().map(|t| format!("'{}' (serial {})", t.label, t.serial)).collect();
     let found =
         if names.is_empty() { "there is no token".into() } else { format!("there are {}", names.join(", ")) };
-    TokenError::NoSlot { choice, found }
+    (choice, found)
 }
 
 fn log_in(session: &Session, user: User, pin: Option<&Pin>) -> Result<(), TokenError> {
@@ -221,7 +256,11 @@ pub(super) fn classify_object(session: &Session, object: Handle) -> Result<Objec
     if retry(|| session.read_flag_if_present(object, A::TOKEN))? != Some(true) {
         return Ok(ObjectState::Partial);
     }
-    let id = retry(|| session.read_if_present(object, A::ID))?;
+    let id = match retry(|| session.read_if_present(object, A::ID)) {
+        // A tag is never that long.
+        Err(Fault { code: CKR_BUFFER_TOO_SMALL, .. }) => None,
+        id => id?,
+    };
     Ok(ObjectState::Complete(id.and_then(|id| Tag::parse(&id))))
 }
 
@@ -277,10 +316,19 @@ fn health_check_key(session: &Session, found: &BTreeMap<Tag, Vec<Handle>>) -> Re
 }
 
 /// The key that checks whether the token can sign, if it supports that.
-fn signer(session: &Session, profile: &TokenCapabilities) -> Option<(Handle, PublicKey)> {
+fn signer(session: &Session, profile: &TokenCapabilities) -> Result<Option<(Handle, PublicKey)>, TokenError> {
     let kinds = [KeyAlgorithm::Ec(Curve::P256), KeyAlgorithm::Rsa { bits: 2048 }];
-    let kind = kinds.into_iter().find(|kind| profile.supported_key_types.contains(kind))?;
-    key_wrap::generate_signer(session, kind).ok()
+    if let Some(kind) = kinds.into_iter().find(|kind| profile.supported_key_types.contains(kind)) {
+        return Ok(key_wrap::generate_signer(session, kind).ok());
+    }
+    // A token that is opened while it fails to sign would otherwise serve without these key types from now on.
+    let Ok((key, public)) = key_wrap::generate_signer(session, kinds[0]) else { return Ok(None) };
+    let signed = key_check::check_private(session, key, &public);
+    session.destroy(key)?;
+    match signed {
+        Err(error) if error.suggests_device_failure() => Err(error),
+        _ => Ok(None),
+    }
 }
 
 /// Checks that no token exists where a new one should be created. Changes nothing. Blocks.
@@ -339,13 +387,8 @@ pub fn finish_initialize(
 
 /// The token of a library with this label.
 fn find_by_label(module: &'static Module, label: &str) -> Result<Option<(u64, TokenInfo)>, TokenError> {
-    for slot in module.slots()? {
-        let info = module.token_info(slot)?;
-        if info.flags & CKF_TOKEN_INITIALIZED != 0 && info.label == label {
-            return Ok(Some((slot, info)));
-        }
-    }
-    Ok(None)
+    let mut tokens = list_slots(module)?.0.into_iter();
+    Ok(tokens.find(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0 && info.label == label))
 }
 
 /// Creates a token on a free slot of a library, or in a directory. Blocks.
@@ -360,8 +403,8 @@ pub fn initialize(source: &ModuleSource, label: &str, so_pin: &Pin, pin: &Pin) -
     match source {
         ModuleSource::Library { path } => {
             let module = load(path)?;
-            for slot in module.slots()? {
-                if module.token_info(slot)?.flags & CKF_TOKEN_INITIALIZED == 0 {
+            for (slot, info) in list_slots(module)?.0 {
+                if info.flags & CKF_TOKEN_INITIALIZED == 0 {
                     return initialize_slot(module, slot, label, so_pin, pin);
                 }
             }

@@ -10,7 +10,7 @@ use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{MemberKey, Smk, TokenInner};
 use super::{NewSmk, RecoveryKey, SmkPresence, TokenError, TokenErrorCause, key_wrap};
-use cryptoki_sys::{CKG_MGF1_SHA1, CKM_RSA_PKCS_OAEP, CKM_SHA_1};
+use cryptoki_sys::{CKG_MGF1_SHA1, CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKR_VENDOR_DEFINED};
 use keyraft_core::domain::{
     AttributeType as A, Generation, KeyAlgorithm, Mechanism, ObjectClass, Parameters,
 };
@@ -331,6 +331,8 @@ impl TokenInner {
         let template = self.smk_template(None);
         match retry(|| self.owner_session.unwrap(&self.abilities.rfc5649, smk, self_blob, &template)) {
             Ok(copy) => Ok(self.owner_session.destroy(copy).map(|()| true)?),
+            // A vendor's code does not say that this is another key.
+            Err(fault) if fault.code >= CKR_VENDOR_DEFINED => Err(fault.into()),
             Err(fault) => match self.diagnose(fault.into()) {
                 error if error.cause() == TokenErrorCause::Failed => Err(error),
                 _ => Ok(false),

@@ -178,6 +178,11 @@ static USED_SLOTS: Mutex<BTreeSet<(usize, u64)>> = Mutex::new(BTreeSet::new());
 pub(super) struct SlotLock(usize, u64);
 
 impl SlotLock {
+    /// True if a handle of this process uses a slot of this library.
+    pub fn is_any_taken(module: &Module) -> bool {
+        USED_SLOTS.lock().iter().any(|(used, _)| *used == std::ptr::from_ref(module).addr())
+    }
+
     /// Fails if another handle of this process uses the slot.
     pub fn take(module: &'static Module, slot: u64) -> Result<Self, TokenError> {
         let slot_id = (std::ptr::from_ref(module).addr(), slot);

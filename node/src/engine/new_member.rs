@@ -65,7 +65,10 @@ impl NewMember {
 
     /// The error of a member that could not be created.
     fn map_error(&self, error: SetupError) -> CommandError {
-        let wrong_pin = matches!(error, SetupError::Start(StartError::Token(TokenError::WrongPin)));
+        let wrong_pin = matches!(
+            error,
+            SetupError::Start(StartError::Token(TokenError::WrongPin) | StartError::PinRefusedBefore(_))
+        );
         let mut problem = setup_error(error);
         if wrong_pin && self.new_token.is_some() {
             problem.help = "an earlier run of this command created the token with another PIN: configure \
@@ -100,8 +103,13 @@ pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMem
     if !setup::was_interrupted(&config.data, joins).map_err(setup_error)? {
         return Ok(None);
     }
+    existing_member(config).map(Some)
+}
+
+/// The member in the data directory.
+pub fn existing_member(config: &Config) -> Result<CreatedMember, CommandError> {
     let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
-    Ok(Some(CreatedMember { group: identity.group, member: identity.member, recoverable: true }))
+    Ok(CreatedMember { group: identity.group, member: identity.member, recoverable: true })
 }
 
 /// Called after the command has printed its result: repeating it would create another member.

@@ -4,6 +4,8 @@
 use super::files::{self, Installation};
 use super::plan::{Group, INVITATION_VARIABLE, Plan};
 use crate::exit::{CommandError, Exit};
+use keyraft_core::clock::Clock;
+use keyraft_core::limits;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -87,6 +89,18 @@ pub(super) fn serve(installation: &Installation) -> CommandError {
     }
 }
 
+/// Waits for `systemctl`, which would not return while the member waits for a token that its unit cannot reach.
+fn succeeds_in_time(mut systemctl: Child) -> std::io::Result<bool> {
+    let end = Clock.now() + limits::TOKEN_OPEN;
+    while systemctl.try_wait()?.is_none() {
+        if Clock.now() >= end {
+            systemctl.kill()?;
+        }
+        std::thread::sleep(limits::RECONNECT_MIN);
+    }
+    Ok(systemctl.wait()?.success())
+}
+
 /// A member that setup has started.
 pub(super) enum StartedMember {
     /// It runs as a service from now on.
@@ -110,8 +124,8 @@ impl StartedMember {
         // The unit of a failed attempt may still run with an earlier configuration.
         for verb in ["enable", "restart"] {
             let mut command = Command::new("systemctl");
-            let status = command.args([verb, "--quiet", UNIT]).status();
-            if !status.map_err(|e| start_error(&command, &e))?.success() {
+            let succeeded = command.args([verb, "--quiet", UNIT]).spawn().and_then(succeeds_in_time);
+            if !succeeded.map_err(|e| start_error(&command, &e))? {
                 let help = "'journalctl -u keyraft' shows why. Correct it, then run 'keyraft setup' again";
                 return Err(CommandError::new(
                     Exit::Unreachable,

@@ -24,6 +24,8 @@ struct Inner {
     stamp: Option<Stamp>,
     /// None if the file is invalid.
     rules: Option<Rules>,
+    /// What all calls return while the connection is lost.
+    disconnected: Option<u64>,
 }
 
 /// Identifies the content of the file: device, inode, length, time of change.
@@ -36,7 +38,7 @@ fn stamp(path: &Path) -> Option<Stamp> {
 
 impl Control {
     pub(crate) fn new(path: Option<PathBuf>) -> Self {
-        let inner = Inner { stamp: None, rules: Some(Rules::default()) };
+        let inner = Inner { stamp: None, rules: Some(Rules::default()), disconnected: None };
         Self { path, inner: Mutex::new(inner), device: FairMutex::new(()) }
     }
 
@@ -75,6 +77,17 @@ impl Control {
         else {
             return CKR_GENERAL_ERROR;
         };
+        let disconnected = {
+            let mut inner = self.inner.lock();
+            inner.disconnected.take_if(|_| function == "C_Initialize");
+            inner.disconnected
+        };
+        if function == "C_Finalize" && disconnected.is_some() {
+            return forward();
+        }
+        if let Some(code) = disconnected {
+            return code;
+        }
         let Some(rule) = rule else { return forward() };
         match rule.effect {
             Effect::Delay(duration) => {
@@ -89,6 +102,7 @@ impl Control {
                 result
             }
             Effect::Fail(code) => code,
+            Effect::Disconnect(code) => *self.inner.lock().disconnected.insert(code),
             Effect::Lie(code) => {
                 forward();
                 code
@@ -100,6 +114,7 @@ impl Control {
                 forward()
             }
             Effect::Abort => std::process::abort(),
+            Effect::Exit(status) => std::process::exit(status.into()),
         }
     }
 }

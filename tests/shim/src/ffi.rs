@@ -21,7 +21,6 @@ use std::sync::OnceLock;
 const GENERAL_ERROR: CK_RV = 0x05;
 const ARGUMENTS_BAD: CK_RV = 0x07;
 const FUNCTION_NOT_SUPPORTED: CK_RV = 0x54;
-const PIN_INCORRECT: CK_RV = 0xA0;
 /// The path of SoftHSM in Debian.
 const DEFAULT_MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
 
@@ -213,13 +212,10 @@ unsafe extern "C" fn protected_login(
     pin: *mut CK_UTF8CHAR,
     length: CK_ULONG,
 ) -> CK_RV {
-    let (Some(own), CKU_USER) = (own_pin(), user) else {
+    let (Some(own), CKU_USER, true) = (own_pin(), user, pin.is_null()) else {
         // SAFETY: the caller's arguments.
         return unsafe { C_Login(session, user, pin, length) };
     };
-    if !pin.is_null() {
-        return PIN_INCORRECT;
-    }
     // SAFETY: the PIN is never deallocated, and C_Login only reads it.
     unsafe { C_Login(session, user, own.as_ptr().cast_mut(), own.len() as CK_ULONG) }
 }

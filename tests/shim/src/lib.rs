@@ -25,9 +25,11 @@
 //! | `delay MS` | waits before it is executed. Calls wait in parallel |
 //! | `serve MS` | takes this time, one call at a time for all functions with such a rule: a slow device |
 //! | `fail CKR` | is not executed, and returns this number (decimal, or hexadecimal with 0x) |
+//! | `disconnect CKR` | and all later ones return this number until C_Initialize, like the client of a remote token |
 //! | `lie CKR` | is executed, but returns this number |
 //! | `hang` | waits until its rule is removed from the file, then is executed |
 //! | `abort` | ends the process like a crash of the library |
+//! | `exit STATUS` | ends the process with this exit status |
 //!
 //! A rule applies from its `N`th call (by default the first) to `M` calls (by default all), counted by this
 //! process since the file has changed. The first matching rule is used. Each call reads the file again if it
@@ -35,7 +37,7 @@
 //! invalid, every call returns `CKR_GENERAL_ERROR`, and the problem is printed to standard error.
 //!
 //! With a protected authentication path, the token's info has the flag `CKF_PROTECTED_AUTHENTICATION_PATH`.
-//! C_Login of the user without a PIN succeeds, and with a PIN returns `CKR_PIN_INCORRECT`.
+//! C_Login of the user without a PIN succeeds, and one with a PIN is passed on.
 
 mod faults; // simulates the faults
 mod ffi; // the C interface, and the only file with `unsafe`

@@ -12,12 +12,16 @@ pub enum Effect {
     Serve(Duration),
     /// Returns this CKR_ constant without executing the call.
     Fail(u64),
+    /// Loses the connection: all calls return this CKR_ constant until C_Initialize.
+    Disconnect(u64),
     /// Executes the call, and returns this CKR_ constant.
     Lie(u64),
     /// Waits until the rule is removed.
     Hang,
     /// Ends the process.
     Abort,
+    /// Ends the process with this exit status.
+    Exit(u8),
 }
 
 /// One line of the file.
@@ -76,10 +80,18 @@ fn rule(line: &str) -> Result<Rule, String> {
         "delay" => Effect::Delay(Duration::from_millis(number("delay", &mut words)?)),
         "serve" => Effect::Serve(Duration::from_millis(number("serve", &mut words)?)),
         "fail" => Effect::Fail(number("fail", &mut words)?),
+        "disconnect" => Effect::Disconnect(number("disconnect", &mut words)?),
         "lie" => Effect::Lie(number("lie", &mut words)?),
         "hang" => Effect::Hang,
         "abort" => Effect::Abort,
-        other => return Err(format!("'{other}' is none of delay, serve, fail, lie, hang, abort")),
+        "exit" => {
+            Effect::Exit(number("exit", &mut words)?.try_into().map_err(|_| "a status is at most 255")?)
+        }
+        other => {
+            return Err(format!(
+                "'{other}' is none of delay, serve, fail, disconnect, lie, hang, abort, exit"
+            ));
+        }
     };
     let (mut from, mut times) = (1, None);
     while let Some(word) = words.next() {

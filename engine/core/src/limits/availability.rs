@@ -69,8 +69,14 @@ pub const TOKEN_SEARCH: Duration = Duration::from_secs(120);
 /// A token call that exceeds its timeout by this much is never expected to return: the member's process is
 /// restarted.
 pub const TOKEN_HANG_MAX: Duration = Duration::from_secs(20);
-/// A token that answers, but has lost this process's login for this long, is reopened by a new process.
+/// A token that answers, but has lost this process's login for this long, is opened anew.
 pub const LOGIN_LOST_MAX: Duration = Duration::from_secs(5);
+/// A token that has failed its health check for this long, with any error, is opened anew once it answers.
+pub const TOKEN_FAILURE_MAX: Duration = Duration::from_secs(10);
+/// The number of refused PINs that a member remembers.
+pub const REFUSED_PINS_MAX: usize = 32;
+/// Maximum length of the reason for a restart. It fits into the buffer of a pipe.
+pub const RESTART_REASON_MAX_BYTES: usize = 2048;
 /// Pause before a crashed member process is started again. It doubles with each further crash.
 pub const RESTART_MIN: Duration = Duration::from_millis(100);
 /// Maximum pause between two starts of a member's process.

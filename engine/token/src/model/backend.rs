@@ -52,10 +52,16 @@ impl Module {
         ffi::Module::embedded().map(Self::Library)
     }
 
-    #[cfg(feature = "embedded")]
     pub fn initialize(&self, reserved: Option<&str>) -> Result<(), Fault> {
         match self {
             Self::Library(library) => library.initialize(reserved),
+            Self::Model(_) => Ok(()),
+        }
+    }
+
+    pub fn finalize(&self) -> Result<(), Fault> {
+        match self {
+            Self::Library(library) => library.finalize(),
             Self::Model(_) => Ok(()),
         }
     }

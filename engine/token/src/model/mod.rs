@@ -111,7 +111,7 @@ impl ModelToken {
     }
 
     /// Removes its sessions, their objects and the login, like the reset of a token. Calls through the open
-    /// handle return CKR_SESSION_HANDLE_INVALID until it is opened again.
+    /// handle find their sessions and object handles invalid until it is opened again.
     pub fn wipe_sessions(&self) {
         self.state.lock().objects.end_sessions();
     }

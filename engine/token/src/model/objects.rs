@@ -122,14 +122,23 @@ impl Objects {
         self.sessions.remove(&session);
         self.table.retain(|_, object| object.owner != Some(session));
         if self.sessions.is_empty() {
-            self.login = None;
+            self.end_login();
         }
     }
 
     pub fn end_sessions(&mut self) {
         self.sessions.clear();
         self.table.retain(|_, object| object.owner.is_none());
+        self.end_login();
+    }
+
+    /// The handles of private objects are invalid from now on, also after another login.
+    fn end_login(&mut self) {
         self.login = None;
+        for object in std::mem::take(&mut self.table).into_values() {
+            let handle = self.next_handle();
+            self.table.insert(handle, object);
+        }
     }
 
     pub fn check(&self, session: u64) -> Result<(), CK_RV> {

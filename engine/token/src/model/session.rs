@@ -268,7 +268,7 @@ impl ModelSession {
     }
 
     pub fn read(&self, object: Handle, attribute: AttributeType) -> Result<Zeroizing<Vec<u8>>, Fault> {
-        self.act("C_GetAttributeValue", Effect::None, |objects| objects.read(object, attribute))
+        self.call("C_GetAttributeValue", |state| state.objects.read(object, attribute))
     }
 
     pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> Result<(), Fault> {
@@ -293,7 +293,8 @@ impl ModelSession {
             Operation::Encrypt => "C_Encrypt",
             Operation::Decrypt => "C_Decrypt",
         };
-        self.act(call, Effect::None, |objects| objects.run(operation, mechanism, key, data))
+        // Without a login, there is no valid handle of a private object.
+        self.call(call, |state| state.objects.run(operation, mechanism, key, data))
     }
 
     pub fn verify(

@@ -199,8 +199,9 @@ async fn lost_or_failing_token_works_again_after_the_fault() {
         token.check_health().await.unwrap();
     }
     model.wipe_sessions();
-    assert!(token.check_health().await.unwrap_err().is_login_lost());
-    assert!(encrypt(&token, &key).await.unwrap_err().is_login_lost());
+    for error in [token.check_health().await.unwrap_err(), encrypt(&token, &key).await.unwrap_err()] {
+        assert!(error.is_invalid_handle() && error.cause() == TokenErrorCause::Failed, "{error}");
+    }
 }
 
 /// Starts with a token that has an SMK, member keys and a key, and lets the calls from each position fail in turn.

@@ -1,0 +1,93 @@
+//! Runs the member in this process, and starts it again when its token has to be opened anew.
+
+use crate::local_member::LocalMember;
+use crate::runtime::{BoxFuture, spawn_blocking};
+use crate::setup::SetupError;
+use keyraft_client::clock::Clock;
+use keyraft_engine::member::{Engine, MemberConfig, RestartBackoff};
+use keyraft_storage::{Storage, StorageError};
+use keyraft_token::{ModuleSource, Token, TokenConfig, identify, reconnect};
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+
+/// Starts the member. The token's library may have lost its connection since an earlier start.
+pub(crate) async fn start_engine(config: &MemberConfig) -> Result<Engine, SetupError> {
+    match start_once(config).await {
+        Err(SetupError::Start(error)) if error.is_token_unavailable() => {
+            let source = config.token.source.clone();
+            spawn_blocking(move || reconnect(&source)).await;
+            start_once(config).await
+        }
+        result => result,
+    }
+}
+
+async fn start_once(config: &MemberConfig) -> Result<Engine, SetupError> {
+    let storage = Storage::open(&config.dir)?;
+    Ok(Box::pin(Engine::start(config.clone(), storage.log, storage.store)).await?)
+}
+
+/// Runs the member until `stop`. If it cannot continue, `failure` receives the reason.
+pub(crate) async fn supervise(
+    mut engine: Engine,
+    config: MemberConfig,
+    local: LocalMember,
+    failure: watch::Sender<Option<String>>,
+    mut stop: oneshot::Receiver<()>,
+) {
+    let mut backoff = RestartBackoff::default();
+    loop {
+        let (start, token, token_config) = (Clock.now(), engine.token(), config.token.clone());
+        let probe = move || is_found_after_reconnect(token.clone(), token_config.clone());
+        let error = tokio::select! {
+            error = Box::pin(engine.failed_with_probe(&probe)) => error,
+            _ = &mut stop => break,
+        };
+        // A call that hangs keeps the token for as long as this process runs.
+        if !error.restart_helps || engine.token().is_hung() {
+            failure.send_replace(Some(error.reason));
+            let _ = stop.await;
+            break;
+        }
+        tracing::info!("restarting the member: {}", error.reason);
+        local.replace(None);
+        engine.stop().await;
+        let mut uptime = Clock.now().saturating_duration_since(start);
+        engine = loop {
+            tokio::select! {
+                () = tokio::time::sleep(backoff.next(uptime)) => uptime = Duration::ZERO,
+                _ = &mut stop => return,
+            }
+            match start_engine(&config).await {
+                Ok(engine) => break engine,
+                Err(SetupError::Start(error)) if error.is_token_unavailable() => {
+                    tracing::info!("the member waits for its token: {error}");
+                }
+                // A request to the stopped member has not ended yet.
+                Err(SetupError::Storage(StorageError::InUse { .. })) => {}
+                Err(error) => {
+                    local.stop();
+                    failure.send_replace(Some(error.to_string()));
+                    return;
+                }
+            }
+        };
+        local.replace(Some(engine.service()));
+    }
+    engine.stop().await;
+}
+
+/// Closes a token that its library does not find any more, and searches it with a new connection.
+fn is_found_after_reconnect(token: Token, config: TokenConfig) -> BoxFuture<bool> {
+    Box::pin(async move {
+        if !matches!(config.source, ModuleSource::Library { .. }) {
+            return false;
+        }
+        token.close().await;
+        spawn_blocking(move || {
+            reconnect(&config.source);
+            identify(&config.source, &config.slot).is_ok()
+        })
+        .await
+    })
+}

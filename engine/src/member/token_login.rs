@@ -1,0 +1,81 @@
+//! Opens and unlocks a member's token. A PIN that the token has refused is recorded in the data directory, and is
+//! not tried again, because tokens lock after a few attempts.
+
+use super::{MemberConfig, StartError};
+use crate::blocking::spawn_blocking;
+use keyraft_core::atomic_file;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_token::{Pin, Token, TokenError};
+use zeroize::Zeroizing;
+
+const FILE: &str = "refused-pins";
+const FILE_MAX_BYTES: usize = 4096;
+
+/// Opens the token on a separate thread.
+pub(super) async fn open_token(config: &MemberConfig) -> Result<Token, StartError> {
+    let config = config.clone();
+    let open = move || {
+        let open = || Token::open(config.token.clone());
+        match &config.token.pin {
+            Some(pin) => try_unless_refused(&config, "user", pin, open),
+            None => Ok(open()?),
+        }
+    };
+    spawn_blocking(open).await.expect("opening a token does not panic")
+}
+
+/// Sets the token's PIN to the configured one with the security officer's PIN. A token that accepts the configured
+/// PIN is not changed. The member must not be running.
+pub async fn unlock_token(config: &MemberConfig, so_pin: Pin) -> Result<(), StartError> {
+    match open_token(config).await {
+        Ok(token) => {
+            token.close().await;
+            return Ok(());
+        }
+        Err(error) if error.is_pin_refused() => {}
+        Err(error) => return Err(error),
+    }
+    let config = config.clone();
+    let unlock =
+        move || try_unless_refused(&config, "so", &so_pin, || keyraft_token::unlock(&config.token, &so_pin));
+    spawn_blocking(unlock).await.expect("unlocking a token does not panic")
+}
+
+/// Runs a login, unless this token has refused this PIN before. A successful one clears the record.
+fn try_unless_refused<T>(
+    config: &MemberConfig,
+    role: &str,
+    pin: &Pin,
+    log_in: impl FnOnce() -> Result<T, TokenError>,
+) -> Result<T, StartError> {
+    let path = config.dir.join(FILE);
+    let token = keyraft_token::identify(&config.token.source, &config.token.slot)?;
+    // A refused PIN may be a typing error of the right one, so the file must not allow guessing it.
+    let digest = || {
+        let text = Zeroizing::new([role, &token.serial, &token.label, pin.expose()].join("\0"));
+        config.domain.keyed_digest(text.as_bytes())
+    };
+    let recorded = atomic_file::read(&path, FILE_MAX_BYTES).map_err(StartError::RefusedPins)?;
+    let mut refused: Vec<[u8; 4]> = recorded.unwrap_or_default();
+    if !refused.is_empty() && refused.contains(&digest()) {
+        return Err(StartError::PinRefusedBefore(path));
+    }
+    let result = log_in();
+    match &result {
+        // If the file stays, it only keeps PINs away that were wrong, and the error names it.
+        Ok(_) if !refused.is_empty() => drop(std::fs::remove_file(&path)),
+        Err(TokenError::WrongPin) => {
+            refused.insert(0, digest());
+            refused.truncate(limits::REFUSED_PINS_MAX);
+            if let Err(error) = atomic_file::write(&path, &refused, FILE_MAX_BYTES) {
+                tracing::warn!(
+                    code = Event::RefusedPinNotRecorded.code(), %error,
+                    "the refused PIN cannot be recorded: correct it before the next start, or the token may lock"
+                );
+            }
+        }
+        _ => {}
+    }
+    Ok(result?)
+}
