@@ -80,7 +80,8 @@ pub(crate) async fn write(old: &old::Directory, config: &MemberConfig) -> Result
     data_dir::save(&config.dir, &identity).map_err(StartError::from)?;
     // Loading the checkpoint also looks for the envelope of every object.
     let Storage { log, store, .. } = Storage::open(&config.dir)?;
-    Ok(member::check_store(config, log, store).await?)
+    member::check_store(config, log, store).await?;
+    Ok(())
 }
 
 fn open(
