@@ -24,8 +24,12 @@ use std::sync::Arc;
 /// b75852a could not rotate its SMK.
 const GENERATION: Generation = Generation(1);
 
-/// Fills the empty directory `config.dir`, and reads it back.
-pub(crate) async fn write(old: &old::Directory, config: &MemberConfig) -> Result<(), MigrateError> {
+/// Fills the empty directory `config.dir`, and reads it back. The token is opened with `login`.
+pub(crate) async fn write(
+    old: &old::Directory,
+    config: &MemberConfig,
+    login: &MemberConfig,
+) -> Result<(), MigrateError> {
     let member = old.identity.member;
     // They differ if a `force-quorum` was interrupted.
     let epoch = old.identity.epoch.max(old.group.epoch);
@@ -44,7 +48,7 @@ pub(crate) async fn write(old: &old::Directory, config: &MemberConfig) -> Result
         roster: Roster::default(),
         generations: old.identity.generations.iter().cloned().map(locked).collect(),
     };
-    let (keys, info) = member::unlock_stopped(config, &identity).await?;
+    let (keys, info) = member::unlock_stopped(login, &identity).await?;
     identity.roster = Roster(vec![RosterRow { member, address: info.address.clone(), tls: info.tls }]);
     let key =
         keys.get(GENERATION).ok_or_else(|| MigrateError::damaged("identity", "it has no envelope key"))?;

@@ -117,12 +117,15 @@ impl Migration {
                 });
             }
         }
-        let mut config = MemberConfig { dir: self.staging.path(), ..config.clone() };
-        // A login writes to the embedded token's database.
-        if let ModuleSource::Embedded { dir } = &mut config.token.source {
+        // A login writes to the embedded token, so a copy is used. If another token refuses the PIN, that has to be
+        // recorded in the real directory: repeated migrations would lock it.
+        let mut login = config.clone();
+        if let ModuleSource::Embedded { dir } = &mut login.token.source {
             *dir = self.staging.copy(dir, "old-token")?;
+            login.dir = self.staging.path();
         }
-        convert::write(&self.old, &config).await?;
+        let staged = MemberConfig { dir: self.staging.path(), ..config.clone() };
+        convert::write(&self.old, &staged, &login).await?;
         drop(self.old);
         self.staging.commit()
     }
