@@ -60,6 +60,7 @@ proptest! {
                 prop_assert_eq!(check_use(key, &UseKind::Decrypt, &mechanism, output), Ok(()));
             }
             if let Some(secret) = KeyAlgorithm::of_secret(CKK_GENERIC_SECRET, bytes as u64)
+                && SupportedMechanism::check(&mechanism, CKF_WRAP).is_ok()
                 && check_wrap(key, &mechanism, secret).is_ok()
             {
                 prop_assert_eq!(check_unwrap(key, &mechanism, output), Ok(()));
