@@ -4,7 +4,7 @@
 use super::clients::add_client;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::Target;
-use keyraft_tests::group::{free_port, write_private};
+use keyraft_tests::group::write_private;
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::fs;
@@ -69,13 +69,4 @@ async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_stat
     assert_eq!(fixed.request_error(&sign(&fixed_session)), "0x32", "CKR_DEVICE_REMOVED");
     let (mut restarted, restarted_session) = log_in(&group.path("direct/client.toml"));
     restarted.request_ok(&sign(&restarted_session));
-
-    // This process has never had an answer, so only its file can name another member.
-    let config = config_with(&web, "idle", &format!("members = ['127.0.0.1:{}']", free_port()));
-    let mut idle =
-        TestApplication::start(client_command_with_config(Command::new(program()), &config, "commands"));
-    idle.request_ok("slot");
-    write_private(&config, &fs::read_to_string(web.join("client.toml")).expect("was written"));
-    let idle_session = idle.login();
-    idle.request_ok(&sign(&idle_session));
 }

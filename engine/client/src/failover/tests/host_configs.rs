@@ -374,3 +374,27 @@ fn listed_members_are_reserves_behind_a_load_balancer() {
     std::thread::sleep(limits::DOWN_PAUSE_MAX);
     assert_eq!(serving(&client), [6]);
 }
+
+/// Files that have learned of m2.
+#[derive(Debug)]
+struct UpdatedFiles(Arc<Trust>);
+
+impl topology::ClientFiles for UpdatedFiles {
+    fn read_members(&self) -> Option<(Vec<String>, Arc<crate::trust::KnownMembers>)> {
+        Some((vec!["m6".into(), "m2".into()], self.0.known()))
+    }
+}
+
+#[test]
+fn idle_client_finds_new_members_in_its_files() {
+    let group = FakeGroup::start(None);
+    group.lock().reaches_listed = true;
+    let joined: Vec<_> = group.lock().change().members.drain(..5).collect();
+    let client = client_with(&group, |subscription| {
+        subscription.files = Some(Arc::new(UpdatedFiles(subscription.trust.clone())));
+    });
+    assert_eq!(serving(&client), [6]);
+    group.lock().change().members.extend(joined);
+    group.lock().faults.insert(6, Fault::Down);
+    assert_eq!(attempts(&client, 1), [(6, false), (2, true)]);
+}
