@@ -74,7 +74,9 @@ impl Core {
         let needs_confirmation = if call.who.is_operator() {
             template.is_empty() || page.objects.is_empty()
         } else if call.process == KMIP_PROCESS {
-            !template.contains_key(&AttributeType::LABEL) || page.objects.is_empty()
+            // GetAttributes finds the Link within a pair by its public key, which must work without a quorum.
+            let names = [AttributeType::LABEL, AttributeType::PUBLIC_KEY_INFO];
+            !names.iter().any(|name| template.contains_key(name)) || page.objects.is_empty()
         } else {
             // Modules of level 2 ask other members only after an error.
             page.objects.is_empty() && call.ranked && call.tries == 1
