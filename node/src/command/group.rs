@@ -63,6 +63,12 @@ pub(crate) async fn status_view(
     limit: Duration,
 ) -> Result<CommandOutput, CommandError> {
     let group = status(client, limit).await?;
+    let (is_copy, copies) = copies(client, limit, group.feature_level).await?;
+    // A copy refuses most other requests.
+    if is_copy {
+        let view = output::status(&group, None, &[], &Callers::default(), Clock.unix());
+        return Ok(output::with_copies(view, true, &copies));
+    }
     // At the same time, because each waits for silent members.
     let (reports, callers, places, dependents) = tokio::try_join!(
         member_reports(client, limit),
@@ -74,28 +80,22 @@ pub(crate) async fn status_view(
     let mut view =
         output::status_with_places(&group, reports.as_deref(), &addresses, &callers, &places, Clock.unix());
     output::add_dependent_applications(&mut view, &dependents);
-    if reports.is_none() || group.feature_level < FeatureLevel::THIRD {
-        return Ok(view);
-    }
-    match request(client, limit, ClientRequest::Copies).await? {
-        Answer::Copies { is_copy, findings } => Ok(output::with_copies(view, is_copy, &findings)),
-        other => Err(unexpected_answer(&other)),
-    }
+    Ok(output::with_copies(view, false, &copies))
 }
 
-/// Empty if the group has no other member or is too old to tell, or if this caller does not have the permission.
-async fn dependent_applications(
+/// Whether the member is a copy, and one line for each copy. Empty if this caller does not have the permission.
+async fn copies(
     client: &dyn MemberClient,
-    group: &GroupStatus,
     limit: Duration,
-) -> Result<Vec<DependentApplication>, CommandError> {
-    if group.members.len() < 2 || group.feature_level < FeatureLevel::THIRD {
-        return Ok(Vec::new());
+    level: FeatureLevel,
+) -> Result<(bool, Vec<String>), CommandError> {
+    if level < FeatureLevel::THIRD {
+        return Ok((false, Vec::new()));
     }
-    match request(client, limit, ClientRequest::DependentApplications).await {
-        Ok(Answer::DependentApplications(applications)) => Ok(applications),
+    match request(client, limit, ClientRequest::Copies).await {
+        Ok(Answer::Copies { is_copy, findings }) => Ok((is_copy, findings)),
         Ok(other) => Err(unexpected_answer(&other)),
-        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Vec::new()),
+        Err(failure) if failure.kind == FailureKind::Forbidden => Ok((false, Vec::new())),
         Err(failure) => Err(failure.into()),
     }
 }

@@ -30,6 +30,14 @@ fn new_address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
+/// Kills a member, and waits until its client has noticed. `Group::start` would take the old connection for a new one.
+async fn crash(group: &mut Group, index: usize) {
+    group.kill(index);
+    let socket = &group.members[index].socket;
+    eventually(async || socket.connect().await.err().map(drop).ok_or("it is still connected".to_string()))
+        .await;
+}
+
 /// Waits until the first `count` members are in sync, and listed with their configured addresses.
 async fn wait_listed(group: &Group, count: usize) {
     let all: Vec<usize> = (0..count).collect();
@@ -52,7 +60,7 @@ async fn group_recovers_when_one_two_or_all_members_move() {
 
     // The primary crashes, and its old address stays silent, as after a power cut.
     make_primary(&group, 2).await;
-    group.kill(2);
+    crash(&mut group, 2).await;
     let silent = TcpListener::bind(address(&group, 2)).expect("is free");
     let key = create_at(&group.members[0].socket, "meanwhile", KEY).await.expect("is created");
     move_to(&group, 2, &new_address());
@@ -64,7 +72,7 @@ async fn group_recovers_when_one_two_or_all_members_move() {
     // Two exchange their addresses, so there is no primary.
     let [second, third] = [1, 2].map(|index| address(&group, index));
     for (index, to) in [(1, third), (2, second)] {
-        group.kill(index);
+        crash(&mut group, index).await;
         move_to(&group, index, &to);
     }
     group.start(1).await;
@@ -72,7 +80,7 @@ async fn group_recovers_when_one_two_or_all_members_move() {
     wait_listed(&group, 3).await;
 
     for index in 0..3 {
-        group.kill(index);
+        crash(&mut group, index).await;
         move_to(&group, index, &new_address());
     }
     group.start(0).await;
@@ -84,7 +92,7 @@ async fn group_recovers_when_one_two_or_all_members_move() {
     // The address of a member that does not run yet is kept, also across a restart.
     let early = group.json(0, &["member", "set-address", "c", &address(&group, 2)]).await;
     assert!(early["warnings"].to_string().contains("does not answer"), "{early}");
-    group.kill(0);
+    crash(&mut group, 0).await;
     group.start(0).await;
     group.start(2).await;
     group.json(0, &["member", "set-address", "b", &address(&group, 1)]).await;
@@ -138,14 +146,14 @@ async fn copy_of_a_running_member_is_refused_for_good() {
 
     // It does not take over while the original is down, not even after a restart of its own.
     group.stop(2).await;
-    group.kill(3);
+    crash(&mut group, 3).await;
     group.start(3).await;
     wait_for_status(&group, 3, Exit::Down, "this process is a copy of m3").await;
     assert_eq!(sign_once(&group.members[3].socket, &key, None, STEP_LIMIT).await, refused);
     group.start(2).await;
     wait_listed(&group, 3).await;
 
-    group.kill(3);
+    crash(&mut group, 3).await;
     wait_for_status(&group, 0, Exit::Done, "OK: 3 of 3").await;
     let audit = group.run(2, &["audit", "verify"]).await;
     assert_eq!(audit.code, 0, "{}", audit.text());
