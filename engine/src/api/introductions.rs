@@ -6,7 +6,7 @@ use crate::blocking::spawn_blocking;
 use crate::discovery::machine_address;
 use crate::transport::NoContact;
 use futures::future::join_all;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{FeatureLevel, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -60,7 +60,10 @@ impl Core {
                 self.become_copy(address).await;
             }
         };
-        join_all(addresses.into_iter().map(check)).await;
+        // A process that claims an older release in a test would not recognize its own answer.
+        if Release::current().newest_level >= FeatureLevel::THIRD {
+            join_all(addresses.into_iter().map(check)).await;
+        }
         self.discovery.has_checked_own_address.send_replace(true);
     }
 
