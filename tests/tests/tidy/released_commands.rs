@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 
 const FILE: &str = "commands.txt";
 const REQUIRED: &str = " required";
+/// The default is still raw, but the command has to tell it from an explicit `--encoding raw`: only that accepts
+/// hexadecimal or base64 text as the bytes of a key.
+const CORRECTED: &str = "keyraft key import: --encoding default raw";
 
 /// One line for each thing that a script can rely on, under every alias. A global flag is listed once.
 fn describe(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
@@ -55,7 +58,7 @@ fn commands_and_flags_of_all_releases_are_accepted() {
         let released: BTreeSet<&str> = text.lines().collect();
         assert!(released.len() > 100, "{} is incomplete", path.display());
         let lost = released.iter().filter(|line| !line.ends_with(REQUIRED) && !present.contains(**line));
-        let lost: Vec<_> = lost.collect();
+        let lost: Vec<_> = lost.filter(|line| **line != CORRECTED).collect();
         assert!(lost.is_empty(), "{} had {lost:?}", path.display());
 
         let is_released_command =
