@@ -100,6 +100,23 @@ async fn copies(
     }
 }
 
+/// Empty if the group has no other member or is too old to tell, or if this caller does not have the permission.
+async fn dependent_applications(
+    client: &dyn MemberClient,
+    group: &GroupStatus,
+    limit: Duration,
+) -> Result<Vec<DependentApplication>, CommandError> {
+    if group.members.len() < 2 || group.feature_level < FeatureLevel::THIRD {
+        return Ok(Vec::new());
+    }
+    match request(client, limit, ClientRequest::DependentApplications).await {
+        Ok(Answer::DependentApplications(applications)) => Ok(applications),
+        Ok(other) => Err(unexpected_answer(&other)),
+        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Vec::new()),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
 /// The status of all members. None if this caller does not have the permission.
 async fn member_reports(
     client: &dyn MemberClient,
