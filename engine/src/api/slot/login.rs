@@ -406,8 +406,10 @@ impl Core {
     /// attempt for each member.
     fn unconfirmed_refusal(&self, call: &SlotCall, refusal: ApiError) -> ApiError {
         let members = self.state.read(|state| state.members().count());
+        // Behind a single address there may be a load balancer, or members from the group's list.
+        let may_know_others = call.ranked || call.who.application().is_some();
         match refusal.retry_advice() {
-            RetryAdvice::Fail if (1..=members).contains(&usize::from(call.tries)) => {
+            RetryAdvice::Fail if may_know_others && (1..=members).contains(&usize::from(call.tries)) => {
                 ApiError::new(FailureKind::NoQuorum, refusal.unconfirmed())
             }
             RetryAdvice::Fail => refusal.unconfirmed(),
