@@ -5,8 +5,9 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 SHIPPED := $(TARGET)/shipped
 # Tests with simulated members, which are built with dev/simulation.toml.
 SIMULATED := --test mutants --test sim --test stalls
-# The other scripts predate the check.
-CHECKED_SCRIPTS := dev/outside.sh
+# The other scripts predate these checks.
+CHECKED_SHELL := dev/outside.sh
+CHECKED_PYTHON := tests/tests/group/kmip_owner.py tests/tests/group/round_trips.py
 
 .PHONY: help demo test test-all test-rest fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-outside soak-upgrade
@@ -92,7 +93,8 @@ test-rest: deps-test doc
 
 lint: deps-test
 	cargo fmt --all --check
-	shellcheck $(CHECKED_SCRIPTS)
+	shellcheck $(CHECKED_SHELL)
+	$(TARGET)/tools/python/bin/ruff check --no-cache $(CHECKED_PYTHON)
 	cargo clippy --workspace --all-targets -- -D warnings
 
 doc: deps-test

@@ -9,8 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pkcs11
-from cryptography.hazmat.primitives import keywrap, serialization as ser
+from cryptography.hazmat.primitives import keywrap
+from cryptography.hazmat.primitives import serialization as ser
 from cryptography.hazmat.primitives.asymmetric import rsa
 from kmip.core import enums as E
 from kmip.core.factories.attributes import AttributeFactory
@@ -18,6 +18,8 @@ from kmip.core.objects import TemplateAttribute
 from kmip.pie import objects
 from kmip.pie.client import ProxyKmipClient
 from kmip.pie.exceptions import KmipOperationFailure
+
+import pkcs11
 
 STEP, PROGRAM, MODULE, DIR, CLIENTS, PIN, PORT = sys.argv[1:]
 os.chdir(DIR)

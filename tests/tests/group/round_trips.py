@@ -11,9 +11,10 @@ import subprocess
 import sys
 from functools import partial
 
-import pkcs11
 from kmip.core.enums import BlockCipherMode, Operation, PaddingMethod, ResultStatus
 from kmip.core.enums import Tags as T
+
+import pkcs11
 from pkcs11 import CTRParams, GCMParams, KeyType, Mechanism
 
 PROGRAM, MODULE, DIR, PIN, PORT = sys.argv[1:6]
