@@ -10,8 +10,9 @@ use super::token_state::{Abilities, HealthCheckKey, Index, SlotLock, TokenInner,
 use super::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, fips, key_check, key_wrap, probe};
 use cryptoki_sys::{
     CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_COUNT_LOW, CKF_USER_PIN_FINAL_TRY,
-    CKF_USER_PIN_INITIALIZED, CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL, CKR_PIN_INCORRECT, CKR_PIN_INVALID,
-    CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN,
+    CKF_USER_PIN_INITIALIZED, CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_FAILED,
+    CKR_PIN_INCORRECT, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN,
+    CKR_VENDOR_DEFINED,
 };
 use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
@@ -40,10 +41,13 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         return Err(TokenError::NeedsPin);
     }
     log_in(&owner_session, User::Normal, config.pin.as_ref()).map_err(|error| {
-        // Some tokens refuse a PIN with a code of their own. Their flags show that they have counted the attempt.
+        // Some tokens refuse a PIN with a code of their own, and a locked token is worse than a member that stays
+        // down. For any other code, the flags show whether the attempt was counted.
+        let is_unclear =
+            matches!(error, TokenError::Call { code: CKR_FUNCTION_FAILED | CKR_VENDOR_DEFINED.., .. });
         let counted = (CKF_USER_PIN_COUNT_LOW | CKF_USER_PIN_FINAL_TRY | CKF_USER_PIN_LOCKED) & !info.flags;
         let was_counted = || module.token_info(slot).is_ok_and(|after| after.flags & counted != 0);
-        if error.may_be_temporary() && was_counted() { TokenError::WrongPin } else { error }
+        if is_unclear || error.may_be_temporary() && was_counted() { TokenError::WrongPin } else { error }
     })?;
     // Partly created objects look like session objects, so this has to happen before the first session object
     // is created.
