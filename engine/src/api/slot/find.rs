@@ -90,13 +90,17 @@ impl Core {
 
     /// Asks the other members for a caller that knows only this one, if an unconfirmed search has found nothing.
     /// This member may reach some that have a primary.
-    pub(super) async fn confirm_empty_search(&self, call: &SlotCall, own: Answer) -> Answer {
+    pub(super) async fn confirm_empty_search(
+        &self,
+        call: &SlotCall,
+        own: Answer,
+    ) -> Result<Answer, ApiError> {
         let is_doubtful = |answer: &Answer| {
             matches!(answer, Answer::Slot(reply) if reply.may_be_stale
                 && matches!(&reply.answer, SlotAnswer::Found { objects, .. } if objects.is_empty()))
         };
         if call.ranked || !is_doubtful(&own) {
-            return own;
+            return Ok(own);
         }
         let others: Vec<_> =
             self.state.read(|state| state.members().map(|(id, _)| id).filter(|id| *id != self.me).collect());
@@ -105,12 +109,16 @@ impl Core {
         for member in others {
             answers.push(self.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
         }
+        let mut busy = None;
         while let Some(answer) = answers.next().await {
-            if let Some(answer) = answer.ok().filter(|answer| !is_doubtful(answer)) {
-                return answer;
+            match answer {
+                Ok(answer) if !is_doubtful(&answer) => return Ok(answer),
+                // It runs, and may know the key.
+                Err(failure) if failure.kind == FailureKind::Busy => busy = Some(failure),
+                Ok(_) | Err(_) => {}
             }
         }
-        own
+        busy.map_or(Ok(own), Err)
     }
 
     pub(super) async fn slot_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {

@@ -118,7 +118,7 @@ impl Core {
             }
             Err(failure) if repeatable && failure.is_doubtful() => failure,
             Ok(answer) if matches!(call.request, SlotRequest::Find { .. }) => {
-                return Ok(Box::pin(self.confirm_empty_search(&call, answer)).await);
+                return Box::pin(self.confirm_empty_search(&call, answer)).await;
             }
             final_result => return final_result,
         };
