@@ -24,7 +24,8 @@ impl Core {
         mut request: ClientRequest,
     ) -> Result<Answer, ApiError> {
         use ClientRequest::{
-            Activity, Check, Copies, CoverageGaps, Explain, HealthReports, Status, Topology,
+            Activity, Addresses, Callers, Check, Copies, CoverageGaps, DependentApplications, Explain,
+            HealthReports, Status, Topology,
         };
         // The operator's folder may still list this member, whose diagnostics would say that all others are down.
         if self.removed(self.me).is_some() {
@@ -40,6 +41,9 @@ impl Core {
                     | Activity
                     | CoverageGaps
                     | Copies
+                    | Callers
+                    | Addresses
+                    | DependentApplications
                     | Check
                     | Explain { .. }
                     | Topology { .. }

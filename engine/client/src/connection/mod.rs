@@ -203,8 +203,9 @@ impl Connection {
         deadline: Instant,
         byte_timeout: Duration,
     ) -> Result<PendingRequest, CallError> {
-        if matches!(request, ClientRequest::FixedMember) && self.level < FeatureLevel::THIRD {
-            let text = "the member is too old to report applications that use no other one";
+        let is_new = matches!(request, ClientRequest::FixedMember | ClientRequest::SetMemberAddress { .. });
+        if is_new && self.level < FeatureLevel::THIRD {
+            let text = "the member runs a release without this request: upgrade and restart it";
             return Err(ApiError::new(FailureKind::Unsupported, text).into());
         }
         let id = self.next_id;
