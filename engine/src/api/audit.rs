@@ -134,26 +134,27 @@ impl Core {
         by: MemberId,
         answer: &mut Answer,
     ) -> Result<(), ApiError> {
-        // Like uses, so that these records cannot displace those of changes.
-        let enqueue = |keys: &[KeyRef], failure: Option<&ApiError>| {
+        let enqueue = |class: Class, keys: &[KeyRef], failure: Option<&ApiError>| {
             let mut record = Record { who: who.0.clone(), ..audit::describe_values(keys) };
             if let Some(failure) = failure {
                 record.set_failure(failure);
             }
             record.executed_by = (by != self.me).then(|| by.to_string());
             self.add_label(&mut record);
-            self.enqueue_record(Class::Use, record)
+            self.enqueue_record(class, record)
         };
         let released = request.withhold(answer, self.certificate_of(who));
-        let keys = released.inspect_err(|failure| _ = enqueue(request.key().as_slice(), Some(failure)))?;
+        let keys = released
+            .inspect_err(|failure| _ = enqueue(Class::Use, request.key().as_slice(), Some(failure)))?;
         if keys.is_empty() {
             return Ok(());
         }
         let mut recorded = self.check_may_record();
         if recorded.is_ok() {
-            let position = enqueue(&keys, None);
             // A TLS server reads a session object in each handshake, which must not wait for the disk.
             let waits = keys.iter().any(|key| matches!(key, KeyRef::Object(_)));
+            // Only callers that wait cannot fill the part of the queue that is reserved for changes.
+            let position = enqueue(if waits { Class::Change } else { Class::Use }, &keys, None);
             if waits && !self.wait_until_synced(position).await && self.stops_without_audit() {
                 recorded = Err(self.not_written());
             }
