@@ -13,7 +13,7 @@ use keyraft_tests::clients::PIN;
 use keyraft_tests::disk::TestDisk;
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
-use keyraft_tests::logs::wait_logged;
+use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};
 use keyraft_tests::signers::Signers;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root, test_application};
 use sha2::{Digest, Sha256};
@@ -68,19 +68,6 @@ async fn set_option(group: &Group, index: usize, name: &str, value: &str) {
 async fn set_pin(group: &Group, index: usize) {
     write_private(&group.path("user-pin"), PIN);
     group.json(index, &["pin", "set", "--role", "user", "--pin-file", "user-pin"]).await;
-}
-
-/// Waits until all other members hold the last record. A problem fails the test at once.
-async fn wait_confirmed(group: &Group, index: usize) {
-    eventually(async || {
-        let output = group.run(index, &["--json", "audit", "verify"]).await;
-        assert_ne!(output.code, i32::from(Exit::CheckFailed.code()), "{}", output.text());
-        let result: serde_json::Value = serde_json::from_str(&output.stdout).map_err(|_| output.text())?;
-        let current =
-            result["held_by"].as_object().expect("a map").values().filter(|seq| **seq == result["last"]);
-        if current.count() == group.members.len() - 1 { Ok(()) } else { Err(output.text()) }
-    })
-    .await;
 }
 
 #[tokio::test]
@@ -151,7 +138,7 @@ async fn idle_group_writes_nothing(group: &Group) {
     tokio::time::sleep(limits::AUDIT_BATCH_DELAY * 5).await;
     let mut paths = Vec::new();
     for index in 0..group.members.len() {
-        wait_confirmed(group, index).await;
+        wait_audit_confirmed(group, index, group.members.len() - 1).await;
         paths.extend(
             audit::list_files(&directory(group, index)).expect("lists").into_iter().map(|file| file.path),
         );
@@ -206,7 +193,7 @@ async fn cut_reordered_and_edited_files_are_found(group: &mut Group) {
         if output.stdout.matches("and then continued").count() == 2 { Ok(()) } else { Err(output.text()) }
     })
     .await;
-    wait_confirmed(group, 0).await;
+    wait_audit_confirmed(group, 0, group.members.len() - 1).await;
 }
 
 fn with_new_hashes(text: &str) -> String {
@@ -251,7 +238,7 @@ async fn crashes_power_failures_and_rotation_raise_no_alarm() {
         assert_eq!(find(&all, "sign", Outcome::Ok).label.as_deref(), Some("signs"));
         group.start(1).await;
         group.wait_in_sync().await;
-        wait_confirmed(&group, 1).await;
+        wait_audit_confirmed(&group, 1, group.members.len() - 1).await;
     }
 
     oldest_file_is_deleted(&group).await;
@@ -261,7 +248,7 @@ async fn crashes_power_failures_and_rotation_raise_no_alarm() {
     group.stop(1).await;
     group.start(1).await;
     group.wait_in_sync().await;
-    wait_confirmed(&group, 1).await;
+    wait_audit_confirmed(&group, 1, group.members.len() - 1).await;
     let mut all = [records(&group, 0).await, records(&group, 1).await].concat();
     all.retain(|record| record.action != "sign");
     for action in ["member stop", "smk rotate", "smk install"] {
@@ -330,5 +317,5 @@ async fn full_disk_does_what_the_option_says() {
     find(&all, "generate", Outcome::Failed);
     find(&all, "sign", Outcome::Ok);
     assert!(all.iter().any(|record| record.objects.contains(&created.token_object())));
-    wait_confirmed(&group, 1).await;
+    wait_audit_confirmed(&group, 1, group.members.len() - 1).await;
 }

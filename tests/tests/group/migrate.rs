@@ -7,6 +7,7 @@ use aws_lc_rs::signature::{
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::module;
 use keyraft_tests::group::{free_port, write_private};
+use keyraft_tests::logs::wait_audit_confirmed;
 use keyraft_tests::test_application::{self, TestApplication};
 use keyraft_tests::{Group, acquire_group_permit, copy_folder, eventually};
 use std::collections::BTreeMap;
@@ -108,7 +109,7 @@ async fn directory_of_25d98fc3_keeps_its_keys_handles_pin_and_client() {
     assert_eq!(group.json(0, &["migrate"]).await["migrated"], false);
     group.start(0).await;
     check_recorded_group(&mut group).await;
-    expect(&group, 0, "audit verify", 0, "").await;
+    wait_audit_confirmed(&group, 0, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@ use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::{check_usable, create_at, sign_once};
+use keyraft_tests::logs::wait_audit_confirmed;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
 use std::net::TcpListener;
 
@@ -155,8 +156,7 @@ async fn copy_of_a_running_member_is_refused_for_good() {
 
     crash(&mut group, 3).await;
     wait_for_status(&group, 0, Exit::Done, "OK: 3 of 3").await;
-    let audit = group.run(2, &["audit", "verify"]).await;
-    assert_eq!(audit.code, 0, "{}", audit.text());
+    wait_audit_confirmed(&group, 2, 2).await;
 }
 
 #[tokio::test]
