@@ -3,7 +3,7 @@
 use super::activity::{CoverageGaps, MemberActivity};
 use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupRequest};
-use super::failure::{ApiError, InDoubt};
+use super::failure::{ApiError, FailureKind, InDoubt};
 use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::key_copy::{KeyCopyAnswer, KeyCopyRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
@@ -191,6 +191,30 @@ impl ClientRequest {
             Self::CompareAndSet(request) => request.time_left_ms = time_left_ms(left),
             _ => {}
         }
+    }
+
+    /// Refuses a request that a member with levels up to `level` could not decode.
+    ///
+    /// # Errors
+    /// [`FailureKind::Unsupported`].
+    pub fn check_level(&self, level: FeatureLevel) -> Result<(), ApiError> {
+        let needed = match self {
+            Self::SetMemberAddress { .. }
+            | Self::Copies
+            | Self::FixedMember
+            | Self::DependentApplications => FeatureLevel::THIRD,
+            Self::Management(request) if matches!(**request, ManagementRequest::Places) => {
+                FeatureLevel::THIRD
+            }
+            _ => return Ok(()),
+        };
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "the member runs a release without this request (feature level {needed}): upgrade and restart it"
+        );
+        Err(ApiError::new(FailureKind::Unsupported, text))
     }
 
     /// What is unknown if an attempt has no answer.

@@ -3,7 +3,6 @@
 use super::connection::{Connection, PeerMonitor};
 use super::{LinkError, handshake, unix};
 use keyraft_client::permission_advice;
-use keyraft_core::domain::FeatureLevel;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Hello, Request, Response};
 use std::path::Path;
@@ -51,10 +50,7 @@ impl Client {
 
     /// Sends a request, and waits at most `deadline` for the answer.
     pub async fn call(&self, request: ClientRequest, deadline: Duration) -> Result<Answer, ApiError> {
-        if matches!(request, ClientRequest::SetMemberAddress { .. }) && self.0.level < FeatureLevel::THIRD {
-            let text = "the member runs a release without 'member set-address': upgrade and restart it";
-            return Err(ApiError::new(FailureKind::Refused, text));
-        }
+        request.check_level(self.0.level)?;
         match self.0.call(&Request::Client(request), Instant::now() + deadline).await? {
             Response::Client(answer) => Ok(answer),
             Response::Failed(failure) => Err(failure),

@@ -203,11 +203,7 @@ impl Connection {
         deadline: Instant,
         byte_timeout: Duration,
     ) -> Result<PendingRequest, CallError> {
-        let is_new = matches!(request, ClientRequest::FixedMember | ClientRequest::SetMemberAddress { .. });
-        if is_new && self.level < FeatureLevel::THIRD {
-            let text = "the member runs a release without this request: upgrade and restart it";
-            return Err(ApiError::new(FailureKind::Unsupported, text).into());
-        }
+        request.check_level(self.level)?;
         let id = self.next_id;
         self.next_id += 1;
         let frame =
