@@ -358,9 +358,9 @@ pub struct Serve {
     #[arg(long, hide = true, value_name = "FD", requires = "supervised")]
     pub exit_pipe: Option<u32>,
 
-    /// Internal: only test whether the token answers
+    /// Internal: only test whether the token can be used
     #[arg(long, hide = true)]
-    pub find_token: bool,
+    pub try_token: bool,
 }
 
 /// Commands for members.

@@ -241,9 +241,9 @@ pub async fn unlock_token(config: &Config, so_pin: &str) -> Result<(), CommandEr
     })
 }
 
-/// Finds the configured token, without a login.
-pub fn find_token(config: &Config) -> Result<(), CommandError> {
-    token::identify(&module_source(config), &slot_choice(config)).map(drop).map_err(|e| start_error(e.into()))
+/// Tests whether this process can use the token of a member that may be running.
+pub async fn try_token(config: &Config) -> Result<(), CommandError> {
+    member::try_token(&member_config(config)?).await.map_err(start_error)
 }
 
 /// Says that the member waits for its token, and returns the error that makes the supervisor try again.

@@ -30,8 +30,8 @@ pub fn main() -> ExitCode {
     let cli = Cli::read();
     let mut supervisor = None;
     let result = match &cli.command {
-        Command::Serve(options) if options.find_token => load_member_config(&cli)
-            .and_then(|config| engine::find_token(&config))
+        Command::Serve(options) if options.try_token => load_member_config(&cli)
+            .and_then(|config| runtime(true)?.block_on(engine::try_token(&config)))
             .map(|()| Exit::Done.code()),
         Command::Serve(options) if options.supervised.is_none() => supervise(&cli, options.end_with_parent),
         Command::Serve(options) => options.exit_pipe.map(ExitSender::open).transpose().and_then(|pipe| {

@@ -186,11 +186,11 @@ fn spawn(again: bool) -> std::io::Result<(Child, ExitReceiver)> {
     Ok((command.spawn()?, exit_pipe))
 }
 
-/// True if a new process finds the token. Called by the member's process, with whose arguments it is started.
-pub async fn is_token_found_by_new_process() -> bool {
+/// True if a new process can use the token. Called by the member's process, with whose arguments it is started.
+pub async fn is_token_usable_by_new_process() -> bool {
     let Ok(program) = program_path() else { return false };
     let mut command = Command::new(program);
-    command.args(std::env::args_os().skip(1)).arg("--find-token").kill_on_drop(true);
+    command.args(std::env::args_os().skip(1)).arg("--try-token").kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let status = tokio::time::timeout(limits::TOKEN_OPEN, command.status()).await;
     matches!(status, Ok(Ok(status)) if status.success())

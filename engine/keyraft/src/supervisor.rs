@@ -4,9 +4,9 @@ use crate::local_member::LocalMember;
 use crate::runtime::{BoxFuture, spawn_blocking};
 use crate::setup::SetupError;
 use keyraft_client::clock::Clock;
-use keyraft_engine::member::{Engine, MemberConfig, RestartBackoff};
+use keyraft_engine::member::{Engine, MemberConfig, RestartBackoff, try_token};
 use keyraft_storage::{Storage, StorageError};
-use keyraft_token::{ModuleSource, Token, TokenConfig, identify, reconnect};
+use keyraft_token::{ModuleSource, Token, reconnect};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -37,8 +37,8 @@ pub(crate) async fn supervise(
 ) {
     let mut backoff = RestartBackoff::default();
     loop {
-        let (start, token, token_config) = (Clock.now(), engine.token(), config.token.clone());
-        let probe = move || is_found_after_reconnect(token.clone(), token_config.clone());
+        let (start, token, probed) = (Clock.now(), engine.token(), config.clone());
+        let probe = move || works_after_reconnect(token.clone(), probed.clone());
         let error = tokio::select! {
             error = Box::pin(engine.failed_with_probe(&probe)) => error,
             _ = &mut stop => break,
@@ -77,17 +77,15 @@ pub(crate) async fn supervise(
     engine.stop().await;
 }
 
-/// Closes a token that its library does not find any more, and searches it with a new connection.
-fn is_found_after_reconnect(token: Token, config: TokenConfig) -> BoxFuture<bool> {
+/// Closes a token that its library cannot use any more, and tries it with a new connection.
+fn works_after_reconnect(token: Token, config: MemberConfig) -> BoxFuture<bool> {
     Box::pin(async move {
-        if !matches!(config.source, ModuleSource::Library { .. }) {
+        let source = config.token.source.clone();
+        if !matches!(source, ModuleSource::Library { .. }) {
             return false;
         }
         token.close().await;
-        spawn_blocking(move || {
-            reconnect(&config.source);
-            identify(&config.source, &config.slot).is_ok()
-        })
-        .await
+        spawn_blocking(move || reconnect(&source)).await;
+        try_token(&config).await.is_ok()
     })
 }

@@ -35,7 +35,7 @@ use keyraft_protocol::{
 use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
-use keyraft_token::{ModuleSource, SlotChoice, SmkPresence, Token};
+use keyraft_token::{SmkPresence, Token};
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub struct Engine {
     service: Service,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
-    token: (ModuleSource, SlotChoice),
+    config: MemberConfig,
 }
 
 impl SendRequest for Engine {
@@ -280,7 +280,7 @@ impl Engine {
         let virtual_listeners = listeners.map(|listeners| {
             listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone()), &stopped)
         });
-        let address_host = config.address_host.unwrap_or_else(|| Arc::new(NoAddressHost));
+        let address_host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn(hold_addresses(core.clone(), address_host, virtual_listeners, stopped.clone()));
         tasks.spawn(reconciler(&core, state_at_start, comparison_requests).run(stopped.clone()));
         tasks.spawn(watch_token(
@@ -301,7 +301,7 @@ impl Engine {
         spawn_group_tasks(&mut tasks, &core, listed, &stopped);
         tasks.spawn(announce(core, own_info, stopped));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
-        Ok(Self { service, stop, tasks, token: (config.token.source, config.token.slot) })
+        Ok(Self { service, stop, tasks, config })
     }
 
     /// The request handler of this member, for callers that do not use its listeners.
@@ -347,7 +347,7 @@ impl Engine {
         self.failed_with_probe(&|| Box::pin(async { false })).await
     }
 
-    /// Like [`Engine::failed`], and also if only a new process finds the failed token.
+    /// Like [`Engine::failed`], and also if only a new process can use the failed token.
     pub async fn failed_with_probe(&self, probe: &TokenProbe) -> FatalError {
         let mut fatal = self.service.0.consensus.fatal();
         let mut given_up = self.service.0.local.progress.given_up();
@@ -357,7 +357,7 @@ impl Engine {
                 Err(_) => "Raft has stopped".to_string(),
             },
             unsupported = self.service.0.unsupported_level() => unsupported.to_string(),
-            reason = token_reopening::wait_until_needed(&self.service.0.local.progress, &self.token, probe) => {
+            reason = token_reopening::wait_until_needed(&self.service.0.local.progress, &self.config, probe) => {
                 return FatalError { reason, restart_helps: true };
             }
             Ok(reason) = given_up.wait_for(Option::is_some) => {

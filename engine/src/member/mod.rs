@@ -31,7 +31,7 @@ pub use restore::Restore;
 pub use restore_backup::{RestoreReport, VerifiedBackup};
 pub use setup_attempt::SetupAttempt;
 use token_login::open_token;
-pub use token_login::unlock_token;
+pub use token_login::{try_token, unlock_token};
 pub use token_reopening::TokenProbe;
 
 pub use crate::api::Service;

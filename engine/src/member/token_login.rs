@@ -6,7 +6,7 @@ use crate::blocking::spawn_blocking;
 use keyraft_core::atomic_file;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_token::{Pin, Token, TokenError};
+use keyraft_token::{Pin, Token, TokenConfig, TokenError};
 use zeroize::Zeroizing;
 
 const FILE: &str = "refused-pins";
@@ -14,15 +14,24 @@ const FILE_MAX_BYTES: usize = 4096;
 
 /// Opens the token on a separate thread.
 pub(super) async fn open_token(config: &MemberConfig) -> Result<Token, StartError> {
+    log_in_as_user(config, |config| Token::open(config.clone())).await
+}
+
+/// Tests whether the token can be used with a new session and login. The member may be running.
+pub async fn try_token(config: &MemberConfig) -> Result<(), StartError> {
+    log_in_as_user(config, keyraft_token::try_operations).await
+}
+
+async fn log_in_as_user<T: Send + 'static>(
+    config: &MemberConfig,
+    log_in: fn(&TokenConfig) -> Result<T, TokenError>,
+) -> Result<T, StartError> {
     let config = config.clone();
-    let open = move || {
-        let open = || Token::open(config.token.clone());
-        match &config.token.pin {
-            Some(pin) => try_unless_refused(&config, "user", pin, open),
-            None => Ok(open()?),
-        }
+    let work = move || match &config.token.pin {
+        Some(pin) => try_unless_refused(&config, "user", pin, || log_in(&config.token)),
+        None => Ok(log_in(&config.token)?),
     };
-    spawn_blocking(open).await.expect("opening a token does not panic")
+    spawn_blocking(work).await.expect("a login does not panic")
 }
 
 /// Sets the token's PIN to the configured one with the security officer's PIN. A token that accepts the configured

@@ -1,43 +1,54 @@
-//! Decides when a token whose failure lasts is opened anew. That takes a restart of the member, so it waits until
-//! the token answers again: until then, the member votes and forwards requests.
+//! Decides when a token whose failure lasts is opened anew. That takes a restart of the member, which does not vote
+//! until its token is open. So it waits until a new session works, and meanwhile votes and forwards requests.
 
-use crate::blocking::spawn_blocking;
+use super::MemberConfig;
+use super::token_login::try_token;
 use crate::reconciler::Progress;
 use futures::future::BoxFuture;
+use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_token::{ModuleSource, SlotChoice};
 
-/// Tests whether a new process finds the token. A library that has lost its connection may never find it again.
+/// Runs [`try_token`] with a new connection. A library that has lost its connection may never find the token again.
 pub type TokenProbe = dyn Fn() -> BoxFuture<'static, bool> + Sync;
 
-/// Resolves with the failure once it has lasted although the token answers.
+/// Resolves with the failure once it has lasted although a new session works.
 pub(super) async fn wait_until_needed(
     progress: &Progress,
-    token: &(ModuleSource, SlotChoice),
+    config: &MemberConfig,
     probe: &TokenProbe,
 ) -> String {
     let mut failure = progress.lasting_failure();
-    let mut pause = limits::HEALTH_CHECK_INTERVAL;
+    let (mut pause, mut logged) = (limits::HEALTH_CHECK_INTERVAL, None);
     loop {
         if failure.borrow_and_update().is_none() {
-            pause = limits::HEALTH_CHECK_INTERVAL;
+            (pause, logged) = (limits::HEALTH_CHECK_INTERVAL, None);
             // `progress` has the sender, so this ends only with a change.
             let _ = failure.changed().await;
-        } else if is_found(token.clone()).await || probe().await {
+            continue;
+        }
+        let obstacle = find_obstacle(config).await;
+        if obstacle.is_none() || probe().await {
             // The token may have just returned, with its sessions.
             tokio::time::sleep(limits::HEALTH_CHECK_INTERVAL * 2).await;
             let reason = failure.borrow().clone();
             if let Some(reason) = reason {
                 return format!("the token answers, but still fails its health check: {reason}");
             }
-        } else {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(limits::RESTART_MAX);
+            continue;
         }
+        if let Some(reason) = obstacle.as_ref().filter(|_| obstacle != logged) {
+            tracing::warn!(code = Event::WaitingForToken.code(), "the member waits for its token: {reason}");
+        }
+        logged = obstacle;
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(limits::RESTART_MAX);
     }
 }
 
-async fn is_found((source, slot): (ModuleSource, SlotChoice)) -> bool {
-    let search = spawn_blocking(move || keyraft_token::identify(&source, &slot).is_ok());
-    matches!(tokio::time::timeout(limits::HEALTH_CHECK_TIMEOUT, search).await, Ok(Ok(true)))
+/// Why a new session of this process does not work.
+async fn find_obstacle(config: &MemberConfig) -> Option<String> {
+    match tokio::time::timeout(limits::TOKEN_OPEN, try_token(config)).await {
+        Ok(result) => result.err().map(|error| error.to_string()),
+        Err(_) => Some(format!("its library did not answer within {} s", limits::TOKEN_OPEN.as_secs())),
+    }
 }

@@ -62,7 +62,7 @@ pub use library::reconnect;
 pub use recovery_key::RecoveryKey;
 pub use rotation::GeneratedSmk;
 pub use session_object_cache::{KeySource, UsedKey};
-pub use slot::{finish_initialize, identify, initialize, refuse_existing, unlock};
+pub use slot::{finish_initialize, identify, initialize, refuse_existing, try_operations, unlock};
 pub use smk::check_recovery_key;
 #[cfg(feature = "test-hooks")]
 pub use tag::Tag;

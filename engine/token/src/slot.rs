@@ -36,19 +36,7 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
     let (module, slot) = find(&config.source, &config.slot)?;
     let slot_lock = SlotLock::take(module, slot)?;
     let info = module.token_info(slot)?;
-    let owner_session = module.open(slot)?;
-    if config.pin.is_none() && info.flags & CKF_PROTECTED_AUTHENTICATION_PATH == 0 {
-        return Err(TokenError::NeedsPin);
-    }
-    log_in(&owner_session, User::Normal, config.pin.as_ref()).map_err(|error| {
-        // Some tokens refuse a PIN with a code of their own, and a locked token is worse than a member that stays
-        // down. For any other code, the flags show whether the attempt was counted.
-        let is_unclear =
-            matches!(error, TokenError::Call { code: CKR_FUNCTION_FAILED | CKR_VENDOR_DEFINED.., .. });
-        let counted = (CKF_USER_PIN_COUNT_LOW | CKF_USER_PIN_FINAL_TRY | CKF_USER_PIN_LOCKED) & !info.flags;
-        let was_counted = || module.token_info(slot).is_ok_and(|after| after.flags & counted != 0);
-        if is_unclear || error.may_be_temporary() && was_counted() { TokenError::WrongPin } else { error }
-    })?;
+    let owner_session = open_user_session(module, slot, &info, config)?;
     // Partly created objects look like session objects, so this has to happen before the first session object
     // is created.
     let found = remove_partial_objects(&owner_session)?;
@@ -86,6 +74,40 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         health_check: health_check_key,
         _slot_lock: slot_lock,
     })
+}
+
+fn open_user_session(
+    module: &'static Module,
+    slot: u64,
+    info: &TokenInfo,
+    config: &TokenConfig,
+) -> Result<Session, TokenError> {
+    let session = module.open(slot)?;
+    if config.pin.is_none() && info.flags & CKF_PROTECTED_AUTHENTICATION_PATH == 0 {
+        return Err(TokenError::NeedsPin);
+    }
+    log_in(&session, User::Normal, config.pin.as_ref()).map_err(|error| {
+        // Some tokens refuse a PIN with a code of their own, and a locked token is worse than a member that stays
+        // down. For any other code, the flags show whether the attempt was counted.
+        let is_unclear =
+            matches!(error, TokenError::Call { code: CKR_FUNCTION_FAILED | CKR_VENDOR_DEFINED.., .. });
+        let counted = (CKF_USER_PIN_COUNT_LOW | CKF_USER_PIN_FINAL_TRY | CKF_USER_PIN_LOCKED) & !info.flags;
+        let was_counted = || module.token_info(slot).is_ok_and(|after| after.flags & counted != 0);
+        if is_unclear || error.may_be_temporary() && was_counted() { TokenError::WrongPin } else { error }
+    })?;
+    Ok(session)
+}
+
+/// Logs in, encrypts and signs with temporary keys. Changes nothing, so the token may be open. Blocks.
+///
+/// # Errors
+/// Opening the token would fail in the same way.
+pub fn try_operations(config: &TokenConfig) -> Result<(), TokenError> {
+    let _library = library::hold();
+    let (module, slot) = find(&config.source, &config.slot)?;
+    let session = open_user_session(module, slot, &module.token_info(slot)?, config)?;
+    key_check::encrypt_zeros(&session, generate_encryption_key(&session, None)?)?;
+    check_signing(&session)
 }
 
 fn identity_of(info: TokenInfo) -> TokenIdentity {
@@ -308,14 +330,19 @@ fn health_check_key(session: &Session, found: &BTreeMap<Tag, Vec<Handle>>) -> Re
     if let Some(handle) = found.get(&Tag::HealthCheck).and_then(|handles| handles.first()) {
         return Ok(*handle);
     }
+    generate_encryption_key(session, Some(Tag::HealthCheck))
+}
+
+/// A token object if it has a tag.
+fn generate_encryption_key(session: &Session, tag: Option<Tag>) -> Result<Handle, TokenError> {
     let algorithm = KeyAlgorithm::Aes { bits: 128 };
-    let tag = Tag::HealthCheck.text();
-    let template = template::key(algorithm, true, true, false)
+    let mut template = template::key(algorithm, tag.is_some(), true, false)
         .usages(ObjectClass::SecretKey, |usage| usage == A::ENCRYPT)
-        .number(A::VALUE_LEN, 16)
-        .bytes(A::ID, tag.as_bytes())
-        .bytes(A::LABEL, tag.as_bytes())
-        .flag(A::MODIFIABLE, false);
+        .number(A::VALUE_LEN, 16);
+    if let Some(tag) = tag.map(|tag| tag.text()) {
+        template =
+            template.bytes(A::ID, tag.as_bytes()).bytes(A::LABEL, tag.as_bytes()).flag(A::MODIFIABLE, false);
+    }
     Ok(session.generate(&Mechanism::plain(algorithm.generator()), &template)?)
 }
 
@@ -326,12 +353,19 @@ fn signer(session: &Session, profile: &TokenCapabilities) -> Result<Option<(Hand
         return Ok(key_wrap::generate_signer(session, kind).ok());
     }
     // A token that is opened while it fails to sign would otherwise serve without these key types from now on.
-    let Ok((key, public)) = key_wrap::generate_signer(session, kinds[0]) else { return Ok(None) };
+    check_signing(session).map(|()| None)
+}
+
+/// Fails if the token generates a key, and its device then fails to sign with it.
+fn check_signing(session: &Session) -> Result<(), TokenError> {
+    let Ok((key, public)) = key_wrap::generate_signer(session, KeyAlgorithm::Ec(Curve::P256)) else {
+        return Ok(());
+    };
     let signed = key_check::check_private(session, key, &public);
     session.destroy(key)?;
     match signed {
         Err(error) if error.suggests_device_failure() => Err(error),
-        _ => Ok(None),
+        _ => Ok(()),
     }
 }
 

@@ -3,7 +3,6 @@
 use keyraft::{KeySpec, MemberOptions};
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::events::Event;
-use keyraft_core::limits;
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, Protected, Shim};
 use keyraft_tests::group::{PIN, free_port, write_private};
@@ -14,7 +13,7 @@ use keyraft_tests::{Group, acquire_group_permit, eventually};
 const EC: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_outlasts_a_missing_token_an_exit_of_its_library_and_invalid_handles() {
+async fn member_outlasts_a_missing_token_and_an_exit_of_its_library() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Shim]).await;
     let key = create_at(&group.members[0].socket, "kept", EC).await.expect("is created");
@@ -27,15 +26,10 @@ async fn member_outlasts_a_missing_token_an_exit_of_its_library_and_invalid_hand
         Some(group.run(0, &["status"]).await.text()).filter(|text| text.contains("waits for its token"))
     };
     eventually(async || status().await.ok_or("status does not say that it waits".to_string())).await;
-    for (rule, logged) in [
-        ("C_EncryptInit exit 0", "it exited with 0, which keyraft did not choose"),
-        ("C_EncryptInit fail 0x60", "still fails its health check"),
-    ] {
-        member.set_token_faults("");
-        group.wait_in_sync().await;
-        member.set_token_faults(rule);
-        wait_logged([member], &[logged]).await;
-    }
+    member.set_token_faults("");
+    group.wait_in_sync().await;
+    member.set_token_faults("C_EncryptInit exit 0");
+    wait_logged([member], &["it exited with 0, which keyraft did not choose"]).await;
     member.set_token_faults("");
     group.wait_in_sync().await;
     check_usable(&member.socket, &key, member.id, &[]).await;
@@ -79,10 +73,16 @@ async fn member_keeps_running_while_its_token_is_away_and_then_reconnects() {
     let member = &group.members[0];
     let key = create_at(&member.socket, "kept", EC).await.expect("is created");
     let process = member.process();
-    member.set_token_faults("* disconnect 0x30");
-    wait_logged([member], &["the token failed"]).await;
-    tokio::time::sleep(limits::TOKEN_FAILURE_MAX + limits::HEALTH_CHECK_INTERVAL * 4).await;
-    assert_eq!(member.process(), process, "a new process would not help");
+    // A token that still lists its slot, then one that is gone.
+    for (rule, failed) in [
+        ("C_SignInit fail 0x30", "C_SignInit"),
+        ("C_EncryptInit fail 0x80000001", "C_EncryptInit"),
+        ("* disconnect 0x30", "C_GetSlotList"),
+    ] {
+        member.set_token_faults(rule);
+        wait_logged([member], &[Event::WaitingForToken.code(), failed]).await;
+        assert_eq!(member.process(), process, "a new process would not help, and would not vote");
+    }
     member.set_token_faults("");
     wait_logged([member], &["still fails its health check"]).await;
     group.wait_in_sync().await;
