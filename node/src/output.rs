@@ -22,8 +22,7 @@ pub use member_state::{recovery_json, recovery_text, synchronized};
 pub use operations::operations;
 pub use quotas::quotas;
 pub use smk::smk;
-pub use status::copies::with_copies;
-pub use status::{SingleMember, add_dependent_applications, status, status_exit, status_with_places};
+pub use status::{Risks, SingleMember, status, status_exit, status_with_risks};
 
 use crate::encoding::hex;
 use keyraft_core::domain::{

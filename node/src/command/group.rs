@@ -8,15 +8,11 @@ use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
 use crate::member_client::{MemberClient, places, request, status, unexpected_answer};
 use crate::option_warning::option_warning;
-use crate::output::{self, CommandOutput};
+use crate::output::{self, CommandOutput, Risks};
 use crate::secret;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{
-    DirectChanges, FeatureLevel, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys,
-};
-use keyraft_protocol::{
-    Answer, Callers, ClientRequest, CoverageRow, DependentApplication, FailureKind, GroupStatus, MemberHealth,
-};
+use keyraft_core::domain::{DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys};
+use keyraft_protocol::{Answer, Callers, ClientRequest, CoverageRow, FailureKind, GroupStatus, MemberHealth};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -58,63 +54,55 @@ pub(super) async fn run(
 }
 
 /// The output of `status`.
-pub(crate) async fn status_view(
+pub(super) async fn status_view(
     client: &dyn MemberClient,
     limit: Duration,
 ) -> Result<CommandOutput, CommandError> {
     let group = status(client, limit).await?;
-    let (is_copy, copies) = copies(client, limit, group.feature_level).await?;
-    // A copy refuses most other requests.
-    if is_copy {
-        let view = output::status(&group, None, &[], &Callers::default(), Clock.unix());
-        return Ok(output::with_copies(view, true, &copies));
-    }
     // At the same time, because each waits for silent members.
-    let (reports, callers, places, dependents) = tokio::try_join!(
+    let (reports, callers, risks) = tokio::try_join!(
         member_reports(client, limit),
         callers(client, limit),
-        places(client, limit, &group),
-        dependent_applications(client, &group, limit)
+        risks(client, limit, &group)
     )?;
     let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
-    let mut view =
-        output::status_with_places(&group, reports.as_deref(), &addresses, &callers, &places, Clock.unix());
-    output::add_dependent_applications(&mut view, &dependents);
-    Ok(output::with_copies(view, false, &copies))
+    Ok(output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix()))
 }
 
-/// Whether the member is a copy, and one line for each copy. Empty if this caller does not have the permission.
-async fn copies(
+/// Without what this caller has no permission for, or the group is too old to tell.
+pub(crate) async fn risks(
     client: &dyn MemberClient,
     limit: Duration,
-    level: FeatureLevel,
-) -> Result<(bool, Vec<String>), CommandError> {
-    if level < FeatureLevel::THIRD {
-        return Ok((false, Vec::new()));
-    }
-    match request(client, limit, ClientRequest::Copies).await {
-        Ok(Answer::Copies { is_copy, findings }) => Ok((is_copy, findings)),
-        Ok(other) => Err(unexpected_answer(&other)),
-        Err(failure) if failure.kind == FailureKind::Forbidden => Ok((false, Vec::new())),
-        Err(failure) => Err(failure.into()),
-    }
-}
-
-/// Empty if the group has no other member or is too old to tell, or if this caller does not have the permission.
-async fn dependent_applications(
-    client: &dyn MemberClient,
     group: &GroupStatus,
-    limit: Duration,
-) -> Result<Vec<DependentApplication>, CommandError> {
-    if group.members.len() < 2 || group.feature_level < FeatureLevel::THIRD {
-        return Ok(Vec::new());
-    }
-    match request(client, limit, ClientRequest::DependentApplications).await {
-        Ok(Answer::DependentApplications(applications)) => Ok(applications),
-        Ok(other) => Err(unexpected_answer(&other)),
-        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Vec::new()),
-        Err(failure) => Err(failure.into()),
-    }
+) -> Result<Risks, CommandError> {
+    let ask = async |what: ClientRequest| match what.check_level(group.feature_level) {
+        Ok(()) => match request(client, limit, what).await {
+            Err(failure) if failure.kind == FailureKind::Forbidden => Ok(None),
+            answer => answer.map(Some),
+        },
+        Err(_) => Ok(None),
+    };
+    let (copies, dependents, places) = tokio::join!(
+        ask(ClientRequest::Copies),
+        ask(ClientRequest::DependentApplications),
+        places(client, limit, group)
+    );
+    let copies = match copies? {
+        // A copy refuses most other requests.
+        Some(Answer::Copies { is_copy: true, findings }) => {
+            return Ok(Risks { is_copy: true, copies: findings, ..Risks::default() });
+        }
+        Some(Answer::Copies { findings, .. }) => findings,
+        Some(other) => return Err(unexpected_answer(&other)),
+        None => Vec::new(),
+    };
+    let dependents = match dependents? {
+        Some(Answer::DependentApplications(applications)) if group.members.len() > 1 => applications,
+        // Every application depends on the only member.
+        Some(Answer::DependentApplications(_)) | None => Vec::new(),
+        Some(other) => return Err(unexpected_answer(&other)),
+    };
+    Ok(Risks { places: places?, dependents, copies, is_copy: false })
 }
 
 /// The status of all members. None if this caller does not have the permission.

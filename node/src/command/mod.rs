@@ -10,7 +10,7 @@ mod drill; // `drill`
 mod explain; // `explain`
 pub(crate) mod force_quorum; // `force-quorum`
 mod group; // the group and its members
-pub(crate) use group::coverage;
+pub(crate) use group::{coverage, risks};
 mod host_config; // `host-config`
 mod key; // creates, imports, lists, shows and deletes keys
 mod key_adoption; // `key adopt`

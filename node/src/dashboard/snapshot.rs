@@ -1,9 +1,11 @@
 //! Asks a member for everything that the page shows.
 
+use crate::command;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{self, MemberClient, request, unexpected_answer};
+use crate::output::Risks;
 use keyraft_core::clock::{Clock, UnixMillis};
-use keyraft_core::domain::{MemberId, Places, VirtualAddress};
+use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ClientRequest, CoverageGaps, GroupStatus, MemberActivity, MemberHealth};
 
@@ -13,7 +15,7 @@ pub(super) struct Snapshot {
     pub status: GroupStatus,
     pub reports: Vec<MemberHealth>,
     pub addresses: Result<Vec<VirtualAddress>, String>,
-    pub places: Result<Places, String>,
+    pub risks: Result<Risks, String>,
     pub activity: Result<Vec<(MemberId, Option<MemberActivity>)>, String>,
     pub gaps: Result<CoverageGaps, String>,
 }
@@ -32,13 +34,13 @@ impl Snapshot {
         let limit = limits::DASHBOARD_REQUEST_TIMEOUT;
         let ask = |what| request(client, limit, what);
         // At the same time, because each waits for silent members.
-        let status_and_places = async {
+        let status_and_risks = async {
             let status = member_client::status(client, limit).await?;
-            let places = member_client::places(client, limit, &status).await;
-            Ok::<_, CommandError>((status, places.map_err(|error| error.message)))
+            let risks = command::risks(client, limit, &status).await;
+            Ok::<_, CommandError>((status, risks.map_err(|error| error.message)))
         };
         let (status, reports, addresses, activity, gaps) = tokio::join!(
-            status_and_places,
+            status_and_risks,
             ask(ClientRequest::HealthReports),
             ask(ClientRequest::Addresses),
             ask(ClientRequest::Activity),
@@ -48,11 +50,11 @@ impl Snapshot {
             Ok(other) => unexpected_answer(&other).message,
             Err(failure) => CommandError::from(failure).message,
         };
-        let (status, places) = status?;
+        let (status, risks) = status?;
         Ok(Self {
             now: Clock.unix(),
             status,
-            places,
+            risks,
             reports: match reports? {
                 Answer::HealthReports(reports) => reports,
                 other => return Err(unexpected_answer(&other)),

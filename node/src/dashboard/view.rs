@@ -18,12 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 const SAME_EVENT_MS: u64 = 2_000;
 
 pub(super) fn view(snapshot: &Snapshot) -> Value {
-    let Snapshot { now, status, reports, addresses, places, .. } = snapshot;
+    let Snapshot { now, status, reports, addresses, risks, .. } = snapshot;
     let known_addresses = addresses.as_deref().unwrap_or_default();
-    let (callers, known_places) = (Callers::default(), places.clone().unwrap_or_default());
+    let (callers, known_risks) = (Callers::default(), risks.clone().unwrap_or_default());
     let verdict =
-        output::status_with_places(status, Some(reports), known_addresses, &callers, &known_places, *now)
-            .json;
+        output::status_with_risks(status, Some(reports), known_addresses, &callers, &known_risks, *now).json;
     let can_change = verdict["can_change"] == true;
     let is_redundant = verdict["voters_to_spare"] != 0 && verdict["members_serving"].as_u64() > Some(1);
     let has_findings = verdict["findings"].as_array().is_some_and(|findings| !findings.is_empty());
@@ -32,7 +31,7 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         addresses.as_ref().err().map(|why| format!("the virtual addresses are not known: {why}").into()),
     );
     notes.extend(
-        places.as_ref().err().map(|why| format!("the host configurations are not known: {why}").into()),
+        risks.as_ref().err().map(|why| format!("what depends on one member is not known: {why}").into()),
     );
     let mut steps = advice::steps(snapshot, has_findings, can_change, is_redundant);
     if verdict["single_member_host_configs"].get(0).is_some() {

@@ -1,12 +1,10 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
-pub(super) mod copies; // copies of members
 mod dependent_applications; // applications that could use no other member
 mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
 mod service; // which mode, members, addresses and sites serve
 
-pub use dependent_applications::add_dependent_applications;
 pub use places::SingleMember;
 
 use super::addresses::AddressRow;
@@ -22,7 +20,9 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
-use keyraft_protocol::{Callers, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth};
+use keyraft_protocol::{
+    Callers, DependentApplication, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth,
+};
 use redundancy::{NextLoss, Quorum, serving};
 use serde_json::{Value, json};
 
@@ -188,7 +188,20 @@ pub(super) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str 
     }
 }
 
-/// `status` of a group without host configurations.
+/// What endangers applications although all members may be in sync.
+#[derive(Clone, Default)]
+pub struct Risks {
+    /// The host configurations, address orders and vacant places.
+    pub places: Places,
+    /// The connected applications that could use no other member.
+    pub dependents: Vec<DependentApplication>,
+    /// One line for each copy of a member that is running.
+    pub copies: Vec<String>,
+    /// True if the process that has answered is such a copy.
+    pub is_copy: bool,
+}
+
+/// `status` of a group without [`Risks`].
 pub fn status(
     status: &GroupStatus,
     reports: Option<&[MemberHealth]>,
@@ -196,18 +209,19 @@ pub fn status(
     callers: &Callers,
     now: UnixMillis,
 ) -> CommandOutput {
-    status_with_places(status, reports, addresses, callers, &Places::default(), now)
+    status_with_risks(status, reports, addresses, callers, &Risks::default(), now)
 }
 
 /// `status`. `reports` is None if they were not requested, or the caller may not.
-pub fn status_with_places(
+pub fn status_with_risks(
     status: &GroupStatus,
     reports: Option<&[MemberHealth]>,
     addresses: &[VirtualAddress],
     callers: &Callers,
-    places: &Places,
+    risks: &Risks,
     now: UnixMillis,
 ) -> CommandOutput {
+    let Risks { places, dependents, copies, is_copy } = risks;
     let (singles, vacancies) =
         (SingleMember::find(status, addresses, places), Vacancy::find(places, |_| true));
     let last_contact_of_primary = |member: MemberId| {
@@ -239,26 +253,40 @@ pub fn status_with_places(
         .collect();
     let addresses: Vec<_> =
         addresses.iter().map(|address| AddressRow::new(address, reports.unwrap_or_default())).collect();
-    let (mut findings, mut notes) = (findings(status, &rows), notes(status, &rows));
+    let mut problems: Vec<String> = copies.iter().map(|copy| printable(copy)).collect();
+    let mut notes = notes(status, &rows);
     notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
-    findings.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
-    let lines = findings.iter().chain(&notes).map(|line| format!("\n  - {line}")).collect::<String>();
+    notes.extend(dependents.iter().map(dependent_applications::warning));
     let service = service::describe(status, reports, &addresses, callers);
-    let summary = summary_line(status, &rows, findings.is_empty(), singles.first().map(SingleMember::effect));
-    let text = format!(
-        "{summary}{lines}\n\n{}\n\n{}\n\n{}\n\n{}",
-        service.text,
-        group_summary(status),
-        member_table(COLUMNS, &rows),
-        member_table(DETAIL_COLUMNS, &rows)
-    );
+    let list = |lines: &[String]| lines.iter().map(|line| format!("\n  - {line}")).collect::<String>();
+    // At a copy, all other findings follow from that.
+    let (summary, details) = if *is_copy {
+        ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
+    } else {
+        problems.extend(findings(status, &rows));
+        problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
+        let outage =
+            singles.first().map(SingleMember::effect).or_else(|| dependent_applications::effect(dependents));
+        let details = format!(
+            "{}\n\n{}\n\n{}\n\n{}\n\n{}",
+            list(&notes),
+            service.text,
+            group_summary(status),
+            member_table(COLUMNS, &rows),
+            member_table(DETAIL_COLUMNS, &rows)
+        );
+        (summary_line(status, &rows, problems.is_empty(), outage), details)
+    };
+    let text = format!("{summary}{}{details}", list(&problems));
     let mut members = members(status).json;
     for (fields, row) in members.as_array_mut().into_iter().flatten().zip(&rows) {
         if let (Value::Object(fields), Value::Object(additional_fields)) = (fields, row.json()) {
             fields.extend(additional_fields);
         }
     }
-    let mut json = json(status, &rows, &summary, &findings, &notes, members);
+    let mut json = json(status, &rows, &summary, &problems, &notes, members);
+    json["can_change"] = (json["can_change"] == true && !is_copy).into();
+    json["dependent_applications"] = dependents.iter().map(dependent_applications::json).collect();
     json["single_member_host_configs"] = singles.iter().map(SingleMember::json).collect();
     json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();
     json["service"] = service.json;

@@ -136,6 +136,9 @@ async fn operator_manages_the_group_until_it_is_removed() {
     let stale = format!("--operator {ann} --via {} --deadline 4", members[0].address);
     assert_fails(&group, &format!("{stale} key list"), Exit::TryAgain, "no quorum confirms the operator")
         .await;
+    // Its status needs no quorum, because that is when operators need it.
+    let status = group.run(0, &format!("{stale} status").split(' ').collect::<Vec<_>>()).await;
+    assert!(status.stdout.contains("1 of 3 voters answer"), "{}", status.text());
     group.start(1).await;
     run(&group, "operator list").await;
     assert_fails(&group, &format!("{stale} status"), Exit::Refused, "the operator 'ann'").await;

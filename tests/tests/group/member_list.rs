@@ -54,7 +54,9 @@ async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_stat
             let found: Vec<_> =
                 rows.map(|row| format!("{} {}", row["member"], row["reason"]).replace('"', "")).collect();
             let first_line = status["summary"].as_str().unwrap_or_default();
-            let is_shown = first_line.starts_with("OK: 3 of 3") && first_line.ends_with("on one member");
+            let is_shown = first_line
+                .starts_with("OK, no redundancy: 3 of 3 members in sync; if m1 fails, the application")
+                && status["well"] == false;
             if found == expected && is_shown && output.code == 0 { Ok(()) } else { Err(output.text()) }
         })
         .await;

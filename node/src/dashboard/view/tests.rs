@@ -1,8 +1,8 @@
 use super::*;
-use crate::output::{sample_group, sample_report};
+use crate::output::{Risks, sample_group, sample_report};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{HostConfig, Places, Server};
-use keyraft_protocol::{MemberActivity, MemberHealth};
+use keyraft_core::domain::{HostConfig, Places, Principal, Server};
+use keyraft_protocol::{Dependence, DependentApplication, MemberActivity, MemberHealth};
 
 /// A healthy group.
 fn snapshot(size: u64) -> Snapshot {
@@ -17,7 +17,7 @@ fn snapshot(size: u64) -> Snapshot {
         status,
         reports: (1..=size).map(health).collect(),
         addresses: Ok(Vec::new()),
-        places: Ok(Places::default()),
+        risks: Ok(Risks::default()),
         activity: Ok(Vec::new()),
         gaps: Ok(CoverageGaps::default()),
     }
@@ -102,10 +102,36 @@ fn an_event_that_several_members_log_is_shown_once() {
 fn host_configuration_with_one_member_is_named_with_its_own_remedy() {
     let config = HostConfig { servers: vec![Server::Member(MemberId(2))], ..HostConfig::default() };
     let host_configs = [("site".parse().expect("a name"), config)].into();
-    let view = view(&Snapshot { places: Ok(Places { host_configs, ..Places::default() }), ..snapshot(3) });
+    let places = Places { host_configs, ..Places::default() };
+    let view = view(&Snapshot { risks: Ok(Risks { places, ..Risks::default() }), ..snapshot(3) });
     assert!(view["summary"].to_string().contains("OK, no redundancy"), "{view}");
     assert!(view["notes"].to_string().contains("'site' depends on one member"), "{view}");
     assert_eq!(view["steps"], json!([advice::add_server_step()]));
+}
+
+#[test]
+fn dependent_application_and_copy_change_the_first_line() {
+    let shown = |risks| view(&Snapshot { risks: Ok(risks), ..snapshot(3) });
+    let dependent = |why| {
+        let application =
+            DependentApplication { client: Principal("client:web".into()), member: MemberId(2), why };
+        shown(Risks { dependents: vec![application], ..Risks::default() })
+    };
+    let fixed = dependent(Dependence::FixedList);
+    assert_eq!(
+        fixed["summary"],
+        "OK, no redundancy: 3 of 3 members in sync; if m2 fails, the application web cannot use keys"
+    );
+    let older = dependent(Dependence::OlderRelease);
+    assert_eq!(older["summary"], shown(Risks::default())["summary"]);
+    for view in [fixed, older] {
+        assert!(view["notes"].to_string().contains("the application web fails if m2 does"), "{view}");
+    }
+    for (is_copy, first_word) in [(false, "\"DEGRADED"), (true, "\"DOWN")] {
+        let view = shown(Risks { is_copy, copies: vec!["m3 has a copy".into()], ..Risks::default() });
+        assert!(view["summary"].to_string().starts_with(first_word), "{view}");
+        assert_eq!(view["findings"], json!(["m3 has a copy"]));
+    }
 }
 
 #[test]

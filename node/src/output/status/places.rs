@@ -82,7 +82,7 @@ fn members_behind(
 #[cfg(test)]
 mod tests {
     use super::super::tests::group_of;
-    use super::super::{status_exit, status_with_places};
+    use super::super::{Risks, status_exit, status_with_risks};
     use super::*;
     use crate::exit::Exit;
     use keyraft_core::clock::UnixMillis;
@@ -144,8 +144,10 @@ mod tests {
 
     #[test]
     fn status_has_no_redundancy_but_keeps_its_exit_code() {
-        let view =
-            |places| status_with_places(&group_of(3), None, &[], &Callers::default(), &places, UnixMillis(0));
+        let view = |places| {
+            let risks = Risks { places, ..Risks::default() };
+            status_with_risks(&group_of(3), None, &[], &Callers::default(), &risks, UnixMillis(0))
+        };
         let single = view(site("", &["1 9"]));
         assert_eq!(
             single.text.lines().take(3).collect::<Vec<_>>(),
