@@ -2,6 +2,7 @@
 
 use super::clients::add_client;
 use super::member_list::{config_with, log_in};
+use super::members::make_primary;
 use keyraft_client::{CallError, Connection, Credentials};
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::Embedded;
@@ -46,6 +47,33 @@ async fn isolated_member_hides_neither_new_keys_nor_a_new_pin() {
         let found: Vec<u64> =
             serde_json::from_str(&process.request_ok(&format!("find {session} {label}"))).expect("is a list");
         assert_eq!(found.len(), count, "{label}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_without_a_quorum_has_the_result_of_the_newest_state() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Embedded; 4]).await;
+    set_user_pin(&group).await;
+    group.json(0, &["key", "create", "aes:256", "--label", "deleted"]).await;
+    group.wait_in_sync().await;
+    group.stop(3).await;
+    group.json(0, &["key", "create", "aes:256", "--label", "new"]).await;
+    group.json(0, &["key", "delete", "deleted"]).await;
+    // A primary would bring the returning member up to date.
+    make_primary(&group, 0).await;
+    group.kill(1);
+    group.kill(0);
+    group.start(3).await;
+    Target::group_as("newest", &group, "newest.toml", 2..3, "");
+    Target::group_as("older", &group, "older.toml", 3..4, "");
+    let older = group.members[3].dir.join("sock");
+    Target::group_as("both", &group, "both.toml", 2..4, &format!("weights = {{ {older:?} = 0 }}"));
+    for (config, label, count) in [("older", "new", 1), ("newest", "deleted", 0), ("both", "deleted", 0)] {
+        let (mut process, session) = log_in(&group.path(&format!("{config}.toml")));
+        let found: Vec<u64> =
+            serde_json::from_str(&process.request_ok(&format!("find {session} {label}"))).expect("is a list");
+        assert_eq!(found.len(), count, "{label} at {config}");
     }
 }
 

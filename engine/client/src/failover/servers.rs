@@ -149,7 +149,8 @@ impl<I: Io> Servers<I> {
                 NextStep::Retry(error) => (error, true),
                 NextStep::RetryWithinBudget(error) => (error, false),
             };
-            if !error.is_busy() {
+            // A member without a quorum answers a search only when it is asked again, and its state may be the newest.
+            if !error.is_busy() && !error.is_no_quorum() {
                 asked.push(member);
             }
             call.refusals += usize::from(error.is_refusal());

@@ -8,13 +8,20 @@ use crate::virtual_slot::{ObjectFlags, mechanisms, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use futures::stream::{FuturesUnordered, StreamExt};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, ContentKey, IsolatedService, ObjectId, WeakKeys,
+    AttributeRecord, AttributeType, Attributes, ContentKey, IsolatedService, LogIndex, ObjectId, WeakKeys,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, Role, SlotAnswer, SlotCall, SlotInfo,
 };
 use keyraft_state::Phase;
+
+/// The index of a search that no primary has confirmed, and whether it has found nothing.
+fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
+    let Answer::Slot(reply) = answer else { return None };
+    let SlotAnswer::Found { objects, .. } = &reply.answer else { return None };
+    reply.may_be_stale.then_some((reply.index, objects.is_empty()))
+}
 
 impl Core {
     pub(super) fn slot_info(&self, call: &SlotCall) -> SlotResult {
@@ -89,36 +96,37 @@ impl Core {
     }
 
     /// Asks the other members for a caller that knows only this one, if an unconfirmed search has found nothing.
-    /// This member may reach some that have a primary.
+    /// Returns the first confirmed result, or else that of the newest state. Other answers stay as they are.
     pub(super) async fn confirm_empty_search(
         &self,
         call: &SlotCall,
         own: Answer,
     ) -> Result<Answer, ApiError> {
-        let is_doubtful = |answer: &Answer| {
-            matches!(answer, Answer::Slot(reply) if reply.may_be_stale
-                && matches!(&reply.answer, SlotAnswer::Found { objects, .. } if objects.is_empty()))
-        };
-        if call.ranked || !is_doubtful(&own) {
+        let Some((mut newest, true)) = unconfirmed_search(&own).filter(|_| !call.ranked) else {
             return Ok(own);
-        }
+        };
         let others: Vec<_> =
             self.state.read(|state| state.members().map(|(id, _)| id).filter(|id| *id != self.me).collect());
-        let limit = limits::MEMBER_DEAD.min(call.time_left() / 2);
+        // A member without a primary first waits for one.
+        let limit = (limits::FIND_WAIT + limits::MEMBER_DEAD).min(call.time_left() / 2);
         let mut answers = FuturesUnordered::new();
         for member in others {
             answers.push(self.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
         }
-        let mut busy = None;
+        let (mut best, mut is_empty, mut busy) = (own, true, None);
         while let Some(answer) = answers.next().await {
-            match answer {
-                Ok(answer) if !is_doubtful(&answer) => return Ok(answer),
+            match answer.map(|answer| (unconfirmed_search(&answer), answer)) {
+                Ok((None, answer)) => return Ok(answer),
+                // An older state may still have deleted keys.
+                Ok((Some((index, found_nothing)), answer)) if index > newest => {
+                    (best, newest, is_empty) = (answer, index, found_nothing);
+                }
                 // It runs, and may know the key.
                 Err(failure) if failure.kind == FailureKind::Busy => busy = Some(failure),
                 Ok(_) | Err(_) => {}
             }
         }
-        busy.map_or(Ok(own), Err)
+        busy.filter(|_| is_empty).map_or(Ok(best), Err)
     }
 
     pub(super) async fn slot_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {

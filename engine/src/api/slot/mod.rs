@@ -174,7 +174,7 @@ impl Core {
                 if outcome.is_doubtful() && final_result.is_ok() {
                     self.local.token.report_suspected_failure();
                 }
-                return final_result;
+                return Box::pin(self.confirm_empty_search(&call, final_result?)).await;
             }
         }
         if !standby {
