@@ -47,6 +47,7 @@ impl fmt::Display for ProcessEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Code(PANICKED) => f.write_str("it panicked"),
+            Self::Chosen(0) => f.write_str("it was stopped by a signal that its parent did not get"),
             Self::Chosen(code) if *code == Exit::Again.code() => f.write_str("it asked for a restart"),
             Self::Chosen(code) => write!(f, "it exited with {code}"),
             Self::Code(code) => write!(f, "it exited with {code}, which keyraft did not choose"),
@@ -63,7 +64,8 @@ impl ProcessEnd {
     /// The exit code for this process. None if the member has to be restarted.
     fn exit_code(self, stopping: bool) -> Option<u8> {
         match self {
-            Self::Chosen(code) if code != Exit::Again.code() => Some(code),
+            // A member ends without an error only after a signal, which somebody else may have sent.
+            Self::Chosen(code @ 1..) if code != Exit::Again.code() => Some(code),
             _ if !stopping => None,
             // The signal may have come before the member handled signals.
             Self::Chosen(_) | Self::Code(0) | Self::Signal(TERM | INT) => Some(Exit::Done.code()),
@@ -229,11 +231,12 @@ mod tests {
             ProcessEnd::Signal(9),
             ProcessEnd::Code(PANICKED),
             ProcessEnd::Chosen(Exit::Again.code()),
+            ProcessEnd::Chosen(Exit::Done.code()),
         ] {
             assert_eq!(end.exit_code(false), None, "{end}");
             assert!(end.exit_code(true).is_some(), "{end}: it was asked to stop");
         }
-        for exit in [Exit::Done, Exit::Config, Exit::Token, Exit::CheckFailed, Exit::Unexpected] {
+        for exit in [Exit::Config, Exit::Token, Exit::CheckFailed, Exit::Unexpected] {
             assert_eq!(ProcessEnd::Chosen(exit.code()).exit_code(false), Some(exit.code()));
         }
     }
