@@ -1,6 +1,7 @@
 //! Keys that applications unwrap or derive. The token creates them as temporary session objects, this module
 //! determines their type, and they are wrapped by the SMK like any new key. Their value is only read if the
-//! application wants a readable key, or if the type has to be imported by value.
+//! application wants a readable key, if the type has to be imported by value, or to compute the public key of an
+//! Ed25519 key in the embedded token.
 
 use super::backend::{Handle, Session};
 use super::cloning::generate_object_key;
@@ -14,13 +15,13 @@ use super::token_state::TokenInner;
 use super::{TokenError, TransferMode, UsedKey, WrappedNewKey, key_check};
 use aws_lc_rs::agreement;
 use aws_lc_rs::encoding::AsDer;
-use aws_lc_rs::signature::ParsedPublicKey;
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair, ParsedPublicKey};
 use cryptoki_sys::{
     CKD_NULL, CKF_DERIVE, CKF_UNWRAP, CKK_AES, CKK_GENERIC_SECRET, CKM_ECDH1_DERIVE, CKM_SHA256,
 };
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, Mechanism, ObjectClass,
-    Parameters, UnsupportedReason,
+    Parameters, UnsupportedReason, WrapAlgorithm,
 };
 use keyraft_core::key_encoding::{self, PublicKey};
 use keyraft_core::limits;
@@ -230,8 +231,11 @@ impl TokenInner {
         }
         let algorithm = self.algorithm_of(session, &incoming, key)?;
         self.check_supported(algorithm, incoming.transfer.by_value(algorithm))?;
-        let public =
-            if algorithm.is_pair() { Some(public_of(session, &incoming, key, algorithm)?) } else { None };
+        let public = if algorithm.is_pair() {
+            Some(self.public_of(session, &incoming, key, algorithm)?)
+        } else {
+            None
+        };
         let generated = GeneratedKey { key, public };
         let mut new_key = self.wrap_for_replication(
             session,
@@ -307,29 +311,35 @@ impl TokenInner {
         }
         Ok(length as u64)
     }
-}
 
-/// The public attributes of an unwrapped private key: as reported by the token, as specified by the application,
-/// or computed from an operation (SoftHSM's private EC keys have no point). The following check verifies
-/// them.
-fn public_of(
-    session: &Session,
-    incoming: &IncomingKey,
-    key: Handle,
-    algorithm: KeyAlgorithm,
-) -> Result<PublicKey, TokenError> {
-    if let Ok(public) = key_wrap::read_public(session, key, algorithm) {
-        return Ok(public);
-    }
-    match (incoming.requested.get(&A::PUBLIC_KEY_INFO), algorithm) {
+    /// The public attributes of an unwrapped private key: as reported by the token, as specified by the application,
+    /// or computed from an operation (SoftHSM's private EC keys have no point). The following check verifies
+    /// them.
+    fn public_of(
+        &self,
+        session: &Session,
+        incoming: &IncomingKey,
+        key: Handle,
+        algorithm: KeyAlgorithm,
+    ) -> Result<PublicKey, TokenError> {
+        if let Ok(public) = key_wrap::read_public(session, key, algorithm) {
+            return Ok(public);
+        }
+        match (incoming.requested.get(&A::PUBLIC_KEY_INFO), algorithm) {
         (Some(V::Bytes(spki)), _) => PublicKey::parse(spki).filter(|key| key.algorithm() == algorithm),
         (_, KeyAlgorithm::Ec(curve)) => compute_public_point(session, key, curve)?,
+        // No operation shows this public key. The memory of the embedded token is that of this process anyway.
+        (_, KeyAlgorithm::Ed25519) if self.state.profile.wrap_formats.contains(&WrapAlgorithm::InEnvelope) => {
+            let pair = Ed25519KeyPair::from_seed_unchecked(&self.read_copy(session, key, algorithm)?);
+            pair.ok().and_then(|pair| PublicKey::from_point(algorithm, pair.public_key().as_ref()))
+        }
         _ => None,
     }
     .ok_or(TokenError::BadInput(
         "this token does not return the public part of the private key: add its CKA_PUBLIC_KEY_INFO to the \
-         template",
+             template",
     ))
+    }
 }
 
 /// Computes the public point of a private key: ECDH with the curve's generator gives its first coordinate,

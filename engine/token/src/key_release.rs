@@ -1,6 +1,6 @@
 //! Reads the value of a wrapped key, for a registered key that an operator releases to its client.
 
-use super::backend::Session;
+use super::backend::{Handle, Session};
 use super::cloning::generate_object_key;
 use super::temp_objects::TempObjects;
 use super::token_state::TokenInner;
@@ -41,13 +41,7 @@ impl TokenInner {
         let mut temporary = TempObjects::new(session);
         let (algorithm, original) =
             self.unwrap_extractable(session, &mut temporary, generation, record, wrapped)?;
-        // The SMK unwraps only sensitive keys, so a temporary key makes the readable copy.
-        let wrapping = temporary.add(generate_object_key(session)?);
-        let bytes = session.wrap(&self.abilities.rfc5649, wrapping, original.key)?;
-        let readable = template::key(algorithm, false, false, true)
-            .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
-        let copy = temporary.add(session.unwrap(&self.abilities.rfc5649, wrapping, &bytes, &readable)?);
-        let mut value = key_wrap::read_value(session, copy, algorithm)?;
+        let mut value = self.read_copy(session, original.key, algorithm)?;
         if let KeyAlgorithm::Ec(curve) = algorithm {
             // Some tokens leave out the leading zeros of a scalar, which PKCS#8 needs.
             let zeros = vec![0; curve.coordinate_bytes().saturating_sub(value.len())];
@@ -56,5 +50,22 @@ impl TokenInner {
         // The value replaces the wrapped key, so a wrong one would lose the key.
         key_wrap::recreate_and_verify(session, algorithm, &record.attributes, &original, &value)?;
         Ok(value)
+    }
+
+    /// The value of a sensitive key that is extractable.
+    pub(super) fn read_copy(
+        &self,
+        session: &Session,
+        key: Handle,
+        algorithm: KeyAlgorithm,
+    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+        let mut temporary = TempObjects::new(session);
+        // The SMK unwraps only sensitive keys, so a temporary key makes the readable copy.
+        let wrapping = temporary.add(generate_object_key(session)?);
+        let bytes = session.wrap(&self.abilities.rfc5649, wrapping, key)?;
+        let readable = template::key(algorithm, false, false, true)
+            .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
+        let copy = temporary.add(session.unwrap(&self.abilities.rfc5649, wrapping, &bytes, &readable)?);
+        key_wrap::read_value(session, copy, algorithm)
     }
 }

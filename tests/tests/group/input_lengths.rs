@@ -103,6 +103,15 @@ fn readable() -> Attributes {
     kind.into_iter().chain([(A::SENSITIVE, V::Bool(false)), (A::EXTRACTABLE, V::Bool(true))]).collect()
 }
 
+fn creation(by: CreateMethod) -> SlotRequest {
+    let request = RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 };
+    SlotRequest::Create {
+        change: Change { request, watermark: 1 },
+        keep: Persistence::Session,
+        by: Box::new(by),
+    }
+}
+
 impl Sweep {
     async fn call(&self, call: SlotRequest) -> Result<SlotAnswer, u64> {
         let call = OperatorCall { at: None, seen: LogIndex(0), request: call, time_left_ms: 0 };
@@ -135,9 +144,7 @@ impl Sweep {
     }
 
     async fn create(&self, by: CreateMethod) -> Outcome {
-        let request = RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 };
-        let change = Change { request, watermark: 1 };
-        self.output(SlotRequest::Create { change, keep: Persistence::Session, by: Box::new(by) }).await
+        self.output(creation(by)).await
     }
 
     async fn key(&self, object: NewObject, flag: Option<A>) -> Key {
@@ -253,6 +260,29 @@ impl Sweep {
             accepted += 1;
         }
         accepted
+    }
+
+    /// False if the key cannot be wrapped. Otherwise it returns with its public key, which the template does not have.
+    async fn private_key_returns(&self, algorithm: KeyAlgorithm, number: u64, wrapping: Key) -> bool {
+        let key = self.key(NewObject::Generated(algorithm), Some(A::EXTRACTABLE)).await;
+        let (mechanism, wrapping) = (Mechanism::plain(number), KeyRef::Object(wrapping.private));
+        let wrap = SlotRequest::Wrap {
+            mechanism: mechanism.clone(),
+            wrapping: wrapping.clone(),
+            key: KeyRef::Object(key.private),
+        };
+        let Ok(wrapped) = self.output(wrap).await else { return false };
+        let template =
+            [(A::CLASS, V::Number(CKO_PRIVATE_KEY)), (A::KEY_TYPE, V::Number(algorithm.key_type()))];
+        let by = CreateMethod::Unwrap { mechanism, unwrapping: wrapping, wrapped, template: template.into() };
+        let Ok(SlotAnswer::Created(created)) = self.call(creation(by)).await else {
+            panic!("{algorithm} is wrapped, but not unwrapped")
+        };
+        let original =
+            objects(&self.group.members[0].socket, STEP_LIMIT).read(key.public).await.expect("exists");
+        let public = created[0].record.as_ref().expect("exists").bytes(A::PUBLIC_KEY_INFO);
+        assert_eq!(Some(public), original.bytes(A::PUBLIC_KEY_INFO), "{algorithm}");
+        true
     }
 
     async fn derivation(&self, row: &SupportedMechanism, key: Key) -> usize {
@@ -373,6 +403,14 @@ async fn sweep_all_mechanisms(kind: TokenKind) {
         }
     }
     sweep.counters(keys[&CKK_AES]).await;
+    let is_embedded = matches!(kind, Embedded);
+    let rfc5649 = if is_embedded { CKM_AES_KEY_WRAP_KWP } else { CKM_AES_KEY_WRAP_PAD };
+    for name in ["rsa:2048", "ec:p256", "ec:p384", "ec:p521", "ed25519"] {
+        let returns =
+            sweep.private_key_returns(name.parse().expect("is a key type"), rfc5649, keys[&CKK_AES]).await;
+        // SoftHSM 2.6 does not wrap Ed25519 keys.
+        assert!(returns || !is_embedded && name == "ed25519", "{name} is not wrapped");
+    }
     let problems = sweep.problems.take();
     assert!(problems.is_empty(), "{} problems:\n{}", problems.len(), problems.join("\n"));
     assert!(swept > 30, "only {swept} functions of mechanisms were tested");
