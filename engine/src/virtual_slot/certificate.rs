@@ -10,6 +10,7 @@ use keyraft_protocol::ApiError;
 use keyraft_state::{Phase, State};
 use x509_parser::certificate::X509CertificateParser;
 use x509_parser::nom::Parser;
+use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
 
 /// Why a value is not a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +21,9 @@ pub enum NotACertificate {
     /// More bytes follow, which could be a private key.
     #[error("other bytes follow the X.509 certificate")]
     TrailingBytes,
+    /// RFC 5280, 4.1.2.4 and 4.1.2.6.
+    #[error("the X.509 certificate names no issuer, or no subject")]
+    Nameless,
 }
 
 /// Checks that a value is one certificate in DER. Its algorithms, dates and extensions may be any.
@@ -30,10 +34,15 @@ pub fn check_value(value: &[u8]) -> Result<(), NotACertificate> {
     let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
     let (rest, certificate) = parser.parse(value).map_err(|_| NotACertificate::Unparsable)?;
     // The parser skips what follows the signature within the certificate.
-    if rest.is_empty() && value.ends_with(&certificate.signature_value.data) {
+    if !rest.is_empty() || !value.ends_with(&certificate.signature_value.data) {
+        return Err(NotACertificate::TrailingBytes);
+    }
+    let has_subject = certificate.subject().iter().next().is_some()
+        || certificate.iter_extensions().any(|it| it.critical && it.oid == OID_X509_EXT_SUBJECT_ALT_NAME);
+    if has_subject && certificate.issuer().iter().next().is_some() {
         Ok(())
     } else {
-        Err(NotACertificate::TrailingBytes)
+        Err(NotACertificate::Nameless)
     }
 }
 
@@ -69,15 +78,17 @@ pub fn contents(state: &State) -> Vec<ContentKey> {
     certificates.map(|row| row.content).collect()
 }
 
-/// For `keyraft check`: the first objects that are no certificates, which earlier releases accepted. `open`
-/// decrypts a record, or returns None if it cannot.
+/// For `keyraft check`: the first objects that are no certificates, which earlier releases accepted, or only URLs.
+/// `open` decrypts a record, or returns None if it cannot.
 pub fn findings(
     contents: &[ContentKey],
     open: impl Fn(ContentKey) -> Option<AttributeRecord>,
 ) -> Vec<String> {
     let finding = |name: &ContentKey| {
-        let record = open(*name).filter(|record| !is_only_a_url(&record.attributes))?;
+        let record = open(*name)?;
         let why = check_value(record.bytes(A::VALUE)).err()?;
+        let why =
+            if is_only_a_url(&record.attributes) { "it has only a URL".into() } else { why.to_string() };
         let (object, label) = (name.object, record.label());
         Some(format!(
             "object {object} ('{}') is stored as a certificate, but {why}. Programs such as Java fail on it: \
@@ -93,12 +104,11 @@ pub fn findings(
 pub(super) mod tests {
     use super::*;
     use keyraft_core::domain::AttributeValue as V;
-    use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
+    use rcgen::{CertificateParams, CustomExtension, DistinguishedName, Issuer, KeyPair};
 
-    /// A certificate without a subject, with a long serial number, and with a critical extension of its own.
+    /// A certificate with a long serial number, and with a critical extension of its own.
     pub fn certificate() -> Vec<u8> {
         let mut params = CertificateParams::default();
-        params.distinguished_name = DistinguishedName::new();
         params.serial_number = Some(vec![0xFF; 30].into());
         let mut extension = CustomExtension::from_oid_content(&[2, 999, u64::MAX], b"not DER".to_vec());
         extension.set_criticality(true);
@@ -115,6 +125,23 @@ pub(super) mod tests {
         for length in 0..der.len() {
             assert_eq!(check_value(&der[..length]), Err(NotACertificate::Unparsable), "{length} bytes");
         }
+    }
+
+    #[test]
+    fn certificate_needs_an_issuer_and_a_subject_or_an_alternative_name() {
+        let key = KeyPair::generate().expect("a key");
+        let nameless = |names: &[String]| {
+            let mut params = CertificateParams::new(names).expect("are names");
+            params.distinguished_name = DistinguishedName::new();
+            params
+        };
+        let check = |subject: CertificateParams, issuer: CertificateParams| {
+            check_value(subject.signed_by(&key, &Issuer::new(issuer, &key)).expect("a certificate").der())
+        };
+        let named = CertificateParams::default;
+        assert_eq!(check(nameless(&["example.com".into()]), named()), Ok(()));
+        assert_eq!(check(nameless(&[]), named()), Err(NotACertificate::Nameless));
+        assert_eq!(check(named(), nameless(&[])), Err(NotACertificate::Nameless));
     }
 
     #[test]
