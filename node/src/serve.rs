@@ -67,7 +67,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
             tracing::info!(code = Event::MemberStopping.code(), signal, "stopping");
             None
         }
-        error = running.failed(&|| Box::pin(supervisor::is_token_usable_by_new_process())) => Some(error),
+        error = running.failed(&|| Box::pin(supervisor::try_token_in_new_process())) => Some(error),
         never = client_folder::keep_updated(config) => match never {},
     };
     match &error {

@@ -188,14 +188,18 @@ fn spawn(again: bool) -> std::io::Result<(Child, ExitReceiver)> {
     Ok((command.spawn()?, exit_pipe))
 }
 
-/// True if a new process can use the token. Called by the member's process, with whose arguments it is started.
-pub async fn is_token_usable_by_new_process() -> bool {
-    let Ok(program) = program_path() else { return false };
-    let mut command = Command::new(program);
-    command.args(std::env::args_os().skip(1)).arg("--try-token").kill_on_drop(true);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let status = tokio::time::timeout(limits::TOKEN_OPEN, command.status()).await;
-    matches!(status, Ok(Ok(status)) if status.success())
+/// Tests whether a new process can use the token. Called by the member's process, with whose arguments it is started.
+/// None if that process gives no result.
+pub async fn try_token_in_new_process() -> Option<Result<(), String>> {
+    let mut command = Command::new(program_path().ok()?);
+    command.args(std::env::args_os().skip(1)).arg("--try-token").stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(limits::TOKEN_OPEN, command.output()).await.ok()?.ok()?;
+    if output.status.success() {
+        return Some(Ok(()));
+    }
+    // The token's library may print lines of its own.
+    let text = String::from_utf8_lossy(&output.stderr);
+    text.lines().rev().find_map(|line| line.strip_prefix("error: ")).map(|reason| Err(reason.into()))
 }
 
 /// The path of this program. If the file was replaced, the kernel's link to the original.

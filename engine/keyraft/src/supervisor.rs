@@ -38,7 +38,7 @@ pub(crate) async fn supervise(
     let mut backoff = RestartBackoff::default();
     loop {
         let (start, token, probed) = (Clock.now(), engine.token(), config.clone());
-        let probe = move || works_after_reconnect(token.clone(), probed.clone());
+        let probe = move || try_after_reconnect(token.clone(), probed.clone());
         let error = tokio::select! {
             error = Box::pin(engine.failed_with_probe(&probe)) => error,
             _ = &mut stop => break,
@@ -78,14 +78,14 @@ pub(crate) async fn supervise(
 }
 
 /// Closes a token that its library cannot use any more, and tries it with a new connection.
-fn works_after_reconnect(token: Token, config: MemberConfig) -> BoxFuture<bool> {
+fn try_after_reconnect(token: Token, config: MemberConfig) -> BoxFuture<Option<Result<(), String>>> {
     Box::pin(async move {
         let source = config.token.source.clone();
         if !matches!(source, ModuleSource::Library { .. }) {
-            return false;
+            return None;
         }
         token.close().await;
         spawn_blocking(move || reconnect(&source)).await;
-        try_token(&config).await.is_ok()
+        Some(try_token(&config).await.map_err(|error| error.to_string()))
     })
 }

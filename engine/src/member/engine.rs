@@ -344,7 +344,7 @@ impl Engine {
 
     /// Resolves with the reason when the member cannot continue and its process should exit.
     pub async fn failed(&self) -> FatalError {
-        self.failed_with_probe(&|| Box::pin(async { false })).await
+        self.failed_with_probe(&|| Box::pin(async { None })).await
     }
 
     /// Like [`Engine::failed`], and also if only a new process can use the failed token.

@@ -9,7 +9,8 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 
 /// Runs [`try_token`] with a new connection. A library that has lost its connection may never find the token again.
-pub type TokenProbe = dyn Fn() -> BoxFuture<'static, bool> + Sync;
+/// None if no new connection is possible.
+pub type TokenProbe = dyn Fn() -> BoxFuture<'static, Option<Result<(), String>>> + Sync;
 
 /// Resolves with the failure once it has lasted although a new session works.
 pub(super) async fn wait_until_needed(
@@ -26,8 +27,11 @@ pub(super) async fn wait_until_needed(
             let _ = failure.changed().await;
             continue;
         }
-        let obstacle = find_obstacle(config).await;
-        if obstacle.is_none() || probe().await {
+        let result = match try_in_this_process(config).await {
+            Ok(()) => Ok(()),
+            failed => probe().await.unwrap_or(failed),
+        };
+        let Err(obstacle) = result else {
             // The token may have just returned, with its sessions.
             tokio::time::sleep(limits::HEALTH_CHECK_INTERVAL * 2).await;
             let reason = failure.borrow().clone();
@@ -35,20 +39,22 @@ pub(super) async fn wait_until_needed(
                 return format!("the token answers, but still fails its health check: {reason}");
             }
             continue;
+        };
+        if logged.as_ref() != Some(&obstacle) {
+            tracing::warn!(
+                code = Event::WaitingForToken.code(),
+                "the member waits for its token: {obstacle}"
+            );
         }
-        if let Some(reason) = obstacle.as_ref().filter(|_| obstacle != logged) {
-            tracing::warn!(code = Event::WaitingForToken.code(), "the member waits for its token: {reason}");
-        }
-        logged = obstacle;
+        logged = Some(obstacle);
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(limits::RESTART_MAX);
     }
 }
 
-/// Why a new session of this process does not work.
-async fn find_obstacle(config: &MemberConfig) -> Option<String> {
+async fn try_in_this_process(config: &MemberConfig) -> Result<(), String> {
     match tokio::time::timeout(limits::TOKEN_OPEN, try_token(config)).await {
-        Ok(result) => result.err().map(|error| error.to_string()),
-        Err(_) => Some(format!("its library did not answer within {} s", limits::TOKEN_OPEN.as_secs())),
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("its library did not answer within {} s", limits::TOKEN_OPEN.as_secs())),
     }
 }

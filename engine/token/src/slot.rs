@@ -87,13 +87,14 @@ fn open_user_session(
         return Err(TokenError::NeedsPin);
     }
     log_in(&session, User::Normal, config.pin.as_ref()).map_err(|error| {
-        // Some tokens refuse a PIN with a code of their own, and a locked token is worse than a member that stays
-        // down. For any other code, the flags show whether the attempt was counted.
+        // Vendors use their own codes both for a wrong PIN and for a device that is not ready. The flags tell them
+        // apart. They show only the first and the last wrong PIN, so after such a code, older flags count too.
         let is_unclear =
             matches!(error, TokenError::Call { code: CKR_FUNCTION_FAILED | CKR_VENDOR_DEFINED.., .. });
-        let counted = (CKF_USER_PIN_COUNT_LOW | CKF_USER_PIN_FINAL_TRY | CKF_USER_PIN_LOCKED) & !info.flags;
+        let older = if is_unclear { 0 } else { info.flags };
+        let counted = (CKF_USER_PIN_COUNT_LOW | CKF_USER_PIN_FINAL_TRY | CKF_USER_PIN_LOCKED) & !older;
         let was_counted = || module.token_info(slot).is_ok_and(|after| after.flags & counted != 0);
-        if is_unclear || error.may_be_temporary() && was_counted() { TokenError::WrongPin } else { error }
+        if error.may_be_temporary() && was_counted() { TokenError::WrongPin } else { error }
     })?;
     Ok(session)
 }

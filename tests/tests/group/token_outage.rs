@@ -77,7 +77,7 @@ async fn member_keeps_running_while_its_token_is_away_and_then_reconnects() {
     for (rule, failed) in [
         ("C_SignInit fail 0x30", "C_SignInit"),
         ("C_EncryptInit fail 0x80000001", "C_EncryptInit"),
-        ("* disconnect 0x30", "C_GetSlotList"),
+        ("* disconnect 0x30", "C_Initialize"),
     ] {
         member.set_token_faults(rule);
         wait_logged([member], &[Event::WaitingForToken.code(), failed]).await;
@@ -110,6 +110,14 @@ async fn start_logs_in_once_with_the_configured_pin_and_ignores_other_slots() {
     group.wait_in_sync().await;
     let log = group.members[0].log();
     assert!(!log.contains(Event::MemberRestarted.code()), "{log}");
+
+    // The same code from a device that is not ready, which does not count the attempt.
+    group.stop(0).await;
+    group.members[0].set_token_faults("C_Login fail 0x80000001");
+    group.spawn(0);
+    wait_logged([&group.members[0]], &[Event::WaitingForToken.code(), "C_Login"]).await;
+    group.members[0].set_token_faults("");
+    group.wait_in_sync().await;
 }
 
 /// The library of the token reads its environment, so the member runs in a copy of this process.
