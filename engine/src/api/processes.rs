@@ -160,9 +160,17 @@ impl Core {
     }
 
     fn copy_finding(&self, member: MemberId, address: &str) -> String {
+        // The advice must not lead to the original.
+        let place = if self.address_of(member).as_deref() == Some(address) {
+            format!(
+                "on the machine where 'keyraft status' says that it is one (it advertises {address}, like the original)"
+            )
+        } else {
+            format!("at {address}")
+        };
         format!(
-            "a copy of {} runs at {address}, and is refused: stop it, and delete its data directory and its token, \
-             which have the group's keys",
+            "a copy of {} runs {place}, and is refused: stop it, and delete its data directory and its token, which \
+             have the group's keys",
             self.named(member)
         )
     }
@@ -174,7 +182,8 @@ impl Core {
         };
         let text = format!(
             "this process is a copy of {}, which was found running at {original_at}, so it serves nothing: stop it. \
-             Only if the other one is gone for good, delete {} and start this one again",
+             If the other one is gone for good, replace the member. Only if this one has the last data of the group, \
+             delete {} and start it again",
             self.named(self.me),
             self.discovery.copy_file().display()
         );

@@ -169,5 +169,5 @@ async fn copy_of_the_only_member_is_refused_although_it_advertises_the_same_addr
     write_private(&group.members[1].dir.join("keyraft.toml"), &text);
     group.start(1).await;
     wait_for_status(&group, 1, Exit::Down, "this process is a copy of m1").await;
-    wait_for_status(&group, 0, Exit::Degraded, "a copy of m1").await;
+    wait_for_status(&group, 0, Exit::Degraded, "a copy of m1 ('a') runs on the machine where").await;
 }
