@@ -4,7 +4,7 @@
 use super::clients::add_client;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::Target;
-use keyraft_tests::group::write_private;
+use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::fs;
@@ -64,6 +64,14 @@ async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_stat
     wait_for_dependents(&group, &["m1 fixed-list", "m2 one-socket"]).await;
     local.kill();
     wait_for_dependents(&group, &["m1 fixed-list"]).await;
+    // As after the other member of the list has moved, or was removed.
+    let third = group.status(0).await.members[2].address.clone();
+    let outdated = format!("members = ['127.0.0.1:{}', '{third}']\nfixed_members = true", free_port());
+    let (mut outdated, outdated_session) = log_in(&config_with(&web, "outdated", &outdated));
+    for _ in 0..40 {
+        outdated.request_ok(&sign(&outdated_session));
+    }
+    wait_for_dependents(&group, &["m1 fixed-list", "m3 fixed-list"]).await;
 
     group.kill(0);
     running.request_ok(&sign(&session));

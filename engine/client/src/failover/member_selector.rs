@@ -107,6 +107,11 @@ impl MemberSelector {
         self.state.lock().health.has_answered(member)
     }
 
+    /// True if a member other than this one is healthy.
+    pub fn has_other_healthy(&self, member: usize) -> bool {
+        self.state.lock().health.has_other_healthy(member, Clock.now())
+    }
+
     /// True if these members belong to the same cluster.
     pub fn is_same_cluster(&self, one: usize, other: usize) -> bool {
         self.clusters.of_member(one) == self.clusters.of_member(other)

@@ -36,8 +36,8 @@ struct Installed<I> {
     others: Option<Servers<I>>,
     /// The members that are used in addition to the seeds. None with a host configuration or a fixed list.
     listed: Option<ListedMembers>,
-    /// True if the client's fixed list has the address of one member, and nothing else.
-    is_fixed_to_one: bool,
+    /// The server of a fixed list that has the address of a member, if no other one has.
+    only_member: Option<usize>,
 }
 
 /// True at most once in each interval.
@@ -59,7 +59,7 @@ impl<I: Io> CurrentServers<I> {
             servers: seeds.clone(),
             others: None,
             listed: follows_list.then(ListedMembers::default),
-            is_fixed_to_one: false,
+            only_member: None,
         });
         let (last_fetch, last_reload, last_report) = Default::default();
         let servers = Self { seeds, current, options, last_fetch, last_reload, last_report };
@@ -103,15 +103,17 @@ impl<I: Io> CurrentServers<I> {
         Some(())
     }
 
-    /// Tells the only member of a fixed list that it is, for `status`.
+    /// Tells the only member of a fixed list that it is, for `status`. Any other address may be a load balancer's or
+    /// another name of a member, so it counts for as long as it works.
     pub async fn report_fixed_member(&self, limit: Duration) {
-        if self.current.load().is_fixed_to_one
+        if let Some(member) = self.current.load().only_member
+            && !self.get().selector.has_other_healthy(member)
             && is_due(&self.last_report, limits::FIXED_MEMBER_REPORT_INTERVAL)
         {
             let limit = limit.min(limits::TOPOLOGY_FETCH);
             let mut report =
                 PendingCall::new(ClientRequest::FixedMember, CallClass::Search, limit, usize::MAX);
-            self.get().try_member(0, &mut report).await;
+            self.get().try_member(member, &mut report).await;
         }
     }
 
@@ -221,10 +223,14 @@ impl<I: Io> CurrentServers<I> {
         // Every call that fails tries the listed members, without waiting for them.
         let others = others.filter(|_| extended.is_none());
         let servers = configured.or(extended).map_or_else(|| self.seeds.clone(), Arc::new);
-        let is_fixed_to_one = is_fixed
-            && self.seeds.count() == 1
-            && members.iter().any(|member| seeds.contains(&member.address));
-        self.current.store(Arc::new(Installed { version, servers, others, listed, is_fixed_to_one }));
+        let of_members =
+            (0..seeds.len()).filter(|seed| members.iter().any(|member| member.address == seeds[*seed]));
+        let are_seeds = servers.count() == seeds.len() && (!replaces_seeds || seeds.len() == 1);
+        let only_member = match of_members.collect::<Vec<_>>()[..] {
+            [seed] if is_fixed && are_seeds => Some(seed),
+            _ => None,
+        };
+        self.current.store(Arc::new(Installed { version, servers, others, listed, only_member }));
         if replaces_seeds {
             // Their connections would stay open unused.
             (0..self.seeds.count()).for_each(|seed| self.seeds.io.close(seed));
