@@ -57,13 +57,20 @@ impl Encoding {
     }
 }
 
-/// The text of a file as editors save it: UTF-8, or UTF-16 after a byte order mark. Invalid characters are replaced.
+/// The text of a file as editors save it: UTF-8, or UTF-16, which needs no byte order mark if it is all ASCII.
+/// Invalid characters are replaced.
 fn as_text(file: &[u8]) -> Zeroizing<String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let characters = char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit));
         characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
     };
+    let is_ascii = |unit: fn([u8; 2]) -> u16| match file.as_chunks() {
+        (units, []) => units.iter().all(|bytes| (9..127).contains(&unit(*bytes))),
+        _ => false,
+    };
     Zeroizing::new(match file {
+        _ if is_ascii(u16::from_le_bytes) => utf16(file, u16::from_le_bytes),
+        _ if is_ascii(u16::from_be_bytes) => utf16(file, u16::from_be_bytes),
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
         [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
@@ -140,6 +147,16 @@ mod tests {
         for bad in ["no pem", "-----END -----", "-----BEGIN A-----\n-----END B-----", &pem[..80]] {
             assert_eq!(from_pem(bad.as_bytes()), None, "{bad}");
         }
+    }
+
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_text() {
+        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let file: Vec<u8> = "0123456789abcdef".encode_utf16().flat_map(bytes).collect();
+            assert!(looks_encoded(&file));
+            assert_eq!(Encoding::Hex.decode(&file, "x").map(|key| key.len()), Ok(8));
+        }
+        assert!(!looks_encoded(&[0; 32]) && !is_text(&[0; 32]));
     }
 
     #[test]
