@@ -54,6 +54,7 @@ edition = "2024"
 keyraft = { git = "$url", rev = "$commit" }
 libc = "0.2"
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+tracing-subscriber = "0.3"
 END
     (cd program && cargo build)
 }
@@ -62,16 +63,20 @@ keyraft() {
     "$work/installed/bin/keyraft" --socket disk/data/keyraft.sock "$@"
 }
 
+wait_until() {
+    for _ in {1..600}; do
+        if "$@" >/dev/null 2>&1; then return; fi
+        kill -0 "$member" 2>/dev/null || fail "the member has ended"
+        sleep 0.1
+    done
+    fail "still fails: $*"
+}
+
 # Runs the member in a process group of its own, and waits until it serves.
 start_member() {
     setsid "$@" >>log 2>&1 &
     member=$!
-    for _ in {1..600}; do
-        if keyraft status >/dev/null 2>&1; then return; fi
-        kill -0 "$member" 2>/dev/null || fail "the member has ended"
-        sleep 0.1
-    done
-    fail "the member does not serve"
+    wait_until keyraft status
 }
 
 # The file system writes only what is synced, unless it runs for ten minutes.
@@ -103,6 +108,8 @@ check_power_failure() {
         keyraft key sign "${type%:*}" --in document --out "${type%:*}.sig" >/dev/null
     done
     keyraft smk rotate --wait >/dev/null
+    # The last write of the token follows the rotation. One that is interrupted rightly leaves a journal.
+    wait_until grep --quiet "destroyed a retired generation" log
 
     # The images contain what has reached the devices, as after a power failure.
     kill_member

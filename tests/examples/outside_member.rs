@@ -8,6 +8,7 @@ use std::os::fd::AsRawFd;
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
+    tracing_subscriber::fmt().init();
     let arguments: Vec<String> = std::env::args().collect();
     let options = MemberOptions::new(&arguments[1], &arguments[2])
         .token_pin("1234-token")
