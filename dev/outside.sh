@@ -39,6 +39,8 @@ fail() {
 
 build() {
     local url=file://$checkout
+    # `cargo install` would take what it has compiled from another commit for this one.
+    rm -rf "$CARGO_TARGET_DIR"/debug/.fingerprint/keyraft-*
     cargo install --git "$url" --rev "$commit" --locked keyraft-node --debug --root installed
 
     mkdir -p program/src
