@@ -259,30 +259,18 @@ mod tests {
 
     /// A slot without a quorum, in which every search finds these objects.
     fn isolated_slot(objects: &'static [ObjectId]) -> Slot {
-        use keyraft_core::domain::{GroupId, LogIndex};
-        use keyraft_protocol::{PinState, SlotInfo, SlotReply, Ticket};
         Slot::new(move |request| {
-            let ClientRequest::Slot(call) = request else { panic!("{request:?}") };
-            let pin = PinState { set: true, tries: 0, tries_max: 3 };
-            let answer = match call.request {
-                SlotRequest::Find { .. } => SlotAnswer::Found { objects: objects.to_vec(), more: false },
-                SlotRequest::Login { role, attempt, .. } => {
-                    SlotAnswer::Ticket(Ticket { client: attempt.client, who: call.who, role, pin: None })
+            let answer = match &request {
+                ClientRequest::Slot(call) if matches!(call.request, SlotRequest::Find { .. }) => {
+                    let found = SlotAnswer::Found { objects: objects.to_vec(), more: false };
+                    Ok(Answer::Slot(Box::new(SlotReply {
+                        may_be_stale: true,
+                        ..SlotReply::new(LogIndex(1), found)
+                    })))
                 }
-                _ => SlotAnswer::Info(Box::new(SlotInfo {
-                    group: GroupId([1; 8]),
-                    label: String::new(),
-                    applied: LogIndex(1),
-                    mechanisms: Vec::new(),
-                    fences: false,
-                    login: LoginMethod::Certificate,
-                    user_pin: pin,
-                    so_pin: pin,
-                    member: None,
-                })),
+                _ => group_at_level_2(request),
             };
-            let reply = SlotReply { may_be_stale: true, ..SlotReply::new(LogIndex(1), answer) };
-            async move { Ok(Answer::Slot(Box::new(reply))) }.boxed()
+            async move { answer }.boxed()
         })
     }
 

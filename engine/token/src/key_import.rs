@@ -325,20 +325,21 @@ impl TokenInner {
         if let Ok(public) = key_wrap::read_public(session, key, algorithm) {
             return Ok(public);
         }
-        match (incoming.requested.get(&A::PUBLIC_KEY_INFO), algorithm) {
-        (Some(V::Bytes(spki)), _) => PublicKey::parse(spki).filter(|key| key.algorithm() == algorithm),
-        (_, KeyAlgorithm::Ec(curve)) => compute_public_point(session, key, curve)?,
-        // No operation shows this public key. The memory of the embedded token is that of this process anyway.
-        (_, KeyAlgorithm::Ed25519) if self.state.profile.wrap_formats.contains(&WrapAlgorithm::InEnvelope) => {
-            let pair = Ed25519KeyPair::from_seed_unchecked(&self.read_copy(session, key, algorithm)?);
-            pair.ok().and_then(|pair| PublicKey::from_point(algorithm, pair.public_key().as_ref()))
-        }
-        _ => None,
-    }
-    .ok_or(TokenError::BadInput(
-        "this token does not return the public part of the private key: add its CKA_PUBLIC_KEY_INFO to the \
+        let is_embedded = self.state.profile.wrap_formats.contains(&WrapAlgorithm::InEnvelope);
+        let public = match (incoming.requested.get(&A::PUBLIC_KEY_INFO), algorithm) {
+            (Some(V::Bytes(spki)), _) => PublicKey::parse(spki).filter(|key| key.algorithm() == algorithm),
+            (_, KeyAlgorithm::Ec(curve)) => compute_public_point(session, key, curve)?,
+            // No operation shows this public key. The embedded token has the value in this process anyway.
+            (_, KeyAlgorithm::Ed25519) if is_embedded => {
+                let pair = Ed25519KeyPair::from_seed_unchecked(&self.read_copy(session, key, algorithm)?);
+                pair.ok().and_then(|pair| PublicKey::from_point(algorithm, pair.public_key().as_ref()))
+            }
+            _ => None,
+        };
+        public.ok_or(TokenError::BadInput(
+            "this token does not return the public part of the private key: add its CKA_PUBLIC_KEY_INFO to the \
              template",
-    ))
+        ))
     }
 }
 
