@@ -90,7 +90,9 @@ pub async fn places(
         return match ask(ManagementRequest::Places, limit).await {
             Ok(Answer::Places(places)) => Ok(*places),
             Ok(other) => Err(unexpected_answer(&other)),
-            Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Places::default()),
+            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
+                Ok(Places::default())
+            }
             Err(failure) => Err(failure.into()),
         };
     }

@@ -69,7 +69,7 @@ pub(super) async fn status_view(
     Ok(output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix()))
 }
 
-/// Without what this caller has no permission for, or the group is too old to tell.
+/// Without what this caller has no permission for, or what a release is too old for.
 pub(crate) async fn risks(
     client: &dyn MemberClient,
     limit: Duration,
@@ -77,7 +77,9 @@ pub(crate) async fn risks(
 ) -> Result<Risks, CommandError> {
     let ask = async |what: ClientRequest| match what.check_level(group.feature_level) {
         Ok(()) => match request(client, limit, what).await {
-            Err(failure) if failure.kind == FailureKind::Forbidden => Ok(None),
+            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
+                Ok(None)
+            }
             answer => answer.map(Some),
         },
         Err(_) => Ok(None),
