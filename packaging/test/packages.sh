@@ -174,7 +174,7 @@ setup_continues_after_failures() {
     on c '(umask 077; echo this is not the right secret >wrong)'
     refuses 4 "not created.*'keyraft setup' again" on c "$join --domain-secret-file wrong" <"$work/plain"
     # The member is created, and the unit does not let it write to SoftHSM's directory.
-    refuses 7 'journalctl -u keyraft' on c "$join" <"$work/invitation"
+    refuses 7 'waits for its token.*journalctl -u keyraft' on c "$join" <"$work/invitation"
     refuses 4 'has created a member' on c keyraft setup --new-group
     on c 'mkdir /etc/systemd/system/keyraft.service.d && systemctl stop keyraft &&
         printf "[Service]\nReadWritePaths=/var/lib/softhsm\n" >/etc/systemd/system/keyraft.service.d/token.conf &&

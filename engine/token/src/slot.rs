@@ -61,6 +61,8 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         signer: signer(&owner_session, &profile)?,
         file: database(&config.source),
     };
+    // SoftHSM accepts a login although it cannot write its files, and fails from then on.
+    module.token_info(slot)?;
     let index = Mutex::new(Index { found, ..Index::default() });
     let state = Arc::new(TokenState { profile, index, calls: Arc::default() });
     Ok(TokenInner {
@@ -108,6 +110,7 @@ pub fn try_operations(config: &TokenConfig) -> Result<(), TokenError> {
     let (module, slot) = find(&config.source, &config.slot)?;
     let session = open_user_session(module, slot, &module.token_info(slot)?, config)?;
     key_check::encrypt_zeros(&session, generate_encryption_key(&session, None)?)?;
+    module.token_info(slot)?;
     check_signing(&session)
 }
 

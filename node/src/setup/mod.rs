@@ -28,6 +28,7 @@ use keyraft_protocol::GroupStatus;
 use plan::{Mode, Plan};
 use processes::StartedMember;
 use serde_json::json;
+use std::path::Path;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -64,7 +65,7 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
         }
     }
     let config = Config::load(&installation.config)?;
-    let mut member = StartedMember::start(&installation)?;
+    let mut member = StartedMember::start(&installation, &config.socket)?;
     let status = runtime.block_on(add_client(&installation, &config, &mut member, cli.global.deadline()));
     let stopped = member.stop_if_temporary();
     let status = status?;
@@ -82,7 +83,7 @@ async fn add_client(
     limit: Duration,
 ) -> Result<GroupStatus, CommandError> {
     let client = SocketClient::new(config.socket.clone());
-    let status = wait_until_in_sync(&client, member).await?;
+    let status = wait_until_in_sync(&client, &config.socket, member).await?;
     let staged = installation.staged_client();
     if !staged.join(keyraft_client::operator_folder::KEY).exists() {
         let name = client_name(&config.name, status.answered_by)?;
@@ -97,11 +98,12 @@ async fn add_client(
 
 async fn wait_until_in_sync(
     client: &SocketClient,
+    socket: &Path,
     member: &mut StartedMember,
 ) -> Result<GroupStatus, CommandError> {
     let end = Clock.now() + IN_SYNC_TIMEOUT;
     loop {
-        member.check_running()?;
+        member.check_running(socket)?;
         let reason = match member_client::status(client, limits::RECONNECT_MAX).await {
             Ok(status) if status.members.iter().any(|m| m.member == status.answered_by && m.in_sync) => {
                 return Ok(status);

@@ -4,14 +4,16 @@
 use super::files::{self, Installation};
 use super::plan::{Group, INVITATION_VARIABLE, Plan};
 use crate::exit::{CommandError, Exit};
-use keyraft_core::clock::Clock;
+use crate::restart_note::RestartNote;
 use keyraft_core::limits;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 const UNIT: &str = "keyraft.service";
+const JOURNAL: &str = "'journalctl -u keyraft'";
 
 /// This program as the member's user, with the member's configuration.
 fn keyraft(installation: &Installation) -> Result<Command, CommandError> {
@@ -89,16 +91,32 @@ pub(super) fn serve(installation: &Installation) -> CommandError {
     }
 }
 
-/// Waits for `systemctl`, which would not return while the member waits for a token that its unit cannot reach.
-fn succeeds_in_time(mut systemctl: Child) -> std::io::Result<bool> {
-    let end = Clock.now() + limits::TOKEN_OPEN;
-    while systemctl.try_wait()?.is_none() {
-        if Clock.now() >= end {
-            systemctl.kill()?;
+/// An error if the supervisor has to restart the member. Setup has just used the token, so waiting would not help.
+fn check_not_restarted(socket: &Path, log: &str) -> Result<(), CommandError> {
+    let Some(reason) = RestartNote::read(socket) else { return Ok(()) };
+    let help = format!("{log} shows more. Correct it, then run 'keyraft setup' again");
+    Err(CommandError::new(Exit::Unreachable, format!("the member does not start: {reason}"), help))
+}
+
+/// Runs `systemctl`, whose `start` does not return while the member waits for a token that its unit cannot reach.
+fn systemctl(verb: &str, socket: &Path) -> Result<(), CommandError> {
+    let mut command = Command::new("systemctl");
+    let mut child = command.args([verb, "--quiet", UNIT]).spawn().map_err(|e| start_error(&command, &e))?;
+    let status = loop {
+        if let Some(status) = child.try_wait().map_err(|e| start_error(&command, &e))? {
+            break status;
+        }
+        if verb == "start" {
+            check_not_restarted(socket, JOURNAL)
+                .inspect_err(|_| _ = child.kill().and_then(|()| child.wait()))?;
         }
         std::thread::sleep(limits::RECONNECT_MIN);
+    };
+    if status.success() {
+        return Ok(());
     }
-    Ok(systemctl.wait()?.success())
+    let help = format!("{JOURNAL} shows why. Correct it, then run 'keyraft setup' again");
+    Err(CommandError::new(Exit::Unreachable, format!("'systemctl {verb} {UNIT}' failed"), help))
 }
 
 /// A member that setup has started.
@@ -111,7 +129,7 @@ pub(super) enum StartedMember {
 
 impl StartedMember {
     /// Enables and starts the unit, or else starts a process that ends with this one.
-    pub fn start(installation: &Installation) -> Result<Self, CommandError> {
+    pub fn start(installation: &Installation, socket: &Path) -> Result<Self, CommandError> {
         if !installation.uses_systemd {
             eprintln!("starting the member to add a client");
             let mut command = keyraft(installation)?;
@@ -122,31 +140,22 @@ impl StartedMember {
         }
         eprintln!("starting {UNIT}");
         // The unit of a failed attempt may still run with an earlier configuration.
-        for verb in ["enable", "restart"] {
-            let mut command = Command::new("systemctl");
-            let succeeded = command.args([verb, "--quiet", UNIT]).spawn().and_then(succeeds_in_time);
-            if !succeeded.map_err(|e| start_error(&command, &e))? {
-                let help = "'journalctl -u keyraft' shows why. Correct it, then run 'keyraft setup' again";
-                return Err(CommandError::new(
-                    Exit::Unreachable,
-                    format!("'systemctl {verb} {UNIT}' failed"),
-                    help,
-                ));
-            }
+        for verb in ["enable", "stop", "start"] {
+            systemctl(verb, socket)?;
         }
         Ok(Self::Unit)
     }
 
-    /// An error if the temporary process has ended.
-    pub fn check_running(&mut self) -> Result<(), CommandError> {
-        let Self::Temporary(child) = self else { return Ok(()) };
+    /// An error if the temporary process has ended, or the member is being restarted.
+    pub fn check_running(&mut self, socket: &Path) -> Result<(), CommandError> {
+        let Self::Temporary(child) = self else { return check_not_restarted(socket, JOURNAL) };
         match child.try_wait().map_err(|e| CommandError::io("waiting for the member", &e))? {
             Some(status) => Err(CommandError::new(
                 Exit::Unreachable,
                 format!("the member has ended ({status})"),
                 "its log above shows why. Correct it, then run 'keyraft setup' again",
             )),
-            None => Ok(()),
+            None => check_not_restarted(socket, "its log above"),
         }
     }
 
