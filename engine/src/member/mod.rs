@@ -38,6 +38,7 @@ pub use crate::api::Service;
 
 use crate::addresses::AddressHost;
 use crate::admission::Domain;
+use crate::api::DomainStoreError;
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};
 use keyraft_core::domain::{FeatureLevel, Generation, MemberId, MemberInfo, Release, UnsupportedLevel};
@@ -96,7 +97,7 @@ pub enum StartError {
         "the added cloning domains cannot be read: {0}. Restore the file 'domains' in the data directory, or move \
          it away and repeat 'keyraft domain add'"
     )]
-    Domains(#[from] crate::api::DomainStoreError),
+    Domains(#[source] DomainStoreError),
     /// The token.
     #[error("the token: {0}")]
     Token(#[from] TokenError),
@@ -264,14 +265,25 @@ pub enum StartError {
     RefusedPins(keyraft_core::atomic_file::AtomicFileError),
 }
 
+impl From<DomainStoreError> for StartError {
+    fn from(error: DomainStoreError) -> Self {
+        match error {
+            DomainStoreError::Token(error) => Self::of_decryption(error, |error| Self::Domains(error.into())),
+            other => Self::Domains(other),
+        }
+    }
+}
+
 impl StartError {
     /// True if the token may only be away, so that a later start can succeed without any change.
     pub fn is_token_unavailable(&self) -> bool {
-        match self {
-            Self::Token(error) => error.may_be_temporary(),
-            Self::Locked(error) => error.may_be_temporary() && error.cause() == TokenErrorCause::Failed,
-            _ => false,
-        }
+        matches!(self, Self::Token(error) if error.may_be_temporary())
+    }
+
+    /// The error of a decryption in the token. An outage must not get the advice to replace the token or the file.
+    fn of_decryption(error: TokenError, otherwise: impl FnOnce(TokenError) -> Self) -> Self {
+        let is_away = error.may_be_temporary() && error.cause() == TokenErrorCause::Failed;
+        if is_away { Self::Token(error) } else { otherwise(error) }
     }
 
     fn is_pin_refused(&self) -> bool {

@@ -157,13 +157,6 @@ impl Module {
         })
     }
 
-    /// The minimum and maximum key size of a mechanism. None if the token does not support it.
-    pub fn key_sizes(&self, slot: u64, mechanism: u64) -> Option<(u64, u64)> {
-        let mut info = CK_MECHANISM_INFO { ulMinKeySize: 0, ulMaxKeySize: 0, flags: 0 };
-        call!(self, C_GetMechanismInfo(slot, mechanism, &raw mut info)).ok()?;
-        Some((info.ulMinKeySize, info.ulMaxKeySize))
-    }
-
     /// The token's mechanisms, by number. An incomplete list is an error, because the group supports only
     /// what all members list.
     pub fn mechanisms(&self, slot: u64) -> Result<Vec<MechanismInfo>, Fault> {

@@ -5,12 +5,14 @@ use super::error::retry;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::Abilities;
-use super::{TokenError, key_wrap};
+use super::{TokenError, key_check, key_wrap};
 use cryptoki_sys::{CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN};
 use keyraft_core::domain::{
-    AttributeType as A, Attributes, KeyAlgorithm, Mechanism, MechanismInfo, ObjectClass, RSA_BITS, Residency,
-    SlhDsa, SupportedMechanism, TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm, fips,
+    AttributeType as A, Attributes, Curve, KeyAlgorithm, Mechanism, MechanismInfo, ObjectClass, RSA_BITS,
+    Residency, SlhDsa, SupportedMechanism, TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm,
+    fips,
 };
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The mechanism of RFC 5649 in PKCS#11 3.x (kryoptic, NSS), and in SoftHSM. NSS uses the second number for
@@ -34,27 +36,35 @@ pub(super) fn probe(
         path: identity.model.clone().into(),
         reason: "its token has no AES key wrap with padding (RFC 5649) that works".to_string(),
     })?;
+    let failure = OnceCell::new();
+    let works = |test: &dyn Fn() -> Result<(), TokenError>| {
+        let check_device = || round_trip(session, &rfc5649, smk, SMK).and_then(|()| check_signing(session));
+        failure.get().is_none()
+            && has_feature(test, check_device).map_err(|error| failure.set(error)).unwrap_or(false)
+    };
+    let by_value = |kind| works(&|| check_transfer_by_value(session, kind));
     let is_supported = |algorithm| {
         (!is_fips || fips::is_approved_key(algorithm))
-            && round_trip(session, &rfc5649, smk, algorithm).is_ok()
+            && works(&|| round_trip(session, &rfc5649, smk, algorithm))
     };
     let is_rsa = |algorithm: &KeyAlgorithm| matches!(algorithm, KeyAlgorithm::Rsa { .. });
     let mut key_types: BTreeSet<_> =
         KeyAlgorithm::classical().into_iter().filter(|kind| !is_rsa(kind) && is_supported(*kind)).collect();
-    key_types.extend(rsa_keys(module.key_sizes(slot, CKM_RSA_PKCS_KEY_PAIR_GEN), is_supported));
-    let exact_lengths = keeps_lengths(session, &rfc5649, smk).unwrap_or(false);
+    let mut mechanisms = module.mechanisms(slot)?;
+    let rsa = mechanisms.iter().find(|info| info.number == CKM_RSA_PKCS_KEY_PAIR_GEN);
+    key_types.extend(rsa_keys(rsa.map(|info| (info.min_key, info.max_key)), is_supported));
+    let exact_lengths = works(&|| check_exact_lengths(session, &rfc5649, smk));
     let mut supported_in_memory: BTreeSet<_> = KeyAlgorithm::classical()
         .into_iter()
         // Every token that generates RSA keys can wrap them.
         .filter(|kind| !key_types.contains(kind) && !is_rsa(kind))
         .chain((!exact_lengths).then_some(KeyAlgorithm::ODD_SECRET))
-        .filter(|kind| check_transfer_by_value(session, *kind).is_ok())
+        .filter(|kind| by_value(*kind))
         .collect();
-    let mut mechanisms = module.mechanisms(slot)?;
-    let by_value = |kind| check_transfer_by_value(session, kind).is_ok();
     let wrapped = post_quantum_keys(&mechanisms, is_supported);
     supported_in_memory.extend(&post_quantum_keys(&mechanisms, by_value) - &wrapped);
     key_types.extend(wrapped);
+    failure.into_inner().map_or(Ok(()), Err)?;
     // Until the member has announced its post-quantum key types, this list says whether it has any.
     mechanisms.retain(|info| {
         let row = SupportedMechanism::find(info.number).filter(|row| row.is_post_quantum());
@@ -81,6 +91,37 @@ pub(super) fn probe(
         mechanisms,
     };
     Ok((abilities, profile))
+}
+
+/// Tokens return the same codes for a feature that they lack and for an outage, and the result holds until the next
+/// start. So such an error counts only if it recurs on a device that works.
+fn has_feature(
+    test: impl Fn() -> Result<(), TokenError>,
+    check_device: impl Fn() -> Result<(), TokenError>,
+) -> Result<bool, TokenError> {
+    match test() {
+        Err(error) if error.suggests_device_failure() => match check_device() {
+            Err(error) if error.suggests_device_failure() => Err(error),
+            _ => Ok(test().is_ok()),
+        },
+        result => Ok(result.is_ok()),
+    }
+}
+
+/// Fails if the device fails to generate a key pair, or to sign with it.
+pub(super) fn check_signing(session: &Session) -> Result<(), TokenError> {
+    let sign = |kind| {
+        let mut temporary = TempObjects::new(session);
+        let (key, public) = key_wrap::generate_signer(session, kind)?;
+        key_check::check_private(session, temporary.add(key), &public)
+    };
+    match sign(KeyAlgorithm::Ec(Curve::P256)) {
+        // It may be a vendor's way to say that it has no elliptic curves.
+        Err(error) if error.suggests_device_failure() => {
+            sign(KeyAlgorithm::Rsa { bits: 2048 }).map_err(|_| error)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The first mechanism for RFC 5649 that works. An error if none does because the device fails.
@@ -162,7 +203,7 @@ fn check_transfer_by_value(session: &Session, algorithm: KeyAlgorithm) -> Result
 }
 
 /// A secret of 21 bytes must still have 21 bytes after unwrapping. SoftHSM 2.6.1 returns 24.
-fn keeps_lengths(session: &Session, mechanism: &Mechanism, smk: Handle) -> Result<bool, TokenError> {
+fn check_exact_lengths(session: &Session, mechanism: &Mechanism, smk: Handle) -> Result<(), TokenError> {
     const VALUE: [u8; 21] = *b"twenty-one bytes long";
     let odd = KeyAlgorithm::ODD_SECRET;
     let open =
@@ -171,7 +212,11 @@ fn keeps_lengths(session: &Session, mechanism: &Mechanism, smk: Handle) -> Resul
     let key = temporary.add(session.create(&open().bytes(A::VALUE, &VALUE))?);
     let wrapped = session.wrap(mechanism, smk, key)?;
     let copy = temporary.add(session.unwrap(mechanism, smk, &wrapped, &open())?);
-    Ok(session.read(copy, A::VALUE)?.as_slice() == VALUE)
+    if session.read(copy, A::VALUE)?.as_slice() == VALUE {
+        Ok(())
+    } else {
+        Err(TokenError::Differs("its length"))
+    }
 }
 
 /// A wrapping key with UNWRAP_TEMPLATE {SENSITIVE} must not create a readable key.

@@ -58,7 +58,7 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
     let health_check_key = HealthCheckKey {
         key,
         expected,
-        signer: signer(&owner_session, &profile)?,
+        signer: signer(&owner_session, &profile),
         file: database(&config.source),
     };
     // SoftHSM accepts a login although it cannot write its files, and fails from then on.
@@ -111,7 +111,7 @@ pub fn try_operations(config: &TokenConfig) -> Result<(), TokenError> {
     let session = open_user_session(module, slot, &module.token_info(slot)?, config)?;
     key_check::encrypt_zeros(&session, generate_encryption_key(&session, None)?)?;
     module.token_info(slot)?;
-    check_signing(&session)
+    probe::check_signing(&session)
 }
 
 fn identity_of(info: TokenInfo) -> TokenIdentity {
@@ -351,26 +351,10 @@ fn generate_encryption_key(session: &Session, tag: Option<Tag>) -> Result<Handle
 }
 
 /// The key that checks whether the token can sign, if it supports that.
-fn signer(session: &Session, profile: &TokenCapabilities) -> Result<Option<(Handle, PublicKey)>, TokenError> {
+fn signer(session: &Session, profile: &TokenCapabilities) -> Option<(Handle, PublicKey)> {
     let kinds = [KeyAlgorithm::Ec(Curve::P256), KeyAlgorithm::Rsa { bits: 2048 }];
-    if let Some(kind) = kinds.into_iter().find(|kind| profile.supported_key_types.contains(kind)) {
-        return Ok(key_wrap::generate_signer(session, kind).ok());
-    }
-    // A token that is opened while it fails to sign would otherwise serve without these key types from now on.
-    check_signing(session).map(|()| None)
-}
-
-/// Fails if the token generates a key, and its device then fails to sign with it.
-fn check_signing(session: &Session) -> Result<(), TokenError> {
-    let Ok((key, public)) = key_wrap::generate_signer(session, KeyAlgorithm::Ec(Curve::P256)) else {
-        return Ok(());
-    };
-    let signed = key_check::check_private(session, key, &public);
-    session.destroy(key)?;
-    match signed {
-        Err(error) if error.suggests_device_failure() => Err(error),
-        _ => Ok(()),
-    }
+    let kind = kinds.into_iter().find(|kind| profile.supported_key_types.contains(kind))?;
+    retry(|| key_wrap::generate_signer(session, kind)).ok()
 }
 
 /// Checks that no token exists where a new one should be created. Changes nothing. Blocks.

@@ -135,8 +135,18 @@ impl Token {
     /// # Errors
     /// It was encrypted to another token, or altered.
     pub async fn decrypt(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>, TokenError> {
-        let ciphertext = ciphertext.to_vec();
-        self.with_session(Work::Use, move |inner, session| inner.decrypt(session, &ciphertext)).await
+        let decrypt = |ciphertext: Vec<u8>| {
+            self.with_session(Work::Use, move |inner, session| inner.decrypt(session, &ciphertext))
+        };
+        match decrypt(ciphertext.to_vec()).await {
+            Err(error) if error.suggests_device_failure() && error.cause() != TokenErrorCause::Failed => {
+                // Tokens return the same codes for another key's ciphertext and for an outage.
+                let valid = async { decrypt(self.encrypt_to_self(&[0; 32]).await?).await };
+                valid.await.map_err(|error| error.with_cause(TokenErrorCause::Failed))?;
+                decrypt(ciphertext.to_vec()).await
+            }
+            result => result,
+        }
     }
 
     /// Encrypts to an RSA public key (SubjectPublicKeyInfo, RSA-OAEP with SHA-1) outside of the token.

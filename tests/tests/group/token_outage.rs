@@ -41,6 +41,34 @@ async fn member_outlasts_a_missing_token_and_an_exit_of_its_library() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn error_of_the_device_during_the_start_has_no_lasting_effect() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Shim]).await;
+    let key = create_at(&group.members[0].socket, "kept", EC).await.expect("is created");
+    write_private(&group.path("second-secret"), "the secret of a second cloning domain");
+    group.json(0, &["domain", "add", "second", "--secret-file", "second-secret"]).await;
+    // With the error that the member waits for, if it has to. The third decryption is that of the added domains.
+    for (rule, obstacle) in [
+        ("C_GenerateKeyPair fail 0x30 times 1", None),
+        ("C_GenerateKeyPair fail 0x30", Some("C_GenerateKeyPair returned")),
+        ("C_Decrypt fail 0x30 times 1", None),
+        ("C_DecryptInit fail 0x80000001", Some("C_DecryptInit returned")),
+        ("C_Decrypt disconnect 0x32 from 3", Some("C_Decrypt returned")),
+    ] {
+        group.stop(0).await;
+        group.members[0].set_token_faults(rule);
+        group.spawn(0);
+        let member = &group.members[0];
+        if let Some(obstacle) = obstacle {
+            wait_logged([member], &[Event::WaitingForToken.code(), obstacle]).await;
+            member.set_token_faults("");
+        }
+        group.wait_in_sync().await;
+        check_usable(&member.socket, &key, member.id, &[]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn refused_pin_is_not_tried_again_and_the_so_pin_unlocks() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded]).await;

@@ -102,7 +102,6 @@ impl Session {
 either! { Module,
     slots() -> Result<Vec<u64>, Fault>;
     token_info(slot: u64) -> Result<TokenInfo, Fault>;
-    key_sizes(slot: u64, mechanism: u64) -> Option<(u64, u64)>;
     mechanisms(slot: u64) -> Result<Vec<MechanismInfo>, Fault>;
     init_token(slot: u64, so_pin: &str, label: &str) -> Result<(), Fault>;
 }

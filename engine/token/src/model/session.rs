@@ -102,11 +102,6 @@ impl ModelModule {
         })
     }
 
-    pub fn key_sizes(&self, _slot: u64, mechanism: u64) -> Option<(u64, u64)> {
-        let info = supported_mechanisms().into_iter().find(|info| info.number == mechanism)?;
-        Some((info.min_key, info.max_key))
-    }
-
     pub fn mechanisms(&self, _slot: u64) -> Result<Vec<MechanismInfo>, Fault> {
         self.act("C_GetMechanismList", |_| Ok(supported_mechanisms()))
     }
