@@ -14,6 +14,7 @@ use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use crate::secret::{self, SecretPurpose, SecretSource};
 use crate::{command, demo, encoding, manuals, process, serve, setup, supervisor};
+use keyraft_engine::member::old_data_dir;
 use keyraft_protocol::SecretBytes;
 use serde_json::json;
 use std::path::PathBuf;
@@ -253,6 +254,16 @@ fn recover(cli: &Cli, options: &Recover) -> Result<(), CommandError> {
             runtime.block_on(command::restore::examine(&config, key, options.discard_other_members))?;
         prepare_token(&config, &options.token, &runtime)?;
         return print(cli, &runtime.block_on(command::restore::finish(&config, restore))?);
+    }
+    // A migration needs the PIN, so the token is unlocked first.
+    if !options.token.create_token
+        && so_pin_source(&options.token).is_some()
+        && old_data_dir::identity(&config.data).is_some()
+        && let Some(_locked) = engine::migrate::examine(&config)?
+    {
+        prepare_token(&config, &options.token, &runtime)?;
+        let text = "the token accepts its PIN: continue with 'keyraft migrate'";
+        return print(cli, &CommandOutput::line(text.to_string(), json!({"needs_migration": true})));
     }
     // If the member is starting, or its supervisor is waiting, no other process may use its token.
     let storage = runtime.block_on(engine::open_member_storage(&config))?;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 /// Executes the command.
 pub async fn run(config: &Config, options: &Migrate) -> Result<CommandOutput, CommandError> {
-    let Some(migration) = Migration::examine(&config.data).map_err(migrate_error)? else {
+    let Some(migration) = examine(config)? else {
         let text = format!("{} has the current format: there is nothing to migrate", config.data.display());
         return Ok(CommandOutput::line(text, json!({"migrated": false, "needs_migration": false})));
     };
@@ -32,6 +32,11 @@ pub async fn run(config: &Config, options: &Migrate) -> Result<CommandOutput, Co
     migration.run(&member_config(config)?).await.map_err(migrate_error)?;
     let text = format!("{contents}\n{} was migrated: start it with 'keyraft serve'", summary.member);
     Ok(CommandOutput::line(text, to_json(&summary, true)))
+}
+
+/// Reads and locks the data directory, if it needs a migration.
+pub fn examine(config: &Config) -> Result<Option<Migration>, CommandError> {
+    Migration::examine(&config.data).map_err(migrate_error)
 }
 
 /// Finishes a migration that was interrupted after it was committed.

@@ -176,3 +176,16 @@ async fn migration_that_was_killed_after_its_commit_is_finished_by_the_next_star
     group.wait_count_in_sync(1).await;
     check_keys(&group, 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn so_pin_unlocks_a_token_before_its_migration() {
+    let _permit = acquire_group_permit().await;
+    let mut group = unpack(UNMIGRATED);
+    write_private(&group.path("a/pin"), "another-pin");
+    expect(&group, 0, "migrate", 8, "PIN").await;
+    expect(&group, 0, "recover --so-pin-file a/so-pin", 0, "continue with 'keyraft migrate'").await;
+    group.json(0, &["migrate"]).await;
+    group.start(0).await;
+    group.wait_count_in_sync(1).await;
+    check_keys(&group, 0).await;
+}
