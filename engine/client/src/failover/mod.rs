@@ -28,6 +28,7 @@ use keyraft_core::clock::Clock;
 use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotCall};
 use pending_call::PendingCall;
 use refresh::CurrentServers;
+use search::UnconfirmedSearch;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -152,6 +153,9 @@ impl<I: Io> GroupClient<I> {
                         if matches!(answer, Answer::Slot(_)) {
                             self.servers.report_fixed_member(call.time_left()).await;
                         }
+                    }
+                    if UnconfirmedSearch::of(&call.request, &answer).is_some_and(|search| search.is_empty) {
+                        return Box::pin(self.servers.search_at_others(answer, call)).await;
                     }
                     return Ok(answer);
                 }

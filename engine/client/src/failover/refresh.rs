@@ -1,6 +1,7 @@
 //! Keeps a client's servers, trusted members and certificate up to date. The caller that first sees a newer topology
 //! fetches it, while the others continue with the servers that they know.
 
+use super::error::GroupCallError;
 use super::io::Io;
 use super::options::ClientOptions;
 use super::pending_call::PendingCall;
@@ -148,6 +149,20 @@ impl<I: Io> CurrentServers<I> {
             return self.accept(answer, subscription, others, server);
         }
         false
+    }
+
+    /// Repeats an unconfirmed search at the members outside of the host configuration, which may have the quorum.
+    pub async fn search_at_others(
+        &self,
+        answer: Answer,
+        call: &mut PendingCall,
+    ) -> Result<Answer, GroupCallError> {
+        let current = self.current.load_full();
+        let is_fixed = self.options.subscription.as_ref().is_none_or(|own| own.overrides.clusters.is_some());
+        match &current.others {
+            Some(others) if !is_fixed => Ok(others.confirm_search((None, answer), &[], call).await?.1),
+            _ => Ok(answer),
+        }
     }
 
     /// None if another fetch has started recently.

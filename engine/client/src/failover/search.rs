@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy)]
 pub(super) struct UnconfirmedSearch {
     index: LogIndex,
-    is_empty: bool,
+    pub is_empty: bool,
 }
 
 impl UnconfirmedSearch {
@@ -33,15 +33,16 @@ impl UnconfirmedSearch {
 
 impl<I: Io> Servers<I> {
     /// Asks the members that were not `asked` yet. Returns the first confirmed result, or else that of the newest
-    /// state. An empty one counts only if every other member has answered, or is out of reach.
+    /// state. An empty one counts only if every other member has answered, or is out of reach. `best` names its
+    /// member if that is one of these.
     pub(super) async fn confirm_search(
         &self,
-        mut best: (usize, Answer),
+        mut best: (Option<usize>, Answer),
         asked: &[usize],
         call: &mut PendingCall,
-    ) -> Result<(usize, Answer), GroupCallError> {
+    ) -> Result<(Option<usize>, Answer), GroupCallError> {
         let Some(mut newest) = UnconfirmedSearch::of(&call.request, &best.1) else { return Ok(best) };
-        let others = (0..self.count()).filter(|member| *member != best.0 && !asked.contains(member));
+        let others = (0..self.count()).filter(|member| Some(*member) != best.0 && !asked.contains(member));
         let (mut connected, mut waiting): (Vec<_>, Vec<_>) =
             others.partition(|member| self.selector.has_answered(*member));
         // Programs search many times in a row, and a site that is cut off must not wait each time.
@@ -61,8 +62,10 @@ impl<I: Io> Servers<I> {
             let sent = self.selector.begin(member, call.class);
             match self.attempt_with_hedge(sent, call, &mut VecDeque::new()).await {
                 NextStep::End(Ok(answer)) => match UnconfirmedSearch::of(&call.request, &answer) {
-                    None => return Ok((member, answer)),
-                    Some(other) if other.index > newest.index => (newest, best) = (other, (member, answer)),
+                    None => return Ok((Some(member), answer)),
+                    Some(other) if other.index > newest.index => {
+                        (newest, best) = (other, (Some(member), answer))
+                    }
                     Some(_) => {}
                 },
                 // It may know this application by another name. That must not end the login.

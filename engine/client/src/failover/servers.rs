@@ -141,7 +141,9 @@ impl<I: Io> Servers<I> {
             let sent = first_call.take().unwrap_or_else(|| self.selector.begin(member, call.class));
             let (error, mut is_free) = match self.attempt_with_hedge(sent, call, &mut members).await {
                 NextStep::End(Ok(answer)) if UnconfirmedSearch::of(&call.request, &answer).is_some() => {
-                    return Box::pin(self.confirm_search((member, answer), &asked, call)).await;
+                    let (by, answer) =
+                        Box::pin(self.confirm_search((Some(member), answer), &asked, call)).await?;
+                    return Ok((by.unwrap_or(member), answer));
                 }
                 NextStep::End(result) => {
                     return result.map(|answer| (call.last_member.unwrap_or(member), answer));

@@ -17,6 +17,8 @@ enum Fault {
     Down,
     Silent,
     Refuses,
+    /// It has no primary, and finds no object.
+    Isolated,
 }
 
 struct FakeGroup {
@@ -83,7 +85,7 @@ impl FakeGroup {
         match self.faults.get(&member) {
             Some(Fault::Down) => Err(CallError::Unreachable(ErrorKind::ConnectionRefused.into())),
             Some(Fault::Silent) => Err(CallError::Lost(ErrorKind::TimedOut.into())),
-            Some(Fault::Refuses) | None => Ok(()),
+            Some(Fault::Refuses | Fault::Isolated) | None => Ok(()),
         }
     }
 
@@ -99,6 +101,10 @@ impl FakeGroup {
         self.silence_max = attempt.silence_max;
         self.attempts.push((member, !self.faults.contains_key(&member)));
         self.connect(member)?;
+        if self.faults.get(&member) == Some(&Fault::Isolated) {
+            let nothing = SlotReply::new(LogIndex(0), SlotAnswer::Found { objects: Vec::new(), more: false });
+            return Ok(Answer::Slot(Box::new(SlotReply { may_be_stale: true, ..nothing })));
+        }
         if self.faults.contains_key(&member) {
             return Err(ApiError::new(FailureKind::NotInSync, "refused").into());
         }
@@ -397,4 +403,24 @@ fn idle_client_finds_new_members_in_its_files() {
     group.lock().change().members.extend(joined);
     group.lock().faults.insert(6, Fault::Down);
     assert_eq!(attempts(&client, 1), [(6, false), (2, true)]);
+}
+
+#[test]
+fn unconfirmed_empty_search_leaves_a_host_configuration_but_no_fixed_list() {
+    let (group, client) = start(clusters(&[&[1, 2]]));
+    let fixed = client_with(&group, |subscription| subscription.overrides.clusters = Some(vec![0]));
+    assert_eq!([serving(&client), serving(&fixed)], [vec![1, 2], vec![6]]);
+    group.lock().faults.extend([1, 2, 3, 6].map(|member| (member, Fault::Isolated)));
+    group.lock().faults.insert(4, Fault::Down);
+    let is_confirmed = |client: &GroupClient<FakeIo>| match run_blocking(
+        client.call(signature_request(1), CallClass::Search),
+    )
+    .answer
+    {
+        Ok(Answer::Slot(reply)) => !reply.may_be_stale,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!([is_confirmed(&client), is_confirmed(&fixed)], [true, false]);
+    group.lock().faults.insert(5, Fault::Down);
+    assert!(!is_confirmed(&client));
 }
