@@ -91,7 +91,7 @@ pub struct DependentApplication {
 pub enum Dependence {
     /// It knows one socket.
     OneSocket,
-    /// Its fixed list has only this member's address.
+    /// Its list has only this member's address, and is fixed: by a setting, or until its next call.
     FixedList,
     /// It knows one address, which may be a load balancer's, and is too old to use the group's list.
     OlderRelease,

@@ -11,7 +11,19 @@ use keyraft_protocol::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry ends with its connection.
-pub(super) type DependentConnections = BTreeMap<ConnectionId, DependentApplication>;
+#[derive(Default)]
+pub(super) struct DependentConnections {
+    configured: BTreeMap<ConnectionId, DependentApplication>,
+    /// The processes that made their last call while the group had one member. Only a call tells them of others.
+    idle: BTreeMap<ConnectionId, (u64, Principal)>,
+}
+
+impl DependentConnections {
+    pub fn remove(&mut self, connection: ConnectionId) {
+        self.configured.remove(&connection);
+        self.idle.remove(&connection);
+    }
+}
 
 /// What a request shows about its sender. Only the sender knows whether its single address is a member's own.
 fn dependence(caller: &Caller, level: FeatureLevel, request: &Request) -> Option<(Principal, Dependence)> {
@@ -39,13 +51,36 @@ impl Core {
     ) {
         if let Some((client, why)) = dependence(caller, level, request) {
             let application = DependentApplication { client, member: self.me, why };
-            self.telemetry.dependent_applications.lock().insert(connection, application);
+            self.telemetry.dependent_applications.lock().configured.insert(connection, application);
+        } else if let (Caller::Application(name), Request::Client(ClientRequest::Slot(call))) =
+            (caller, request)
+            && !call.ranked
+            && !call.to_member_slot
+        {
+            let is_alone = self.is_only_member();
+            let idle = &mut self.telemetry.dependent_applications.lock().idle;
+            if is_alone {
+                idle.entry(connection).or_insert_with(|| (call.process, Principal::of_application(name)));
+            } else {
+                idle.retain(|_, (process, _)| *process != call.process);
+            }
         }
+    }
+
+    fn is_only_member(&self) -> bool {
+        self.state.read(|state| state.members().nth(1).is_none())
     }
 
     /// Those that are connected to this member.
     pub(super) fn dependents(&self) -> Vec<DependentApplication> {
-        let mut all: BTreeSet<_> = self.telemetry.dependent_applications.lock().values().cloned().collect();
+        let has_grown = !self.is_only_member();
+        let mut all: BTreeSet<_> = {
+            let connections = self.telemetry.dependent_applications.lock();
+            let idle = connections.idle.values().filter(|_| has_grown).map(|(_, client)| {
+                DependentApplication { client: client.clone(), member: self.me, why: Dependence::FixedList }
+            });
+            connections.configured.values().cloned().chain(idle).collect()
+        };
         // Older releases follow host configurations too.
         let is_bound = |client: &Principal| {
             client

@@ -355,7 +355,7 @@ impl Handler for Service {
     fn closed(&self, connection: ConnectionId) {
         self.0.audit.certificate_logins.lock().remove(&connection);
         self.0.admission.joins.forget(connection);
-        self.0.telemetry.dependent_applications.lock().remove(&connection);
+        self.0.telemetry.dependent_applications.lock().remove(connection);
     }
 
     fn observe(&self, connection: ConnectionId, caller: &Caller, level: FeatureLevel, request: &Request) {

@@ -2,8 +2,9 @@
 //! cannot.
 
 use super::clients::add_client;
+use super::moves::form_with_spare;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::Target;
+use keyraft_tests::clients::{Target, set_user_pin};
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
@@ -79,4 +80,25 @@ async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_stat
     assert_eq!(fixed.request_error(&sign(&fixed_session)), "0x32", "CKR_DEVICE_REMOVED");
     let (mut restarted, restarted_session) = log_in(&group.path("direct/client.toml"));
     restarted.request_ok(&sign(&restarted_session));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn application_that_is_idle_while_the_group_grows_is_named_until_its_next_call() {
+    let _permit = acquire_group_permit().await;
+    let mut group = form_with_spare(1).await;
+    set_user_pin(&group).await;
+    group.json(0, &["client", "add", "web", "--out", &group.path("web").display().to_string()]).await;
+    let (mut idle, session) = log_in(&group.path("web/client.toml"));
+    let sign = format!("sign {session} {}", idle.request_ok(&format!("ec {session} token key")));
+
+    assert_eq!(group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.code, 0);
+    group.start(1).await;
+    group.wait_in_sync().await;
+    let is_named =
+        async || group.run(0, &["status"]).await.text().contains("the application web fails if m1 does");
+    assert!(is_named().await);
+    idle.request_ok(&sign);
+    assert!(!is_named().await);
+    group.kill(0);
+    idle.request_ok(&sign);
 }

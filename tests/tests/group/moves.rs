@@ -110,7 +110,7 @@ async fn copy_member(group: &mut Group, original: usize, copy: usize) {
 }
 
 /// A group of `count` members, and the directory of one more.
-async fn form_with_spare(count: usize) -> Group {
+pub(super) async fn form_with_spare(count: usize) -> Group {
     let mut group = Group::prepare(&vec![Embedded; count + 1]);
     let spare = group.members.pop().expect("is prepared");
     group.create_group().await;

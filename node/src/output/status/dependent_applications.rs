@@ -22,7 +22,8 @@ pub(super) fn warning(application: &DependentApplication) -> String {
              'keyraft client add'"
         }
         Dependence::FixedList => {
-            ", because its fixed list has no other one: add members to its client.toml, or remove fixed_members"
+            ", because its list has no other one: add members to its client.toml, or remove fixed_members. Without \
+             that setting, its next call updates the list"
         }
         Dependence::OlderRelease => {
             ", unless its only address is a load balancer or a virtual address: upgrade its module, or add members to \
