@@ -68,13 +68,18 @@ fn as_text(file: &[u8]) -> Zeroizing<String> {
         (units, []) => units.iter().all(|bytes| (9..127).contains(&unit(*bytes))),
         _ => false,
     };
-    Zeroizing::new(match file {
+    let mut text = Zeroizing::new(match file {
         _ if is_ascii(u16::from_le_bytes) => utf16(file, u16::from_le_bytes),
         _ if is_ascii(u16::from_be_bytes) => utf16(file, u16::from_be_bytes),
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
         [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    })
+    });
+    // The end of a C string, or of a DOS file.
+    if text.ends_with(['\0', '\x1A']) {
+        text.pop();
+    }
+    text
 }
 
 /// True if a file has only printable ASCII characters and white space, and is not empty.
@@ -113,6 +118,11 @@ const PEM_BEGIN: &str = "-----BEGIN ";
 /// The number of blocks in a PEM file.
 pub fn count_pem_blocks(file: &[u8]) -> usize {
     as_text(file).matches(PEM_BEGIN).count()
+}
+
+/// True if a file has a private key in PEM, of any kind.
+pub fn has_pem_private_key(file: &[u8]) -> bool {
+    as_text(file).lines().any(|line| line.contains(PEM_BEGIN) && line.contains("PRIVATE KEY"))
 }
 
 /// The first block of a PEM file: its label and content. None if it is not PEM.

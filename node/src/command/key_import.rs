@@ -34,7 +34,12 @@ pub(super) fn read(import: &KeyImport) -> Result<(NewObject, Vec<String>), Comma
     }
     let object = match import.kind {
         ImportKind::Certificate => NewObject::Certificate(checked_certificate(&value)?),
-        ImportKind::Data => NewObject::Data(SecretBytes(value)),
+        ImportKind::Data => {
+            let warning = "the file contains a private key, and this data object can be read without a login: \
+                           delete it, and import the key with its type, such as ec:p256";
+            warnings.extend(encoding::has_pem_private_key(&value).then(|| warning.into()));
+            NewObject::Data(SecretBytes(value))
+        }
         ImportKind::Key(kind) if import.public => NewObject::PublicKey(kind, value.to_vec()),
         ImportKind::Key(kind) if kind.is_pair() => NewObject::Key(kind, SecretBytes(value)),
         ImportKind::Key(kind) => {
@@ -185,8 +190,26 @@ mod tests {
     }
 
     #[test]
+    fn private_key_in_a_data_object_gets_a_warning() {
+        for (label, warnings) in [("PRIVATE KEY", 1), ("OPENSSH PRIVATE KEY", 1), ("PUBLIC KEY", 0)] {
+            for file in saved_forms(&encoding::to_pem(label, &[1, 2])) {
+                assert_eq!(import("data", &file).expect("is imported").1.len(), warnings, "{label}");
+            }
+        }
+    }
+
+    #[test]
     fn encoded_text_is_a_key_only_with_an_encoding() {
-        for text in ["00ff10ab\n", "0x00FF10AB", "00:ff:10:ab", "00 ff\n10 ab", "AP8Q\nqw==\n", "AP8-q_"] {
+        for text in [
+            "00ff10ab\n",
+            "0x00FF10AB",
+            "00:ff:10:ab",
+            "00 ff\n10 ab",
+            "AP8Q\nqw==\n",
+            "AP8-q_",
+            "00ff\0",
+            "00ff\n\x1A",
+        ] {
             for file in saved_forms(text) {
                 let line = format!("secret:{}", file.len());
                 assert!(
