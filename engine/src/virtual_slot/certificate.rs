@@ -8,6 +8,7 @@ use keyraft_core::domain::{AttributeRecord, AttributeType as A, Attributes, Cont
 use keyraft_core::limits;
 use keyraft_protocol::ApiError;
 use keyraft_state::{Phase, State};
+use x509_parser::asn1_rs::{Any, FromDer};
 use x509_parser::certificate::X509CertificateParser;
 use x509_parser::nom::Parser;
 use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
@@ -37,6 +38,10 @@ pub fn check_value(value: &[u8]) -> Result<(), NotACertificate> {
     if !rest.is_empty() || !value.ends_with(&certificate.signature_value.data) {
         return Err(NotACertificate::TrailingBytes);
     }
+    if certificate.signature.algorithm != certificate.signature_algorithm.algorithm || !has_valid_tags(value)
+    {
+        return Err(NotACertificate::Unparsable);
+    }
     let has_subject = certificate.subject().iter().next().is_some()
         || certificate.iter_extensions().any(|it| it.critical && it.oid == OID_X509_EXT_SUBJECT_ALT_NAME);
     if has_subject && certificate.issuer().iter().next().is_some() {
@@ -44,6 +49,34 @@ pub fn check_value(value: &[u8]) -> Result<(), NotACertificate> {
     } else {
         Err(NotACertificate::Nameless)
     }
+}
+
+/// The first byte and the content of each DER element.
+fn elements(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let (tag, (rest, element)) = (*der.first()?, Any::from_der(der).ok()?);
+        der = rest;
+        Some((tag, element.data))
+    })
+}
+
+/// The parser does not look at the tags of algorithms, and skips unknown fields. OpenSSL and Java refuse both.
+fn has_valid_tags(certificate: &[u8]) -> bool {
+    const OID: u8 = 0x06;
+    const SEQUENCE: u8 = 0x30;
+    const VERSION: u8 = 0xA0;
+    /// The two unique identifiers, and the extensions.
+    const OPTIONAL: [u8; 3] = [0x81, 0x82, 0xA3];
+    let first = |der| elements(der).next().unwrap_or_default();
+    let outer: Vec<_> = elements(first(certificate).1).collect();
+    let [(SEQUENCE, signed), outer_algorithm, _] = outer[..] else { return false };
+    let fields: Vec<_> = elements(signed).skip_while(|(tag, _)| *tag == VERSION).collect();
+    let [_, algorithm, _, _, _, (SEQUENCE, key), ref optional @ ..] = fields[..] else { return false };
+    let mut permitted = OPTIONAL.iter();
+    [outer_algorithm, algorithm, first(key)]
+        .iter()
+        .all(|(tag, content)| (*tag, first(content).0) == (SEQUENCE, OID))
+        && optional.iter().all(|(tag, _)| permitted.any(|next| next == tag))
 }
 
 /// A certificate that is given by CKA_URL needs no value.
@@ -124,6 +157,21 @@ pub(super) mod tests {
         assert_eq!(check_value(&[&der[..], &key].concat()), Err(NotACertificate::TrailingBytes));
         for length in 0..der.len() {
             assert_eq!(check_value(&der[..length]), Err(NotACertificate::Unparsable), "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn damaged_algorithm_or_field_is_refused() {
+        let der = certificate();
+        let after =
+            |part: &[u8]| der.windows(part.len()).position(|at| at == part).expect("is there") + part.len();
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).expect("parses");
+        let oid = parsed.signature.algorithm.as_bytes();
+        // The tag of the algorithm, its last byte, and the tag of the extensions.
+        for position in [after(oid) - oid.len() - 2, after(oid) - 1, after(parsed.public_key().raw)] {
+            let mut damaged = der.clone();
+            damaged[position] ^= 1;
+            assert_eq!(check_value(&damaged), Err(NotACertificate::Unparsable), "byte {position}");
         }
     }
 
