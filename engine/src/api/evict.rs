@@ -30,14 +30,15 @@ pub async fn evict_rolled_back_members(core: Arc<Core>, mut stop: watch::Receive
 }
 
 impl Core {
-    /// A member that was rolled back never receives the entry that removes it, and would serve deleted keys as
-    /// if it were isolated. It recognizes that it is not: it reaches the others, and most of them refuse it.
+    /// A member that was rolled back or away never receives the entry that removes it, and would serve deleted keys
+    /// as if it were isolated. It recognizes that it is not: it reaches the others, and most of them refuse it.
     pub(super) fn check_not_evicted(&self) -> Result<(), ApiError> {
         let is_refused = |state: &keyraft_state::State| {
             let others = || state.members().map(|(id, _)| id).filter(|id| *id != self.me);
             others().filter(|id| self.links.is_refused_by(*id)).count() * 2 > others().count()
         };
-        if *self.readiness.confirmed.borrow() || !self.state.read(is_refused) {
+        let has_primary = *self.readiness.confirmed.borrow() && self.readiness.silent_since.lock().is_none();
+        if has_primary || !self.state.read(is_refused) {
             return Ok(());
         }
         let text = format!(

@@ -2,12 +2,13 @@
 
 use super::members::make_primary;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::{check_usable, create_at, sign_once};
-use keyraft_tests::logs::wait_audit_confirmed;
+use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
 use std::net::TcpListener;
 
@@ -170,4 +171,27 @@ async fn copy_of_the_only_member_is_refused_although_it_advertises_the_same_addr
     group.start(1).await;
     wait_for_status(&group, 1, Exit::Down, "this process is a copy of m1").await;
     wait_for_status(&group, 0, Exit::Degraded, "a copy of m1 ('a') runs on the machine where").await;
+}
+
+#[tokio::test]
+async fn original_that_was_removed_for_its_outdated_copy_serves_no_deleted_key() {
+    let _permit = acquire_group_permit().await;
+    let mut group = form_with_spare(3).await;
+    let key = create_at(&group.members[0].socket, "key", KEY).await.expect("is created");
+    copy_member(&mut group, 2, 3).await;
+    wait_listed(&group, 3).await;
+    make_primary(&group, 0).await;
+    create_at(&group.members[0].socket, "not in the copy", KEY).await.expect("is created");
+
+    group.pause(2);
+    group.spawn(3);
+    wait_logged(&group.members[..2], &[Event::RolledBackMemberRemoved.code()]).await;
+    group.kill(3);
+    group.json(0, &["key", "delete", "key"]).await;
+    group.resume(2);
+    eventually(async || match sign_once(&group.members[2].socket, &key, None, STEP_LIMIT).await {
+        Err(FailureKind::NotInSync) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
 }
