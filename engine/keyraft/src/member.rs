@@ -15,7 +15,7 @@ use keyraft_engine::admission::{Domain, Invitation};
 use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, StartError, data_dir};
 use keyraft_engine::raft::Timings;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -146,7 +146,7 @@ impl MemberOptions {
             .map_err(|error| Error::Refused(format!("MemberOptions::domain: {error}")))?;
         let port = self.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         let port = port.ok_or_else(|| Error::Refused(format!("'{}' is not host:port", self.address)))?;
-        let listen = self.address.parse().unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
+        let listen = self.address.parse().unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
         let (source, slot) = match &self.library {
             Some((path, label)) => {
                 (ModuleSource::Library { path: path.clone() }, SlotChoice::Label(label.clone()))

@@ -365,3 +365,16 @@ async fn host_configuration_is_changed_and_read() -> Result<(), Error> {
     member.stop().await;
     Ok(())
 }
+
+#[tokio::test]
+async fn member_with_a_host_name_listens_on_ipv4_and_ipv6() {
+    let (dir, port) = (tempfile::tempdir().expect("creates a directory"), ports::free_port());
+    let options = MemberOptions::new(dir.path().join("a"), format!("localhost:{port}"))
+        .token_pin("1234-token")
+        .domain("tests", "a secret that all members share");
+    let _member = options.create_group("test").await.expect("creates a group");
+    for host in ["127.0.0.1", "::1"] {
+        let machine_has_it = std::net::TcpListener::bind((host, 0)).is_ok();
+        assert_eq!(std::net::TcpStream::connect((host, port)).is_ok(), machine_has_it, "{host}");
+    }
+}
