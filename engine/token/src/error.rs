@@ -233,6 +233,17 @@ pub enum TokenError {
         /// The available tokens.
         found: String,
     },
+    /// The token that should be created may be in a slot that does not answer.
+    #[error(
+        "no token was created, because one with the label '{label}' may exist: {failures}. Try again, or create it \
+         with the vendor's tool and omit --create-token"
+    )]
+    MayExist {
+        /// The label of the new token.
+        label: String,
+        /// The slots and their errors.
+        failures: String,
+    },
 }
 
 impl From<Fault> for TokenError {
@@ -270,6 +281,7 @@ impl TokenError {
             | Self::NotInitialized { .. }
             | Self::SeveralSlots { .. }
             | Self::Exists { .. }
+            | Self::MayExist { .. }
             | Self::InUse
             | Self::WrongPin
             | Self::NeedsPin

@@ -411,10 +411,15 @@ pub fn finish_initialize(
     }
 }
 
-/// The token of a library with this label.
+/// The token of a library with this label. A slot that fails may have it, and a second one would stop its member.
 fn find_by_label(module: &'static Module, label: &str) -> Result<Option<(u64, TokenInfo)>, TokenError> {
-    let mut tokens = list_slots(module)?.0.into_iter();
-    Ok(tokens.find(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0 && info.label == label))
+    let (tokens, failures) = list_slots(module)?;
+    let found =
+        tokens.into_iter().find(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0 && info.label == label);
+    if found.is_none() && !failures.is_empty() {
+        return Err(TokenError::MayExist { label: label.into(), failures: failures.join("; ") });
+    }
+    Ok(found)
 }
 
 /// Creates a token on a free slot of a library, or in a directory. Blocks.

@@ -105,6 +105,7 @@ async fn member_keeps_running_while_its_token_is_away_and_then_reconnects() {
     for (rule, failed) in [
         ("C_SignInit fail 0x30", "C_SignInit"),
         ("C_EncryptInit fail 0x80000001", "C_EncryptInit"),
+        ("C_EncryptInit fail 0x60", "CKR_KEY_HANDLE_INVALID"),
         ("* disconnect 0x30", "C_Initialize"),
     ] {
         member.set_token_faults(rule);
@@ -146,6 +147,20 @@ async fn start_logs_in_once_with_the_configured_pin_and_ignores_other_slots() {
     wait_logged([&group.members[0]], &[Event::WaitingForToken.code(), "C_Login"]).await;
     group.members[0].set_token_faults("");
     group.wait_in_sync().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_token_is_created_while_a_slot_that_may_have_it_fails() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::form(&[Shim]).await;
+    group.stop(0).await;
+    // The member's slot is the first of two.
+    let rules = [1, 3, 5, 7].map(|call| format!("C_GetTokenInfo fail 0x32 from {call} times 1"));
+    group.members[0].set_token_faults(&rules.join("\n"));
+    let refused = group.run(0, &["recover", "--create-token", "--so-pin-file", "so-pin"]).await;
+    group.members[0].set_token_faults("");
+    group.json(0, &["check"]).await;
+    assert!(refused.text().contains("may exist"), "{}", refused.text());
 }
 
 /// The library of the token reads its environment, so the member runs in a copy of this process.
