@@ -132,6 +132,8 @@ pub fn check_wrap(
         (_, Parameters::RsaAesWrap { aes_bits, .. }) => *aes_bits as usize / 8,
         (KeyAlgorithm::Aes { bits }, _) => usize::from(bits / 8),
         (KeyAlgorithm::GenericSecret { bytes }, _) => usize::from(bytes),
+        // Its modulus, private exponent, primes and their exponents alone take that much.
+        (KeyAlgorithm::Rsa { bits }, _) if modulus_bytes(wrapping).is_some() => usize::from(bits / 2),
         // Only the token knows the length of the PKCS#8 that it makes of a private key.
         _ => return Ok(()),
     };

@@ -145,3 +145,10 @@ fn derivation_needs_a_point_of_its_curve_and_enough_output() {
     assert_eq!(derive(CKD_NULL, 133, Some(67)), CKR_TEMPLATE_INCONSISTENT);
     assert_eq!(derive(CKD_SHA256_KDF, 133, Some(67)), CKR_OK);
 }
+
+#[test]
+fn rsa_key_is_too_long_for_rsa_to_wrap() {
+    assert_eq!(code(check_wrap(RSA, &oaep(CKM_SHA_1), RSA)), CKR_KEY_SIZE_RANGE);
+    assert_eq!(code(check_wrap(RSA, &oaep(CKM_SHA_1), KeyAlgorithm::Ec(Curve::P256))), CKR_OK);
+    assert_eq!(code(check_wrap(AES, &Mechanism::plain(CKM_AES_KEY_WRAP_KWP), RSA)), CKR_OK);
+}
