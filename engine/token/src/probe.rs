@@ -6,7 +6,7 @@ use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::Abilities;
 use super::{TokenError, key_check, key_wrap};
-use cryptoki_sys::{CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN};
+use cryptoki_sys::{CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN, CKR_DEVICE_ERROR};
 use keyraft_core::domain::{
     AttributeType as A, Attributes, Curve, KeyAlgorithm, Mechanism, MechanismInfo, ObjectClass, RSA_BITS,
     Residency, SlhDsa, SupportedMechanism, TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm,
@@ -110,15 +110,17 @@ fn has_feature(
 
 /// Fails if the device fails to generate a key pair, or to sign with it.
 pub(super) fn check_signing(session: &Session) -> Result<(), TokenError> {
-    let sign = |kind| {
-        let mut temporary = TempObjects::new(session);
-        let (key, public) = key_wrap::generate_signer(session, kind)?;
-        key_check::check_private(session, temporary.add(key), &public)
+    let mut temporary = TempObjects::new(session);
+    // None if the token refuses such a key. Vendors do that with their own codes too.
+    let mut sign = |kind| match key_wrap::generate_signer(session, kind) {
+        Ok((key, public)) => Some(key_check::check_private(session, temporary.add(key), &public)),
+        Err(error @ TokenError::Call { code: CKR_DEVICE_ERROR, .. }) => Some(Err(error)),
+        Err(_) => None,
     };
     match sign(KeyAlgorithm::Ec(Curve::P256)) {
-        // It may be a vendor's way to say that it has no elliptic curves.
-        Err(error) if error.suggests_device_failure() => {
-            sign(KeyAlgorithm::Rsa { bits: 2048 }).map_err(|_| error)
+        // A policy may forbid only ECDSA.
+        Some(Err(error)) if error.suggests_device_failure() => {
+            sign(KeyAlgorithm::Rsa { bits: 2048 }).and_then(Result::ok).ok_or(error)
         }
         _ => Ok(()),
     }

@@ -66,6 +66,10 @@ async fn error_of_the_device_during_the_start_has_no_lasting_effect() {
         group.wait_in_sync().await;
         check_usable(&member.socket, &key, member.id, &[]).await;
     }
+    // A vendor's policy that forbids these key pairs is no outage.
+    group.stop(0).await;
+    group.members[0].set_token_faults("C_GenerateKeyPair fail 0x80000001");
+    group.json(0, &["check"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
