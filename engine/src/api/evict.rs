@@ -9,6 +9,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_state::Command;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{debug, error};
 
@@ -33,11 +34,13 @@ impl Core {
     /// A member that was rolled back or away never receives the entry that removes it, and would serve deleted keys
     /// as if it were isolated. It recognizes that it is not: it reaches the others, and most of them refuse it.
     pub(super) fn check_not_evicted(&self) -> Result<(), ApiError> {
+        let is_confirmed = *self.readiness.confirmed.borrow();
+        let refuses = |id: &MemberId| counts_as_refusal(self.links.refusal_age(*id), is_confirmed);
         let is_refused = |state: &keyraft_state::State| {
             let others = || state.members().map(|(id, _)| id).filter(|id| *id != self.me);
-            others().filter(|id| self.links.is_refused_by(*id)).count() * 2 > others().count()
+            others().filter(refuses).count() * 2 > others().count()
         };
-        let has_primary = *self.readiness.confirmed.borrow() && self.readiness.silent_since.lock().is_none();
+        let has_primary = is_confirmed && self.readiness.silent_since.lock().is_none();
         if has_primary || !self.state.read(is_refused) {
             return Ok(());
         }
@@ -48,6 +51,12 @@ impl Core {
         );
         Err(ApiError::new(FailureKind::NotInSync, text))
     }
+}
+
+/// A member that lags refuses a new one too. So a process that a primary has confirmed counts only refusals that go on,
+/// and still serves as the last survivor.
+fn counts_as_refusal(age: Option<Duration>, is_confirmed: bool) -> bool {
+    age.is_some_and(|age| !is_confirmed || age < limits::REFUSAL_LIFETIME)
 }
 
 /// Returns true if the member is not in the member list any more.
@@ -77,5 +86,17 @@ async fn remove_member(core: &Core, member: MemberId) -> bool {
             );
             false
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_refusal_counts_only_for_a_process_that_no_primary_has_confirmed() {
+        let ages = [None, Some(limits::RECONNECT_MAX * 2), Some(limits::REFUSAL_LIFETIME)];
+        assert_eq!(ages.map(|age| counts_as_refusal(age, true)), [false, true, false]);
+        assert_eq!(ages.map(|age| counts_as_refusal(age, false)), [false, true, true]);
     }
 }

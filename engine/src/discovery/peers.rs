@@ -50,8 +50,8 @@ impl Peers for ProcessPeers {
         self.links.is_absent(member)
     }
 
-    fn is_refused_by(&self, member: MemberId) -> bool {
-        self.links.is_refused_by(member)
+    fn refusal_age(&self, member: MemberId) -> Option<Duration> {
+        self.links.refusal_age(member)
     }
 
     fn absences(&self) -> watch::Receiver<u64> {

@@ -223,8 +223,8 @@ pub trait Peers: Send + Sync + 'static {
     /// connection is open. False for a member that hangs or is unreachable.
     fn is_absent(&self, member: MemberId) -> bool;
 
-    /// True if a member has shown its TLS key and then refused this one, and has accepted no connection since.
-    fn is_refused_by(&self, member: MemberId) -> bool;
+    /// How long ago a member has shown its TLS key and then refused this one. None if it has accepted a connection since.
+    fn refusal_age(&self, member: MemberId) -> Option<Duration>;
 
     /// Changes whenever a member becomes absent.
     fn absences(&self) -> watch::Receiver<u64>;

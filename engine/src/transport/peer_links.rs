@@ -45,8 +45,8 @@ struct Table {
     slots: HashMap<(MemberId, Channel), Slot>,
     /// Members whose machine refused the last connection.
     absent: HashSet<MemberId>,
-    /// See [`Peers::is_refused_by`].
-    refusing: HashSet<MemberId>,
+    /// See [`Peers::refusal_age`].
+    refusing: HashMap<MemberId, Instant>,
 }
 
 type Connected = Result<Arc<Connection>, LinkError>;
@@ -133,8 +133,8 @@ impl Peers for Links {
         table.absent.contains(&member) && !table.slots.iter().any(open)
     }
 
-    fn is_refused_by(&self, member: MemberId) -> bool {
-        self.0.table.lock().refusing.contains(&member)
+    fn refusal_age(&self, member: MemberId) -> Option<Duration> {
+        self.0.table.lock().refusing.get(&member).map(Instant::elapsed)
     }
 
     fn absences(&self) -> watch::Receiver<u64> {
@@ -299,7 +299,10 @@ impl Inner {
             LinkError::Unreachable(e.to_string())
         })?;
         let stream = self.open_tls(stream, to, key).await?;
-        self.exchange_hellos(stream, to, channel, || _ = self.table.lock().refusing.insert(to)).await
+        self.exchange_hellos(stream, to, channel, || {
+            _ = self.table.lock().refusing.insert(to, Instant::now())
+        })
+        .await
     }
 
     /// Opens a connection that is not stored.

@@ -147,8 +147,8 @@ impl Peers for Links {
     }
 
     /// The simulation has no handshakes, so a refused member behaves like an isolated one.
-    fn is_refused_by(&self, _member: MemberId) -> bool {
-        false
+    fn refusal_age(&self, _member: MemberId) -> Option<Duration> {
+        None
     }
 
     fn absences(&self) -> watch::Receiver<u64> {

@@ -194,4 +194,10 @@ async fn original_that_was_removed_for_its_outdated_copy_serves_no_deleted_key()
         other => Err(format!("{other:?}")),
     })
     .await;
+    // The refusals go on, so they do not expire.
+    tokio::time::sleep(keyraft_core::limits::REFUSAL_LIFETIME * 3 / 2).await;
+    assert_eq!(
+        sign_once(&group.members[2].socket, &key, None, STEP_LIMIT).await,
+        Err(FailureKind::NotInSync)
+    );
 }

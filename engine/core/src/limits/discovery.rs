@@ -14,3 +14,5 @@ pub const COPY_REPORTED_FOR: Duration = Duration::from_secs(10);
 pub const COPIES_MAX: usize = 32;
 /// The size of the files with addresses in a data directory, bytes.
 pub const ADDRESS_FILE_MAX_BYTES: usize = 64 * 1024;
+/// How long a refused connection shows that the other member still refuses this one. It spans several attempts.
+pub const REFUSAL_LIFETIME: Duration = Duration::from_secs(10);
