@@ -66,13 +66,19 @@ test: deps-test lint
 	dev/test.sh quick
 	$(TARGET)/debug/jepsen-lite run --rung sim --nemesis all --time 5 --seed 1..4 --out $(TARGET)/simulated
 
+# The sites and the recipes run alone, because they need processor time.
 test-all: test test-rest test-outside
+	failed=0; \
+	cargo test --workspace --test sites || failed=1; \
+	cargo test --workspace --test recipes || failed=1; \
+	$(MAKE) test-packages || failed=1; \
+	exit $$failed
 
 # Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Requires root.
 test-outside: deps-test
 	dev/outside.sh
 
-# What `make test` leaves out.
+# What CI runs after `make test`.
 test-rest: deps-test doc
 	cargo clippy --workspace $(SIMULATED) -- -D warnings
 	cargo clippy --package keyraft --no-default-features -- -D warnings
@@ -80,12 +86,9 @@ test-rest: deps-test doc
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 # Tests build both again with test hooks.
 	mkdir -p $(SHIPPED) && cp $(TARGET)/debug/keyraft $(TARGET)/debug/libkeyraft_pkcs11.so $(SHIPPED)
-# Reports all failures in one run, not only the first. The sites and the recipes run alone, because they need processor time.
+# Reports all failures in one run, not only the first.
 	failed=0; \
 	dev/test.sh rest || failed=1; \
-	cargo test --workspace --test sites || failed=1; \
-	cargo test --workspace --test recipes || failed=1; \
-	$(MAKE) test-packages || failed=1; \
 	cargo test --workspace --no-fail-fast --config dev/simulation.toml $(SIMULATED) || failed=1; \
 	exit $$failed
 	$(TARGET)/debug/jepsen-lite run --rung outside --nemesis kill,pause --time 20 --out $(TARGET)/outside \
