@@ -3,7 +3,6 @@
 
 use keyraft_jepsen_lite::history::read;
 use keyraft_jepsen_lite::linearizability::{BUDGET, check_linearizability};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 /// Compares the results of all files in a directory. Returns their number.
@@ -40,16 +39,7 @@ fn own_histories_give_the_expected_results() {
 }
 
 #[test]
+#[ignore = "needs the directory KEYRAFT_HISTORIES, with histories that are not part of the project"]
 fn external_histories_give_the_expected_results() {
-    match std::env::var_os("KEYRAFT_HISTORIES") {
-        Some(dir) => {
-            compare(Path::new(&dir));
-        }
-        None => {
-            // Not eprintln, whose output is hidden for a passing test, because this run proves less.
-            let message = "KEYRAFT_HISTORIES is not set: only the project's own small histories were checked";
-            writeln!(std::io::stderr(), "{message}").expect("is written");
-            compare(&own());
-        }
-    }
+    compare(Path::new(&std::env::var_os("KEYRAFT_HISTORIES").expect("KEYRAFT_HISTORIES is set")));
 }
