@@ -3,19 +3,17 @@
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The program and the module without test hooks.
 SHIPPED := $(TARGET)/shipped
-# Tests with simulated members, which are built with dev/simulation.toml.
-SIMULATED := --test mutants --test sim --test stalls
 # The other scripts predate these checks.
-CHECKED_SHELL := dev/outside.sh
+CHECKED_SHELL := dev/outside.sh dev/test.sh
 CHECKED_PYTHON := tests/tests/group/kmip_owner.py tests/tests/group/round_trips.py
 
-.PHONY: help demo test test-all test-rest fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
+.PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-outside soak-upgrade
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
-	@echo "make test    format, lints, and the tests that every change needs (8 minutes)"
-	@echo "make test-all  the same and everything else: all programs, network faults, 200 simulated seeds, recipes, packages, builds from a git URL, documentation"
+	@echo "make test    format, lints, and the tests that every change needs"
+	@echo "make test-all  the same and everything else: all programs, network faults, more simulated seeds, recipes, packages, builds from a git URL, documentation"
 	@echo "make packages  the Debian packages keyraft and keyraft-pkcs11, in $(TARGET)/packages"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
@@ -66,33 +64,27 @@ test: deps-test lint
 	dev/test.sh quick
 	$(TARGET)/debug/jepsen-lite run --rung sim --nemesis all --time 5 --seed 1..4 --out $(TARGET)/simulated
 
-# The sites and the recipes run alone, because they need processor time.
-test-all: test test-rest test-outside
-	failed=0; \
-	cargo test --workspace --test sites || failed=1; \
-	cargo test --workspace --test recipes || failed=1; \
-	$(MAKE) test-packages || failed=1; \
-	exit $$failed
+test-all: test test-rest test-long test-outside
 
 # Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Requires root.
 test-outside: deps-test
 	dev/outside.sh
 
 # What CI runs after `make test`.
-test-rest: deps-test doc
-	cargo clippy --workspace $(SIMULATED) -- -D warnings
+test-rest: deps-test
+	dev/test.sh rest
+
+# The long network tests, the recipes, and all that needs the program and the module without test hooks.
+test-long: deps-test doc
+	dev/test.sh long
 	cargo clippy --package keyraft --no-default-features -- -D warnings
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 # Tests build both again with test hooks.
 	mkdir -p $(SHIPPED) && cp $(TARGET)/debug/keyraft $(TARGET)/debug/libkeyraft_pkcs11.so $(SHIPPED)
-# Reports all failures in one run, not only the first.
-	failed=0; \
-	dev/test.sh rest || failed=1; \
-	cargo test --workspace --no-fail-fast --config dev/simulation.toml $(SIMULATED) || failed=1; \
-	exit $$failed
 	$(TARGET)/debug/jepsen-lite run --rung outside --nemesis kill,pause --time 20 --out $(TARGET)/outside \
 		--keyraft $(SHIPPED)/keyraft --module $(SHIPPED)/libkeyraft_pkcs11.so
+	$(MAKE) test-packages
 
 lint: deps-test
 	cargo fmt --all --check

@@ -36,8 +36,8 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// Interval in which conditions are checked.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Limits the tests to two groups at a time. Tests mostly wait for elections and returning members, so two
-/// groups take hardly longer than one. With more, the members would compete for the processor and time out.
+/// Limits the tests to two groups at a time. With more, the members would compete for the processor and time
+/// out. nextest gives each test a process, and has its limit in .config/nextest.toml.
 pub async fn acquire_group_permit() -> tokio::sync::SemaphorePermit<'static> {
     static PERMITS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
     PERMITS.acquire().await.expect("the semaphore is never closed")
