@@ -94,6 +94,7 @@ trap 'failed_command="${BASH_SOURCE[0]}:$LINENO, called from line ${BASH_LINENO[
 trap report EXIT
 . packaging/test/machines.sh
 . packaging/test/packages.sh
+. packaging/test/manual.sh
 . packaging/test/image.sh
 
 step build_packages
@@ -108,6 +109,8 @@ step purge_keeps_the_keys
 step setup_continues_after_failures
 step setup_takes_existing_secrets
 step setup_asks_on_a_terminal
+step manual_replaces_a_dead_member
+step manual_restores_a_backup
 step upgrade_restarts_the_member
 step build_image
 step containers_form_a_group

@@ -1,0 +1,42 @@
+# shellcheck shell=bash
+# The steps that follow the manual's procedures to the letter. run.sh reads this file.
+
+# block PAGE HEADING NUMBER: the commands of this block after the heading.
+block() {
+    awk -v heading="$2" -v wanted="$3" '
+        $0 == heading { found = 1 }
+        found && /^ *```/ { fences++; next }
+        fences == 2 * wanted - 1 { print; printed = 1 }
+        END { if (!printed) print "false" }' "docs/$1"
+}
+
+replacement() {
+    block OPERATING.md '## Replace a member' "$1"
+}
+
+join_c_again() {
+    on c "$(replacement 3)"
+    on a "$(replacement 4)"
+    eventually has_members_in_sync c "$1"
+    sign c
+    on c rm -r /etc/keyraft.old /var/lib/keyraft.old
+}
+
+manual_replaces_a_dead_member() {
+    on c systemctl stop keyraft
+    eventually on a keyraft key create aes:256 --label without-c
+    # The member c has joined twice.
+    on a "$({ replacement 1; replacement 2; } | sed s/m3/m4/)"
+    join_c_again 3
+}
+
+manual_restores_a_backup() {
+    local number
+    on b systemctl stop keyraft
+    on c systemctl stop keyraft
+    on a mv /etc/keyraft/recovery.key .
+    for number in 1 2 3 4; do on a "$(block RECOVERY.md '### With the packages' $number)"; done
+    eventually sign a
+    on a "$(replacement 2)"
+    join_c_again 2
+}
