@@ -8,7 +8,6 @@
 //! | --- | --- |
 //! | `KEYRAFT_RECIPES=nginx,knot` | runs only these pages |
 //! | `KEYRAFT_RECIPES_DIR=DIR` | reads the pages from another directory |
-//! | `KEYRAFT_UPDATE_RECIPES=1` | writes the measured table into each page that passed |
 //! | `KEYRAFT_RECIPES_FAULTS=0` | for writing a page: ends after its first check, and measures nothing |
 //!
 //! A page has these sections, in this order. Only blocks marked `sh` are run, as root, by `bash -euo pipefail`
@@ -19,7 +18,7 @@
 //! - `Set up` starts servers, in the background or with `service`. There is no systemd.
 //! - `Check` is one block, which is repeated. It may fail at first, while a server starts, but never after its
 //!   first success.
-//! - `When members fail` contains the measured table.
+//! - `When members fail` says what the program does then.
 //!
 //! Each page has its own mount, process and network namespaces, so it may use any path and any port. What it
 //! writes to the system's directories goes to an overlay in memory. It finds what the packages and `keyraft
@@ -35,7 +34,7 @@
 #[path = "recipes/machine.rs"]
 mod machine; // the namespaces of a page
 #[path = "recipes/page.rs"]
-mod page; // reads and updates a page
+mod page; // reads a page
 #[path = "recipes/run.rs"]
 mod run; // repeats the checks while members fail
 
@@ -64,21 +63,13 @@ fn recipes_work_while_members_fail() {
     let (separate, shared): (Vec<Page>, Vec<Page>) = pages.partition(|page| page.name == POST_QUANTUM);
     let source = dir.ancestors().nth(2).unwrap_or(&dir);
     let with_faults = variable("KEYRAFT_RECIPES_FAULTS").as_deref() != Some("0");
-    let update = variable("KEYRAFT_UPDATE_RECIPES").as_deref() == Some("1");
 
     let mut problems = Vec::new();
     let groups = [&shared, &separate].into_iter().filter(|pages| !pages.is_empty());
     for (page, outcome) in groups.flat_map(|pages| pages.iter().zip(run::run(pages, source, with_faults))) {
         match outcome {
             Ok(None) => println!("{}: its first check passed; no fault was caused", page.name),
-            Ok(Some(table)) => {
-                println!("{}\n\n{table}", page.name);
-                if update {
-                    page.write_table(&table);
-                } else if !page.has_table() {
-                    problems.push(format!("{} has no table: run with KEYRAFT_UPDATE_RECIPES=1", page.name));
-                }
-            }
+            Ok(Some(table)) => println!("{}\n\n{table}", page.name),
             Err(problem) => problems.push(format!("=== {}: {problem}", page.name)),
         }
     }

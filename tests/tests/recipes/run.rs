@@ -1,7 +1,7 @@
 //! Sets up pages with one group, and repeats their checks while members fail.
 
 use crate::machine::Machine;
-use crate::page::{Page, TABLE_HEADER};
+use crate::page::Page;
 use keyraft_core::clock::Clock;
 use keyraft_tests::clients::{PROGRAM_LIMIT, set_user_pin};
 use keyraft_tests::group::write_private;
@@ -15,6 +15,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
+/// The first line of the measured table.
+const TABLE_HEADER: &str = "| fault | checks | while the member was away | failed | longest check |\n";
 /// The faults with their names in the tables, and the minimum time for which a member is away. That of the
 /// stopped primary is longer than the module's request timeout, and than an election.
 const FAULTS: [(&str, Option<MemberFault>, Duration); 5] = [
