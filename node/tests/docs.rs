@@ -1,7 +1,5 @@
-//! Tests the commands in the README and in the example configuration.
+//! Tests the setup by hand in docs/INSTALL.md, and the example configuration.
 
-use clap::Parser;
-use keyraft_node::cli::Cli;
 use keyraft_node::config::{self, Config};
 use keyraft_node::exit::Exit;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -12,51 +10,6 @@ use std::time::{Duration, Instant};
 
 fn project() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// The `keyraft` commands in a document's code blocks and inline code, without shell syntax.
-fn commands(text: &str) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (number, part) in text.split("```").enumerate() {
-        if number % 2 == 1 {
-            lines.extend(part.lines().map(str::to_string));
-        } else {
-            lines.extend(part.split('`').skip(1).step_by(2).map(|quoted| quoted.replace('\n', " ")));
-        }
-    }
-    let plain = |line: String| {
-        let end = line.find(['#', '>', '&', '|', '<']).unwrap_or(line.len());
-        line[..end].trim().to_string()
-    };
-    lines.into_iter().map(plain).filter(|line| line.starts_with("keyraft ")).collect()
-}
-
-#[test]
-fn documented_commands_are_valid() {
-    let mut count = 0;
-    for path in [
-        "README.md",
-        "CONTRIBUTING.md",
-        "docs/ARCHITECTURE.md",
-        "docs/COMMAND_LINE.md",
-        "docs/MONITORING.md",
-        "docs/INSTALL.md",
-        "docs/OPERATING.md",
-        "docs/PLAYBOOKS.md",
-        "docs/UPGRADING.md",
-        "docs/THREAT_MODEL.md",
-    ] {
-        let Ok(text) = std::fs::read_to_string(project().join(path)) else {
-            panic!("{path} is missing");
-        };
-        for line in commands(&text) {
-            let parsed = Cli::try_parse_from(line.split_whitespace());
-            let asks_for_help = line.ends_with("--help") || line.ends_with("--version");
-            assert!(parsed.is_ok() || asks_for_help, "{path}: {line}\n{}", parsed.expect_err("is refused"));
-            count += 1;
-        }
-    }
-    assert!(count > 5, "only {count} commands were found");
 }
 
 #[test]
@@ -82,11 +35,11 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// The first block of the README, copied into an empty directory, creates a group of three that signs.
+/// The block, copied into an empty directory, creates a group of three that signs.
 #[test]
-fn first_readme_block_creates_a_group() {
-    let readme = std::fs::read_to_string(project().join("README.md")).expect("reads the README");
-    let (_, section) = readme.split_once("## Set up a group").expect("has the section");
+fn setup_by_hand_creates_a_group() {
+    let page = std::fs::read_to_string(project().join("docs/INSTALL.md")).expect("reads the page");
+    let (_, section) = page.split_once("## Set up a group by hand").expect("has the section");
     let (_, block) = section.split_once("```sh\n").expect("has a block");
     let (block, _) = block.split_once("```").expect("it ends");
     let dir = tempfile::tempdir().expect("creates a directory");

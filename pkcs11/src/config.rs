@@ -112,27 +112,55 @@ struct File {
     group: Vec<GroupTable>,
 }
 
+/// The comments of its fields, and of those of [`ClusterTable`], are their text in docs/CONFIGURATION.md.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GroupTable {
+    /// A list of the sockets of members on this machine, as absolute paths. They are asked before `members`.
     #[serde(default)]
     sockets: Vec<PathBuf>,
+    /// A list of members that are reached over TLS, each as `"host:port"`. It needs `certificate`, `key` and
+    /// `authority`. Together with `sockets`, there are 1 to 32.
     #[serde(default)]
     members: Vec<String>,
+    /// The PEM file with the application's certificate.
     certificate: Option<PathBuf>,
+    /// The PEM file with its private key. It is refused if every user has access to it.
     key: Option<PathBuf>,
+    /// The PEM file by which the application recognizes the group and its members.
     authority: Option<PathBuf>,
+    /// The name of the host configuration to follow. By default the one that the client is bound to. Not with
+    /// `sockets`.
     host_config: Option<Name>,
+    /// The slot's number. By default it is derived from the first member in the section, so set it if a program
+    /// refers to the slot by number.
     slot: Option<u64>,
+    /// The deadline of a call with all its attempts: 100 to 600000 milliseconds. By default that of the host
+    /// configuration, or 20000.
     timeout_ms: Option<u64>,
+    /// Which member gets a call. `"least-busy"` (the default): by response time and waiting calls.
+    /// `"round-robin"`: each in turn. `"fewest-sessions"`: the one with the fewest open calls of this
+    /// application. `"response-time"`: in inverse proportion to response times. `"source-affinity"`: one member
+    /// for each process, selected by weight.
     ranking: Option<String>,
+    /// Weights from 0 to 1000, by default 1: `{ "/run/keyraft/a.sock" = 40, "b.example.net:7400" = 20 }`. A
+    /// member with weight 0 is used only when no other one of its cluster is healthy.
     #[serde(default)]
     weights: BTreeMap<String, u32>,
+    /// A call with more data, not counting a tag or padding, is not repeated on another member, and returns
+    /// CKR_DEVICE_ERROR when its member is lost. The default and the maximum is 1048576.
     replay_bytes_max: Option<usize>,
+    /// With `false`, each member also has a slot of its own. The default is `true`.
     ha_only: Option<bool>,
+    /// With `true`, only the members in this file are used, and none that the group or a host configuration
+    /// names. The default is `false`.
     #[serde(default)]
     fixed_members: bool,
+    /// The percentage of a cluster's members that must be available, rounded up. Below it, the next cluster is
+    /// used. By default that of the host configuration, or 0, with which one member is enough.
     failover_threshold: Option<u8>,
+    /// `[[group.cluster]]` sections in the order of preference, for example one for each site. They replace the
+    /// group's `sockets` and `members`, and all have the same one of these two keys.
     #[serde(default)]
     cluster: Vec<ClusterTable>,
 }
@@ -141,8 +169,10 @@ struct GroupTable {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClusterTable {
+    /// The sockets of the cluster's members.
     #[serde(default)]
     sockets: Vec<PathBuf>,
+    /// The addresses of the cluster's members.
     #[serde(default)]
     members: Vec<String>,
 }

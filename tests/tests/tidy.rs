@@ -3,12 +3,16 @@
 #[path = "tidy/builds.rs"]
 mod builds; // release builds
 #[path = "tidy/code.rs"]
-mod code;
+mod code; // source code
+#[path = "tidy/configuration.rs"]
+mod configuration; // the reference of keys and options
 #[path = "tidy/docs.rs"]
 mod docs; // documentation
+#[path = "tidy/documented_commands.rs"]
+mod documented_commands; // the commands in the documentation
 #[path = "tidy/licences.rs"]
 mod licences; // licences of dependencies
 #[path = "tidy/released_commands.rs"]
 mod released_commands; // the command line of earlier releases
 #[path = "tidy/source.rs"]
-mod source; // reads the project's files // source code
+mod source; // reads the project's files

@@ -1,5 +1,5 @@
 //! All keys of the configuration file with their types, descriptions and examples. This table is used to
-//! check a file and to print the example, and serves as the reference.
+//! check a file, to print the example, and to generate docs/CONFIGURATION.md.
 
 use super::config_error;
 use crate::exit::CommandError;
@@ -112,7 +112,10 @@ pub(super) const SECTIONS: &[(&str, &str)] = &[
          keys.",
     ),
     ("log", "Logging, on standard error."),
-    ("timings", "Raft timeouts in milliseconds. Change them only if the network or a token is slow."),
+    (
+        "timings",
+        "Raft timeouts in milliseconds, with their defaults. Change them only if the network or a token is slow.",
+    ),
 ];
 
 /// The keys, in the order of the example.
@@ -201,7 +204,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         r#""kmip.pem""#,
         "PEM file with the certificate chain that the KMIP port presents. By default the member's own certificate.",
     ),
-    key("member", "kmip_key", ValueKind::Path, OPTIONAL, r#""kmip-key.pem""#, "PEM file with its key."),
+    key(
+        "member",
+        "kmip_key",
+        ValueKind::Path,
+        OPTIONAL,
+        r#""kmip-key.pem""#,
+        "PEM file with the key of that certificate.",
+    ),
     key(
         "token",
         "module",
@@ -234,7 +244,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Text,
         OPTIONAL,
         r#""KEYRAFT_PIN""#,
-        "Environment variable with it, instead of a file.",
+        "Environment variable with the user PIN, instead of a file.",
     ),
     key(
         "token",
@@ -242,7 +252,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Text,
         OPTIONAL,
         r#""pin""#,
-        "systemd credential with it, instead of a file.",
+        "systemd credential with the user PIN, instead of a file.",
     ),
     key(
         "token",
@@ -250,7 +260,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::OneOf(&["pin", "protected"]),
         OPTIONAL,
         r#""pin""#,
-        "How the member logs in: with the PIN, or \"protected\" for the token's protected authentication \
+        "How the member logs in: with the PIN (the default), or \"protected\" for the token's protected authentication \
          path (a PIN pad, or a quorum of cards). No PIN is configured for the latter.",
     ),
     key(
@@ -259,8 +269,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::OneOf(&["token", "session", "on-demand"]),
         OPTIONAL,
         r#""session""#,
-        "Where the token keeps keys: as token objects (the default for a library), as session objects, or \
-         \"on-demand\" only those that were used last.",
+        "Where the token keeps keys: as token objects (the default for a library), as session objects (the \
+         default for the embedded token), or \"on-demand\" only those that were used last.",
     ),
     key(
         "token",
@@ -268,7 +278,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Count(ON_DEMAND_KEYS_MIN as i64, ON_DEMAND_KEYS_MAX as i64),
         OPTIONAL,
         "64",
-        "With residency \"on-demand\": the most keys in the token. Leave space for 30 more objects.",
+        "With residency \"on-demand\": the most keys in the token, by default 64. Leave space for 30 more objects.",
     ),
     key(
         "token",
@@ -276,7 +286,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::OneOf(&["auto", "on", "off"]),
         OPTIONAL,
         r#""auto""#,
-        "FIPS mode: the token gets only approved keys and mechanisms. \"auto\" asks the token.",
+        "FIPS mode: the token gets only approved keys and mechanisms. \"auto\" (the default) asks the token.",
     ),
     key(
         "token",
@@ -301,7 +311,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Text,
         OPTIONAL,
         r#""KEYRAFT_DOMAIN""#,
-        "Environment variable with it, instead of a file.",
+        "Environment variable with the secret, instead of a file.",
     ),
     key(
         "domain",
@@ -309,16 +319,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Text,
         OPTIONAL,
         r#""domain""#,
-        "systemd credential with it, instead of a file.",
+        "systemd credential with the secret, instead of a file.",
     ),
-    key("log", "format", ValueKind::OneOf(&["text", "json"]), OPTIONAL, r#""text""#, "\"text\" or \"json\"."),
+    key(
+        "log",
+        "format",
+        ValueKind::OneOf(&["text", "json"]),
+        OPTIONAL,
+        r#""text""#,
+        "\"text\" (the default), or \"json\" for one object per line.",
+    ),
     key(
         "log",
         "filter",
         ValueKind::Text,
         OPTIONAL,
         r#""info,openraft=error""#,
-        "What is logged: a level, or directives like keyraft_engine=debug.",
+        "What is logged: a level, or directives like keyraft_engine=debug. The example is the default.",
     ),
     key(
         "timings",
@@ -420,6 +437,28 @@ pub fn example() -> String {
             let mark = if key.shown { "" } else { "# " };
             out.push_str(&format!("# {}\n{mark}{} = {}\n", key.description, key.name, key.example));
         }
+    }
+    out
+}
+
+/// The same as Markdown, with a table for each section.
+pub fn reference() -> String {
+    let mut out = String::new();
+    for (section, meaning) in SECTIONS {
+        out.push_str(&format!("### [{section}]\n\n{meaning}\n\n"));
+        out.push_str("| key | example | meaning |\n| --- | --- | --- |\n");
+        for key in KEYS.iter().filter(|key| key.section == *section) {
+            let ConfigKey { name, example, description, .. } = key;
+            let required = if key.required { "Required. " } else { "" };
+            let range = match key.kind {
+                ValueKind::Text | ValueKind::Path | ValueKind::TextTable | ValueKind::UserIds => {
+                    String::new()
+                }
+                kind => format!(" It is {}.", kind.description()),
+            };
+            out.push_str(&format!("| `{section}.{name}` | `{example}` | {required}{description}{range} |\n"));
+        }
+        out.push('\n');
     }
     out
 }

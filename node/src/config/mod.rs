@@ -5,7 +5,7 @@ mod keys; // all keys of the file
 #[cfg(test)]
 mod tests;
 
-pub use keys::example;
+pub use keys::{example, reference};
 
 use crate::exit::{CommandError, Exit};
 use crate::secret::SecretSource;

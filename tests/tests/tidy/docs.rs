@@ -12,20 +12,36 @@ fn assert_none(problems: &[String], rule: &str) {
     assert!(problems.is_empty(), "{rule}\n  {}", problems.join("\n  "));
 }
 
-/// Links refer to existing files.
+/// The anchors of a page's headings, as GitHub forms them.
+fn anchors(page: &str) -> Vec<String> {
+    let prose = page.split("```").step_by(2).flat_map(str::lines);
+    let titles = prose.filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let is_dropped = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
+    titles.map(|title| title.to_lowercase().replace(' ', "-").replace(is_dropped, "")).collect()
+}
+
+#[test]
+fn readme_is_short() {
+    assert!(text("README.md").split_whitespace().count() <= 1000);
+}
+
+/// Links refer to existing files and headings.
 #[test]
 fn links_refer_to_existing_files() {
     let mut problems = Vec::new();
     for document in documents() {
         let dir = root().join(&document).parent().map(|p| p.to_path_buf()).unwrap_or_default();
         for link in text(&document).split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let target = link.split('#').next().unwrap_or_default();
-            if !target.is_empty() && !target.contains("://") && !dir.join(target).exists() {
+            let (target, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let path = if target.is_empty() { root().join(&document) } else { dir.join(target) };
+            let has_anchor = || anchors(&text(&path.to_string_lossy())).iter().any(|known| known == anchor);
+            let is_found = path.exists() && (anchor.is_empty() || has_anchor());
+            if !is_found && !target.contains("://") {
                 problems.push(format!("{document} links to {link}"));
             }
         }
     }
-    assert_none(&problems, "links to missing files:");
+    assert_none(&problems, "links to missing files or headings:");
 }
 
 const FOLDERS: &[&str] = &["engine", "storage", "node", "tests", "benches", "jepsen-lite", "docs", "dev"];
@@ -59,7 +75,7 @@ fn named_file_exists(path: &str, word: &str) -> bool {
 }
 
 /// The content of code blocks and inline code.
-fn quoted(text: &str) -> Vec<String> {
+pub fn quoted(text: &str) -> Vec<String> {
     let mut quoted = Vec::new();
     for (number, block) in text.split("```").enumerate() {
         if number % 2 == 1 {
@@ -162,7 +178,7 @@ fn comparisons_mention_existing_tests() {
                 && text(path).contains(&format!("fn {function}("))
         })
     };
-    for document in ["docs/LUNA.md", "docs/SITES.md", "docs/THREAT_MODEL.md"] {
+    for document in ["tests/statements/luna.md", "tests/statements/sites.md", "tests/statements/attacks.md"] {
         let content = text(document);
         let tables = content.split("\n\n").filter(|paragraph| paragraph.contains("| shown by |"));
         let heading = |line: &&str| !line.contains("| shown by |") && !line.starts_with("| ---");
