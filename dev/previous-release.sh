@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Builds the last release in CHANGELOG.md, and prints the directory of its source code. Its program and module are in
+# Builds the last release, and prints the directory of its source code. Its program and module are in
 # target/debug there, and its packages in target/packages.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=$(sed -nE 's/^Commit: `([0-9a-f]{40})`$/\1/p' CHANGELOG.md | head -n 1)
-[[ -n "$commit" ]] || { echo "CHANGELOG.md names no commit of a release" >&2; exit 1; }
+# 0.1.0
+commit=519d49efb1a651bd48040e332942ade64767a009
 git cat-file -e "$commit^{commit}" || { echo "commit $commit is missing: run 'git fetch --unshallow'" >&2; exit 1; }
 
 source=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commit")

@@ -1,4 +1,4 @@
-//! `key copy`: an operator of two groups carries these messages between them (docs/CLONING.md).
+//! `key copy`: an operator of two groups carries these messages between them (docs/KEY_PROTECTION.md).
 
 use super::failure::InDoubt;
 use super::slot::Change;

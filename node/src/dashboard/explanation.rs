@@ -67,8 +67,8 @@ mod tests {
     #[test]
     fn markdown_is_converted_and_escaped() {
         assert_eq!(
-            html("Run `a <b>` (KR1001, KR13xx). See [Clients](CLIENTS.md) & CKR_OK."),
-            "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Clients (docs/CLIENTS.md) \
+            html("Run `a <b>` (KR1001, KR13xx). See [Sites](SITES.md) & CKR_OK."),
+            "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Sites (docs/SITES.md) \
              &amp; CKR_OK."
         );
     }

@@ -86,7 +86,7 @@ pub(super) fn setup_error(error: SetupError) -> CommandError {
         SetupError::Storage(error) => storage_error(error),
         SetupError::IdentityMissing(_) => {
             let remedy = "restore the file, or use another data directory. See 'A data directory is lost' in \
-                          docs/OPERATING.md";
+                          docs/RECOVERY.md";
             CommandError::new(Exit::Refused, error, remedy)
         }
     }

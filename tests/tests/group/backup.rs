@@ -23,7 +23,7 @@ use std::time::Duration;
 
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
-/// The time that docs/BACKUP.md promises for up to 10,000 keys.
+/// The time that docs/RECOVERY.md promises for up to 10,000 keys.
 const RESTORE_TIME: Duration = Duration::from_secs(120);
 
 /// Keys of several types, the first of them AES, and enough data objects for several pages.
@@ -79,10 +79,10 @@ pub(super) fn restore<'a>(file: &'a str, key: &'a str) -> [&'a str; 8] {
     ["backup", "restore", file, "--recovery-key", key, "--create-token", "--so-pin-file", "so-pin"]
 }
 
-/// Runs the commands of the drill in docs/BACKUP.md in a directory, and returns their output.
+/// Runs the commands of the drill in docs/RECOVERY.md in a directory, and returns their output.
 async fn run_documented_drill(dir: &Path) -> String {
     let page =
-        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/BACKUP.md")).expect("reads");
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/RECOVERY.md")).expect("reads");
     let (_, section) = page.split_once("## Test your backup").expect("has the section");
     let block = section.split("```").nth(1).and_then(|block| block.strip_prefix("sh")).expect("has commands");
     let bin = program().parent().expect("has a directory").to_path_buf();
