@@ -444,3 +444,23 @@ fn print_findings(findings: &Findings) -> Result<u8, String> {
     print_line(findings.linearizability.verdict)?;
     Ok(u8::from(!findings.pass()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documented_commands_are_valid() {
+        let pages = [include_str!("../../docs/FAULT_TESTING.md"), include_str!("../../docs/BENCHMARKS.md")];
+        let lines = pages.iter().flat_map(|page| page.split(['`', '\n']));
+        let commands: Vec<&str> = lines.filter(|line| line.starts_with("jepsen-lite ")).collect();
+        assert!(commands.len() > 5, "{commands:?}");
+        for command in commands {
+            if let Err(error) = Arguments::try_parse_from(command.split(' ')) {
+                let is_only_named = command.split(' ').count() == 2;
+                let lacks_argument = error.kind() == clap::error::ErrorKind::MissingRequiredArgument;
+                assert!(is_only_named && lacks_argument, "{command}: {error}");
+            }
+        }
+    }
+}

@@ -6,7 +6,8 @@ use clap::error::ErrorKind;
 use keyraft_node::cli::Cli;
 
 /// What can stand between the start of a line and a command.
-const BEFORE_COMMAND: [&str; 11] = ["|", "&&", ";", "$(", "$", " --", "do", "until", "sudo", "root@c", "'"];
+const BEFORE_COMMAND: [&str; 12] =
+    ["|", "&&", ";", "$(", "$", " --", "do", "until", "sudo", "root@c", "exec keyraft", "'"];
 
 /// The words up to the end of a command, without quotes.
 fn words(command: &str) -> Vec<String> {
