@@ -74,7 +74,7 @@ test-outside: deps-test
 test-rest: deps-test
 	dev/test.sh rest
 
-# The long network tests, the recipes, and all that needs the program and the module without test hooks.
+# The deliberate defects, the long network tests, the recipes, and all that needs the program and the module without test hooks.
 test-long: deps-test doc
 	dev/test.sh long
 	cargo clippy --package keyraft --no-default-features -- -D warnings

@@ -27,10 +27,10 @@ case "${1:-}" in
         others=()
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
         run --test group --test clients -- "${others[@]}"
-        run --test monitoring --test mutants --test pauses --test programs --test sim --test stalls
+        run --test monitoring --test pauses --test programs --test sim --test stalls
         cargo test --workspace --doc || failed=1
         ;;
-    long) run --test netns --test recipes --test sites ;;
+    long) run --test mutants --test netns --test recipes --test sites ;;
     *) echo "usage: dev/test.sh quick|rest|long" >&2; exit 2 ;;
 esac
 exit "$failed"
