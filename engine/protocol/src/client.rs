@@ -3,7 +3,7 @@
 use super::activity::{CoverageGaps, MemberActivity};
 use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupRequest};
-use super::failure::{ApiError, FailureKind, InDoubt};
+use super::failure::ApiError;
 use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::key_copy::{KeyCopyAnswer, KeyCopyRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
@@ -190,78 +190,6 @@ impl ClientRequest {
             Self::Operator(call) => call.time_left_ms = time_left_ms(left),
             Self::CompareAndSet(request) => request.time_left_ms = time_left_ms(left),
             _ => {}
-        }
-    }
-
-    /// Refuses a request that a member with levels up to `level` could not decode.
-    ///
-    /// # Errors
-    /// [`FailureKind::Unsupported`].
-    pub fn check_level(&self, level: FeatureLevel) -> Result<(), ApiError> {
-        let needed = match self {
-            Self::SetMemberAddress { .. }
-            | Self::Copies
-            | Self::FixedMember
-            | Self::DependentApplications => FeatureLevel::THIRD,
-            Self::Management(request) if matches!(**request, ManagementRequest::Places) => {
-                FeatureLevel::THIRD
-            }
-            _ => return Ok(()),
-        };
-        if level >= needed {
-            return Ok(());
-        }
-        let text = format!(
-            "the member runs a release without this request (feature level {needed}): upgrade and restart it"
-        );
-        Err(ApiError::new(FailureKind::Unsupported, text))
-    }
-
-    /// What is unknown if an attempt has no answer.
-    pub fn in_doubt(&self) -> InDoubt {
-        match self {
-            Self::Slot(call) => call.request.in_doubt(),
-            Self::KeyCopy(request) => request.in_doubt(),
-            Self::Operator(call) => call.request.in_doubt(),
-            Self::Management(request) => request.in_doubt(),
-            Self::CompareAndSet(_) => InDoubt::Modification,
-            Self::Status
-            | Self::StatusAtReadIndex
-            | Self::Topology { .. }
-            | Self::Coverage { .. }
-            | Self::Backup(_)
-            | Self::Synchronize
-            | Self::Addresses
-            | Self::Check
-            | Self::Clients
-            | Self::Callers
-            | Self::FixedMember
-            | Self::DependentApplications
-            | Self::Activity
-            | Self::CoverageGaps
-            | Self::Copies
-            | Self::AuditHeads(_)
-            | Self::HealthReports
-            | Self::Explain { .. } => InDoubt::Nothing,
-            Self::Invite { .. }
-            | Self::InviteStandby { .. }
-            | Self::RemoveMember(_)
-            | Self::StepDown { .. }
-            | Self::RotateSmk { .. }
-            | Self::Recover
-            | Self::ChangeAddress(_)
-            | Self::ChangeDomain(_)
-            | Self::RecoverMember(_)
-            | Self::SetOption(_)
-            | Self::SetPin { .. }
-            | Self::AddClient { .. }
-            | Self::RemoveClient(_)
-            | Self::SetServingRole { .. }
-            | Self::KeyAdoption(_)
-            | Self::SetWeight { .. }
-            | Self::SetPriority { .. }
-            | Self::SetMemberAddress { .. }
-            | Self::Adopt(_) => InDoubt::Creation,
         }
     }
 }

@@ -1,6 +1,5 @@
 //! `key copy`: an operator of two groups carries these messages between them (docs/KEY_PROTECTION.md).
 
-use super::failure::InDoubt;
 use super::slot::Change;
 use keyraft_core::domain::{CloningKey, Envelope, GroupId, ObjectId};
 use serde::{Deserialize, Serialize};
@@ -24,16 +23,6 @@ pub enum KeyCopyRequest {
         /// The answer to Export.
         objects: Envelope,
     },
-}
-
-impl KeyCopyRequest {
-    /// What is unknown if an attempt has no answer.
-    pub fn in_doubt(&self) -> InDoubt {
-        match self {
-            Self::Prepare(_) | Self::Export { .. } => InDoubt::Nothing,
-            Self::Import { .. } => InDoubt::Creation,
-        }
-    }
 }
 
 /// The answer to a [`KeyCopyRequest`]. The order of the variants is the wire format.

@@ -19,6 +19,7 @@ mod management; // host configurations and operators
 mod member; // requests between members
 mod older_releases; // answers for callers of an older release
 mod process; // which process runs a member, and where
+mod request_table; // how each request is routed, retried and recorded
 mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
@@ -44,6 +45,7 @@ pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
+pub use request_table::{RequestInfo, Route};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use secret_bytes::SecretBytes;
 pub use service::{

@@ -1,6 +1,6 @@
 //! Requests of operators about host configurations and other operators.
 
-use super::failure::{ApiError, FailureKind, InDoubt};
+use super::failure::{ApiError, FailureKind};
 use super::slot::Change;
 use keyraft_core::domain::{
     ApplicationName, Fingerprint, GroupId, HostConfig, LoginMethod, ManagementChange, MemberId, Name,
@@ -34,26 +34,6 @@ pub enum ManagementRequest {
     Quotas,
     /// The places of members as this member knows them, also without a quorum. Needs feature level 3.
     Places,
-}
-
-impl ManagementRequest {
-    /// What is unknown if an attempt has no answer.
-    pub fn in_doubt(&self) -> InDoubt {
-        match self {
-            Self::Change { .. } => InDoubt::Modification,
-            Self::AddOperator { .. } => InDoubt::Creation,
-            Self::Settings | Self::Operators | Self::Quotas | Self::Places => InDoubt::Nothing,
-        }
-    }
-
-    /// The name of a change, for `explain`. None for a request that only reads.
-    pub fn change_label(&self) -> Option<&'static str> {
-        match self {
-            Self::Change { change, .. } => Some(change.label()),
-            Self::AddOperator { .. } => Some("operator add"),
-            Self::Settings | Self::Operators | Self::Quotas | Self::Places => None,
-        }
-    }
 }
 
 /// An application in `client list`.

@@ -107,51 +107,12 @@ pub(super) struct RunningOperation<'a> {
 pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
     let info =
         |kind: Kind, object| OperationInfo { kind, name: kind.label(), mechanism: None, object, tries: 1 };
-    let admin = |name| OperationInfo { name, ..info(Kind::Admin, None) };
     Some(match request {
         ClientRequest::Slot(call) => slot_call_info(call),
         ClientRequest::Operator(call) => slot_request_info(&call.request),
         ClientRequest::SetPin { .. } => info(Kind::Pin, None),
-        ClientRequest::Invite { .. } => admin("invite"),
-        ClientRequest::RemoveMember(_) => admin("member remove"),
-        ClientRequest::StepDown { .. } => admin("step-down"),
-        ClientRequest::RotateSmk { .. } => admin("smk rotate"),
-        ClientRequest::SetOption(_) => admin("option set"),
-        ClientRequest::AddClient { .. } => admin("client add"),
-        ClientRequest::RemoveClient(_) => admin("client remove"),
-        ClientRequest::KeyCopy(_) => admin("key copy"),
-        ClientRequest::Management(request) => admin(request.change_label()?),
-        ClientRequest::Backup(keyraft_protocol::BackupRequest::Begin) => admin("backup create"),
-        ClientRequest::KeyAdoption(_) => admin("key adopt"),
-        ClientRequest::Synchronize => admin("synchronize"),
-        ClientRequest::Recover => admin("recover"),
-        ClientRequest::InviteStandby { .. } => admin("member add-standby"),
-        ClientRequest::SetServingRole { .. } => admin("member duty"),
-        ClientRequest::RecoverMember(_) => admin("member recover"),
-        ClientRequest::SetWeight { .. } => admin("member weight"),
-        ClientRequest::ChangeDomain(_) => admin("domain"),
-        ClientRequest::ChangeAddress(_) => admin("address"),
-        ClientRequest::SetPriority { .. } => admin("member priority"),
-        ClientRequest::SetMemberAddress { .. } => admin("member set-address"),
-        ClientRequest::Adopt(_) => admin("adopt"),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
-        ClientRequest::Status
-        | ClientRequest::StatusAtReadIndex
-        | ClientRequest::Topology { .. }
-        | ClientRequest::Coverage { .. }
-        | ClientRequest::Backup(_)
-        | ClientRequest::Check
-        | ClientRequest::Addresses
-        | ClientRequest::Clients
-        | ClientRequest::Callers
-        | ClientRequest::FixedMember
-        | ClientRequest::DependentApplications
-        | ClientRequest::Activity
-        | ClientRequest::CoverageGaps
-        | ClientRequest::Copies
-        | ClientRequest::AuditHeads(_)
-        | ClientRequest::HealthReports
-        | ClientRequest::Explain { .. } => return None,
+        _ => OperationInfo { name: request.info().command?, ..info(Kind::Admin, None) },
     })
 }
 

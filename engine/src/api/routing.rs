@@ -10,68 +10,12 @@ use keyraft_client::health::LostMembers;
 use keyraft_core::domain::{AddressChange, MemberId, ServingRole};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, FailureKind, InDoubt, MemberAnswer, MemberRequest, Request,
-    Response, RetryAdvice, SlotCall, SlotRequest,
+    Answer, ApiError, Channel, ClientRequest, FailureKind, MemberAnswer, MemberRequest, Request, Response,
+    RetryAdvice, Route, SlotCall, SlotRequest,
 };
 use keyraft_state::Command;
 use std::time::Duration;
 use tokio::sync::watch;
-
-/// Where a request has to be executed.
-enum Route {
-    /// At the member that received it. Calls to the virtual slot are forwarded by [`Core::slot_anywhere`].
-    Here,
-    /// At the primary.
-    Primary,
-}
-
-fn route(request: &ClientRequest) -> Route {
-    match request {
-        ClientRequest::Management(request) if request.in_doubt() == InDoubt::Nothing => Route::Here,
-        ClientRequest::Management(_) => Route::Primary,
-        ClientRequest::Invite { .. }
-        | ClientRequest::RemoveMember(_)
-        | ClientRequest::StepDown { .. }
-        | ClientRequest::RotateSmk { .. }
-        | ClientRequest::ChangeAddress(_)
-        | ClientRequest::SetPin { .. }
-        | ClientRequest::AddClient { .. }
-        | ClientRequest::RemoveClient(_)
-        | ClientRequest::InviteStandby { .. }
-        | ClientRequest::SetServingRole { .. }
-        | ClientRequest::RecoverMember(_)
-        | ClientRequest::SetWeight { .. }
-        | ClientRequest::SetPriority { .. }
-        | ClientRequest::KeyCopy(_)
-        | ClientRequest::Adopt(_)
-        | ClientRequest::CompareAndSet(_)
-        | ClientRequest::SetOption(_) => Route::Primary,
-        ClientRequest::Status
-        | ClientRequest::StatusAtReadIndex
-        | ClientRequest::Topology { .. }
-        | ClientRequest::Coverage { .. }
-        | ClientRequest::Backup(_)
-        | ClientRequest::KeyAdoption(_)
-        | ClientRequest::Synchronize
-        | ClientRequest::Addresses
-        | ClientRequest::Recover
-        | ClientRequest::ChangeDomain(_)
-        | ClientRequest::Clients
-        | ClientRequest::Callers
-        | ClientRequest::FixedMember
-        | ClientRequest::DependentApplications
-        | ClientRequest::Activity
-        | ClientRequest::CoverageGaps
-        | ClientRequest::SetMemberAddress { .. }
-        | ClientRequest::Copies
-        | ClientRequest::AuditHeads(_)
-        | ClientRequest::HealthReports
-        | ClientRequest::Explain { .. }
-        | ClientRequest::Slot(_)
-        | ClientRequest::Operator(_)
-        | ClientRequest::Check => Route::Here,
-    }
-}
 
 impl Core {
     /// Executes a client's request at the right member. `by` is set to the member that executed it.
@@ -94,7 +38,7 @@ impl Core {
             }
             other => other,
         };
-        match route(&request) {
+        match request.info().route {
             Route::Here => self.execute_locally(request).await,
             Route::Primary => {
                 let result = self.at_primary(request).await;

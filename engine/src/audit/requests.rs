@@ -1,5 +1,5 @@
-//! What is recorded about each request. The matches have no wildcard, so a new request does not compile until it is
-//! listed here. Parameters are selected one by one, because requests contain secrets.
+//! What is recorded about calls to the virtual slot. [`ClientRequest::info`] describes the other requests. A new call
+//! does not compile until it is listed here. Parameters are selected one by one, because calls contain secrets.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -9,9 +9,8 @@ use data_encoding::HEXLOWER;
 use keyraft_core::domain::{AttributeType, AttributeValue, UseKind, pkcs11_names};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    AdoptionOutcome, Answer, BackupAnswer, BackupRequest, ClientRequest, CreateMethod, DomainChange,
-    KeyAdoptionAnswer, KeyAdoptionRequest, KeyCopyAnswer, KeyCopyRequest, KeyRef, ManagementRequest,
-    Persistence, SlotAnswer, SlotCall, SlotRequest,
+    AdoptionOutcome, Answer, BackupAnswer, ClientRequest, CreateMethod, KeyAdoptionAnswer, KeyCopyAnswer,
+    KeyCopyRequest, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::fmt::Display;
 
@@ -19,68 +18,25 @@ use std::fmt::Display;
 type Description = Option<(Class, Record)>;
 
 /// Describes a request. `uses` is the option `audit_uses`.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the request table has no wildcard")]
 pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
     match request {
         ClientRequest::Slot(call) => describe_call(call, uses),
         ClientRequest::Operator(call) => describe_slot_request(&call.request, uses),
-        ClientRequest::Management(request) => describe_management(request),
         ClientRequest::CompareAndSet(request) => {
             let record = Record { objects: vec![request.object], ..Record::new("compare-and-set") };
             Some((Class::Change, record.with_detail(attribute_text(request.attribute, &request.value))))
         }
-        ClientRequest::KeyCopy(request) => describe_key_copy(request),
-        ClientRequest::Adopt(adoption) => change("adopt", adoption.content),
-        ClientRequest::Synchronize => change("synchronize", ""),
-        ClientRequest::SetPin { role, .. } => change("pin set", role),
-        ClientRequest::SetOption(option) => change("option set", format!("{option:?}")),
-        ClientRequest::Invite { life_seconds } => change("invite", format!("for {life_seconds} s")),
-        ClientRequest::InviteStandby { life_seconds } => {
-            change("member add-standby", format!("for {life_seconds} s"))
+        _ => {
+            let (action, detail) = request.info().audit?;
+            let mut record = Record::new(action).with_detail(detail);
+            if let ClientRequest::KeyCopy(step) = request
+                && let KeyCopyRequest::Export { objects, .. } = &**step
+            {
+                record.objects.extend(objects.iter().take(limits::OBJECTS_PER_REQUEST_MAX));
+            }
+            Some((Class::Change, record))
         }
-        ClientRequest::RemoveMember(member) => change("member remove", member),
-        ClientRequest::RecoverMember(member) => change("member recover", member),
-        ClientRequest::SetServingRole { member, serving_role } => {
-            change("member role", format!("{member} {serving_role}"))
-        }
-        ClientRequest::SetPriority { member, priority } => {
-            change("member priority", format!("{member} {priority}"))
-        }
-        ClientRequest::SetWeight { member, weight } => change("member weight", format!("{member} {weight}")),
-        ClientRequest::SetMemberAddress { member, address } => {
-            change("member set-address", format!("{member} {address}"))
-        }
-        ClientRequest::StepDown { to } => {
-            change("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
-        }
-        ClientRequest::Recover => change("recover", ""),
-        ClientRequest::AddClient { name, .. } => change("client add", name),
-        ClientRequest::RemoveClient(name) => change("client remove", name),
-        ClientRequest::ChangeAddress(address) => change("address", format!("{address:?}")),
-        ClientRequest::RotateSmk { after } => change("smk rotate", format!("after {after}")),
-        ClientRequest::ChangeDomain(DomainChange::Add { name, .. }) => change("domain add", name),
-        ClientRequest::ChangeDomain(DomainChange::Remove(name)) => change("domain remove", name),
-        ClientRequest::Backup(BackupRequest::Begin) => change("backup create", ""),
-        ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(object)) => {
-            change("key adopt", format!("handle {}", object.handle))
-        }
-        ClientRequest::Status
-        | ClientRequest::StatusAtReadIndex
-        | ClientRequest::Backup(BackupRequest::Page { .. } | BackupRequest::End(_))
-        | ClientRequest::KeyAdoption(KeyAdoptionRequest::List { .. })
-        | ClientRequest::Topology { .. }
-        | ClientRequest::Coverage { .. }
-        | ClientRequest::Check
-        | ClientRequest::Addresses
-        | ClientRequest::Clients
-        | ClientRequest::Callers
-        | ClientRequest::FixedMember
-        | ClientRequest::DependentApplications
-        | ClientRequest::Activity
-        | ClientRequest::CoverageGaps
-        | ClientRequest::Copies
-        | ClientRequest::HealthReports
-        | ClientRequest::AuditHeads(_)
-        | ClientRequest::Explain { .. } => None,
     }
 }
 
@@ -129,29 +85,6 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
 
 fn change(action: &str, detail: impl Display) -> Description {
     Some((Class::Change, Record::new(action).with_detail(detail)))
-}
-
-fn describe_key_copy(request: &KeyCopyRequest) -> Description {
-    match request {
-        KeyCopyRequest::Prepare(_) => None,
-        KeyCopyRequest::Export { target, objects } => {
-            let objects = objects.iter().copied().take(limits::OBJECTS_PER_REQUEST_MAX).collect();
-            let detail = format!("{} to group {}", target.change.request, target.group);
-            Some((Class::Change, Record { objects, ..Record::new("key copy export") }.with_detail(detail)))
-        }
-        KeyCopyRequest::Import { target, .. } => change("key copy import", target.change.request),
-    }
-}
-
-fn describe_management(request: &ManagementRequest) -> Description {
-    match request {
-        ManagementRequest::Change { change: edit, .. } => change(edit.label(), format!("{edit:?}")),
-        ManagementRequest::AddOperator { name, .. } => change("operator add", name),
-        ManagementRequest::Settings
-        | ManagementRequest::Operators
-        | ManagementRequest::Quotas
-        | ManagementRequest::Places => None,
-    }
 }
 
 fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {

@@ -65,7 +65,7 @@ pub enum ManagementChange {
 }
 
 impl ManagementChange {
-    /// The name of its kind, for logs and for `explain`.
+    /// The name of its kind, for logs and audit records.
     pub fn label(&self) -> &'static str {
         match self {
             Self::CreateHostConfig { .. } => "host-config create",

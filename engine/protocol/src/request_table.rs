@@ -1,0 +1,191 @@
+//! Describes each request of a client. The table has no wildcard, so a new request does not compile until it is
+//! listed. Parameters for the audit log are selected one by one, because requests contain secrets.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use super::backup::BackupRequest;
+use super::client::ClientRequest;
+use super::failure::{ApiError, FailureKind, InDoubt};
+use super::join::DomainChange;
+use super::key_adoption::KeyAdoptionRequest;
+use super::key_copy::KeyCopyRequest;
+use super::management::ManagementRequest;
+use keyraft_core::domain::{FeatureLevel, HostConfigEdit, ManagementChange, ServingRole};
+use std::fmt::Display;
+
+/// A row of the table.
+#[derive(Debug)]
+pub struct RequestInfo {
+    /// Where the request is executed.
+    pub route: Route,
+    /// What is unknown if an attempt has no answer.
+    pub in_doubt: InDoubt,
+    /// The feature level that a member needs to decode it.
+    pub level: FeatureLevel,
+    /// The command that `explain` shows. Calls about objects are shown by their kind instead.
+    pub command: Option<&'static str>,
+    /// The action and the detail of its audit record. The member describes calls about objects itself.
+    pub audit: Option<(&'static str, String)>,
+}
+
+/// Where a request is executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// At the member that received it. The virtual slot forwards its calls by its own rules.
+    Here,
+    /// At the primary.
+    Primary,
+}
+
+impl ClientRequest {
+    /// The table.
+    pub fn info(&self) -> RequestInfo {
+        use InDoubt::{Creation, Modification, Nothing};
+        use Route::{Here, Primary};
+        let change = || row(Primary, Creation);
+        let local_change = || row(Here, Creation);
+        let read = || row(Here, Nothing);
+        match self {
+            Self::Slot(call) => row(Here, call.request.in_doubt()),
+            Self::Operator(call) => row(Here, call.request.in_doubt()),
+            Self::CompareAndSet(_) => row(Primary, Modification),
+
+            Self::Invite { life_seconds } => change().audited("invite", format!("for {life_seconds} s")),
+            Self::InviteStandby { life_seconds } => {
+                change().audited("member add-standby", format!("for {life_seconds} s"))
+            }
+            Self::RemoveMember(member) => change().audited("member remove", member),
+            Self::RecoverMember(member) => change().audited("member recover", member),
+            Self::SetServingRole { member, serving_role } => change()
+                .audited("member role", format!("{member} {serving_role}"))
+                .shown_as(match serving_role {
+                    ServingRole::Active => "member activate",
+                    ServingRole::Standby => "member standby",
+                }),
+            Self::SetPriority { member, priority } => {
+                change().audited("member priority", format!("{member} {priority}"))
+            }
+            Self::SetWeight { member, weight } => {
+                change().audited("member weight", format!("{member} {weight}"))
+            }
+            Self::StepDown { to } => {
+                change().audited("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
+            }
+            Self::SetOption(option) => change().audited("option set", format!("{option:?}")),
+            Self::SetPin { role, .. } => change().audited("pin set", role),
+            Self::AddClient { name, .. } => change().audited("client add", name),
+            Self::RemoveClient(name) => change().audited("client remove", name),
+            Self::ChangeAddress(address) => change().audited("address", format!("{address:?}")),
+            Self::RotateSmk { after } => change().audited("smk rotate", format!("after {after}")),
+            Self::Adopt(adoption) => change().audited("adopt", adoption.content).shown_as("key adopt"),
+            Self::KeyCopy(step) => match &**step {
+                KeyCopyRequest::Prepare(_) => row(Primary, Nothing),
+                KeyCopyRequest::Export { target, .. } => row(Primary, Nothing).audited(
+                    "key copy export",
+                    format!("{} to group {}", target.change.request, target.group),
+                ),
+                KeyCopyRequest::Import { target, .. } => {
+                    change().audited("key copy import", target.change.request)
+                }
+            }
+            .shown_as("key copy"),
+            Self::Management(request) => match &**request {
+                ManagementRequest::Change { change, .. } => row(Primary, Modification)
+                    .audited(change.label(), format!("{change:?}"))
+                    .shown_as(command_of(change)),
+                ManagementRequest::AddOperator { name, .. } => change().audited("operator add", name),
+                ManagementRequest::Settings | ManagementRequest::Operators | ManagementRequest::Quotas => {
+                    read()
+                }
+                ManagementRequest::Places => read().since(FeatureLevel::THIRD),
+            },
+
+            Self::Recover => local_change().audited("recover", ""),
+            Self::ChangeDomain(DomainChange::Add { name, .. }) => local_change().audited("domain add", name),
+            Self::ChangeDomain(DomainChange::Remove(name)) => local_change().audited("domain remove", name),
+            Self::KeyAdoption(KeyAdoptionRequest::List { .. }) => local_change().shown_as("key adopt"),
+            Self::KeyAdoption(KeyAdoptionRequest::Adopt(object)) => {
+                local_change().audited("key adopt", format!("handle {}", object.handle))
+            }
+            Self::SetMemberAddress { member, address } => local_change()
+                .audited("member set-address", format!("{member} {address}"))
+                .since(FeatureLevel::THIRD),
+
+            Self::Synchronize => read().audited("synchronize", ""),
+            Self::Backup(BackupRequest::Begin) => read().audited("backup create", ""),
+            Self::Copies | Self::FixedMember | Self::DependentApplications => {
+                read().since(FeatureLevel::THIRD)
+            }
+            Self::Status
+            | Self::StatusAtReadIndex
+            | Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_))
+            | Self::Topology { .. }
+            | Self::Coverage { .. }
+            | Self::CoverageGaps
+            | Self::Check
+            | Self::Addresses
+            | Self::Clients
+            | Self::Callers
+            | Self::Activity
+            | Self::HealthReports
+            | Self::AuditHeads(_)
+            | Self::Explain { .. } => read(),
+        }
+    }
+
+    /// What is unknown if an attempt has no answer.
+    pub fn in_doubt(&self) -> InDoubt {
+        self.info().in_doubt
+    }
+
+    /// Refuses a request that a member with levels up to `level` could not decode.
+    ///
+    /// # Errors
+    /// [`FailureKind::Unsupported`].
+    pub fn check_level(&self, level: FeatureLevel) -> Result<(), ApiError> {
+        let needed = self.info().level;
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "the member runs a release without this request (feature level {needed}): upgrade and restart it"
+        );
+        Err(ApiError::new(FailureKind::Unsupported, text))
+    }
+}
+
+fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
+    RequestInfo { route, in_doubt, level: FeatureLevel::FIRST, command: None, audit: None }
+}
+
+impl RequestInfo {
+    /// The action is part of the audit log's format. It is also the command, unless `shown_as` follows.
+    fn audited(self, action: &'static str, detail: impl Display) -> Self {
+        Self { audit: Some((action, detail.to_string())), ..self.shown_as(action) }
+    }
+
+    fn shown_as(self, command: &'static str) -> Self {
+        Self { command: Some(command), ..self }
+    }
+
+    fn since(self, level: FeatureLevel) -> Self {
+        Self { level, ..self }
+    }
+}
+
+fn command_of(change: &ManagementChange) -> &'static str {
+    if let ManagementChange::PutHostConfig { .. } = change {
+        return "settings push";
+    }
+    let ManagementChange::EditHostConfig { edit, .. } = change else { return change.label() };
+    match edit {
+        HostConfigEdit::Set(_) => "host-config set",
+        HostConfigEdit::AddCluster(_) => "host-config add-cluster",
+        HostConfigEdit::MoveCluster { .. } => "host-config move-cluster",
+        HostConfigEdit::RemoveCluster(_) => "host-config remove-cluster",
+        HostConfigEdit::AddServer { .. } => "host-config add-server",
+        HostConfigEdit::RemoveServer { .. } => "host-config remove-server",
+        HostConfigEdit::RemoveClusters => "host-config remove-clusters",
+        HostConfigEdit::RemoveServers => "host-config remove-servers",
+    }
+}
