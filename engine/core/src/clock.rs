@@ -74,10 +74,16 @@ impl Clock {
     #[expect(clippy::disallowed_methods, reason = "the one real clock")]
     pub fn now(&self) -> Instant {
         #[cfg(feature = "test-hooks")]
-        if crate::simulation::is_on() {
-            return simulated::now();
+        if let Some(now) = simulated::now() {
+            return now;
         }
         Instant::now()
+    }
+
+    /// Advances the monotonic clock of this thread. From the first call on, nothing else does.
+    #[cfg(feature = "test-hooks")]
+    pub fn advance(&self, time: Duration) {
+        simulated::THREAD_TIME.set(Some(self.now() + time));
     }
 
     /// A reading of the boot clock.
@@ -148,14 +154,23 @@ pub use simulated::Skew;
 mod simulated {
     use super::{BootTime, Clock, UnixMillis};
     use parking_lot::Mutex;
+    use std::cell::Cell;
     use std::time::{Duration, Instant};
 
     /// Every simulation starts on 2026-01-01, whenever it is run.
     const BEGIN: UnixMillis = UnixMillis(1_767_225_600_000);
     const MILLION: u64 = 1_000_000;
 
-    pub(super) fn now() -> Instant {
-        tokio::time::Instant::now().into_std()
+    thread_local! {
+        pub(super) static THREAD_TIME: Cell<Option<Instant>> = const { Cell::new(None) };
+    }
+
+    pub(super) fn now() -> Option<Instant> {
+        if crate::simulation::is_on() {
+            Some(tokio::time::Instant::now().into_std())
+        } else {
+            THREAD_TIME.get()
+        }
     }
 
     pub(super) fn unix() -> UnixMillis {

@@ -55,8 +55,10 @@ impl State {
 impl MemberSelector {
     pub fn new(ranking: Ranking, weights: Vec<u32>, clusters: Clusters) -> Self {
         let mut seed = [0; 8];
-        // Without random numbers, all processes make the same choices, which is harmless.
-        let _ = getrandom::fill(&mut seed);
+        // Without random numbers, all processes make the same choices, which is harmless. Tests rely on it.
+        if !cfg!(test) {
+            let _ = getrandom::fill(&mut seed);
+        }
         let mut health = HealthTracker::new(clusters.of_members());
         health.require_probes(clusters.listed(), Clock.now());
         let state = State {

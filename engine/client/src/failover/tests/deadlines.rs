@@ -1,28 +1,23 @@
 //! The error of a call whose deadline passes during an attempt.
 
-use super::scripted_io::Script::{self, Gone, NoQuorumThen, Silent, Working};
-use super::scripted_io::ScriptedIo;
 use super::*;
+
+const WORKING: Script = Works(Duration::MAX);
 
 /// The kind of the error that a call returns if each attempt has less than its full time.
 fn failure_after(script: Script, request: ClientRequest) -> Option<FailureKind> {
-    failure_within(limits::ATTEMPT, script, request)
+    failure_within(limits::MEMBER_DEAD, script, request)
 }
 
 /// The kind of the error that a call returns. None if it reached no member.
 fn failure_within(timeout: Duration, script: Script, request: ClientRequest) -> Option<FailureKind> {
-    let _lock = TEST_LOCK.lock();
     let client = GroupClient::new(ScriptedIo::new(&[script]), ClientOptions::new(1, timeout));
-    match run_blocking(client.call(request, CallClass::Signing)).answer {
-        Err(GroupCallError::Failed(failure)) => Some(failure.kind),
-        Err(GroupCallError::Unreachable) => None,
-        other => panic!("{other:?}"),
-    }
+    failure_of(run(client.call(request, CallClass::Signing)))
 }
 
 #[test]
 fn attempt_cut_short_keeps_the_error_of_the_one_before() {
-    for last in [&Silent, &Working] {
+    for last in [&Silent, &WORKING] {
         let failure = failure_after(NoQuorumThen(last), signature_request(1));
         assert_eq!(failure, Some(FailureKind::NoQuorum), "{last:?}");
     }
@@ -30,7 +25,7 @@ fn attempt_cut_short_keeps_the_error_of_the_one_before() {
 
 #[test]
 fn attempt_with_its_full_time_replaces_the_error() {
-    let failure = failure_within(limits::ATTEMPT * 2, NoQuorumThen(&Working), signature_request(1));
+    let failure = failure_within(limits::ATTEMPT * 2, NoQuorumThen(&WORKING), signature_request(1));
     assert_eq!(failure, Some(FailureKind::Deadline));
 }
 
@@ -43,7 +38,7 @@ fn change_cut_short_stays_in_doubt() {
 
 #[test]
 fn member_that_works_until_the_deadline_was_reached() {
-    assert_eq!(failure_after(Working, signature_request(1)), Some(FailureKind::Deadline));
+    assert_eq!(failure_after(WORKING, signature_request(1)), Some(FailureKind::Deadline));
 }
 
 #[test]

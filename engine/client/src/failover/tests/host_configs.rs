@@ -46,6 +46,7 @@ fn new_signer() -> Arc<OwnCertificate> {
 
 impl FakeGroup {
     fn start(host_config: Option<HostConfig>) -> Shared {
+        Clock.advance(Duration::ZERO);
         let signer = new_signer();
         let member = |id| TopologyMember {
             member: MemberId(id),
@@ -131,7 +132,7 @@ impl Io for FakeIo {
     }
 
     async fn sleep(&self, time: Duration) {
-        std::thread::sleep(time);
+        Clock.advance(time);
     }
 
     fn with_listed(&self, addresses: &[&str], _: &Self) -> Option<Self> {
@@ -177,7 +178,7 @@ fn clusters(clusters: &[&[u64]]) -> HostConfig {
 /// The attempts of this number of calls.
 fn attempts(client: &GroupClient<FakeIo>, calls: usize) -> Vec<(u64, bool)> {
     for _ in 0..calls {
-        run_blocking(client.call(signature_request(1), CallClass::Heavy)).answer.expect("is answered");
+        run(client.call(signature_request(1), CallClass::Heavy)).answer.expect("is answered");
     }
     std::mem::take(&mut client.io().group.lock().attempts)
 }
@@ -229,7 +230,7 @@ fn plain_servers_serve_in_order_or_share_the_calls() {
     group.lock().faults.insert(3, Fault::Down);
     assert_eq!(serving(&client), [1]);
     group.lock().faults.clear();
-    std::thread::sleep(limits::DOWN_PAUSE_MAX);
+    Clock.advance(limits::DOWN_PAUSE_MAX);
     assert_eq!(serving(&client), [3]);
     config.settings.enable_failover = false;
     assert_eq!(serving(&start(config).1), [1, 2, 3]);
@@ -253,10 +254,10 @@ fn refusing_member_does_not_count_until_it_serves_again() {
     group.lock().faults.insert(1, Fault::Refuses);
     assert_eq!(serving(&client), [3]);
     group.lock().change();
-    std::thread::sleep(limits::NOT_SERVING_PAUSE_MAX);
+    Clock.advance(limits::NOT_SERVING_PAUSE_MAX);
     assert_eq!(executed_by(attempts(&client, 30)), [3], "neither time nor a new version makes it available");
     group.lock().faults.clear();
-    std::thread::sleep(limits::NOT_SERVING_PAUSE_MAX);
+    Clock.advance(limits::NOT_SERVING_PAUSE_MAX);
     assert_eq!(serving(&client), [1, 2]);
 }
 
@@ -291,7 +292,7 @@ fn client_without_a_host_configuration_asks_other_members_only_about_an_unknown_
     group.lock().faults.insert(6, Fault::Down);
     group.lock().change().members[5].tls = tls::fingerprint(new.first()).expect("is a certificate");
     for is_known in [false, true] {
-        run_blocking(client.call_once(signature_request(1), CallClass::Heavy)).expect_err("is down");
+        run(client.call_once(signature_request(1), CallClass::Heavy)).expect_err("is down");
         assert_eq!(trust.accepts(&[new.first()]), is_known);
     }
 }
@@ -377,7 +378,7 @@ fn listed_members_are_reserves_behind_a_load_balancer() {
     let attempts = attempts(&client, 30);
     assert!(attempts.iter().all(|(member, executed)| *executed || *member == 6), "{attempts:?}");
     group.lock().faults.clear();
-    std::thread::sleep(limits::DOWN_PAUSE_MAX);
+    Clock.advance(limits::DOWN_PAUSE_MAX);
     assert_eq!(serving(&client), [6]);
 }
 
@@ -412,14 +413,12 @@ fn unconfirmed_empty_search_leaves_a_host_configuration_but_no_fixed_list() {
     assert_eq!([serving(&client), serving(&fixed)], [vec![1, 2], vec![6]]);
     group.lock().faults.extend([1, 2, 3, 6].map(|member| (member, Fault::Isolated)));
     group.lock().faults.insert(4, Fault::Down);
-    let is_confirmed = |client: &GroupClient<FakeIo>| match run_blocking(
-        client.call(signature_request(1), CallClass::Search),
-    )
-    .answer
-    {
-        Ok(Answer::Slot(reply)) => !reply.may_be_stale,
-        other => panic!("{other:?}"),
-    };
+    let is_confirmed =
+        |client: &GroupClient<FakeIo>| match run(client.call(signature_request(1), CallClass::Search)).answer
+        {
+            Ok(Answer::Slot(reply)) => !reply.may_be_stale,
+            other => panic!("{other:?}"),
+        };
     assert_eq!([is_confirmed(&client), is_confirmed(&fixed)], [true, false]);
     group.lock().faults.insert(5, Fault::Down);
     assert!(!is_confirmed(&client));

@@ -1,86 +1,124 @@
-//! A transport whose members follow scripts.
+//! A transport whose members follow scripts, in virtual time.
 
 use super::*;
 use keyraft_protocol::{ApiError, SlotAnswer, SlotReply};
-use std::io;
+use std::io::ErrorKind;
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+/// The step of the clock, and the time of an answer.
+pub const MS: Duration = Duration::from_millis(1);
 
 /// What a member does with a call.
 #[derive(Clone, Copy, Debug)]
 pub enum Script {
     Answers,
-    NotInSync,
+    /// It reports for this time that it is working, and then answers.
+    Works(Duration),
+    Fails(&'static FailureKind),
     Crashes,
     /// It is not running.
     Gone,
-    /// It sends nothing until the deadline.
+    /// It sends nothing, not even a greeting.
     Silent,
-    /// It reports that it is working, but its answer does not arrive before the deadline.
-    Working,
     /// It has no quorum at the first attempt, and then continues like this.
     NoQuorumThen(&'static Script),
     /// It is silent until the call is hedged, and then continues like this.
     SilentThen(&'static Script),
 }
 
-use Script::{Answers, Crashes, Gone, NoQuorumThen, NotInSync, Silent, SilentThen, Working};
+/// Runs tasks side by side, and advances the clock while all wait. The results are in the order of their ends.
+pub fn run_all<F: Future>(tasks: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    let (mut tasks, mut results) = (Vec::from_iter(tasks.into_iter().map(Box::pin)), Vec::new());
+    let mut context = Context::from_waker(Waker::noop());
+    loop {
+        tasks.retain_mut(|task| {
+            task.as_mut().poll(&mut context).map(|result| results.push(result)).is_pending()
+        });
+        if tasks.is_empty() {
+            return results;
+        }
+        Clock.advance(MS);
+    }
+}
 
-/// Members that take no time, unless they wait for the deadline. Pauses take no time either.
+pub fn run<T>(task: impl Future<Output = T>) -> T {
+    run_all([task]).remove(0)
+}
+
+async fn sleep_until(end: Instant) {
+    std::future::poll_fn(|_| if Clock.now() < end { Poll::Pending } else { Poll::Ready(()) }).await;
+}
+
 pub struct ScriptedIo {
-    scripts: Vec<Script>,
+    pub scripts: Mutex<Vec<Script>>,
     /// For each attempt: the member, the number of the attempt, and whether it may use an idle connection.
     pub attempts: Mutex<Vec<(usize, u8, bool)>>,
 }
 
 impl ScriptedIo {
+    /// Stops the clock of this thread.
     pub fn new(scripts: &[Script]) -> Self {
-        Self { scripts: scripts.to_vec(), attempts: Mutex::default() }
+        Clock.advance(Duration::ZERO);
+        Self { scripts: scripts.to_vec().into(), attempts: Mutex::default() }
     }
 }
 
 impl Io for ScriptedIo {
-    async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
+    async fn attempt(&self, mut attempt: Attempt<'_>) -> AttemptResult {
         let ClientRequest::Slot(call) = attempt.request else { panic!("is a call to the slot") };
         self.attempts.lock().push((attempt.member, call.tries, attempt.may_resend));
-        let mut script = self.scripts[attempt.member];
-        if let NoQuorumThen(next) = script
-            && call.tries > 1
-        {
-            script = *next;
-        }
-        if let SilentThen(next) = script {
-            if let Some(hedge) = attempt.hedge
-                && hedge.attempt.await
-            {
-                return AttemptResult::superseded(true);
-            }
-            script = *next;
-        }
-        let fails = |kind| AttemptResult::done(Err(ApiError::new(kind, "simulated").into()));
-        match script {
-            Answers | SilentThen(_) => {
-                let reply = SlotReply::new(keyraft_core::domain::LogIndex(1), SlotAnswer::Done);
-                AttemptResult::done(Ok(Answer::Slot(Box::new(reply))))
-            }
-            NotInSync => fails(FailureKind::NotInSync),
-            NoQuorumThen(_) => fails(FailureKind::NoQuorum),
-            Gone => AttemptResult::done(Err(CallError::Unreachable(io::ErrorKind::ConnectionRefused.into()))),
-            Silent | Working => {
-                if matches!(script, Working) {
-                    assert!((attempt.keep_waiting)(), "there is no other member");
+        let (start, mut script) = (Clock.now(), self.scripts.lock()[attempt.member]);
+        let lost = |kind: ErrorKind| AttemptResult::done(Err(CallError::Lost(kind.into())));
+        loop {
+            if let Some(hedge) = attempt.hedge.take_if(|_| matches!(script, Silent | SilentThen(_))) {
+                self.sleep(hedge.delay).await;
+                if hedge.attempt.await {
+                    return AttemptResult::superseded(true);
                 }
-                std::thread::sleep(attempt.deadline.saturating_duration_since(Clock.now()));
-                AttemptResult::done(Err(CallError::Lost(io::ErrorKind::TimedOut.into())))
             }
-            Crashes => {
-                let error = CallError::Lost(io::ErrorKind::UnexpectedEof.into());
-                AttemptResult { member_lost: true, ..AttemptResult::done(Err(error)) }
-            }
+            script = match script {
+                NoQuorumThen(_) if call.tries == 1 => Fails(&FailureKind::NoQuorum),
+                NoQuorumThen(next) | SilentThen(next) => *next,
+                Answers => Works(MS),
+                Works(time) => {
+                    sleep_until(attempt.deadline.min(Clock.now() + time.min(limits::WORKING_INTERVAL))).await;
+                    if Clock.now() == attempt.deadline {
+                        return lost(ErrorKind::TimedOut);
+                    } else if time <= limits::WORKING_INTERVAL {
+                        let reply = SlotReply::new(LogIndex(1), SlotAnswer::Done);
+                        return AttemptResult::done(Ok(Answer::Slot(Box::new(reply))));
+                    } else if !(attempt.keep_waiting)() {
+                        return AttemptResult::abandoned();
+                    }
+                    Works(time.saturating_sub(limits::WORKING_INTERVAL))
+                }
+                Silent => {
+                    sleep_until(attempt.deadline.min(start + attempt.silence_max)).await;
+                    return lost(ErrorKind::TimedOut);
+                }
+                Fails(kind) => {
+                    return AttemptResult::done(Err(ApiError::new(kind.clone(), "scripted").into()));
+                }
+                Gone => return AttemptResult::done(Err(CallError::Unreachable(ErrorKind::NotFound.into()))),
+                Crashes => return AttemptResult { member_lost: true, ..lost(ErrorKind::UnexpectedEof) },
+            };
         }
     }
 
-    async fn probe(&self, _: usize, _: Duration, _: bool) -> Result<bool, CallError> {
-        Ok(false)
+    async fn probe(&self, member: usize, limit: Duration, may_wait: bool) -> Result<bool, CallError> {
+        let script = self.scripts.lock()[member];
+        match script {
+            Gone => Err(CallError::Unreachable(ErrorKind::NotFound.into())),
+            Silent if may_wait => {
+                self.sleep(limit).await;
+                Err(CallError::Unreachable(ErrorKind::TimedOut.into()))
+            }
+            _ => Ok(!matches!(script, Silent)),
+        }
     }
 
-    async fn sleep(&self, _: Duration) {}
+    async fn sleep(&self, time: Duration) {
+        sleep_until(Clock.now() + time).await;
+    }
 }
