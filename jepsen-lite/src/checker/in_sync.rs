@@ -46,11 +46,8 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
         let (in_sync, member) =
             (is_true("in-sync-before") && is_true("in-sync-after"), probe.int_at("member").unwrap_or(-1));
         let result = probe.get("result").and_then(Value::text);
-        // A passive member has to refuse.
-        if result == Some("standby") {
-            continue;
-        }
-        let answered = matches!(result, Some("ok" | "absent" | "lacking"));
+        // A passive member has to refuse. If that were no answer, only its time in partitions would count.
+        let answered = matches!(result, Some("ok" | "absent" | "lacking" | "standby"));
         all.count(answered);
         if in_sync && !analysis.isolation.must_not_answer(usize::try_from(member).ok(), at) {
             while_in_sync.entry(member).or_default().count(answered);
@@ -153,6 +150,21 @@ mod tests {
             "1 of 20 attempts of member 1, in sync, were answered: too few to check",
         );
         assert_complaint(&check_silence(99, false), "31 of 130 attempts of all members were answered");
+    }
+
+    #[test]
+    fn refusals_of_a_passive_member_are_answers_but_no_uses() {
+        let check_with_primary = |result: &str| {
+            let mut history = HistoryBuilder::new("serve");
+            history.create(1);
+            (0..205).for_each(|_| history.probe(1, 1, true, "standby"));
+            (0..46).for_each(|_| history.probe(1, 1, true, "silent"));
+            (0..20).for_each(|_| history.probe(1, 0, true, result));
+            history.check_with(check)
+        };
+        assert!(check_with_primary("ok").passes());
+        assert_complaint(&check_with_primary("silent"), "0 of 20 attempts of member 0");
+        assert_complaint(&check_with_primary("standby"), "nothing was checked");
     }
 
     #[test]
