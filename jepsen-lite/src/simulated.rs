@@ -135,6 +135,9 @@ pub fn run(arguments: &Run) -> Result<u8, String> {
         return Ok(u8::from(!totals.failed.is_empty()));
     }
     let missing = missing_coverage(&totals, &faults, options.workload);
+    if missing.is_empty() {
+        print_line("ok   coverage of all seeds")?;
+    }
     for missing in &missing {
         print_line(format_args!("FAIL coverage of all seeds: {missing}"))?;
     }

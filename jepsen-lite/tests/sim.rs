@@ -1,13 +1,10 @@
 //! Simulated runs: the same seed gives the same history, and many seeds with all faults pass every check.
-//! KEYRAFT_SIM_SEEDS sets the number of seeds.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Default number of seeds.
-const SEEDS: u64 = 80;
-/// Duration of each, seconds of simulated time.
+/// Duration of a seed, seconds of simulated time.
 const TIME: &str = "10";
 
 /// The faults among which these seeds have selected. With others, they would have other schedules.
@@ -83,15 +80,15 @@ fn seeds_that_once_found_an_error_pass() {
 /// Members without a quorum serve in half of the seeds.
 #[test]
 fn many_seeds_with_all_faults_pass_every_checker() {
-    let seeds = std::env::var("KEYRAFT_SIM_SEEDS").map_or(SEEDS, |text| text.parse().expect("is a number"));
     let dir = tempfile::tempdir().expect("creates a directory");
-    let half = (seeds / 2).max(1);
-    for (mode, first, last) in [("serve", 1, half), ("fence", half + 1, (2 * half).max(half + 1))] {
-        let (range, out) = (format!("{first}..{last}"), dir.path().display().to_string());
+    let out = dir.path().display().to_string();
+    for (mode, range) in [("serve", "1..100"), ("fence", "101..200")] {
         let arguments = ["run", "--rung", "sim", "--workload", "mix", "--nemesis", "all", "--time", TIME];
         let output =
-            jepsen_lite(&[&arguments[..], &["--mode", mode, "--seed", &range, "--out", &out]].concat());
+            jepsen_lite(&[&arguments[..], &["--mode", mode, "--seed", range, "--out", &out]].concat());
         assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
+        let is_covered = output_text(&output).contains("ok   coverage of all seeds");
+        assert!(is_covered, "the coverage check did not run: {}", output_text(&output));
         eprintln!("{mode}: {}", output_text(&output));
     }
 }
