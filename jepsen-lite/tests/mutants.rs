@@ -73,6 +73,9 @@ const MUTANT_TESTS: &[MutantTest] = &[
     },
 ];
 
+/// Defects that only rare seeds find. Each has a scenario in `scenarios/regressions.rs`.
+const IN_SCENARIOS: [Mutant; 3] = [Mutant::VoteTwice, Mutant::TrustLastRefusal, Mutant::SkipWarmUp];
+
 /// Runs one seed with or without the defect.
 fn run_seed(test: &MutantTest, seed: u64, has_defect: bool, out: &Path) -> SeedTotals {
     let mutant = has_defect.then(|| test.mutant.name());
@@ -148,10 +151,11 @@ fn every_deliberate_defect_is_detected() {
 
 #[test]
 fn every_deliberate_defect_is_tested_and_documented() {
-    let tested: BTreeSet<&str> = MUTANT_TESTS.iter().map(|test| test.mutant.name()).collect();
+    let tested: BTreeSet<&str> =
+        MUTANT_TESTS.iter().map(|test| test.mutant).chain(IN_SCENARIOS).map(Mutant::name).collect();
     let all: BTreeSet<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
     assert_eq!(tested, all);
-    assert_eq!(MUTANT_TESTS.len(), Mutant::ALL.len());
+    assert_eq!(MUTANT_TESTS.len() + IN_SCENARIOS.len(), Mutant::ALL.len());
     let table = include_str!("../../docs/FAULT_TESTING.md");
     for test in MUTANT_TESTS {
         let row = format!("| `{}` |", test.mutant.name());

@@ -57,6 +57,12 @@ mutants! {
     ResumeNothing = "resume-nothing";
     /// A virtual address is granted before the previous lease has ended: two members answer for it.
     GrantAddressEarly = "grant-address-early";
+    /// A vote counts for a second candidate of the same term: the term has two primaries.
+    VoteTwice = "vote-twice";
+    /// A refusal is final although an earlier attempt has no answer: a refused change is executed later.
+    TrustLastRefusal = "trust-last-refusal";
+    /// A member that has just started does not wait for the check of its token: it refuses keys that it has.
+    SkipWarmUp = "skip-warm-up";
 }
 
 /// True if this defect is enabled.

@@ -6,6 +6,7 @@ use cryptoki_sys::{
     CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{MemberId, is_indeterminate};
+use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -146,7 +147,7 @@ impl ApiError {
                 matches!(self.kind, FailureKind::BadRequest) || self.may_have_happened()
             }
         };
-        if is_reliable {
+        if is_reliable || mutant::is_on(Mutant::TrustLastRefusal) {
             return self;
         }
         let text =

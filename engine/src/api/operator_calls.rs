@@ -4,6 +4,7 @@
 use super::{Core, slot};
 use keyraft_core::domain::{MemberId, Principal};
 use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{
     Answer, ApiError, ClientRequest, FailureKind, OperatorCall, RetryAdvice, SlotCall, SlotRequest,
 };
@@ -73,7 +74,7 @@ impl Core {
         let call = slot_call(call);
         let end = self.clock.now() + limits::WARM_UP_WAIT;
         loop {
-            let may_wait = self.is_starting() && self.clock.now() < end;
+            let may_wait = self.is_starting() && self.clock.now() < end && !mutant::is_on(Mutant::SkipWarmUp);
             match self.slot_here(&call).await {
                 Err(failure) if may_wait && failure.kind == FailureKind::NotInSync => {
                     tokio::time::sleep(limits::RETRY_PAUSE).await;

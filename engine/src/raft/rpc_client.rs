@@ -317,7 +317,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.vote_request(RaftCall::Vote, request, &option).await
+        let vote = request.vote;
+        let response = self.vote_request(RaftCall::Vote, request, &option).await?;
+        if mutant::is_on(Mutant::VoteTwice) && response.vote.leader_id.term == vote.leader_id.term {
+            return Ok(VoteResponse::new(vote, response.last_log_id, true));
+        }
+        Ok(response)
     }
 
     async fn pre_vote(
