@@ -9,7 +9,7 @@ use crate::transport::ConnectionId;
 use futures::FutureExt;
 use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
 use keyraft_core::events::Event;
-use keyraft_core::{limits, simulation};
+use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, AuditHead, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
     SlotCall, SlotRequest,
@@ -380,10 +380,6 @@ impl Core {
 
     /// Returns the record's position for [`Core::wait_until_synced`], or None if it is lost.
     fn enqueue_record(&self, class: Class, mut record: Record) -> Option<u64> {
-        // Simulated members have no files to write to.
-        if simulation::is_on() {
-            return None;
-        }
         (record.time_ms, record.member) = (self.clock.unix().0, self.me.to_string());
         let mut queue = self.audit.queue.lock();
         if queue.is_empty() {

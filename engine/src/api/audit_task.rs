@@ -7,7 +7,7 @@ use futures::future::join_all;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
-use keyraft_core::{limits, simulation};
+use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, AuditHead, AuditHeadRequest, AuditHeadUpdate, FailureKind, HeldAuditHeads,
     MemberAnswer, MemberRequest,
@@ -21,9 +21,6 @@ use tracing::{debug, error, info, warn};
 
 /// Runs until `stop`, and then writes the remaining records.
 pub async fn write_audit_log(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    if simulation::is_on() {
-        return;
-    }
     let disk = Arc::default();
     let write = async {
         let mut is_written = true;

@@ -504,8 +504,9 @@ impl Token {
         data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
         self.workers.calls.fetch_add(1, Ordering::Relaxed);
-        if self.workers.is_model() {
-            // Its tasks take virtual time, which cannot be waited for on this thread.
+        #[cfg(feature = "test-hooks")]
+        if self.workers.model_workers.as_ref().is_some_and(|model| model.is_slow()) {
+            // Virtual time cannot be waited for on this thread.
             return Err(TokenError::Busy(self.workers.queue.waiting()));
         }
         let result = self.workers.caller_sessions.with(|inner, worker| {

@@ -32,7 +32,7 @@ pub(super) struct WorkerPool {
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Executes the tasks of a simulated token instead of threads.
     #[cfg(feature = "test-hooks")]
-    model_workers: Option<Arc<ModelWorkers>>,
+    pub model_workers: Option<Arc<ModelWorkers>>,
 }
 
 impl Drop for WorkerPool {
@@ -128,7 +128,7 @@ impl WorkerPool {
     }
 
     /// True if there are no threads.
-    pub fn is_model(&self) -> bool {
+    fn is_model(&self) -> bool {
         #[cfg(feature = "test-hooks")]
         return self.model_workers.is_some();
         #[cfg(not(feature = "test-hooks"))]

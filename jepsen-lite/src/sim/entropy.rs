@@ -5,13 +5,16 @@
 //! seeds of tokio's and openraft's generators. The time comes from `clock_gettime`, or from tokio's paused
 //! clock, which starts with it. Only C libraries that call the kernel directly are not affected (TLS keys and
 //! signatures of certificates), and histories do not depend on them.
+//!
+//! Files are not synced in a simulation, which would spend most of its real time waiting for the audit logs.
 
-#![allow(unsafe_code, reason = "the functions of libc for random numbers and the time")]
+#![allow(unsafe_code, reason = "the functions of libc for random numbers, the time and syncs")]
 
 use rustix::io::Errno;
 use rustix::rand::GetRandomFlags;
 use rustix::time::ClockId;
 use std::ffi::{c_int, c_uint, c_void};
+use std::os::fd::BorrowedFd;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -141,4 +144,17 @@ unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut TimeSpec) -> c_int {
             -1
         }
     }
+}
+
+/// The function fsync of libc.
+#[unsafe(no_mangle)]
+extern "C" fn fsync(file: BorrowedFd<'_>) -> c_int {
+    let result = if STARTED.load(Ordering::Acquire) { Ok(()) } else { rustix::fs::fsync(file) };
+    result.map_err(set_errno).map_or(-1, |()| 0)
+}
+
+/// The function fdatasync of libc.
+#[unsafe(no_mangle)]
+extern "C" fn fdatasync(file: BorrowedFd<'_>) -> c_int {
+    fsync(file)
 }

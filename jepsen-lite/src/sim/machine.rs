@@ -345,6 +345,8 @@ fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
         let entry = entry?;
         if entry.file_type()?.is_file() {
             std::fs::copy(entry.path(), to.join(entry.file_name()))?;
+        } else {
+            copy_files(&entry.path(), &to.join(entry.file_name()))?;
         }
     }
     Ok(())

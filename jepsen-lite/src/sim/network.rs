@@ -28,6 +28,9 @@ const DELAYED_PER_MILLE: u64 = 300;
 /// Interval in which lost connections are detected, milliseconds.
 const EXPIRY_CHECK_MS: u64 = 20;
 
+/// Receives the encoded answer to a request.
+pub type AnswerReceiver = oneshot::Receiver<Result<Vec<u8>, LinkError>>;
+
 /// A request that arrives at a process.
 #[derive(Debug)]
 pub struct Incoming {
@@ -283,14 +286,9 @@ impl Network {
             .map(|(machine, _)| *machine)
     }
 
-    /// Sends a request. The answer arrives through the returned receiver. `reliable` is true for observers,
+    /// Sends a request. Returns its number, and the receiver of its answer. `reliable` is true for observers,
     /// which no fault affects.
-    pub fn send_request(
-        &self,
-        route: Route,
-        request: Vec<u8>,
-        reliable: bool,
-    ) -> oneshot::Receiver<Result<Vec<u8>, LinkError>> {
+    pub fn send_request(&self, route: Route, request: Vec<u8>, reliable: bool) -> (u64, AnswerReceiver) {
         let (answer, receiver) = oneshot::channel();
         let mut inner = lock(&self.0);
         inner.calls += 1;
@@ -311,7 +309,17 @@ impl Network {
         inner.search.check_request(from, to, &request);
         let incoming = Incoming { call, caller, cert_subject, connection, request };
         inner.send(from, to, Message::Request { to, incoming, from }, reliable);
-        receiver
+        (call, receiver)
+    }
+
+    /// True if the sender of a request would hear that the receiver is working on it.
+    pub fn is_in_progress(&self, call: u64) -> bool {
+        let inner = lock(&self.0);
+        inner.pending.get(&call).is_some_and(|pending| {
+            pending.lost_since.is_none()
+                && !inner.cut_links.contains_key(&(pending.to, pending.from))
+                && inner.endpoints.get(&pending.to).is_some_and(|endpoint| endpoint.paused_since.is_none())
+        })
     }
 
     /// Sends a request, and waits for its answer.
@@ -325,7 +333,7 @@ impl Network {
         deadline: Duration,
         reliable: bool,
     ) -> Result<Vec<u8>, LinkError> {
-        let answer = self.send_request(route, request, reliable);
+        let (_, answer) = self.send_request(route, request, reliable);
         match tokio::time::timeout(deadline, answer).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(LinkError::Lost),
@@ -561,7 +569,7 @@ mod tests {
         };
         for (from, is_member) in [(0, true), (OUTSIDE, false)] {
             network.set_cut_links(&BTreeSet::from([(from, 1)]));
-            let mut answer = network.send_request(route(from), Vec::new(), false);
+            let (_, mut answer) = network.send_request(route(from), Vec::new(), false);
             network.set_cut_links(&BTreeSet::new());
             assert_eq!(network.is_healed(), !is_member);
             let later =

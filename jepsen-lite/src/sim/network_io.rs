@@ -2,20 +2,23 @@
 //! use the same code as the PKCS#11 module.
 
 use super::addresses::Segment;
-use super::network::{Network, Route};
+use super::network::{AnswerReceiver, Network, Route};
 use super::peers::machine_at;
-use super::shared::{MachineIndex, OUTSIDE};
+use super::shared::{MachineIndex, OUTSIDE, lock};
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_client::topology::ServerList;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::Name;
-use keyraft_core::limits::{FRAME_MAX_BYTES, MEMBER_HEARTBEAT};
+use keyraft_core::limits::{FRAME_MAX_BYTES, WORKING_INTERVAL};
 use keyraft_engine::transport::{Caller, ConnectionId, LinkError};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Request, Response};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// What lies between applications and members.
 #[derive(Clone)]
@@ -32,13 +35,22 @@ pub struct NetworkIo {
     /// The name in its certificate. None for a local user.
     application: Option<Name>,
     servers: Vec<(String, ConnectionId)>,
+    /// The probes that continue in the background, by server.
+    probes: Mutex<BTreeMap<usize, SentRequest>>,
+}
+
+/// A request that waits for its answer.
+struct SentRequest {
+    call: u64,
+    machine: MachineIndex,
+    answer: AnswerReceiver,
 }
 
 impl NetworkIo {
     /// Connections to servers that are given as `host:port`. A host is a machine or a virtual address.
     pub fn new(links: ClientNetwork, application: Option<Name>, servers: Vec<String>) -> Self {
         let servers = servers.into_iter().map(|server| (server, links.network.connection())).collect();
-        Self { links, application, servers }
+        Self { links, application, servers, probes: Mutex::default() }
     }
 
     /// Its servers.
@@ -53,60 +65,90 @@ impl NetworkIo {
             .or_else(|| self.links.segment.machine_at(address.parse::<SocketAddr>().ok()?.ip()))
     }
 
-    fn route(&self, server: usize, request: &ClientRequest) -> Option<Route> {
+    /// None if no machine has the server's address.
+    fn send(&self, server: usize, request: &ClientRequest) -> Result<Option<SentRequest>, ApiError> {
         // PKCS#11 has no function for the registers of the workload, so an operator reads and compares them.
         let is_for_register = matches!(request, ClientRequest::Operator(_) | ClientRequest::CompareAndSet(_));
         let application = self.application.clone().filter(|_| !is_for_register);
         let caller = application.map_or(Caller::Local { uid: 0, pid: None }, Caller::Application);
-        let (to, connection) = (self.machine(server)?, self.servers[server].1);
-        Some(Route { from: OUTSIDE, to, caller, cert_subject: None, connection })
+        let request = encode(&Request::Client(request.clone()))
+            .map_err(|error| ApiError::new(FailureKind::BadRequest, error))?;
+        Ok(self.machine(server).map(|machine| {
+            let connection = self.servers[server].1;
+            let route = Route { from: OUTSIDE, to: machine, caller, cert_subject: None, connection };
+            let (call, answer) = self.links.network.send_request(route, request, false);
+            SentRequest { call, machine, answer }
+        }))
+    }
+
+    /// The result of a request, if it arrives by `until`.
+    async fn receive(
+        &self,
+        server: usize,
+        sent: &mut Option<SentRequest>,
+        until: Instant,
+    ) -> Option<Result<Vec<u8>, LinkError>> {
+        if let Some(request) = sent {
+            let result = timeout_at(until, &mut request.answer).await.ok();
+            if self.machine(server) == Some(request.machine) {
+                return result.map(|result| result.unwrap_or(Err(LinkError::Lost)));
+            }
+            // A machine that has lost a virtual address sends nothing from it.
+            *sent = None;
+        }
+        sleep_until(until).await;
+        None
     }
 }
 
 impl Io for NetworkIo {
-    async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
-        let request = match encode(&Request::Client(attempt.request.clone())) {
-            Ok(request) => request,
-            Err(error) => {
-                return AttemptResult::done(Err(ApiError::new(FailureKind::BadRequest, error).into()));
-            }
+    async fn attempt(&self, mut attempt: Attempt<'_>) -> AttemptResult {
+        let mut sent = match self.send(attempt.member, attempt.request) {
+            Ok(sent) => sent,
+            Err(failure) => return AttemptResult::done(Err(failure.into())),
         };
-        let Some(route) = self.route(attempt.member, attempt.request) else {
-            return result_of(Err(silence(attempt.silence_max.min(time_left(attempt.deadline))).await));
-        };
-        let machine = route.to;
-        let mut answer = self.links.network.send_request(route, request, false);
+        let (deadline, mut last_heard) = (Instant::from_std(attempt.deadline), Instant::now());
         loop {
-            // A real member reports at this interval that it is working. Whether messages are lost is decided
-            // by the network.
-            let wait = MEMBER_HEARTBEAT.min(time_left(attempt.deadline));
-            match tokio::time::timeout(wait, &mut answer).await {
-                // A machine that has lost a virtual address sends nothing from it.
-                _ if self.machine(attempt.member) != Some(machine) => {
-                    return result_of(Err(
-                        silence(attempt.silence_max.min(time_left(attempt.deadline))).await
-                    ));
+            let silence_end =
+                last_heard + attempt.hedge.as_ref().map_or(attempt.silence_max, |hedge| hedge.delay);
+            let until = (Instant::now() + WORKING_INTERVAL).min(silence_end).min(deadline);
+            if let Some(result) = self.receive(attempt.member, &mut sent, until).await {
+                return result_of(result);
+            }
+            if Instant::now() >= deadline {
+                return result_of(Err(LinkError::Deadline));
+            }
+            if sent.as_ref().is_some_and(|sent| self.links.network.is_in_progress(sent.call)) {
+                last_heard = Instant::now();
+                if !(attempt.keep_waiting)() {
+                    return AttemptResult::abandoned();
                 }
-                Ok(result) => return result_of(result.unwrap_or(Err(LinkError::Lost))),
-                Err(_) if time_left(attempt.deadline).is_zero() => {
-                    return result_of(Err(LinkError::Deadline));
+            } else if until == silence_end {
+                let Some(hedge) = attempt.hedge.take() else { return result_of(Err(LinkError::Deadline)) };
+                if hedge.attempt.await {
+                    return AttemptResult::superseded(true);
                 }
-                Err(_) if (attempt.keep_waiting)() => {}
-                Err(_) => return AttemptResult::abandoned(),
             }
         }
     }
 
-    async fn probe(&self, member: usize, limit: Duration, _wait: bool) -> Result<bool, CallError> {
-        let request = encode(&Request::Client(ClientRequest::Status))
-            .map_err(|error| ApiError::new(FailureKind::BadRequest, error))?;
-        let Some(route) = self.route(member, &ClientRequest::Status) else {
-            return Err(call_error(silence(limit).await));
-        };
-        match self.links.network.call(route, request, limit, false).await {
-            Ok(_) => Ok(true),
-            Err(error) => Err(call_error(error)),
+    async fn probe(&self, member: usize, limit: Duration, may_wait: bool) -> Result<bool, CallError> {
+        let mut sent = lock(&self.probes).remove(&member);
+        if may_wait || sent.is_none() {
+            sent = self.send(member, &ClientRequest::Status)?;
         }
+        match self.receive(member, &mut sent, Instant::now() + limit * u32::from(may_wait)).await {
+            Some(result) => result.map(|_| true).map_err(call_error),
+            None if may_wait => Err(call_error(LinkError::Deadline)),
+            None => {
+                lock(&self.probes).extend(sent.map(|sent| (member, sent)));
+                Ok(false)
+            }
+        }
+    }
+
+    fn close(&self, member: usize) {
+        lock(&self.probes).remove(&member);
     }
 
     async fn sleep(&self, time: Duration) {
@@ -117,16 +159,6 @@ impl Io for NetworkIo {
         let servers = list.endpoints.iter().map(|endpoint| endpoint.az.clone()).collect();
         Some(Self::new(self.links.clone(), self.application.clone(), servers))
     }
-}
-
-/// Waits for an answer that never arrives.
-async fn silence(limit: Duration) -> LinkError {
-    tokio::time::sleep(limit).await;
-    LinkError::Deadline
-}
-
-fn time_left(deadline: Instant) -> Duration {
-    deadline.saturating_duration_since(keyraft_core::clock::Clock.now())
 }
 
 fn result_of(result: Result<Vec<u8>, LinkError>) -> AttemptResult {

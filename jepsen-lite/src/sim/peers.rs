@@ -253,8 +253,11 @@ async fn answer(network: Network, handler: Arc<dyn Handler>, incoming: Incoming)
     let Ok(request) = decode::<Request>(&request, FRAME_MAX_BYTES) else {
         return network.answer(call, Err(LinkError::Lost));
     };
-    // The same timeout as in the real listener.
-    let response = tokio::time::timeout(OVERALL, handler.handle(connection, caller, request)).await;
+    let response = match handler.try_handle_inline(&caller, request) {
+        Ok(response) => Ok(response),
+        // The same timeout as in the real listener.
+        Err(request) => tokio::time::timeout(OVERALL, handler.handle(connection, caller, *request)).await,
+    };
     if let Ok(response) = response {
         let outcome = encode(&response).map_err(|error| LinkError::Refused(error.to_string()));
         network.answer(call, outcome);

@@ -29,6 +29,11 @@ impl Pace {
         self.0.borrow().hung
     }
 
+    /// True if operations take time or hang.
+    pub fn is_slow(&self) -> bool {
+        self.is_hung() || !self.0.borrow().time.is_zero()
+    }
+
     /// Waits for the duration of an operation.
     pub async fn pass(&self) {
         let mut changes = self.0.subscribe();

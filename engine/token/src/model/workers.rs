@@ -53,6 +53,11 @@ impl ModelWorkers {
         }))
     }
 
+    /// True if the token's calls take virtual time.
+    pub fn is_slow(&self) -> bool {
+        self.token.pace.is_slow()
+    }
+
     /// Closes the token as soon as the last running task has ended.
     pub fn close(&self) {
         self.owner.lock().take();
