@@ -8,7 +8,7 @@ CHECKED_SHELL := dev/outside.sh dev/test.sh packaging/test/manual.sh
 CHECKED_PYTHON := tests/tests/group/kmip_owner.py tests/tests/group/round_trips.py
 
 .PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
-.PHONY: packages image test-packages test-outside soak-upgrade
+.PHONY: packages image test-packages test-outside soak-upgrade deps-rest deps-long
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
@@ -25,6 +25,10 @@ deps-build:
 	@dev/deps.sh build
 deps-test:
 	@dev/deps.sh build test
+deps-rest:
+	@dev/deps.sh build test test-rest
+deps-long:
+	@dev/deps.sh build test test-rest test-long
 deps-bench:
 	@dev/deps.sh build bench
 
@@ -68,14 +72,15 @@ test-all: test test-rest test-long test-outside
 
 # Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Requires root.
 test-outside: deps-test
+	@dev/deps.sh git
 	dev/outside.sh
 
 # What CI runs after `make test`.
-test-rest: deps-test
+test-rest: deps-rest
 	dev/test.sh rest
 
 # The deliberate defects, the long network tests, the recipes, and all that needs the program and the module without test hooks.
-test-long: deps-test doc
+test-long: deps-long doc
 	dev/test.sh long
 	cargo clippy --package keyraft --no-default-features -- -D warnings
 	cargo build --package keyraft-node --bin keyraft
@@ -92,17 +97,18 @@ lint: deps-test
 	$(TARGET)/tools/python/bin/ruff check --no-cache $(CHECKED_PYTHON)
 	cargo clippy --workspace --all-targets -- -D warnings
 
-doc: deps-test
+doc: deps-build
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
 # The last release beside the present code: members and modules under load, and the upgrade of its packages.
-soak-upgrade: deps-test
+soak-upgrade: deps-rest
+	@dev/deps.sh git
 	cargo test --workspace --no-run
 	previous=$$(dev/previous-release.sh) && \
 	KEYRAFT_PREVIOUS_RELEASE=$$previous/target/debug cargo test --workspace --test group -- upgrade::rolling --nocapture && \
 	KEYRAFT_EARLIER_PACKAGES=$$previous/target/packages $(MAKE) build test-packages BINARIES=$(TARGET)/debug
 
-soak: deps-test soak-upgrade
+soak: deps-rest soak-upgrade
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 	KEYRAFT_FUZZ_SECONDS=600 cargo test --package keyraft-tests --test fuzz -- --nocapture
@@ -132,7 +138,7 @@ bench: deps-bench bench-addresses
 	cargo build --release --package keyraft-jepsen-lite
 	cargo run --release --package keyraft-benches
 
-bench-addresses: deps-test
+bench-addresses: deps-rest
 	cargo build --release --package keyraft-node --bin keyraft
 	cargo bench --package keyraft-tests --bench addresses
 

@@ -40,7 +40,7 @@ pub struct Target {
 impl Target {
     /// A new SoftHSM token in this directory, without keyraft.
     pub fn softhsm(dir: &Path) -> Self {
-        assert!(Path::new(SOFTHSM).is_file(), "{SOFTHSM} is missing: run 'dev/deps.sh test'");
+        assert!(Path::new(SOFTHSM).is_file(), "{SOFTHSM} is missing: run 'make deps-test'");
         let tokens = dir.join("tokens");
         fs::create_dir_all(&tokens).expect("creates a directory");
         let conf = dir.join("softhsm2.conf");
@@ -271,7 +271,7 @@ pub fn start(mut command: Command, out: &Path, err: &Path) -> Child {
     let file = |path: &Path| File::create(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let program = command.get_program().to_string_lossy().into_owned();
     command.stdout(file(out)).stderr(file(err));
-    command.spawn().unwrap_or_else(|error| panic!("{program}: {error}; run 'dev/deps.sh test'"))
+    command.spawn().unwrap_or_else(|error| panic!("{program}: {error}; run 'make deps-rest'"))
 }
 
 /// Runs a program until it ends. A hanging program is killed, which is an error.

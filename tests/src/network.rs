@@ -211,7 +211,7 @@ impl Network {
         self.processes.push(command.spawn().expect("starts"));
         let end = Clock.now() + STEP_LIMIT;
         while !is_ready(self) {
-            assert!(Clock.now() < end, "{program} does not start: run 'dev/deps.sh test'");
+            assert!(Clock.now() < end, "{program} does not start: run 'make deps-rest'");
             std::thread::sleep(POLL_INTERVAL);
         }
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 pub fn library() -> PathBuf {
     let folders = fs::read_dir("/usr/lib").expect("is there").flatten();
     let mut found = folders.map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
-    found.find(|path| path.is_file()).expect("libfaketime is missing: run 'dev/deps.sh test'")
+    found.find(|path| path.is_file()).expect("libfaketime is missing: run 'make deps-rest'")
 }
 
 /// The wall clock of all processes with [`WallClock::environment`].

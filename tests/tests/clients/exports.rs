@@ -5,7 +5,7 @@ use std::process::Command;
 
 fn run_tool(program: &str, option: &str) -> String {
     let output = Command::new(program).arg(option).arg(module()).output();
-    let output = output.unwrap_or_else(|error| panic!("{program}: {error}; run 'dev/deps.sh test'"));
+    let output = output.unwrap_or_else(|error| panic!("{program}: {error}; run 'make deps-rest'"));
     assert!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

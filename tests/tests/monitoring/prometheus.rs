@@ -24,7 +24,7 @@ fn read(name: &str) -> String {
 #[test]
 fn every_alert_is_tested_and_documented() {
     let output = Command::new("promtool").args(["test", "rules"]).arg(path(RULE_TESTS)).output();
-    let output = output.expect("promtool runs: 'dev/deps.sh test' installs it");
+    let output = output.expect("promtool runs: 'make deps-rest' installs it");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
     let (rules, tests, page) = (read(RULES), read(RULE_TESTS), read("docs/MONITORING.md"));
     let names: Vec<&str> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();

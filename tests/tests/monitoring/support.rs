@@ -16,7 +16,7 @@ pub struct Process(Child);
 impl Process {
     pub fn start(command: &mut Command) -> Self {
         let child = command.stdin(Stdio::null()).process_group(0).spawn();
-        Self(child.unwrap_or_else(|error| panic!("{command:?}: {error}: 'dev/deps.sh test' installs it")))
+        Self(child.unwrap_or_else(|error| panic!("{command:?}: {error}: 'make deps-rest' installs it")))
     }
 }
 

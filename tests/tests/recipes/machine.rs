@@ -34,7 +34,7 @@ const APT_GET: &str = r#"apt-get() {
     local package
     for package in "${@:2}"; do
         [[ $package == -* || $(dpkg-query -Wf '${db:Status-Status}' "$package") == installed* ]] && continue
-        echo "$package is not installed: add it to dev/deps.sh, and run 'dev/deps.sh test'" >&2
+        echo "$package is not installed: add it to dev/deps.sh, and run 'make deps-long'" >&2
         return 1
     done
 }
