@@ -111,6 +111,8 @@ soak-upgrade: deps-rest
 soak: deps-rest soak-upgrade
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
+# Property tests, with random inputs.
+	cargo test --workspace --lib --test brute
 	KEYRAFT_FUZZ_SECONDS=600 cargo test --package keyraft-tests --test fuzz -- --nocapture
 	KEYRAFT_BACKUP_KEYS=10000 cargo test --package keyraft-tests --test group backup::file_and -- --nocapture
 	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test crash -- --nocapture

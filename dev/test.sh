@@ -6,6 +6,8 @@ cd "$(dirname "$0")/.."
 # Of groups and clients, `quick` tests members that are killed, and the PKCS#11 clients that are used most.
 modules=(failover:: crash:: openssl:: pkcs11_tool::)
 failed=0
+# Every run gives property tests the same inputs. `make soak` tries others.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 
 # Never two of these at once: members that wait for the processor take each other for lost.
 run() {

@@ -1,7 +1,7 @@
 //! Fuzz targets for all decoders: data from the network, the disk, a token, users and applications. Each
 //! target receives valid data with a few changes. It must return without a panic within [`run::ANSWER_MAX`],
-//! and use at most [`run::memory_max_bytes`]. $KEYRAFT_FUZZ_SECONDS sets the duration of each target, which
-//! is one second by default. Failing data is reduced and printed in hexadecimal.
+//! and use at most [`run::memory_max_bytes`]. The changes are seeded, and $KEYRAFT_FUZZ_SECONDS adds random ones
+//! for that time. Failing data is reduced and printed in hexadecimal.
 
 #[path = "fuzz/disk.rs"]
 mod disk; // data from the disk

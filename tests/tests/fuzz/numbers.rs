@@ -2,7 +2,7 @@
 //! Whatever the values are, the token must not crash (which would end this program), must respond soon, and
 //! must not allocate memory according to a number.
 
-use crate::run::{ANSWER_MAX, time};
+use crate::run::{ANSWER_MAX, runners};
 use crate::samples::GENERATION;
 use cryptoki_sys::{
     CKK_AES, CKK_GENERIC_SECRET, CKM_HASH_ML_DSA, CKM_HASH_ML_DSA_SHA256, CKM_HASH_SLH_DSA, CKM_HKDF_DATA,
@@ -18,7 +18,6 @@ use keyraft_token::{
     ModuleSource, Pin, SlotChoice, Token, TokenConfig, TransferMode, UsedKey, WrappedNewKey, initialize,
 };
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestRunner};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
@@ -26,8 +25,8 @@ use tokio::runtime::Runtime;
 /// The address space that this process may allocate meanwhile, bytes. Other tests and their threads need a
 /// part of it.
 const MEMORY_MAX_BYTES: u64 = 8 * 1024 * 1024 * 1024;
-/// Calls between two checks of the time.
-const ROUND_COUNT: u32 = 64;
+/// Calls of the token.
+const CALLS: u32 = 2048;
 const KINDS: [KeyAlgorithm; 9] = [
     KeyAlgorithm::Aes { bits: 256 },
     KeyAlgorithm::GenericSecret { bytes: 32 },
@@ -306,11 +305,10 @@ fn token_survives_any_mechanism_and_parameters() {
             .prop_map(|(number, parameters)| Mechanism { number, parameters });
     let mechanisms = prop_oneof![2 => valid_except_numbers(point), 1 => (0..keys.len(), any_mechanism)];
     let calls = (mechanisms, call());
-    let (end, before) = (Clock.now() + time(), address_space());
+    let before = address_space();
     let (mut call_count, accepted) = (0, std::cell::Cell::new(0));
-    while Clock.now() < end {
-        let config = Config { cases: ROUND_COUNT, failure_persistence: None, ..Config::default() };
-        let result = TestRunner::new(config).run(&calls, |((key, mechanism), call)| {
+    for mut runner in runners(CALLS) {
+        let result = runner.run(&calls, |((key, mechanism), call)| {
             let start = Clock.now();
             let succeeded = runtime.block_on(execute(&token, &keys, &keys[key], &mechanism, &call));
             accepted.set(accepted.get() + u32::from(succeeded));
@@ -320,7 +318,7 @@ fn token_survives_any_mechanism_and_parameters() {
             Ok(())
         });
         result.unwrap_or_else(|failure| panic!("{failure}"));
-        call_count += ROUND_COUNT;
+        call_count += CALLS;
     }
     println!("{call_count} calls, {} of them succeeded", accepted.get());
     assert!(accepted.get() > 0, "every call was refused, so nothing was tested");

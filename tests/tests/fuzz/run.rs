@@ -1,4 +1,4 @@
-//! Runs a target with valid data that is changed at a few positions, until the time is over.
+//! Runs a target with valid data that is changed at a few positions.
 
 use crate::meter::measure_peak_memory;
 use data_encoding::HEXLOWER;
@@ -6,7 +6,7 @@ use keyraft_core::clock::Clock;
 use keyraft_core::limits::FRAME_UNPROVEN_MAX_BYTES;
 use proptest::prelude::*;
 use proptest::sample::Index;
-use proptest::test_runner::{Config, TestRunner};
+use proptest::test_runner::{Config, RngSeed, TestRunner};
 use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
@@ -16,8 +16,8 @@ pub const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Inputs have the maximum length of an unauthenticated frame. With this length, the codec allows a value to
 /// claim 1 MiB at most.
 const INPUT_MAX_BYTES: usize = FRAME_UNPROVEN_MAX_BYTES;
-/// Inputs between two checks of the time.
-const ROUND_COUNT: u32 = 64;
+/// Inputs of a target.
+const INPUTS: u32 = 4096;
 /// Changes in an input.
 const EDITS_MAX: usize = 6;
 
@@ -27,12 +27,23 @@ pub fn memory_max_bytes(input: usize) -> usize {
     4 * 1024 * 1024 + 128 * input
 }
 
-/// The duration of a target.
-pub fn time() -> Duration {
-    match std::env::var("KEYRAFT_FUZZ_SECONDS") {
-        Ok(text) => Duration::from_secs(text.parse().expect("KEYRAFT_FUZZ_SECONDS is a number of seconds")),
-        Err(_) => Duration::from_secs(1),
-    }
+/// One runner of this many inputs, with a fixed seed. With $KEYRAFT_FUZZ_SECONDS, runners with random seeds follow
+/// until that time is over.
+pub fn runners(cases: u32) -> impl Iterator<Item = TestRunner> {
+    let seconds = std::env::var("KEYRAFT_FUZZ_SECONDS")
+        .map_or(0, |text| text.parse().expect("KEYRAFT_FUZZ_SECONDS is a number of seconds"));
+    let end = Clock.now() + Duration::from_secs(seconds);
+    let random = std::iter::from_fn(move || (Clock.now() < end).then_some(RngSeed::Random));
+    std::iter::once(RngSeed::Fixed(1)).chain(random).map(move |rng_seed| {
+        TestRunner::new(Config {
+            cases,
+            rng_seed,
+            failure_persistence: None,
+            max_shrink_iters: 2_000,
+            max_shrink_time: 10_000,
+            ..Config::default()
+        })
+    })
 }
 
 #[derive(Clone, Debug)]
@@ -121,6 +132,11 @@ impl fmt::Debug for Input {
 /// Runs a target, which returns whether it accepted the input. It must accept all `seeds`, because a target
 /// that refuses everything tests nothing.
 pub fn fuzz(seeds: Vec<Vec<u8>>, target: impl Fn(&[u8]) -> bool) {
+    fuzz_inputs(INPUTS, seeds, target);
+}
+
+/// The same with another number of inputs.
+pub fn fuzz_inputs(count: u32, seeds: Vec<Vec<u8>>, target: impl Fn(&[u8]) -> bool) {
     assert!(!seeds.is_empty(), "there are valid inputs");
     for seed in &seeds {
         assert!(target(seed), "a valid input is refused: {}", HEXLOWER.encode(seed));
@@ -131,18 +147,9 @@ pub fn fuzz(seeds: Vec<Vec<u8>>, target: impl Fn(&[u8]) -> bool) {
         edits.iter().for_each(|edit| apply(&mut bytes, edit, &seeds));
         Input(bytes)
     });
-    let config = Config {
-        cases: ROUND_COUNT,
-        failure_persistence: None,
-        max_shrink_iters: 2_000,
-        max_shrink_time: 10_000,
-        ..Config::default()
-    };
-    let end = Clock.now() + time();
     let (mut input_count, accepted) = (0u64, Cell::new(0u64));
-    while Clock.now() < end {
-        // A runner stops after a number of cases, so each round has a new one with new random numbers.
-        let result = TestRunner::new(config.clone()).run(&inputs, |Input(bytes)| {
+    for mut runner in runners(count) {
+        let result = runner.run(&inputs, |Input(bytes)| {
             let start = Clock.now();
             let (is_accepted, allocated) = measure_peak_memory(|| target(&bytes));
             accepted.set(accepted.get() + u64::from(is_accepted));
@@ -156,7 +163,7 @@ pub fn fuzz(seeds: Vec<Vec<u8>>, target: impl Fn(&[u8]) -> bool) {
             Ok(())
         });
         result.unwrap_or_else(|failure| panic!("{failure}"));
-        input_count += u64::from(ROUND_COUNT);
+        input_count += u64::from(count);
     }
     println!("{input_count} inputs, {} of them accepted", accepted.get());
 }

@@ -1,7 +1,7 @@
 //! Sends invalid data to the Unix socket of a running member. The next valid request must be answered as
 //! before, and the member's memory must not grow.
 
-use crate::run::fuzz;
+use crate::run::fuzz_inputs;
 use crate::support::Group;
 use crate::wire::{client_requests, hello_body, request_body};
 use keyraft_client::Connection;
@@ -89,7 +89,7 @@ fn member_survives_hostile_socket_streams() {
     let before = resident_kib();
     let mut inputs = streams();
     inputs.push(call_with_future_index());
-    fuzz(inputs, |bytes| {
+    fuzz_inputs(128, inputs, |bytes| {
         let is_answered = send(&socket, bytes);
         let mut application = Connection::open(&socket, keyraft_core::limits::CONNECT)
             .expect("a valid application is accepted");
