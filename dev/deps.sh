@@ -32,7 +32,7 @@ for group in "${@:-build}"; do
             ;;
         test-long)
             # The recipes for servers. That for BIND installs its own packages, in its overlay.
-            packages+=(apache2 curl knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils faketime git)
+            packages+=(apache2 curl knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils git)
             # Recipes for signatures and VPNs, and the programs that verify their results.
             packages+=(openssh-server osslsigncode gcab poppler-utils openvpn iputils-ping strongswan-charon strongswan-starter)
             packages+=(strongswan-swanctl libstrongswan-standard-plugins libstrongswan-extra-plugins libcharon-extra-plugins)

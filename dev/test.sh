@@ -9,12 +9,17 @@ failed=0
 # Every run gives property tests the same inputs. `make soak` tries others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 
-# Never two of these at once: members that wait for the processor take each other for lost.
 run() {
     local runner=(test)
     # nextest would hide which tests were skipped without root.
     if command -v cargo-nextest >/dev/null && [[ -z "${KEYRAFT_SKIP_ROOT_TESTS:-}" ]]; then runner=(nextest run); fi
     cargo "${runner[@]}" --workspace --no-fail-fast "$@" </dev/null || failed=1
+}
+
+# As many tests at once as tests/src/machine.rs permits groups.
+run_groups() {
+    local threads=$((2 * $(nproc)))
+    NEXTEST_TEST_THREADS=$threads RUST_TEST_THREADS=$threads run --test group --test clients "$@"
 }
 
 # Tests start programs of other packages, which `run` alone would not build.
@@ -23,12 +28,12 @@ case "${1:-}" in
     quick)
         run --lib --bins --test brute --test command --test commands --test crash --test docs --test engine --test fuzz \
             --test given --test library --test simulation --test slot --test suite --test tidy --test token_contract
-        run --test group --test clients -- "${modules[@]}"
+        run_groups -- "${modules[@]}"
         ;;
     rest)
         others=()
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
-        run --test group --test clients -- "${others[@]}"
+        run_groups -- "${others[@]}"
         run --test monitoring --test pauses --test programs --test sim --test stalls
         cargo test --workspace --doc || failed=1
         ;;

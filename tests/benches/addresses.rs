@@ -31,7 +31,7 @@ async fn main() {
 }
 
 async fn form(kinds: &[TokenKind]) -> (Network, Group) {
-    let mut group = Group::prepare(kinds);
+    let mut group = Group::prepare_as_shipped(kinds);
     let network = Network::for_group(&mut group);
     group.create_group().await;
     (network, group)

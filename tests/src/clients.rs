@@ -2,6 +2,7 @@
 //! group. Everything that works with SoftHSM must work with a group.
 
 use crate::group::{CommandOutput, SOFTHSM, write_private};
+use crate::machine::memory_directory;
 use crate::{Group, STEP_LIMIT, TokenKind, acquire_group_permit};
 use keyraft_core::clock::Clock;
 use std::collections::BTreeMap;
@@ -139,7 +140,10 @@ impl<'a> StepRunner<'a> {
     /// Starts without any steps.
     pub fn new(target: &'a Target) -> Self {
         // The path of a socket must be short, whatever TMPDIR contains.
-        let dir = tempfile::Builder::new().prefix("kc").tempdir_in("/tmp").expect("creates a directory");
+        let dir = tempfile::Builder::new()
+            .prefix("kc")
+            .tempdir_in(memory_directory())
+            .expect("creates a directory");
         Self { target, dir, steps: Vec::new() }
     }
 
@@ -338,17 +342,17 @@ fn tail(text: &str) -> String {
 /// Runs a client's steps with SoftHSM itself and with groups of both kinds of tokens, and prints all results.
 /// Every step that succeeds with SoftHSM must succeed with a group.
 pub async fn compare(client: &str, steps: fn(&mut StepRunner<'_>)) {
-    let dir = tempfile::tempdir().expect("creates a directory");
+    let dir = tempfile::tempdir_in(memory_directory()).expect("creates a directory");
+    let _permit = acquire_group_permit().await;
     let run_with_group = async |name: &'static str, kind: TokenKind| {
-        let _permit = acquire_group_permit().await;
         let group = group(kind).await;
-        (name, run_steps(steps, Target::group(name, &group)).await)
+        // The search for the primes of an RSA key takes a random time.
+        let target = Target::group_as(name, &group, "client.toml", 0..3, "timeout_ms = 55000");
+        (name, run_steps(steps, target).await)
     };
-    let (direct, softhsm, embedded) = tokio::join!(
-        run_steps(steps, Target::softhsm(dir.path())),
-        run_with_group("a group on SoftHSM", TokenKind::SoftHsm),
-        run_with_group("a group on embedded", TokenKind::Embedded),
-    );
+    let direct = run_steps(steps, Target::softhsm(dir.path())).await;
+    let softhsm = run_with_group("a group on SoftHSM", TokenKind::SoftHsm).await;
+    let embedded = run_with_group("a group on embedded", TokenKind::Embedded).await;
     let mut problems = Vec::new();
     let mut table =
         format!("{client}: {} of {} steps pass on SoftHSM itself\n", passed(&direct), direct.len());

@@ -1,5 +1,6 @@
 //! A group of real processes.
 
+use crate::machine::memory_directory;
 use crate::replication::replication;
 use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
@@ -11,6 +12,7 @@ use keyraft_node::member_client::{request, status};
 use keyraft_node::process::{children, kill_member};
 use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
 use serde_json::Value;
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -26,6 +28,14 @@ pub const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
 
 /// The user's PIN of all tokens.
 pub const PIN: &str = "user-pin-1234";
+
+/// A primary is replaced after two seconds of silence, or one second after its end. More would exceed `QUORUM_WAIT`.
+const TIMINGS: &str = "[timings]\nheartbeat_ms = 100\nelection_min_ms = 800\nelection_max_ms = 1000\n";
+
+thread_local! {
+    /// The tokens that the test has created. Each gets other RSA keys.
+    static TOKENS: Cell<usize> = const { Cell::new(0) };
+}
 
 /// The type of a member's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +128,7 @@ pub struct Group {
     /// The program for commands, and for members from their next start.
     pub program: PathBuf,
     dir: TempDir,
+    is_as_shipped: bool,
     /// The label of the group's token. It has to be set before the group is created.
     pub label: &'static str,
     /// Additional environment variables for the members.
@@ -170,15 +181,26 @@ pub fn program() -> PathBuf {
 }
 
 impl Group {
-    /// Creates directories, configurations and secrets without starting anything.
+    /// Creates directories, configurations and secrets without starting anything. The group has long election
+    /// timeouts, files in memory, and ready-made RSA keys for its tokens.
     pub fn prepare(kinds: &[TokenKind]) -> Self {
+        Self::prepare_with(kinds, false)
+    }
+
+    /// The same with the default timeouts, files on disk and generated keys, for tests of elections and installations.
+    pub fn prepare_as_shipped(kinds: &[TokenKind]) -> Self {
+        Self::prepare_with(kinds, true)
+    }
+
+    fn prepare_with(kinds: &[TokenKind], is_as_shipped: bool) -> Self {
         if kinds.iter().any(|kind| *kind != TokenKind::Embedded) {
             assert!(Path::new(SOFTHSM).is_file(), "{SOFTHSM} is missing: apt-get install softhsm2");
         }
         // The path of a socket must be short, whatever TMPDIR contains.
-        let dir = tempfile::Builder::new().prefix("kr").tempdir_in("/tmp").expect("creates a directory");
-        let mut group =
-            Self { program: program(), dir, label: "test", environment: Vec::new(), members: Vec::new() };
+        let parent = if is_as_shipped { "/tmp" } else { memory_directory() };
+        let dir = tempfile::Builder::new().prefix("kr").tempdir_in(parent).expect("creates a directory");
+        let (environment, members) = Default::default();
+        let mut group = Self { program: program(), dir, is_as_shipped, label: "test", environment, members };
         write_private(&group.path("domain-secret"), "a secret of the tests, long enough");
         write_private(&group.path("so-pin"), "so-pin-5678");
         for (index, kind) in kinds.iter().enumerate() {
@@ -278,8 +300,9 @@ impl Group {
             TokenKind::Protected => "login = \"protected\"",
             TokenKind::Embedded | TokenKind::SoftHsm | TokenKind::Shim => "pin_file = \"pin\"",
         };
+        let timings = if self.is_as_shipped { "" } else { TIMINGS };
         let text = format!(
-            "[member]\nname = \"{name}\"\ndata = \"data\"\nlisten = \"127.0.0.1:{}\"\nsocket = \"sock\"\n\
+            "{timings}[member]\nname = \"{name}\"\ndata = \"data\"\nlisten = \"127.0.0.1:{}\"\nsocket = \"sock\"\n\
              [token]\nmodule = \"{module}\"\nlabel = \"token-{name}\"\n{login}\n{environment}\
              [domain]\nname = \"test\"\nsecret_file = \"{}\"\n",
             free_port(),
@@ -352,6 +375,11 @@ impl Group {
         command.args(arguments);
         if arguments.contains(&"init") && !arguments.contains(&"--replication") {
             command.args(["--replication", &replication().to_string()]);
+        }
+        if arguments.iter().any(|word| ["init", "join", "--create-token"].contains(word))
+            && !self.is_as_shipped
+        {
+            command.env("KEYRAFT_TEST_TOKEN", TOKENS.replace(TOKENS.get() + 1).to_string());
         }
         let running = tokio::process::Command::from(command).kill_on_drop(true).output();
         let output: Output = tokio::time::timeout(STEP_LIMIT, running)
@@ -439,15 +467,6 @@ impl Group {
         rustix::process::kill_process(pid, signal).expect("can be signalled");
     }
 
-    /// The processor time of a running member, in the kernel's ticks.
-    pub fn cpu_ticks(&self, index: usize) -> u64 {
-        let stat = format!("/proc/{}/stat", self.process(index));
-        let stat = fs::read_to_string(stat).expect("the process is there");
-        // After the program's name, utime and stime are the 12th and 13th fields.
-        let fields = stat.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ');
-        fields.skip(11).take(2).map(|field| field.parse::<u64>().expect("is a number")).sum()
-    }
-
     /// Stops a member with SIGTERM, and waits until it has ended normally.
     pub async fn stop(&mut self, index: usize) {
         let Some(mut child) = self.members[index].child.take() else { return };
@@ -489,7 +508,7 @@ impl Group {
         }
     }
 
-    /// The primary, according to a member. Waits during an election, which a busy machine can cause at any time.
+    /// The primary, according to a member. Waits during an election.
     pub async fn primary(&self, reported_by: usize) -> usize {
         let primary = eventually(async || {
             self.status(reported_by).await.primary.ok_or(format!("member {reported_by} knows no primary"))

@@ -8,7 +8,9 @@ pub mod group; // a group of processes
 pub mod haproxy; // a load balancer
 pub mod keys; // creates, uses and deletes keys over a member's socket
 pub mod logs; // waits for lines in the logs of members
+mod machine; // limits the groups that run at once
 pub mod member_faults; // faults that programs must not notice
+pub mod monitoring; // the monitoring ports of members
 pub mod network; // network namespaces
 pub mod packet_capture; // captures network traffic
 mod ports; // ports for servers
@@ -23,6 +25,7 @@ pub mod token; // inspects the token of a stopped member
 pub mod wall_clock; // changes the wall clock of processes
 
 pub use group::{Group, TokenKind};
+pub use machine::acquire_group_permit;
 pub use root::root;
 
 use keyraft_core::clock::Clock;
@@ -35,13 +38,6 @@ use std::time::Duration;
 pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// Interval in which conditions are checked.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(25);
-
-/// Limits the tests to two groups at a time. With more, the members would compete for the processor and time
-/// out. nextest gives each test a process, and has its limit in .config/nextest.toml.
-pub async fn acquire_group_permit() -> tokio::sync::SemaphorePermit<'static> {
-    static PERMITS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
-    PERMITS.acquire().await.expect("the semaphore is never closed")
-}
 
 /// Copies a directory with its content, modes and owners. Existing files are overwritten.
 pub fn copy_folder(from: &Path, to: &Path) {

@@ -82,6 +82,10 @@ impl TokenInner {
                 self.abilities.restrict_unwrapping(private, &[(A::SENSITIVE, true), (A::EXTRACTABLE, false)]);
         }
         let private = self.abilities.make_read_only(private);
+        #[cfg(feature = "test-hooks")]
+        if let Some(key) = super::model::test_member_key(purpose as usize) {
+            return Ok(self.owner_session.create(&key_wrap::with_value(private, MEMBER_KEY, &key)?)?);
+        }
         let mechanism = Mechanism::plain(MEMBER_KEY.generator());
         let (public, private) = self.owner_session.generate_pair(&mechanism, &public, &private)?;
         self.owner_session.destroy(public)?;

@@ -2,7 +2,6 @@
 //! that member only, until `synchronize` undoes the changes or applies them to the group.
 
 use crate::faults::{Application, run_blocking};
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::ServingRole;
 use keyraft_core::limits;
 use keyraft_tests::clients::{Target, group};
@@ -276,7 +275,8 @@ async fn wait_for_role(group: &Group, serving_role: ServingRole) {
 async fn slot_of_a_standby_member_refuses_calls_at_once() {
     let _permit = acquire_group_permit().await;
     let group = group(TokenKind::Embedded).await;
-    let target = with_members(&group);
+    // A call that is retried takes the whole timeout, so the test would get no answer.
+    let target = with_members_and_timeout(&group, keyraft_tests::test_application::ANSWER_LIMIT * 2);
     let (mut application, session) = run_blocking(move || {
         let mut application = start_with(&target, "test/c");
         let session = application.login();
@@ -288,12 +288,8 @@ async fn slot_of_a_standby_member_refuses_calls_at_once() {
     group.json(0, &["member", "standby", &id]).await;
     wait_for_role(&group, ServingRole::Standby).await;
     let (mut application, session) = run_blocking(move || {
-        let start = Clock.now();
         assert_eq!(application.request_error(&format!("aes {session} token after")), FUNCTION_REJECTED);
         assert_eq!(application.request_error(&format!("find {session} before")), FUNCTION_REJECTED);
-        let elapsed = Clock.now() - start;
-        // A call that is retried takes the whole timeout.
-        assert!(elapsed < limits::OVERALL / 2, "it took {elapsed:?}");
         (application, session)
     })
     .await;

@@ -17,9 +17,6 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The default timeout of the module if no member is running, with a margin.
-const ALL_DOWN_LIMIT: Duration = Duration::from_secs(25);
-
 /// A running application that executes commands, with its own directory.
 pub struct Application {
     process: TestApplication,
@@ -229,7 +226,7 @@ async fn applications_survive_killed_members_on_embedded() {
 async fn application_continues_after_all_members_were_down() {
     let _permit = acquire_group_permit().await;
     let mut group = group(TokenKind::Embedded).await;
-    let target = Target::group("a group that goes down", &group);
+    let target = Target::group_as("a group that goes down", &group, "client.toml", 0..3, "timeout_ms = 6000");
     let mut application = Application::start(&target);
     let session = application.login();
     let stored = application.request_ok(&format!("ec {session} token stays"));
@@ -244,23 +241,16 @@ async fn application_continues_after_all_members_were_down() {
     ] {
         let start = Clock.now();
         assert_eq!(application.request_error(&line), "0x32", "CKR_DEVICE_REMOVED by '{line}'");
-        let elapsed = Clock.now().saturating_duration_since(start);
-        assert!(elapsed < ALL_DOWN_LIMIT, "'{line}' took {elapsed:?}");
+        assert!(start.elapsed() < Duration::from_secs(11), "'{line}' has waited for a second timeout");
     }
     // A program that searches for its key again, like libp11 in each forked worker, finds the known object.
     assert_eq!(application.request_ok(&format!("find {session} stays")), format!("[{stored}]"));
     for index in 0..3 {
         group.spawn(index);
     }
-    let handle = format!("[{stored}]");
-    let mut found = application.request(&format!("find {session} stays"));
-    for _ in 0..10 {
-        if found.starts_with("ok") {
-            break;
-        }
-        found = application.request(&format!("find {session} stays"));
-    }
-    assert!(found.starts_with("ok") && found.contains(&stored), "found {found}, created {handle}");
+    group.wait_in_sync().await;
+    let found = application.request_ok(&format!("find {session} stays"));
+    assert!(found.contains(&stored), "found {found}, created {stored}");
     application.request_ok(&format!("sign {session} {stored}"));
     assert_eq!(
         application.request_ok(&format!("encrypt {session} {session_key}")),

@@ -17,7 +17,7 @@ pub const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// claim 1 MiB at most.
 const INPUT_MAX_BYTES: usize = FRAME_UNPROVEN_MAX_BYTES;
 /// Inputs of a target.
-const INPUTS: u32 = 4096;
+const INPUTS: u32 = 2048;
 /// Changes in an input.
 const EDITS_MAX: usize = 6;
 

@@ -33,7 +33,7 @@ struct Site {
 impl Site {
     /// The first member listens on all IPv4 addresses, the second on its own, and the third on all addresses.
     async fn form() -> Self {
-        let mut group = Group::prepare(&[Embedded; 3]);
+        let mut group = Group::prepare_as_shipped(&[Embedded; 3]);
         let network = Network::for_group(&mut group);
         for (index, wildcard) in [(0, "0.0.0.0"), (2, "[::]")] {
             let path = group.members[index].dir.join("keyraft.toml");

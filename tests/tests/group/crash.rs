@@ -49,7 +49,8 @@ fn seed() -> u64 {
 #[tokio::test]
 async fn no_acknowledged_change_is_lost_or_undone() {
     let _permit = acquire_group_permit().await;
-    let mut group = Group::form(&KINDS).await;
+    let mut group = Group::prepare_as_shipped(&KINDS);
+    group.create_group().await;
     let mut live: BTreeMap<ObjectId, CreatedKey> = BTreeMap::new();
     let mut deleted: Vec<CreatedKey> = Vec::new();
     let mut created_count = 0;

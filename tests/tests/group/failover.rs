@@ -1,17 +1,19 @@
 //! An application continues while any member is stopped, killed and restarted, and its calls are distributed
-//! over all members. The longest pause for each fault is printed.
+//! over all members. The scenarios show how long its calls are delayed.
 
+use super::clients::add_client;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{Target, group, set_user_pin};
+use keyraft_tests::monitoring::{group_with_monitoring, signs};
+use keyraft_tests::signers::Signers;
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
-use keyraft_tests::{Group, TokenKind, acquire_group_permit};
+use keyraft_tests::{Group, TokenKind, acquire_group_permit, eventually};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 const THREADS: u32 = 8;
-/// From the isolation of a member to the next answer: three heartbeats, with a margin for a busy machine.
-const SILENT_MAX: Duration = Duration::from_secs(4);
 /// From the end of a member's process to the next answer: almost immediate, with a margin for a busy machine.
 pub(super) const KILLED_MAX: Duration = Duration::from_secs(3);
 
@@ -46,12 +48,7 @@ impl Application {
     }
 }
 
-/// A group with this number of members, and the configuration of a local application.
-async fn group_of(members: usize) -> (Group, std::path::PathBuf) {
-    group_with(&vec![Embedded; members]).await
-}
-
-/// The same with these tokens.
+/// A group, and the configuration of a local application.
 pub(super) async fn group_with(kinds: &[TokenKind]) -> (Group, std::path::PathBuf) {
     let group = Group::form(kinds).await;
     set_user_pin(&group).await;
@@ -60,110 +57,92 @@ pub(super) async fn group_with(kinds: &[TokenKind]) -> (Group, std::path::PathBu
     (group, config)
 }
 
-async fn pause(time: Duration) {
-    tokio::time::sleep(time).await;
+/// A group with its monitoring ports, and two applications that sign: one over sockets, and one over TCP.
+async fn group_in_use(kinds: &[TokenKind]) -> (Group, Vec<SocketAddr>, [Signers; 2]) {
+    let (group, ports) = group_with_monitoring(kinds).await;
+    Target::group("a group that loses members", &group);
+    let configs = [group.path("client.toml"), add_client(&group).await.join("client.toml")];
+    let applications = configs.map(|config| Signers::start(Command::new(program()), &config, 8));
+    wait_until_all_sign(&ports).await;
+    (group, ports, applications)
 }
 
-/// The primary, and another member.
-async fn follower_and_primary(group: &Group) -> [(usize, &'static str); 2] {
+/// Waits until each of these members has made a hundred more signatures.
+async fn wait_until_all_sign(ports: &[SocketAddr]) {
+    let before: Vec<f64> = ports.iter().copied().map(signs).collect();
+    for (port, before) in ports.iter().zip(before) {
+        eventually(async || match signs(*port) - before {
+            100.0.. => Ok(()),
+            count => Err(format!("{count} signatures at {port}")),
+        })
+        .await;
+    }
+}
+
+/// Waits until the other members and all threads sign without a member.
+async fn continue_without(lost: usize, ports: &[SocketAddr], applications: &mut [Signers]) {
+    wait_until_all_sign(&[&ports[..lost], &ports[lost + 1..]].concat()).await;
+    for application in applications {
+        application.wait_for_signatures().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_leave_a_stopped_member_and_return() {
+    let _permit = acquire_group_permit().await;
+    let (group, ports, mut applications) = group_in_use(&[Embedded; 3]).await;
     let primary = group.primary(0).await;
-    [((primary + 1) % group.members.len(), "a member"), (primary, "the primary")]
-}
-
-async fn stop_each_member(config: &Path, group: &Group, transport: &str) {
-    let mut application = Application::start(config);
-    for (index, description) in follower_and_primary(group).await {
-        application.work_for(Duration::from_secs(8));
-        pause(Duration::from_secs(1)).await;
+    for index in [(primary + 1) % 3, primary] {
         group.pause(index);
-        pause(Duration::from_secs(5)).await;
+        group.wait_members_report(&[(index + 1) % 3], 2).await;
+        continue_without(index, &ports, &mut applications).await;
         group.resume(index);
-        let (count, longest) = application.finish_work();
-        println!(
-            "{transport}, {description} stopped for 5 s: {count} signatures, the longest pause {longest:?}"
-        );
-        assert!(
-            count > 100 && longest < SILENT_MAX,
-            "{transport}, {description}: {count} signatures, {longest:?}"
-        );
         group.wait_in_sync().await;
+        wait_until_all_sign(&ports).await;
     }
+    println!("{:?} signatures", applications.map(Signers::finish));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopped_member_delays_calls_briefly() {
+async fn calls_leave_a_killed_member_and_return() {
     let _permit = acquire_group_permit().await;
-    let (group, config) = group_of(3).await;
-    stop_each_member(&config, &group, "over sockets").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn stopped_member_delays_calls_briefly_over_tcp() {
-    let _permit = acquire_group_permit().await;
-    let (group, _) = group_of(3).await;
-    let dir = group.path("web");
-    group.json(1, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
-    group.wait_applied().await;
-    stop_each_member(&dir.join("client.toml"), &group, "over TCP").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_member_hardly_delays_calls() {
-    let _permit = acquire_group_permit().await;
-    let (mut group, config) = group_of(3).await;
-    let mut application = Application::start(&config);
-    for (index, description) in follower_and_primary(&group).await {
-        application.work_for(Duration::from_secs(4));
-        pause(Duration::from_secs(1)).await;
+    let (mut group, ports, mut applications) = group_in_use(&[Embedded; 3]).await;
+    let primary = group.primary(0).await;
+    for index in [(primary + 1) % 3, primary] {
         group.kill(index);
-        let (count, longest) = application.finish_work();
-        println!("{description} killed: {count} signatures, the longest pause {longest:?}");
-        assert!(count > 100 && longest < KILLED_MAX, "{description}: {count} signatures, {longest:?}");
-        application.work_for(Duration::from_secs(8));
+        group.wait_count_in_sync(2).await;
+        continue_without(index, &ports, &mut applications).await;
         group.start(index).await;
-        let (count, longest) = application.finish_work();
-        println!("{description} back: {count} signatures, the longest pause {longest:?}");
-        // A returning member starts and imports keys on the same processors as the others.
-        assert!(count > 100 && longest < SILENT_MAX, "{description} back: {count} signatures, {longest:?}");
         group.wait_in_sync().await;
+        wait_until_all_sign(&ports).await;
     }
+    println!("{:?} signatures", applications.map(Signers::finish));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_leave_a_token_that_hangs_or_fails_and_return() {
+    let _permit = acquire_group_permit().await;
+    let (group, ports, mut applications) = group_in_use(&[Embedded, TokenKind::Shim, Embedded]).await;
+    for rules in ["C_Sign hang", "C_Sign fail 0x30"] {
+        group.members[1].set_token_faults(rules);
+        group.wait_members_report(&[0], 2).await;
+        continue_without(1, &ports, &mut applications).await;
+        group.members[1].set_token_faults("");
+        group.wait_in_sync().await;
+        wait_until_all_sign(&ports).await;
+    }
+    println!("{:?} signatures", applications.map(Signers::finish));
 }
 
 /// There is no quorum, but keys can still be used.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_survivor_of_two_members_serves() {
     let _permit = acquire_group_permit().await;
-    let (mut group, config) = group_of(2).await;
-    let mut application = Application::start(&config);
-    application.work_for(Duration::from_secs(5));
-    pause(Duration::from_secs(1)).await;
+    let (mut group, ports, mut applications) = group_in_use(&[Embedded; 2]).await;
     group.kill(0);
-    let (count, longest) = application.finish_work();
-    println!("one of two killed: {count} signatures, the longest pause {longest:?}");
-    assert!(count > 100 && longest < SILENT_MAX, "{count} signatures, {longest:?}");
-}
-
-/// All members execute about the same number of calls.
-#[tokio::test(flavor = "multi_thread")]
-async fn all_members_share_the_load() {
-    let _permit = acquire_group_permit().await;
-    let (group, config) = group_of(3).await;
-    let mut application = Application::start(&config);
-    let mut rounds = Vec::new();
-    // A busy machine may disturb a round.
-    for _ in 0..5 {
-        let before = [0, 1, 2].map(|index| group.cpu_ticks(index));
-        application.work_for(Duration::from_secs(3));
-        let (count, _) = application.finish_work();
-        let ticks = [0, 1, 2].map(|index| group.cpu_ticks(index) - before[index]);
-        println!("{count} signatures took {ticks:?} ticks of the members");
-        let [min, max] = [ticks.iter().min(), ticks.iter().max()].map(|ticks| ticks.copied().unwrap_or(0));
-        if min * 3 >= max {
-            return;
-        }
-        rounds.push(ticks);
-    }
-    panic!("the members' shares differ: {rounds:?}");
+    tokio::time::sleep(keyraft_core::limits::QUORUM_WAIT).await;
+    continue_without(0, &ports, &mut applications).await;
+    println!("{:?} signatures", applications.map(Signers::finish));
 }
 
 /// A multi-part operation continues if its member is lost between two parts, because each part can be sent to

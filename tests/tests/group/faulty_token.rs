@@ -2,7 +2,7 @@
 //! group is used. The member leaves the in-sync set, no request fails, and once the token works the member
 //! recovers automatically.
 
-use super::failover::{Application, group_with};
+use super::failover::group_with;
 use super::members::make_primary;
 use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
@@ -20,11 +20,14 @@ use keyraft_tests::keys::{
     wait_replicated,
 };
 use keyraft_tests::logs::wait_logged;
+use keyraft_tests::signers::Signers;
+use keyraft_tests::test_application::program;
 use keyraft_tests::token::softhsm_objects;
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -42,7 +45,7 @@ const HEALTH_CHECK_FAILS: &str = "C_GetTokenInfo fail 0x5";
 struct Load {
     stop: Arc<AtomicBool>,
     signatures: Arc<AtomicUsize>,
-    callers: JoinSet<Duration>,
+    callers: JoinSet<()>,
 }
 
 impl Load {
@@ -62,20 +65,18 @@ impl Load {
                 let named = mechanism::default_for(Some(EC), Purpose::Sign).expect("EC keys sign");
                 let data = named.token_input(DATA.to_vec());
                 let client = AnyMember::new(paths, first);
-                let mut longest = Duration::ZERO;
                 while !stop.load(Ordering::Relaxed) {
-                    let start = Clock.now();
-                    let result = use_key(&client, object, UseKind::Sign, named, &data, None).await;
+                    let call = use_key(&client, object, UseKind::Sign, named, &data, None);
+                    let result =
+                        tokio::time::timeout(limits::OVERALL, call).await.expect("no call times out");
                     let (signature, _) = result.unwrap_or_else(|e| panic!("a signature failed: {e}"));
                     assert!(
                         signature_check::is_valid_signature(&row, named, DATA, &signature),
                         "the signature is bad"
                     );
-                    longest = longest.max(Clock.now() - start);
                     signatures.fetch_add(1, Ordering::Relaxed);
-                    tokio::time::sleep(Duration::from_millis(5)).await;
+                    tokio::time::sleep(Duration::from_millis(25)).await;
                 }
-                longest
             });
         }
         Self { stop, signatures, callers }
@@ -85,14 +86,9 @@ impl Load {
         self.signatures.load(Ordering::Relaxed)
     }
 
-    /// Ends the callers, and returns the longest time that one of them waited.
-    async fn end(mut self) -> Duration {
+    async fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
-        let mut longest = Duration::ZERO;
-        while let Some(caller) = self.callers.join_next().await {
-            longest = longest.max(caller.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic())));
-        }
-        longest
+        self.callers.join_all().await;
     }
 }
 
@@ -130,8 +126,7 @@ async fn recover_after_fault(rules: &str) {
     assert!(load.signatures() > before, "the group continues in the meantime");
     group.members[FAULTY].set_token_faults("");
     group.wait_in_sync().await;
-    let longest = load.end().await;
-    assert!(longest < limits::OVERALL, "a caller waited for {longest:?}");
+    load.end().await;
 
     assert_eq!(group.members[FAULTY].process(), Some(process), "it is the same process");
     let log = group.members[FAULTY].log();
@@ -161,29 +156,6 @@ async fn member_recovers_after_its_token_was_removed() {
     recover_after_fault("* fail 0x32").await;
 }
 
-/// Threads of an application that wait for the hanging token receive an answer in time, and use another
-/// member.
-#[tokio::test(flavor = "multi_thread")]
-async fn application_leaves_a_member_whose_token_hangs_or_fails() {
-    let _permit = acquire_group_permit().await;
-    let (group, config) = group_with(&[Embedded, Shim, Embedded]).await;
-    let mut application = Application::start(&config);
-    for rules in ["C_Sign hang", "C_Sign fail 0x30"] {
-        application.work_for(FAULT + FAULT);
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        group.members[FAULTY].set_token_faults(rules);
-        tokio::time::sleep(FAULT).await;
-        group.members[FAULTY].set_token_faults("");
-        let (count, longest_pause) = application.finish_work();
-        println!("{rules} for {FAULT:?}: {count} signatures, the longest pause {longest_pause:?}");
-        assert!(
-            count > 100 && longest_pause < limits::ATTEMPT * 2,
-            "{rules}: {count} signatures, {longest_pause:?}"
-        );
-        group.wait_in_sync().await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn permanently_hung_token_restarts_only_its_member() {
     let _permit = acquire_group_permit().await;
@@ -202,7 +174,7 @@ async fn permanently_hung_token_restarts_only_its_member() {
     // The new process uses the same token, and waits until it works.
     group.members[FAULTY].set_token_faults("");
     group.wait_in_sync().await;
-    assert!(load.end().await < limits::OVERALL);
+    load.end().await;
     let log = group.members[FAULTY].log();
     assert_eq!(log.matches("restarting the member's process").count(), 1, "{log}");
     check_usable(&group.members[0].socket, &key, group.members[FAULTY].id, &ids(&group)).await;
@@ -221,7 +193,7 @@ async fn crashing_pkcs11_library_restarts_only_its_member() {
     let meanwhile = create_at(&group.members[0].socket, "meanwhile", EC).await.expect("is created");
     group.members[FAULTY].set_token_faults("");
     group.wait_in_sync().await;
-    assert!(load.end().await < limits::OVERALL);
+    load.end().await;
     assert_ne!(group.members[FAULTY].process().expect("runs"), process);
     let log = group.members[FAULTY].log();
     assert!(log.contains("restarting the member's process") && log.contains("signal 6"), "{log}");
@@ -241,34 +213,13 @@ async fn request_that_crashes_members_crashes_at_most_two() {
     let first = &group.members[0];
     group.json(0, &["option", "set", "primary_override", "true"]).await;
     group.json(0, &["member", "priority", &first.id.to_string(), "255"]).await;
-    let set_faults =
-        |rules: &str| group.members[1..].iter().for_each(|member| member.set_token_faults(rules));
-    let crashes = || -> Vec<usize> {
-        group.members.iter().map(|member| member.log().matches("signal 6").count()).collect()
-    };
-    let crashed_since =
-        |before: &[usize]| crashes().iter().zip(before).filter(|(now, before)| now > before).count();
-    // On a busy machine it can win an election nevertheless. Then its own token creates the key, which proves
-    // nothing.
-    let (before, failure) = eventually(async || {
-        set_faults("");
-        group.wait_in_sync().await;
-        make_primary(&group, FAULTY).await;
-        // The new primary distributes the order of candidates with its heartbeats.
-        tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
-        let before = crashes();
-        set_faults("C_GenerateKeyPair abort");
-        match create_at(&first.socket, "crashes members", EC).await {
-            Ok(_) => {
-                assert!(crashed_since(&before) <= 2, "the key was created after {:?} crashes", crashes());
-                Err("the key was created".to_string())
-            }
-            Err(failure) => Ok((before, failure)),
-        }
-    })
-    .await;
+    make_primary(&group, FAULTY).await;
+    // The new primary distributes the order of candidates with its heartbeats.
+    tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
+    group.members[1..].iter().for_each(|member| member.set_token_faults("C_GenerateKeyPair abort"));
+    let failure = create_at(&first.socket, "crashes members", EC).await.expect_err("is given up");
     assert_eq!(failure.kind, FailureKind::Suspect, "{failure}");
-    let crashed = || crashed_since(&before);
+    let crashed = || group.members.iter().filter(|member| member.log().contains("signal 6")).count();
     eventually(async || if crashed() >= 2 { Ok(()) } else { Err(format!("{} members crashed", crashed())) })
         .await;
     tokio::time::sleep(limits::MEMBER_DEAD).await;
@@ -282,8 +233,7 @@ async fn request_that_crashes_members_crashes_at_most_two() {
 async fn member_exits_with_its_supervisor_but_not_vice_versa() {
     let _permit = acquire_group_permit().await;
     let (mut group, config) = group_with(&[Embedded, SoftHsm, Embedded]).await;
-    let mut application = Application::start(&config);
-    application.work_for(FAULT);
+    let mut application = Signers::start(Command::new(program()), &config, 8);
     let process = group.members[FAULTY].process().expect("runs");
     group.signal(FAULTY, Signal::KILL);
     eventually(async || match group.members[FAULTY].process() {
@@ -292,8 +242,8 @@ async fn member_exits_with_its_supervisor_but_not_vice_versa() {
     })
     .await;
     group.wait_in_sync().await;
-    let (count, longest) = application.finish_work();
-    println!("killed and started again by its supervisor: {count} signatures, the longest pause {longest:?}");
+    application.wait_for_signatures().await;
+    application.finish();
 
     let process = group.members[FAULTY].process().expect("runs");
     group.kill(FAULTY);
@@ -412,7 +362,7 @@ async fn slow_token_does_not_count_as_failed() {
     group.wait_in_sync().await;
     check_usable(&group.members[0].socket, &slow, group.members[FAULTY].id, &ids(&group)).await;
     group.members[FAULTY].set_token_faults("");
-    assert!(load.end().await < limits::OVERALL);
+    load.end().await;
     assert!(!group.members[FAULTY].log().contains("the token failed"), "{}", group.members[FAULTY].log());
 }
 
@@ -420,21 +370,17 @@ async fn slow_token_does_not_count_as_failed() {
 /// attempt. All of them wait, and none receives the error that the token has failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequential_token_does_not_count_as_failed() {
-    const SERVE_MS: u64 = 300;
     let _permit = acquire_group_permit().await;
     let (group, config) = group_with(&[Shim]).await;
-    let mut application = Application::start(&config);
-    group.members[0].set_token_faults(&format!("C_Sign serve {SERVE_MS}"));
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let time = FAULT * 2;
-    application.work_for(time);
-    // Every call succeeds, otherwise the application reports an error.
-    let (count, longest) = application.finish_work();
-    println!("{count} signatures in {time:?}, the longest pause {longest:?}");
+    let mut application = Signers::start(Command::new(program()), &config, 8);
+    group.members[0].set_token_faults("C_Sign serve 300");
+    // The device needs ten seconds for these signatures, which is twice the timeout of a health check.
+    for _ in 0..2 {
+        application.wait_for_signatures().await;
+    }
+    application.finish();
     let log = group.members[0].log();
     assert!(!log.contains("the token failed"), "{log}");
-    let served = u64::try_from(time.as_millis()).expect("is short") / SERVE_MS;
-    assert!(count >= served / 2, "{count} signatures, but the device can execute {served}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

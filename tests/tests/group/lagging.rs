@@ -118,7 +118,7 @@ async fn member_that_joins_after_force_quorum_ends_no_login() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 2]).await;
     set_user_pin(&group).await;
-    Target::group_as("both", &group, "client.toml", 0..2, "");
+    Target::group_as("both", &group, "client.toml", 0..2, "timeout_ms = 5000");
     let (mut process, session) = log_in(&group.path("client.toml"));
     let sign = format!("sign {session} {}", process.request_ok(&format!("ec {session} token key")));
     group.kill(1);

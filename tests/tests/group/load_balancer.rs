@@ -1,10 +1,10 @@
 //! An application that knows only the address of a load balancer in front of the members.
 
 use super::clients::add_client;
-use super::telemetry::{group_with_monitoring, health, readiness};
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::group::free_port;
 use keyraft_tests::haproxy::{HAPROXY, HaProxy};
+use keyraft_tests::monitoring::{group_with_monitoring, health, readiness};
 use keyraft_tests::signers::{Signers, set_members};
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};

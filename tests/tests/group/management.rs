@@ -10,7 +10,7 @@ use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{ClientRequest, FailureKind};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -168,13 +168,9 @@ async fn member_that_knows_of_its_removal_does_not_answer_operators() {
     assert_fails(&group, &at_removed, Exit::Unreachable, "operator refresh").await;
     // Each command begins at a random member of the folder.
     for _ in 0..6 {
-        eventually(async || {
-            let status = run(&group, &format!("--operator {ann} status")).await;
-            assert!(status["answered_by"] == "m1" || status["answered_by"] == "m2", "{status}");
-            // No change is possible during an election.
-            if status["can_change"] == true { Ok(()) } else { Err(status.to_string()) }
-        })
-        .await;
+        let status = run(&group, &format!("--operator {ann} status")).await;
+        assert!(status["answered_by"] == "m1" || status["answered_by"] == "m2", "{status}");
+        assert_eq!(status["can_change"], true, "{status}");
     }
 }
 

@@ -13,89 +13,14 @@ use keyraft_engine::admission::Invitation;
 use keyraft_engine::transport::{JoinConnector, Pinned};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{JoinRequest, SlotRequest};
-use keyraft_tests::TokenKind::{self, Embedded, SoftHsm};
+use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{PIN, module};
-use keyraft_tests::group::free_port;
+use keyraft_tests::monitoring::{group_with_monitoring, health, http_request, readiness, scrape, signs};
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use serde_json::Value;
-use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
-
-/// A group whose members have monitoring ports.
-pub(super) async fn group_with_monitoring(kinds: &[TokenKind]) -> (Group, Vec<SocketAddr>) {
-    let mut group = Group::prepare(kinds);
-    let ports: Vec<SocketAddr> =
-        kinds.iter().map(|_| SocketAddr::from(([127, 0, 0, 1], free_port()))).collect();
-    for (member, port) in group.members.iter().zip(&ports) {
-        let path = member.dir.join("keyraft.toml");
-        let text = std::fs::read_to_string(&path).expect("reads the configuration");
-        let text = text.replace("[token]", &format!("metrics = \"{port}\"\n[token]"));
-        std::fs::write(&path, text).expect("writes the configuration");
-    }
-    group.create_group().await;
-    (group, ports)
-}
-
-/// Sends a request, and returns the status and the body. Errors are retried by `eventually`.
-fn http_request(port: SocketAddr, request: &str) -> Result<(u16, String), String> {
-    let limit = Duration::from_secs(5);
-    let exchange = || -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&port, limit)?;
-        stream.set_read_timeout(Some(limit))?;
-        // It requests a persistent connection, and reads until the server closes it.
-        write!(stream, "{request} HTTP/1.1\r\nhost: monitor\r\nconnection: keep-alive\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
-    };
-    let response = exchange().map_err(|error| format!("{port}: {error}"))?;
-    let (head, body) = response.split_once("\r\n\r\n").ok_or_else(|| format!("no HTTP: {response}"))?;
-    let status = head.split(' ').nth(1).and_then(|word| word.parse().ok());
-    Ok((status.ok_or_else(|| format!("no status: {head}"))?, body.to_string()))
-}
-
-pub(super) fn health(port: SocketAddr) -> Result<(u16, Value), String> {
-    let (status, body) = http_request(port, "GET /healthz")?;
-    let value = serde_json::from_str(&body).map_err(|error| format!("{error}: {body}"))?;
-    Ok((status, value))
-}
-
-/// The status of the page for load balancers.
-pub(super) fn readiness(port: SocketAddr) -> Result<u16, String> {
-    http_request(port, "GET /ready").map(|(status, _)| status)
-}
-
-/// All samples of a scrape: name with labels, and value. Panics if Prometheus could not parse it.
-fn scrape(port: SocketAddr) -> BTreeMap<String, f64> {
-    let (status, text) = http_request(port, "GET /metrics").expect("answers");
-    assert_eq!(status, 200, "{text}");
-    let mut types = BTreeMap::new();
-    let mut samples = BTreeMap::new();
-    for line in text.lines() {
-        if let Some(described) = line.strip_prefix("# TYPE ") {
-            let (name, kind) = described.split_once(' ').expect("a name and a type");
-            assert!(types.insert(name.to_string(), kind.to_string()).is_none(), "{name} is described twice");
-        } else if !line.starts_with('#') {
-            let (name, value) = line.rsplit_once(' ').unwrap_or_else(|| panic!("no sample: {line}"));
-            let plain = name.split('{').next().unwrap_or_default();
-            let known = ["", "_bucket", "_sum", "_count"]
-                .iter()
-                .any(|suffix| plain.strip_suffix(suffix).is_some_and(|family| types.contains_key(family)));
-            assert!(known && plain.starts_with("keyraft_"), "{line} has no type");
-            let value = value.parse().unwrap_or_else(|e| panic!("{line}: {e}"));
-            assert!(samples.insert(name.to_string(), value).is_none(), "{name} appears twice");
-        }
-    }
-    samples
-}
-
-fn signs(port: SocketAddr) -> f64 {
-    scrape(port)["keyraft_operations_total{kind=\"sign\",result=\"ok\"}"]
-}
 
 /// There is none during an election, and scrapes before and after one may show two.
 async fn wait_for_one_primary(ports: &[SocketAddr]) {
@@ -259,10 +184,8 @@ async fn explain_shows_the_last_operations() {
     let dir = add_client(&group).await;
     let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
     let session = application.request_ok("open");
-    let primary_before = group.primary(0).await;
     application.request_ok(&format!("login {session}"));
-    // They differ only if there was an election.
-    let primaries = [primary_before, group.primary(0).await].map(|index| group.members[index].id.to_string());
+    let primary = group.members[group.primary(0).await].id.to_string();
     let key = application.request_ok(&format!("ec {session} token web-key"));
     application.request_ok(&format!("sign {session} {key}"));
     sign(&group, 1, "web-key").await;
@@ -286,10 +209,7 @@ async fn explain_shows_the_last_operations() {
         assert_eq!(signed["mechanism"], "CKM_ECDSA", "{report}");
         assert_eq!(signed["object"].to_string(), key, "{report}");
         assert!(signed["micros"].as_u64().is_some_and(|micros| micros > 0), "{report}");
-        assert!(
-            primaries.iter().any(|primary| find_operation("login")["by"] == primary.as_str()),
-            "{report}"
-        );
+        assert_eq!(find_operation("login")["by"], primary, "{report}");
         assert_eq!(report["silent"], Value::Array(vec![]), "{report}");
     }
     let report = group.json(0, &["explain"]).await;
@@ -332,31 +252,19 @@ async fn drill_loses_no_operation() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let before = group.status(0).await;
-    // An election after the transfer can return the leadership to the first primary.
-    for attempt in 1.. {
-        let report = group.json(0, &["drill", "--seconds", "6"]).await;
-        assert_eq!((&report["lost"], &report["moved"]), (&0.into(), &true.into()), "{report}");
-        for load in ["signatures", "changes"] {
-            assert!(report[load]["done"].as_u64().is_some_and(|done| done > 10), "{report}");
-        }
-        println!("drill: {report}");
-        if report["primary"] != report["primary_before"] {
-            break;
-        }
-        assert!(attempt < 3, "the primary is the same after each drill: {report}");
+    let report = group.json(0, &["drill", "--seconds", "6"]).await;
+    assert_eq!((&report["lost"], &report["moved"]), (&0.into(), &true.into()), "{report}");
+    for load in ["signatures", "changes"] {
+        assert!(report[load]["done"].as_u64().is_some_and(|done| done > 10), "{report}");
     }
+    assert_ne!(report["primary"], report["primary_before"], "{report}");
     let after = group.status(1).await;
     assert_eq!(after.objects, before.objects, "the drill's keys were deleted");
     assert!(after.term > before.term, "the primary moved");
 
     group.kill(2);
     group.wait_count_in_sync(2).await;
-    // During an election, the drill is refused for that reason.
-    let refused = eventually(async || {
-        let output = group.run(0, &["drill", "--seconds", "2"]).await;
-        if output.stderr.contains("it has no primary") { Err(output.text()) } else { Ok(output) }
-    })
-    .await;
+    let refused = group.run(0, &["drill", "--seconds", "2"]).await;
     assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
     assert!(
         refused.stderr.contains("out of sync") && refused.stderr.contains("--force"),

@@ -74,7 +74,7 @@ pub fn run(pages: &[Page], source: &Path, with_faults: bool) -> Vec<Outcome> {
 
 /// A group of three on a network of its own, with the label that `keyraft setup` chooses.
 async fn create_group() -> (Group, Network) {
-    let mut group = Group::prepare(&[TokenKind::Embedded; 3]);
+    let mut group = Group::prepare_as_shipped(&[TokenKind::Embedded; 3]);
     group.label = "keyraft";
     let network = Network::for_group(&mut group);
     for (index, member) in group.members.iter().enumerate() {

@@ -62,7 +62,7 @@ async fn run(group: &Group, line: &str) {
 
 impl Installation {
     pub async fn start(service_mode: &str, isolated_service: &str) -> Self {
-        let mut group = Group::prepare(&[Embedded; STANDBY + 1]);
+        let mut group = Group::prepare_as_shipped(&[Embedded; STANDBY + 1]);
         let network = Network::with_sites(&mut group, &[&SITES[0].1, &SITES[1].1], DELAY);
         for member in &group.members {
             let path = member.dir.join("keyraft.toml");

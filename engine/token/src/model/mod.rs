@@ -17,7 +17,7 @@ mod session; // the PKCS#11 functions
 mod tests;
 mod workers; // executes tasks without threads
 
-pub(super) use oaep::encrypt as encrypt_rsa;
+pub(super) use oaep::{encrypt as encrypt_rsa, test_member_key};
 pub(super) use workers::ModelWorkers;
 
 use backend::Module;

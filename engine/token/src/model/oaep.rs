@@ -8,7 +8,7 @@ use keyraft_core::key_encoding::PrivateKey;
 use spki::der::{Reader, SliceReader};
 use zeroize::Zeroizing;
 
-/// RSA-3072 keys (PKCS#1, DER), concatenated. They are public, and for simulations only.
+/// RSA-3072 keys (PKCS#1, DER), concatenated. They are public, and for tests only.
 static PAIRS: &[u8] = include_bytes!("pairs.der");
 /// The number of keys: two for each member of the largest group.
 const PAIR_COUNT: usize = 64;
@@ -19,6 +19,13 @@ pub(super) fn pair(index: usize) -> Option<Zeroizing<Vec<u8>>> {
     let mut all = SliceReader::new(PAIRS).ok()?;
     let mut keys = std::iter::from_fn(|| all.tlv_bytes().ok());
     PrivateKey::from_pkcs1(keys.nth(index % PAIR_COUNT)?)?.pkcs8()
+}
+
+/// Key 0 or 1 of the real token with the number $KEYRAFT_TEST_TOKEN, because the search for primes would be half of the
+/// work of creating a group. None if the keys are used up.
+pub(in super::super) fn test_member_key(key: usize) -> Option<Zeroizing<Vec<u8>>> {
+    let token: usize = std::env::var("KEYRAFT_TEST_TOKEN").ok()?.parse().ok()?;
+    if token < PAIR_COUNT / 2 { pair(2 * token + key) } else { None }
 }
 
 /// The modulus and the public exponent of a PKCS#8 key.
