@@ -27,7 +27,8 @@ cargo test --workspace --no-run --quiet
 case "${1:-}" in
     quick)
         run --lib --bins --test brute --test command --test commands --test crash --test docs --test engine --test fuzz \
-            --test given --test library --test simulation --test slot --test suite --test tidy --test token_contract
+            --test given --test library --test scenarios --test simulation --test slot --test suite \
+            --test tidy --test token_contract
         run_groups -- "${modules[@]}"
         ;;
     rest)

@@ -87,7 +87,6 @@ impl ClientConfig {
     /// The group refuses a step, or the simulation itself fails.
     pub fn set_up(simulation: &mut Simulation, access: Access) -> Result<Self, String> {
         let mut config = Self::local(simulation);
-        let name = host_configs::name("web");
         let mut host_config = None;
         match access {
             Access::List => return Ok(config),
@@ -104,12 +103,26 @@ impl ClientConfig {
                 config.servers = added.collect::<Result<_, _>>()?;
             }
         }
+        Self { access, ..config }.certified(simulation, "web", host_config)
+    }
+
+    /// Adds an application with a certificate to the group.
+    ///
+    /// # Errors
+    /// Like [`ClientConfig::set_up`].
+    pub fn certified(
+        self,
+        simulation: &mut Simulation,
+        name: &'static str,
+        host_config: Option<Name>,
+    ) -> Result<Self, String> {
+        let name = host_configs::name(name);
         let signing_request = pki::new_tls_key().and_then(|key| pki::signing_request(&key));
         let signing_request = signing_request.map_err(|error| error.to_string())?;
         let request = ClientRequest::AddClient { name: name.clone(), signing_request, host_config };
         match simulation.command("adding a client", request)? {
             Answer::Certified { topology, .. } => {
-                Ok(Self { access, certificate: Some((name, Trust::new((&*topology).into()))), ..config })
+                Ok(Self { certificate: Some((name, Trust::new((&*topology).into()))), ..self })
             }
             _ => Err("adding a client: the member sent an unexpected answer".into()),
         }
@@ -132,11 +145,15 @@ impl ClientConfig {
 
     /// The client of a new process.
     pub fn client(&self, timeout: Duration) -> GroupClient<NetworkIo> {
-        let mut options = ClientOptions::new(self.servers.len(), timeout);
+        self.client_with(ClientOptions::new(self.servers.len(), timeout))
+    }
+
+    /// The same with other options.
+    pub fn client_with(&self, mut options: ClientOptions) -> GroupClient<NetworkIo> {
         let (name, trust) = self.certificate.clone().unzip();
         options.subscription = trust.map(|trust| {
             let mut subscription = Subscription::new(trust, self.servers.clone());
-            subscription.overrides.timeout = Some(timeout);
+            subscription.overrides.timeout = Some(options.timeout);
             subscription
         });
         GroupClient::new(NetworkIo::new(self.network.clone(), name, self.servers.clone()), options)

@@ -49,6 +49,11 @@ impl Host {
         self.paused = paused;
     }
 
+    /// True while it is stopped.
+    pub fn is_paused(&self) -> bool {
+        self.paused
+    }
+
     /// Advances the clock by one tick.
     pub fn step(&mut self) {
         let Some(runtime) = &self.runtime else { return };

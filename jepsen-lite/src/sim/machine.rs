@@ -54,7 +54,8 @@ pub struct Machine {
     pub skew: &'static Skew,
     /// Its process.
     pub host: Host,
-    config: MemberConfig,
+    /// The configuration of its next process.
+    pub config: MemberConfig,
     network: Network,
     segment: Segment,
     commands: Option<mpsc::UnboundedSender<MemberCommand>>,

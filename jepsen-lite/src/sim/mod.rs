@@ -34,6 +34,22 @@ pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, sim
 pub use stalls::leader_changes;
 pub use year::{Availability, Incident, YearOptions, simulate_year};
 
+/// What the scenarios in `tests/scenarios` are built from.
+pub mod parts {
+    pub use super::access::ClientConfig;
+    pub use super::application::PIN;
+    pub use super::host::TICK;
+    pub use super::leaks::PlaintextSearch;
+    pub use super::machine::{Machine, MemberCommand, SYNC};
+    pub use super::member_logs::start_logging;
+    pub use super::network::{LATENCY_MS, LinkFault, Network, Route};
+    pub use super::network_io::NetworkIo;
+    pub use super::peers::SimJoinConnector;
+    pub use super::run::{form_with, in_simulation, wait_healthy};
+    pub use super::shared::{OUTSIDE, lock};
+    pub use super::simulation::Simulation;
+}
+
 use crate::nemesis::Fault;
 
 /// The available faults: all.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Minimum and maximum latency without a fault, milliseconds.
-const LATENCY_MS: (u64, u64) = (1, 3);
+pub const LATENCY_MS: (u64, u64) = (1, 3);
 /// Maximum additional delay of a message, milliseconds.
 const DELAY_MAX_MS: u64 = 250;
 /// The number of lost, duplicated or delayed messages per thousand on an unreliable link.

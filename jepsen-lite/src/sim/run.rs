@@ -78,7 +78,7 @@ pub fn simulate(options: &Options) -> Result<(History, Duration), String> {
 }
 
 /// Executes a function with simulated time and random numbers, and a directory for the members' files.
-pub(super) fn in_simulation<T: Send>(
+pub fn in_simulation<T: Send>(
     seed: u64,
     run: impl FnOnce(&Path) -> Result<T, String> + Send,
 ) -> Result<T, String> {
@@ -195,6 +195,11 @@ pub(super) fn form(simulation: &mut Simulation, options: GroupOptions) -> Result
         user_pin: Some(SecretBytes(PIN.as_bytes().to_vec().into())),
         ..InitGroup::default()
     };
+    form_with(simulation, group)
+}
+
+/// The same for a group with other PINs or another replication.
+pub fn form_with(simulation: &mut Simulation, group: InitGroup) -> Result<(), String> {
     let timeout_error = || "it takes too long".to_string();
     let init = simulation.machines[0].init_task(group);
     simulation
@@ -215,7 +220,7 @@ pub(super) fn form(simulation: &mut Simulation, options: GroupOptions) -> Result
 }
 
 /// Waits until every member reports that all are in sync.
-pub(super) fn wait_healthy(simulation: &mut Simulation) -> Result<(), String> {
+pub fn wait_healthy(simulation: &mut Simulation) -> Result<(), String> {
     let end = simulation.now() + limits::RECOVERY_TIMEOUT;
     loop {
         match probes::check_recovered(simulation)? {

@@ -13,6 +13,11 @@ impl ModelToken {
         self.state.lock().objects.copies().collect()
     }
 
+    /// The CKA_ID of each object, as text.
+    pub fn tags(&self) -> Vec<String> {
+        self.state.lock().objects.ids().map(|id| String::from_utf8_lossy(id).into_owned()).collect()
+    }
+
     /// The number of objects that remain after their session and that no member keeps in its token: leaked
     /// session objects and partly created ones.
     pub fn unknown_objects(&self) -> usize {

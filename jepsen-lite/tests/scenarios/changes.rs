@@ -1,0 +1,156 @@
+//! A change is executed once, whatever happens to the primary, and reaches every member before it is acknowledged.
+
+use crate::harness::*;
+use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
+use keyraft_client::objects::{create_request, created_rows};
+use keyraft_core::domain::{AttributeType, AttributeValue, ObjectId};
+use keyraft_core::limits::ATTEMPT;
+use keyraft_protocol::{
+    Answer, ClientRequest, CompareAndSet, CoverageState, FailureKind, ObjectRow, SlotRequest,
+};
+
+fn creation(sequence: u64, label: &str) -> ClientRequest {
+    operator_call(create_request(change_id(sequence), &AES, &labelled(label)).expect("is valid"))
+}
+
+fn created(answer: Answer) -> ObjectRow {
+    let Answer::Operator { reply, .. } = answer else { panic!("{answer:?}") };
+    created_rows(reply.answer, &AES, &labelled("")).expect("is created").remove(0)
+}
+
+/// Starts a member again. Then all have exactly these keys, and report that.
+fn restart_and_compare(group: &mut Group, member: usize, keys: &[ObjectId]) {
+    group.start(member);
+    group.wait_in_sync();
+    group.assert_usable(keys);
+    group.assert_keys(keys);
+    group.call(member, ClientRequest::Synchronize).expect("all members are equal");
+    let coverage = group.call(member, ClientRequest::Coverage { after: None });
+    let Ok(Answer::Coverage { rows, more: false }) = coverage else { panic!("{coverage:?}") };
+    let states: Vec<_> = rows.into_iter().flat_map(|row| row.members).map(|cell| cell.state).collect();
+    assert_eq!(states, vec![CoverageState::Present; 3 * keys.len()]);
+}
+
+/// Sends a request through a follower, and kills the primary at a failpoint. Returns that member, the answer, and
+/// the answer to a repetition.
+fn kill_primary_at(group: &mut Group, point: &str, request: ClientRequest) -> (usize, [Answer; 2]) {
+    let primary = group.primary(0).expect("is known");
+    group.hold_at(point);
+    let call = group.spawn(group.socket((primary + 1) % 3).call(request.clone()));
+    group.wait_held_at(point);
+    group.kill(primary);
+    group.release(point);
+    (primary, [group.finish(call), group.call((primary + 1) % 3, request)].map(|answer| answer.expect(point)))
+}
+
+#[test]
+fn three_members_have_every_key_and_survive_the_loss_of_one() {
+    scenario(3, |group| {
+        // A creation that did not wait for this member would be answered before it has the key.
+        group.machine(2).token.set_pause(4 * COMMIT);
+        let key = group.create(1, "pay");
+        assert!((0..3).all(|member| group.machine(member).token.copies().contains(&key)));
+        group.assert_usable(&[key]);
+        for (at, by) in (0..9).map(|pair| (pair / 3, pair % 3)) {
+            let objects = group.socket(at).objects().at(Some(group.id(by)));
+            let (_, member) = group.run(async move { encrypt(&objects, key).await }).expect("is forwarded");
+            assert_eq!(member, Some(group.id(by)));
+        }
+        group.kill(0);
+        let [meanwhile, deleted] = ["meanwhile", "deleted"].map(|label| group.create(1, label));
+        group.delete(1, deleted);
+        group.assert_usable(&[key, meanwhile]);
+        restart_and_compare(group, 0, &[key, meanwhile]);
+    });
+}
+
+#[test]
+fn create_is_executed_once_wherever_the_primary_fails() {
+    scenario(3, |group| {
+        let mut keys = Vec::new();
+        let points = "create.checked create.generated create.committed finalize.before finalize.after create.finalized";
+        for (point, sequence) in points.split(' ').zip(1..) {
+            let (killed, answers) = kill_primary_at(group, point, creation(sequence, point));
+            let [first, repeated] = answers.map(created);
+            assert_eq!(first, repeated, "{point}");
+            group.assert_usable(&[first.object]);
+            keys.push(first.object);
+            restart_and_compare(group, killed, &keys);
+        }
+    });
+}
+
+#[test]
+fn delete_is_executed_once_wherever_the_primary_fails() {
+    scenario(3, |group| {
+        let points = "delete.checked delete.removed finalize.before finalize.after delete.finalized";
+        for (point, sequence) in points.split(' ').zip(1..) {
+            let deletion =
+                SlotRequest::Destroy { change: change_id(sequence), object: group.create(0, point) };
+            let (killed, _) = kill_primary_at(group, point, operator_call(deletion));
+            group.assert_keys(&[]);
+            restart_and_compare(group, killed, &[]);
+        }
+    });
+}
+
+/// One step of the creation takes as long as its caller waits.
+#[test]
+fn expired_create_is_dropped_only_before_it_is_proposed() {
+    scenario(1, |group| {
+        let points = [("create.checked", false), ("create.generated", false), ("create.committed", true)];
+        for ((point, is_proposed), sequence) in points.into_iter().zip(1..) {
+            let mut request = creation(sequence, point);
+            request.set_time_left(ATTEMPT);
+            group.hold_at(point);
+            let call = group.spawn(group.socket(0).call(request));
+            group.wait_held_at(point);
+            group.advance(ATTEMPT);
+            group.release(point);
+            let key = group.finish(call).ok().map(|answer| created(answer).object);
+            assert_eq!(key.is_some(), is_proposed, "{point}");
+            group.assert_keys(key.as_slice());
+        }
+    });
+}
+
+#[test]
+fn attribute_is_compared_and_set_atomically() {
+    scenario(3, |group| {
+        let object = group.create(0, "register");
+        let request = |sequence, expected: &[u8], value: &[u8]| {
+            ClientRequest::CompareAndSet(Box::new(CompareAndSet {
+                request: change_id(sequence).request,
+                watermark: 0,
+                object,
+                attribute: AttributeType::ID,
+                expected: Some(AttributeValue::Bytes(expected.into())),
+                value: AttributeValue::Bytes(value.into()),
+                time_left_ms: 0,
+            }))
+        };
+        let was_set = |answer| match answer {
+            Ok(Answer::ComparedAndSet(was_set)) => was_set,
+            other => panic!("{other:?}"),
+        };
+        // The result of a request never changes, whatever the current value is.
+        let repeat_at = |group: &mut Group, at| {
+            let requests = [request(1, b"", b"1"), request(2, b"0", b"2"), request(3, b"1", b"0")];
+            assert_eq!(requests.map(|request| was_set(group.call(at, request))), [true, false, true]);
+        };
+        for at in 0..3 {
+            repeat_at(group, at);
+            let template = [(AttributeType::ID, AttributeValue::Bytes(b"0".into()))];
+            assert_eq!(group.find(at, template.into()), Ok(vec![object]));
+        }
+        let rivals = (4..13u8).map(|n| group.socket(usize::from(n % 3)).call(request(n.into(), b"0", &[n])));
+        let answers = group.run(futures::future::join_all(rivals));
+        assert_eq!(answers.into_iter().map(was_set).filter(|was_set| *was_set).count(), 1);
+        group.make_primary(1);
+        repeat_at(group, 0);
+        group.delete(0, object);
+        repeat_at(group, 1);
+        let error = group.call(0, request(13, b"0", b"1")).expect_err("was deleted");
+        assert_eq!(error.kind, FailureKind::Pkcs11 { code: CKR_OBJECT_HANDLE_INVALID });
+    });
+}

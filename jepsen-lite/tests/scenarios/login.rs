@@ -1,0 +1,136 @@
+//! The PINs of the group: wrong ones are counted for each client, the next primary knows the counters, and a
+//! client with a ticket does not need the PIN.
+
+use crate::harness::*;
+use cryptoki_sys::{
+    CKR_FUNCTION_REJECTED, CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN,
+    CKR_USER_PIN_NOT_INITIALIZED,
+};
+use keyraft_core::domain::GroupOption;
+use keyraft_core::limits::*;
+use keyraft_engine::member::InitGroup;
+use keyraft_jepsen_lite::sim::parts::PIN;
+use keyraft_protocol::{
+    ClientRequest, FailureKind, Principal, Role, SlotAnswer, SlotCall, SlotRequest, Ticket,
+};
+
+fn login(group: &mut Group, at: usize, pin: &'static str, attempt: u32) -> Result<Ticket, u64> {
+    group.run(group.socket(at).login(Role::User, pin, attempt.into()))
+}
+
+fn login_call(pin: &str, attempt: u64) -> SlotCall {
+    first_attempt(
+        None,
+        SlotRequest::Login { role: Role::User, pin: secret(pin), attempt: change_id(attempt).request },
+    )
+}
+
+/// The result of a call to the second member.
+fn send(group: &mut Group, ticket: Option<&Ticket>, request: SlotRequest) -> Result<(), u64> {
+    group.slot(1, first_attempt(ticket, request)).map(drop).map_err(|failure| failure.ckr())
+}
+
+fn wrong_pins(group: &mut Group) -> u32 {
+    match group.slot(0, first_attempt(None, SlotRequest::Info)) {
+        Ok(SlotAnswer::Info(info)) => info.user_pin.tries,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn login_attempts_and_logins_survive_the_loss_of_the_primary() {
+    scenario(3, |group| {
+        let answer = group.slot(1, SlotCall { who: Principal("a wrong name".into()), ..login_call(PIN, 1) });
+        let Ok(SlotAnswer::Ticket(ticket)) = answer else { panic!("{answer:?}") };
+        assert_eq!(ticket.who.0, "uid:0");
+        for earlier in 0..PIN_TRIES_MAX {
+            let (answer, time) = group.timed(|group| login(group, 1, "wrong", 2 + earlier));
+            let delay = (PIN_DELAY_MIN * (1 << earlier)).min(PIN_DELAY_MAX);
+            assert_eq!(answer, Err(CKR_PIN_INCORRECT));
+            assert_within(time, delay..=delay + COMMIT + 5 * ROUND_TRIP);
+        }
+        group.kill(0);
+        assert_eq!(login(group, 1, PIN, 99), Err(CKR_PIN_LOCKED));
+        assert_eq!(send(group, Some(&ticket), SlotRequest::Renew), Ok(()));
+    });
+}
+
+#[test]
+fn repeated_and_expired_attempts_are_not_counted() {
+    scenario(3, |group| {
+        (0..3).for_each(|at| assert_eq!(login(group, at, "wrong", 1), Err(CKR_PIN_INCORRECT)));
+        // The module may move a slow login to another member and back.
+        let before = group.status(0).applied;
+        let repetitions = (0..30).map(|_| group.socket(0).login(Role::User, "wrong", 1));
+        let repetitions = group.spawn(futures::future::join_all(repetitions));
+        group.advance(PIN_DELAY_MIN / 2);
+        let expired = group.slot(0, SlotCall { time_left_ms: 1, ..login_call("wrong", 2) });
+        assert_eq!(expired.expect_err("has waited for the others").kind, FailureKind::Deadline);
+        assert_eq!(group.finish(repetitions), vec![Err(CKR_PIN_INCORRECT); 30]);
+        group.advance(PIN_DELAY_MIN);
+        assert_eq!((wrong_pins(group), group.status(0).applied.0), (1, before.0 + 1));
+    });
+}
+
+#[test]
+fn login_is_not_renewed_after_its_pin_has_changed() {
+    scenario(3, |group| {
+        let ticket = login(group, 0, PIN, 1).expect("logs in");
+        // The follower reads the request before the change.
+        group.pause(1);
+        let renewal = group.spawn(group.socket(1).slot(first_attempt(Some(&ticket), SlotRequest::Renew)));
+        group.change(ClientRequest::SetPin { role: Role::User, pin: secret("second") });
+        group.resume(1);
+        assert_eq!(group.finish(renewal).expect_err("is refused").ckr(), CKR_USER_NOT_LOGGED_IN);
+    });
+}
+
+#[test]
+fn member_without_quorum_allows_few_login_attempts() {
+    scenario(3, |group| {
+        group.kill(1);
+        group.kill(2);
+        let (_, time) = group.timed(|group| login(group, 0, PIN, 1).expect("logs in"));
+        // The wait begins with the first check that finds no contact.
+        let wait = MEMBER_DEAD + QUORUM_WAIT;
+        assert_within(time, wait - RAFT_TICK..=wait + SELF_CHECK_INTERVAL + RETRY_PAUSE + ROUND_TRIP);
+        for earlier in 0..PIN_TRIES_ISOLATED_MAX {
+            assert_eq!(login(group, 0, "wrong", 2 + earlier), Err(CKR_PIN_INCORRECT));
+        }
+        assert_eq!(login(group, 0, PIN, 99), Err(CKR_PIN_LOCKED));
+    });
+}
+
+#[test]
+fn pins_are_changed_and_the_token_is_reinitialized() {
+    scenario_with(2, InitGroup { user_pin: None, ..default_group() }, |group| {
+        assert_eq!(login(group, 1, PIN, 1), Err(CKR_USER_PIN_NOT_INITIALIZED));
+        group.change(ClientRequest::SetPin { role: Role::SecurityOfficer, pin: secret("officer") });
+        let officer = group.run(group.socket(1).login(Role::SecurityOfficer, "officer", 1)).expect("logs in");
+        let init = SlotRequest::InitPin { change: change_id(2), pin: secret("first") };
+        assert_eq!(send(group, None, init.clone()), Err(CKR_USER_NOT_LOGGED_IN));
+        assert_eq!(send(group, Some(&officer), init), Ok(()));
+        let user = login(group, 1, "first", 3).expect("logs in");
+        assert!(group.status(1).user_pin);
+        // Repeating the request after a lost answer is the same change, and the login continues.
+        for _ in 0..2 {
+            let change =
+                SlotRequest::SetPin { change: change_id(4), old: secret("first"), new: secret("second") };
+            let answer = group.slot(1, first_attempt(Some(&user), change));
+            let Ok(SlotAnswer::Ticket(new)) = answer else { panic!("{answer:?}") };
+            assert_eq!(send(group, Some(&new), SlotRequest::Renew), Ok(()));
+        }
+        assert_eq!(send(group, Some(&user), SlotRequest::Renew), Err(CKR_USER_NOT_LOGGED_IN));
+        assert_eq!(login(group, 1, "first", 5), Err(CKR_PIN_INCORRECT));
+
+        let keys = ["one", "two"].map(|label| group.create(0, label));
+        let empty = |sequence| SlotRequest::InitToken { change: change_id(sequence), pin: secret("officer") };
+        assert_eq!(send(group, None, empty(6)), Err(CKR_FUNCTION_REJECTED));
+        group.assert_keys(&keys);
+        group.set(GroupOption::AllowInitToken(true));
+        assert_eq!(send(group, None, empty(7)), Ok(()));
+        group.assert_keys(&[]);
+        let after = group.status(0);
+        assert_eq!((after.user_pin, after.so_pin), (false, true));
+    });
+}

@@ -1,0 +1,14 @@
+//! Scenarios: short scripts for a simulated group, with exact results and times. Each time is derived from the
+//! product's limits, so that a scenario passes with every seed. `KEYRAFT_SCENARIO_SEEDS=20` tries twenty.
+
+mod harness; // what scenarios are written with
+
+mod changes; // creations and deletions while the primary fails
+mod elections; // who is the primary, and when
+mod isolation; // members without a quorum, and leases
+mod login; // PINs and tickets
+mod members; // joins and removals
+mod rotation; // the rotation of the SMK
+mod service_modes; // active-passive and distributed
+mod sites; // clusters of members
+mod standby; // standby members and recovery

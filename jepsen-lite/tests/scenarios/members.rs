@@ -1,0 +1,126 @@
+//! Members that join, and members that are removed.
+
+use crate::harness::*;
+use keyraft_core::limits::*;
+use keyraft_engine::admission::Domain;
+use keyraft_protocol::ClientRequest;
+
+fn voters(group: &mut Group, at: usize) -> Vec<usize> {
+    group.status(at).members.iter().filter(|row| row.voter).map(|row| group.index(row.member)).collect()
+}
+
+#[track_caller]
+fn remove(group: &mut Group, at: usize, member: usize) {
+    group.call(at, ClientRequest::RemoveMember(group.id(member))).expect("is removed");
+}
+
+#[test]
+fn a_wrong_domain_secret_and_a_used_invitation_are_refused() {
+    scenario(1, |group| {
+        let (invitation, second, third) = (group.invite(0), group.add_machine(), group.add_machine());
+        let wrong = Domain::new("jepsen", secret("another secret, long enough").0).expect("is valid");
+        let right = std::mem::replace(&mut group.machine(second).config.domain, wrong);
+        assert!(group.join(second, &invitation).expect_err("is refused").contains("domain"));
+        group.machine(second).config.domain = right;
+        // The member is admitted without learning it. Only this member can use the invitation again.
+        let join = group.machine(second).join_task(invitation.clone());
+        group.machine(second).run(async { drop(join.await) }).expect("runs");
+        while group.status(0).members.len() == 1 {
+            group.resume(second);
+            group.advance(keyraft_jepsen_lite::sim::parts::TICK);
+            group.pause(second);
+            group.advance(2 * COMMIT);
+            assert!(group.now() < OVERALL, "it is not admitted");
+        }
+        group.kill(second);
+        group.resume(second);
+        group.join(second, &invitation).expect("joins");
+        assert!(group.status(0).members.iter().map(|row| row.member.0).eq([1, 2]));
+        group.restart(second);
+        group.wait_until(|group| group.member_status(0, second).in_sync);
+        assert!(group.join(third, &invitation).expect_err("was used").contains("invitation"));
+    });
+}
+
+#[test]
+fn quorum_shrinks_with_each_removed_member() {
+    scenario(4, |group| {
+        let mut keys = vec![group.create(3, "before")];
+        group.make_primary(1);
+        remove(group, 1, 0);
+        assert_eq!(voters(group, 1), [1, 2, 3]);
+        group.kill(0);
+        // Raft counts its vote until the primary's next heartbeat.
+        group.advance(MEMBER_HEARTBEAT + 2 * COMMIT);
+        group.kill(3);
+        keys.push(group.create(2, "two of three are a quorum"));
+        remove(group, 2, 3);
+        assert_eq!(voters(group, 1), [1, 2]);
+        // A member that returns after its removal changes nothing.
+        let term = group.status(1).term;
+        group.restart(3);
+        let refused = group.spawn(group.socket(3).create("refused".into()));
+        group.advance(ISOLATION_GRACE + MEMBER_DEAD);
+        keys.push(group.create(2, "undisturbed"));
+        group.kill(3);
+        group.finish(refused).expect_err("is refused");
+        assert_eq!(group.status(1).term, term);
+        group.assert_usable(&keys);
+        group.assert_keys(&keys);
+    });
+}
+
+#[test]
+fn last_member_keeps_its_quorum_when_the_others_are_removed_at_once() {
+    scenario(3, |group| {
+        (1..3).for_each(|member| remove(group, 0, member));
+        (1..3).for_each(|member| group.kill(member));
+        let key = group.create(0, "alone");
+        group.assert_usable(&[key]);
+    });
+}
+
+#[test]
+fn member_with_a_restored_old_disk_is_detected_and_removed() {
+    scenario(3, |group| {
+        group.stop(2);
+        let (old, mut keys) = (group.machine(2).disk.copy(), vec![group.create(0, "absent")]);
+        group.start(2);
+        group.wait_in_sync();
+        keys.push(group.create(0, "acknowledged"));
+        group.stop(2);
+        group.machine(2).disk = old;
+        group.restart(2);
+        assert_within(group.wait_until(|group| group.status(1).members.len() == 2), ..=RECONNECT_MAX);
+        assert_eq!(group.logged("backup or a snapshot: it acknowledged entry"), 1);
+        assert_eq!(group.logged("empty its data directory and let it join as a new member"), 1);
+        keys.push(group.create(0, "continues"));
+        let (former, invitation) = (group.id(2), group.invite(0));
+        group.kill(2);
+        group.machine(2).reset(3).expect("is emptied");
+        group.join(2, &invitation).expect("joins");
+        group.start(2);
+        group.wait_in_sync();
+        assert!(group.id(2) != former && voters(group, 0) == [0, 1, 2]);
+        group.assert_usable(&keys);
+    });
+}
+
+/// `make soak` runs this with 32 members.
+#[test]
+fn seven_of_nine_members_vote_and_learners_replace_lost_voters() {
+    let members = std::env::var("KEYRAFT_MEMBERS").map_or(9, |count| count.parse().expect("is a number"));
+    scenario(members, |group| {
+        let before = voters(group, 0);
+        assert_eq!(before.len(), VOTERS_MAX);
+        group.kill(before[1]);
+        remove(group, 0, before[1]);
+        assert_within(
+            group.wait_until(|group| voters(group, 0).len() == VOTERS_MAX),
+            ..=MEMBER_HEARTBEAT + 4 * COMMIT,
+        );
+        assert_eq!(voters(group, 0).iter().filter(|voter| !before.contains(voter)).count(), 1);
+        let key = group.create(0, "all");
+        group.assert_usable(&[key]);
+    });
+}

@@ -1,0 +1,108 @@
+//! The rotation of the SMK: under load, with crashes and absent members, and on a schedule.
+
+use crate::harness::*;
+use keyraft_core::domain::{Generation, GroupOption, RotationInterval, RotationReason};
+use keyraft_core::limits::*;
+use keyraft_engine::member::data_dir;
+use keyraft_protocol::ClientRequest;
+use std::time::Duration;
+
+/// In the order in which a rotation reaches them, so that one rotation is interrupted at all of them.
+const STEPS: &str = "generated installed imported saved rewrapped batch_committed unused retired forgotten";
+
+fn rotate(group: &mut Group) {
+    let after = group.status(0).smk.current;
+    group.call(1, ClientRequest::RotateSmk { after }).expect("rotates");
+}
+
+/// Asserts that exactly these generations stay live, and that the last one has all objects.
+#[track_caller]
+fn assert_generations(group: &mut Group, expected: &[u32]) {
+    let live = |group: &mut Group| {
+        Vec::from_iter(group.status(0).smk.generations.iter().map(|row| row.generation.0))
+    };
+    group.wait_until(|group| live(group) == expected);
+    group.advance(ROTATION_TASK_PAUSE + ROTATION_CHECK_INTERVAL);
+    assert_eq!(live(group), expected);
+    assert!(group.status(0).smk.generations.iter().rev().skip(1).all(|row| row.objects == 0));
+}
+
+#[test]
+fn rotation_delays_no_use_of_a_key() {
+    scenario(3, |group| {
+        let keys: Vec<_> = (0..=REWRAP_BATCH).map(|_| group.create(0, "key")).collect();
+        let application = group.application(None, keys[0]);
+        rotate(group);
+        assert_generations(group, &[2]);
+        assert_within(group.longest_call(&application), ..=ROUND_TRIP);
+        group.assert_usable(&keys);
+    });
+}
+
+#[test]
+fn rotation_continues_after_a_kill_at_every_step() {
+    scenario(4, |group| {
+        let keys = ["one", "two"].map(|label| group.create(0, label));
+        let points = STEPS.split(' ').map(|step| format!("rotation.{step}"));
+        points.clone().for_each(|point| group.hold_at(&point));
+        group.stop(3);
+        group.call(0, ClientRequest::RemoveMember(group.id(3))).expect("is removed");
+        for point in points {
+            group.wait_held_at(&point);
+            (0..3).for_each(|member| group.kill(member));
+            group.release(&point);
+            (0..3).for_each(|member| group.restart(member));
+        }
+        group.call(0, ClientRequest::StatusAtReadIndex).expect("has a primary");
+        assert_generations(group, &[2]);
+        group.assert_usable(&keys);
+        for machine in &group.simulation.machines[..3] {
+            let identity = data_dir::load(&machine.config.dir).expect("is read");
+            assert!(identity.generations.iter().map(|row| row.generation.0).eq([2]));
+            let tags = machine.token.tags();
+            let count = |end: &str| tags.iter().filter(|tag| tag.ends_with(end)).count();
+            assert_eq!((count("smk.1"), count("smk.2")), (0, 1), "{tags:?}");
+        }
+    });
+}
+
+#[test]
+fn absent_members_delay_retirement_and_catch_up() {
+    scenario(3, |group| {
+        let mut keys = vec![group.create(0, "key")];
+        group.kill(2);
+        rotate(group);
+        // This one joins between two rotations, and is started after them.
+        let (late, invitation) = (group.add_machine(), group.invite(0));
+        group.join(late, &invitation).expect("joins");
+        for _ in 0..2 {
+            rotate(group);
+            keys.push(group.create(0, "key"));
+        }
+        assert_generations(group, &[1, 2, 4]);
+        group.assert_usable(&keys);
+        group.start(late);
+        assert_generations(group, &[1, 4]);
+        group.start(2);
+        assert_generations(group, &[4]);
+        group.assert_usable(&keys);
+    });
+}
+
+#[test]
+fn scheduled_rotation_begins_one_interval_after_the_last() {
+    scenario(2, |group| {
+        rotate(group);
+        group.set(GroupOption::SmkRotation(RotationInterval(5)));
+        let smk = group.status(0).smk;
+        let due = smk.last.expect("has rotated").0.0 + 5_000;
+        assert_eq!(smk.next.map(|at| at.0), Some(due));
+        group.wait_until(|group| group.status(0).smk.current == Generation(3));
+        let (at, reason) = group.status(0).smk.last.expect("has rotated");
+        assert_eq!(reason, RotationReason::Scheduled);
+        assert_within(
+            Duration::from_millis(at.0.checked_sub(due).expect("is not early")),
+            ..=ROTATION_CHECK_INTERVAL,
+        );
+    });
+}
