@@ -56,6 +56,7 @@ impl Core {
 
     async fn operator_call_anywhere(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
         loop {
+            *by = self.me;
             let may_wait = !slot::is_change(&call.request) && self.awaiting_quorum();
             match self.slot_anywhere(call.clone(), by).await {
                 // No other member could execute it. This one can once a quorum has confirmed its state, or
