@@ -147,16 +147,19 @@ fn follow_table(mode: ServiceMode) {
 }
 
 #[test]
+#[ignore = "long"]
 fn balanced_sites_follow_the_table() {
     follow_table(ServiceMode::Balanced);
 }
 
 #[test]
+#[ignore = "long"]
 fn active_passive_sites_follow_the_table() {
     follow_table(ServiceMode::ActivePassive);
 }
 
 #[test]
+#[ignore = "long"]
 fn distributed_sites_follow_the_table() {
     follow_table(ServiceMode::Distributed);
 }
