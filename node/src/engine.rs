@@ -167,11 +167,6 @@ pub fn group_pin(source: &SecretSource, purpose: SecretPurpose) -> Result<Secret
     Ok(pin)
 }
 
-/// Checks that a key can be an offline recovery key.
-pub fn check_recovery_key(spki: &[u8]) -> Result<(), String> {
-    token::check_recovery_key(spki).map_err(|e| e.to_string())
-}
-
 /// Reads an invitation from a file, or from standard input if the path is `-`.
 pub fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
     let text = read_invitation_text(path)?;

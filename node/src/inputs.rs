@@ -1,7 +1,9 @@
 //! Collects the problems of all inputs of `init` and `join` before anything is created, so that they are
 //! reported together.
 
+use crate::encoding;
 use crate::exit::CommandError;
+use std::path::Path;
 
 /// The problems of inputs that are read one after the other.
 #[derive(Debug, Default)]
@@ -28,10 +30,37 @@ impl Inputs {
     }
 }
 
+/// Reads the public recovery key from a PEM file, and checks it.
+pub(crate) fn recovery_key(path: &Path) -> Result<Vec<u8>, CommandError> {
+    let shown = path.display();
+    let key_error = |why: String| {
+        CommandError::usage(
+            format!("--recovery-key {shown}: {why}"),
+            "create one offline: openssl genrsa -out recovery.key 3072; openssl rsa -in recovery.key \
+             -pubout -out recovery.pem",
+        )
+    };
+    let content = std::fs::read(path).map_err(|e| match e.kind() {
+        std::io::ErrorKind::NotFound => key_error("there is no such file".into()),
+        _ => key_error(e.to_string()),
+    })?;
+    match encoding::from_pem(&content) {
+        Some((label, der)) if label == "PUBLIC KEY" => {
+            keyraft_token::check_recovery_key(&der).map_err(|e| key_error(e.to_string()))?;
+            Ok(der)
+        }
+        Some((label, _)) if label.ends_with("PRIVATE KEY") => {
+            Err(key_error("it is a private key: use the public one, and keep this one offline".into()))
+        }
+        _ => Err(key_error("it is not a PEM file with a PUBLIC KEY".into())),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::exit::Exit;
+    use aws_lc_rs::signature::KeyPair;
 
     #[test]
     fn all_input_problems_are_reported_together() {
@@ -48,5 +77,24 @@ mod tests {
         for text in ["2 inputs", "- no file pin\n  help: make it", "- no key\n  help: openssl genrsa"] {
             assert!(both.message.contains(text), "{both}");
         }
+    }
+
+    #[test]
+    fn a_recovery_key_must_be_public() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let path = dir.path().join("r.pem");
+        let pair =
+            aws_lc_rs::rsa::KeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa2048).expect("creates a key");
+        let public: aws_lc_rs::encoding::PublicKeyX509Der =
+            aws_lc_rs::encoding::AsDer::as_der(pair.public_key()).expect("has a public key");
+        std::fs::write(&path, encoding::to_pem("PUBLIC KEY", public.as_ref())).expect("writes");
+        assert_eq!(recovery_key(&path), Ok(public.as_ref().to_vec()));
+        std::fs::write(&path, encoding::to_pem("PUBLIC KEY", &[1])).expect("writes");
+        assert!(recovery_key(&path).expect_err("is refused").message.contains("RSA"));
+        std::fs::write(&path, encoding::to_pem("PRIVATE KEY", &[1])).expect("writes");
+        let problem = recovery_key(&path).expect_err("is refused");
+        assert!(problem.message.contains("keep this one offline"), "{problem}");
+        std::fs::write(&path, "x").expect("writes");
+        assert!(recovery_key(&path).expect_err("is refused").help.contains("openssl"));
     }
 }

@@ -8,12 +8,12 @@ use crate::config::{self, Config, LogSection};
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
 use crate::exit::{CommandError, Exit};
 use crate::exit_pipe::ExitSender;
-use crate::inputs::Inputs;
+use crate::inputs::{Inputs, recovery_key};
 use crate::member_client::MemberClient;
 use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use crate::secret::{self, SecretPurpose, SecretSource};
-use crate::{command, demo, encoding, manuals, process, serve, setup, supervisor};
+use crate::{command, demo, manuals, process, serve, setup, supervisor};
 use keyraft_engine::member::old_data_dir;
 use keyraft_protocol::SecretBytes;
 use serde_json::json;
@@ -317,7 +317,7 @@ fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
             let mut inputs = Inputs::default();
             let so_pin = inputs.take(new_token_so_pin(&options.token)).flatten();
             let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
-            let recovery_key = options.recovery_key.as_ref().map(recovery_key).transpose();
+            let recovery_key = options.recovery_key.as_deref().map(recovery_key).transpose();
             let recovery_key = inputs.take(recovery_key).flatten();
             let (user_pin, so_pin) = group_pins(&options.pins, &mut inputs);
             inputs.check()?;
@@ -388,32 +388,6 @@ fn invite_with_secrets(cli: &Cli, life: u64) -> Result<(), CommandError> {
     })
 }
 
-/// Reads the public recovery key from a PEM file, and checks it.
-pub(crate) fn recovery_key(path: &PathBuf) -> Result<Vec<u8>, CommandError> {
-    let shown = path.display();
-    let key_error = |why: String| {
-        CommandError::usage(
-            format!("--recovery-key {shown}: {why}"),
-            "create one offline: openssl genrsa -out recovery.key 3072; openssl rsa -in recovery.key \
-             -pubout -out recovery.pem",
-        )
-    };
-    let content = std::fs::read(path).map_err(|e| match e.kind() {
-        std::io::ErrorKind::NotFound => key_error("there is no such file".into()),
-        _ => key_error(e.to_string()),
-    })?;
-    match encoding::from_pem(&content) {
-        Some((label, der)) if label == "PUBLIC KEY" => {
-            engine::check_recovery_key(&der).map_err(key_error)?;
-            Ok(der)
-        }
-        Some((label, _)) if label.ends_with("PRIVATE KEY") => {
-            Err(key_error("it is a private key: use the public one, and keep this one offline".into()))
-        }
-        _ => Err(key_error("it is not a PEM file with a PUBLIC KEY".into())),
-    }
-}
-
 fn join(cli: &Cli, options: &Join) -> Result<(), CommandError> {
     let config = load_stopped_member_config(cli)?;
     start_quiet_log()?;
@@ -474,27 +448,7 @@ fn check(cli: &Cli) -> Result<(), CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use aws_lc_rs::signature::KeyPair;
     use clap::Parser;
-
-    #[test]
-    fn a_recovery_key_must_be_public() {
-        let dir = tempfile::tempdir().expect("creates a directory");
-        let path = dir.path().join("r.pem");
-        let pair =
-            aws_lc_rs::rsa::KeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa2048).expect("creates a key");
-        let public: aws_lc_rs::encoding::PublicKeyX509Der =
-            aws_lc_rs::encoding::AsDer::as_der(pair.public_key()).expect("has a public key");
-        std::fs::write(&path, encoding::to_pem("PUBLIC KEY", public.as_ref())).expect("writes");
-        assert_eq!(recovery_key(&path), Ok(public.as_ref().to_vec()));
-        std::fs::write(&path, encoding::to_pem("PUBLIC KEY", &[1])).expect("writes");
-        assert!(recovery_key(&path).expect_err("is refused").message.contains("RSA"));
-        std::fs::write(&path, encoding::to_pem("PRIVATE KEY", &[1])).expect("writes");
-        let problem = recovery_key(&path).expect_err("is refused");
-        assert!(problem.message.contains("keep this one offline"), "{problem}");
-        std::fs::write(&path, "x").expect("writes");
-        assert!(recovery_key(&path).expect_err("is refused").help.contains("openssl"));
-    }
 
     #[test]
     fn explicit_deadline_ends_a_join() {

@@ -1,4 +1,4 @@
-use crate::record::FORMAT_VERSION;
+use crate::limits::FORMAT_VERSION;
 use keyraft_state::store::is_disk_full;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -40,3 +40,8 @@ pub const LOCK_WAIT: Duration = Duration::from_secs(2);
 pub const LOCK_POLL: Duration = Duration::from_millis(20);
 /// How often it is checked whether a write of sled has failed.
 pub const FAILURE_POLL: Duration = Duration::from_millis(500);
+
+/// Version of the store's format. It also changes with the format of the commands in the log.
+pub const FORMAT_VERSION: u8 = 4;
+/// Length and CRC32, before the body.
+const HEADER_BYTES: usize = 8;

@@ -5,11 +5,6 @@ use crate::limits::RECORD_MAX_BYTES;
 use keyraft_state::codec;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Version of the store's format. It also changes with the format of the commands in the log.
-pub const FORMAT_VERSION: u8 = 4;
-/// Length and CRC32, before the body.
-const HEADER_BYTES: usize = 8;
-
 /// A record whose checksum is correct.
 #[derive(Clone, Copy)]
 pub struct Record<'a> {

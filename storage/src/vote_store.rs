@@ -3,8 +3,8 @@
 use crate::data_dir::DataDir;
 use crate::durable::SledFile;
 use crate::error::StorageError;
-use crate::limits::{CACHE_BYTES, FAILURE_POLL, LOCK_POLL, LOCK_WAIT};
-use crate::record::{self, FORMAT_VERSION, Record};
+use crate::limits::{CACHE_BYTES, FAILURE_POLL, FORMAT_VERSION, LOCK_POLL, LOCK_WAIT};
+use crate::record::{self, Record};
 use keyraft_state::raft::Vote;
 use std::fs::File;
 use std::io;

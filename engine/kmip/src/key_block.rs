@@ -2,6 +2,7 @@
 
 use crate::failure::{Failure, Reason, Result, unsupported};
 use crate::object::Object;
+use crate::object_type::describe;
 use crate::ttlv::{Item, secret};
 use crate::{Tag, algorithm};
 use keyraft_client::objects::NewObject;
@@ -9,15 +10,6 @@ use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, ObjectClass};
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use keyraft_protocol::SecretBytes;
 use zeroize::Zeroizing;
-
-/// Each class with its Object Type and the tag of its value.
-pub(crate) const OBJECT_TYPES: [(ObjectClass, u32, Tag); 5] = [
-    (ObjectClass::Certificate, 1, Tag::CERTIFICATE),
-    (ObjectClass::SecretKey, 2, Tag::SYMMETRIC_KEY),
-    (ObjectClass::PublicKey, 3, Tag::PUBLIC_KEY),
-    (ObjectClass::PrivateKey, 4, Tag::PRIVATE_KEY),
-    (ObjectClass::Data, 7, Tag::SECRET_DATA),
-];
 
 // Key Format Type
 const RAW: u32 = 1;
@@ -28,22 +20,6 @@ const X509: u32 = 5;
 const TRANSPARENT_SYMMETRIC_KEY: u32 = 7;
 
 const X509_CERTIFICATE: u32 = 1;
-
-fn describe(class: ObjectClass) -> (u32, Tag) {
-    let found = OBJECT_TYPES.into_iter().find(|(known, ..)| *known == class);
-    found.map(|(_, number, tag)| (number, tag)).expect("all classes are listed")
-}
-
-pub(crate) fn object_type(class: ObjectClass) -> Item {
-    Tag::OBJECT_TYPE.enumeration(describe(class).0)
-}
-
-/// The class of an Object Type.
-pub(crate) fn class(object_type: &Item) -> Result<ObjectClass> {
-    let number = object_type.enumeration()?;
-    let found = OBJECT_TYPES.into_iter().find(|(_, known, _)| *known == number);
-    found.map(|(class, ..)| class).ok_or_else(|| unsupported(format!("Object Type {number}")))
-}
 
 fn wrong_format(class: ObjectClass, format: u32) -> Failure {
     Reason::KeyFormatTypeNotSupported

@@ -15,11 +15,14 @@ mod mechanism; // cryptographic parameters as mechanisms (pure)
 mod message; // headers and batches (pure)
 mod object; // an object's KMIP attributes, and changes to them (pure)
 mod object_ops; // creates, finds, reads, changes and destroys objects
+mod object_type; // classes by their KMIP numbers (pure)
 mod operation; // the table of operations
 mod session; // the requests of one connection
+mod slot; // how a connection reaches the virtual slot
 mod tag; // the tags of items
 pub mod ttlv; // the encoding (pure)
 
 pub use object::is_created_by_kmip;
-pub use session::{Session, Slot};
+pub use session::Session;
+pub use slot::Slot;
 pub use tag::Tag;

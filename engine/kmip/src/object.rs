@@ -2,8 +2,8 @@
 //! CKA_KEYRAFT_STATE. All others are in CKA_KEYRAFT_KMIP_ATTRIBUTES, as a sequence of TTLV items.
 
 use crate::failure::{Reason, Result, unsupported};
-use crate::key_block::object_type;
 use crate::message::Version;
+use crate::object_type::object_type;
 use crate::ttlv::{self, Item, Value};
 use crate::{Tag, algorithm};
 use keyraft_core::domain::{

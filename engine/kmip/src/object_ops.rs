@@ -2,11 +2,12 @@
 
 use crate::attributes::{self, COMMON, OF_OBJECT, OF_PRIVATE_KEY, OF_PUBLIC_KEY, read_list};
 use crate::failure::{Reason, Result, unsupported};
-use crate::key_block::{self, OBJECT_TYPES, object_type};
+use crate::key_block;
 use crate::message::Version;
 use crate::object::{
     Edit, Object, identifier, identifier_item, label, relies_on_defaults, with_owner_and_defaults,
 };
+use crate::object_type::{self, OBJECT_TYPES, object_type};
 use crate::operation::Call;
 use crate::ttlv::Item;
 use crate::{Tag, algorithm, mechanism};
@@ -25,7 +26,7 @@ const ON_REQUEST: [Tag; 5] =
 impl Call<'_> {
     pub async fn create(&mut self) -> Result<Vec<Item>> {
         self.payload.allow_only(&[&[Tag::OBJECT_TYPE], &OF_OBJECT[..]].concat())?;
-        let class = key_block::class(self.payload.require(Tag::OBJECT_TYPE)?)?;
+        let class = object_type::class(self.payload.require(Tag::OBJECT_TYPE)?)?;
         let attributes = Tag::ATTRIBUTES.structure(read_list(self.payload, OF_OBJECT)?);
         let algorithm = algorithm::requested(&attributes)?;
         if class != ObjectClass::SecretKey || algorithm.is_pair() {
@@ -67,7 +68,7 @@ impl Call<'_> {
     }
 
     pub async fn register(&mut self) -> Result<Vec<Item>> {
-        let class = key_block::class(self.payload.require(Tag::OBJECT_TYPE)?)?;
+        let class = object_type::class(self.payload.require(Tag::OBJECT_TYPE)?)?;
         self.payload.allow_only(
             &[&[Tag::OBJECT_TYPE], &OF_OBJECT[..], &OBJECT_TYPES.map(|(.., tag)| tag)].concat(),
         )?;
@@ -321,7 +322,7 @@ fn search(payload: &Item) -> Result<(Attributes, Vec<Item>)> {
                 template.insert(A::LABEL, label(&attribute)?);
             }
             Tag::OBJECT_TYPE if !template.contains_key(&A::CLASS) => {
-                template.insert(A::CLASS, V::Number(key_block::class(&attribute)?.number()));
+                template.insert(A::CLASS, V::Number(object_type::class(&attribute)?.number()));
             }
             _ => others.push(attribute),
         }

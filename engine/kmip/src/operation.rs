@@ -2,10 +2,10 @@
 
 use crate::Tag;
 use crate::failure::{Reason, Result};
-use crate::key_block::OBJECT_TYPES;
 use crate::message::Version;
 use crate::object::{Object, identifier};
-use crate::session::Slot;
+use crate::object_type::OBJECT_TYPES;
+use crate::slot::Slot;
 use crate::ttlv::Item;
 use keyraft_client::objects::ObjectClient;
 use keyraft_core::domain::ObjectId;

@@ -4,37 +4,15 @@ use crate::Tag;
 use crate::failure::{Reason, Result, unsupported};
 use crate::message::{Header, Version, batch_item, response};
 use crate::operation::{self, Call, Operation};
+use crate::slot::Slot;
 use crate::ttlv::{self, Item, secret};
 use cryptoki_sys::CKR_PIN_INCORRECT;
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LoginMethod, ObjectId};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, SecretBytes, SlotAnswer, SlotCall, SlotRequest};
-use std::sync::Arc;
+use keyraft_protocol::{Answer, ClientRequest, SecretBytes, SlotAnswer, SlotCall, SlotRequest};
 use zeroize::Zeroizing;
-
-type SlotResult = std::result::Result<Answer, ApiError>;
-
-/// The virtual slot, as the connection's client reaches it.
-#[derive(Clone)]
-pub struct Slot(Arc<dyn Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync>);
-
-impl Slot {
-    /// `send` executes a request under the client's name, and repeats it if that can help.
-    pub fn new(
-        send: impl Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync + 'static,
-    ) -> Self {
-        Self(Arc::new(send))
-    }
-}
-
-impl SendRequest for Slot {
-    fn send(&self, request: ClientRequest) -> impl Future<Output = SlotResult> + Send {
-        (self.0)(request)
-    }
-}
 
 /// The state of a connection.
 pub struct Session {
@@ -160,8 +138,11 @@ async fn logs_in_by_certificate(slot: &Slot) -> Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::slot::SlotResult;
     use keyraft_core::domain::{AttributeType, GroupId, LogIndex};
-    use keyraft_protocol::{CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket};
+    use keyraft_protocol::{
+        ApiError, CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket,
+    };
 
     const QUERY: u32 = 0x18;
     const REKEY: u32 = 0x04;

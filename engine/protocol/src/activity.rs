@@ -1,6 +1,5 @@
 //! What happened recently at the members, for the dashboard.
 
-use super::client::CoverageRow;
 use super::telemetry::Operation;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
@@ -69,15 +68,4 @@ pub enum EventLevel {
     Warning,
     /// ERROR
     Error,
-}
-
-/// The objects that are not on every member.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CoverageGaps {
-    /// The first of them, each with only the members that lack it.
-    pub rows: Vec<CoverageRow>,
-    /// The number of all of them.
-    pub total: u64,
-    /// Members that did not answer. Only the objects that they do not support are counted.
-    pub silent: Vec<MemberId>,
 }

@@ -1,8 +1,9 @@
 //! Requests of clients. A client may send them to any member, which forwards them to the right one.
 
-use super::activity::{CoverageGaps, MemberActivity};
+use super::activity::MemberActivity;
 use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupRequest};
+use super::coverage::{CoverageGaps, CoverageRow};
 use super::failure::ApiError;
 use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::key_copy::{KeyCopyAnswer, KeyCopyRequest};
@@ -431,49 +432,4 @@ impl ObjectRow {
             _ => None,
         }
     }
-}
-
-/// An object in `coverage`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CoverageRow {
-    /// The object.
-    pub object: ObjectId,
-    /// Its class.
-    pub class: ObjectClass,
-    /// Its label.
-    pub label: String,
-    /// One cell per member.
-    pub members: Vec<CoverageCell>,
-}
-
-/// The state of an object on a member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CoverageCell {
-    /// The member.
-    pub member: MemberId,
-    /// The state of the object on it.
-    pub state: CoverageState,
-}
-
-/// The state of an object on a member. The order of the variants is the wire format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CoverageState {
-    /// It is in the token, or only exists as a record.
-    Present,
-    /// It has not been imported yet.
-    Pending,
-    /// The member does not support it.
-    Excluded {
-        /// The reason.
-        why: String,
-    },
-    /// The import failed.
-    Failed {
-        /// The reason.
-        why: String,
-        /// The number of attempts.
-        tries: u32,
-    },
-    /// The member did not answer.
-    Unknown,
 }

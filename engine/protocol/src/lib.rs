@@ -9,12 +9,14 @@ mod addresses; // leases for virtual addresses
 mod audit; // the heads of audit logs
 mod backup; // reading a backup
 mod client; // requests of clients
+mod coverage; // which members have which objects
 mod create; // requests that create objects
 mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
 mod key_adoption; // `key adopt`
 mod key_copy; // copies between groups
+mod key_ref; // how requests refer to objects
 mod management; // host configurations and operators
 mod member; // requests between members
 mod older_releases; // answers for callers of an older release
@@ -27,19 +29,20 @@ mod slot; // requests to the virtual slot
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
 
-pub use activity::{ClientActivity, CoverageGaps, EventLevel, LoggedEvent, MemberActivity, Percentiles};
+pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
 pub use audit::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 pub use backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
 pub use client::{
-    Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, CoverageCell, CoverageRow, CoverageState,
-    GroupStatus, MemberStatus, ObjectRow,
+    Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, GroupStatus, MemberStatus, ObjectRow,
 };
+pub use coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 pub use create::{CreateMethod, Persistence};
 pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use key_copy::{CopyTarget, KeyCopyAnswer, KeyCopyRequest};
+pub use key_ref::{KeyRef, Sealed};
 pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, QuotaRow};
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
@@ -53,8 +56,8 @@ pub use service::{
     SourceBatch, SourceEntry,
 };
 pub use slot::{
-    Change, CreatedObject, KeyRef, OperatorCall, PinMark, PinProof, PinState, Principal, Role, Sealed,
-    SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
+    Change, CreatedObject, OperatorCall, PinMark, PinProof, PinState, Principal, Role, SlotAnswer, SlotCall,
+    SlotInfo, SlotReply, SlotRequest, Ticket,
 };
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,

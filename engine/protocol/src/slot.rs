@@ -4,13 +4,13 @@
 
 use super::create::{CreateMethod, Persistence};
 use super::failure::InDoubt;
+use super::key_ref::{KeyRef, Sealed};
 use super::secret_bytes::SecretBytes;
 use super::topology::TopologyHint;
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
-    AttributeRecord, Attributes, ClientId, ClusterEpoch, Envelope, Generation, GroupId, LogIndex,
-    LoginMethod, Mechanism, MechanismInfo, MemberId, ObjectId, RequestId, ServiceMode, SessionObjectId,
-    UseKind,
+    AttributeRecord, Attributes, ClientId, ClusterEpoch, Generation, GroupId, LogIndex, LoginMethod,
+    Mechanism, MechanismInfo, MemberId, ObjectId, RequestId, ServiceMode, SessionObjectId, UseKind,
 };
 pub use keyraft_core::domain::{Principal, Role};
 use keyraft_core::limits;
@@ -178,32 +178,6 @@ pub struct Change {
     pub request: RequestId,
     /// Requests with a lower sequence will not be repeated.
     pub watermark: u64,
-}
-
-/// Refers to an object: an object of the group by its handle, or a session object by its encrypted form.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeyRef {
-    /// An object of the group.
-    Object(ObjectId),
-    /// A session object. If `sealed` is missing, a member that does not know the name answers
-    /// [`SlotAnswer::SendSealed`].
-    Session {
-        /// Its name.
-        name: SessionObjectId,
-        /// The encrypted object.
-        sealed: Option<Box<Sealed>>,
-    },
-}
-
-/// A session object as stored by the module: an [`EnvelopeContent`](keyraft_core::domain::EnvelopeContent),
-/// encrypted with the group's envelope key, with group and name as associated data. Only members can decrypt
-/// it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sealed {
-    /// The generation of the envelope key.
-    pub generation: Generation,
-    /// The encrypted content.
-    pub envelope: Envelope,
 }
 
 /// A request to the virtual slot.

@@ -9,7 +9,6 @@ mod applied_state; // the applied state
 mod error; // errors, and whether a retry helps
 mod fast_election; // faster elections after a crash
 mod force_new_cluster; // a new cluster epoch after a lost majority
-mod idle_follower; // stops the timers of a follower that hears its leader
 mod leader_transfers; // announced leadership transfers
 mod membership; // voters and leadership
 mod message; // Raft messages

@@ -1,7 +1,6 @@
 use super::ConsensusError;
 use super::applied_state::AppliedState;
 use super::force_new_cluster::check_no_gap;
-use super::idle_follower::stop_timers_during_lease;
 use super::leader_transfers::LeaderTransfers;
 use super::proposals::{ExpectedProposal, Proposal, Proposals};
 use super::rollback_detector::RollbackDetector;
@@ -415,4 +414,22 @@ fn watch_metrics(
         }
     });
     (leadership_rx, fatal_rx)
+}
+
+/// openraft checks its timers a hundred times a second, which is most of the work of an idle member. A follower needs them
+/// only to become a candidate, and it never does that during the lease of its leader. So they are stopped meanwhile.
+/// Runs until the node is dropped or stopped.
+async fn stop_timers_during_lease(node: std::sync::Weak<Inner>) {
+    while let Some(node) = node.upgrade() {
+        let (mut leadership, now) = (node.leadership.clone(), tokio::time::Instant::now());
+        let leader = leadership.borrow_and_update().leader;
+        let contact = node.last_leader_contact().filter(|(from, _)| Some(*from) == leader);
+        let lease_end = contact.map(|(_, at)| at + node.lease).filter(|end| *end > now);
+        node.raft.runtime_config().tick(lease_end.is_none());
+        let next_check = lease_end.unwrap_or(now + node.lease);
+        drop(node);
+        if let Ok(Err(_)) = tokio::time::timeout_at(next_check, leadership.changed()).await {
+            return;
+        }
+    }
 }

@@ -210,7 +210,7 @@ fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>, CommandError> {
         )),
         (None, true) => Ok(None),
         (Some(path), false) => {
-            let public = to_pem("PUBLIC KEY", &crate::run::recovery_key(path)?);
+            let public = to_pem("PUBLIC KEY", &crate::inputs::recovery_key(path)?);
             Ok(Some(RecoveryKey { public, private: None }))
         }
         (None, false) => {

@@ -26,9 +26,8 @@ pub use pending_call::GroupCallResult;
 use crate::health::{CallClass, HealthState};
 use keyraft_core::clock::Clock;
 use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotCall};
-use pending_call::PendingCall;
+use pending_call::{PendingCall, UnconfirmedSearch};
 use refresh::CurrentServers;
-use search::UnconfirmedSearch;
 use std::sync::Arc;
 use std::time::Duration;
 

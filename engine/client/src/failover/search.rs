@@ -3,33 +3,12 @@
 
 use super::error::GroupCallError;
 use super::io::Io;
-use super::pending_call::PendingCall;
+use super::pending_call::{PendingCall, UnconfirmedSearch};
 use super::servers::{NextStep, Servers};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::LogIndex;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, SlotAnswer};
+use keyraft_protocol::{Answer, ApiError, FailureKind};
 use std::collections::VecDeque;
-
-/// The result of a search at a member without a primary.
-#[derive(Clone, Copy)]
-pub(super) struct UnconfirmedSearch {
-    index: LogIndex,
-    pub is_empty: bool,
-}
-
-impl UnconfirmedSearch {
-    /// None for all other answers, and if the request names its member.
-    pub fn of(request: &ClientRequest, answer: &Answer) -> Option<Self> {
-        let reply = match (request, answer) {
-            (_, Answer::Slot(reply)) => reply,
-            (ClientRequest::Operator(call), Answer::Operator { reply, .. }) if call.at.is_none() => reply,
-            _ => return None,
-        };
-        let SlotAnswer::Found { objects, .. } = &reply.answer else { return None };
-        reply.may_be_stale.then_some(Self { index: reply.index, is_empty: objects.is_empty() })
-    }
-}
 
 impl<I: Io> Servers<I> {
     /// Asks the members that were not `asked` yet. Returns the first confirmed result, or else that of the newest
