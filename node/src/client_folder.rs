@@ -5,12 +5,12 @@ use crate::config::Config;
 use crate::encoding::authority_pem;
 use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use crate::member_client::{MemberClient, objects, request};
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
-use keyraft_protocol::{Answer, ClientRequest, Topology};
+use keyraft_protocol::{Topology, typed};
 use std::convert::Infallible;
 use std::fs;
 use std::io;
@@ -69,9 +69,7 @@ fn with_members(config: &str, addresses: &[&str]) -> Option<String> {
 
 /// The members and the CA as a member knows them, which may be out of date.
 async fn local_topology(client: &dyn MemberClient, limit: Duration) -> Result<Topology, CommandError> {
-    let fetch = ClientRequest::Topology { application: None, host_config: None, renew: None };
-    let answer = request(client, limit, fetch).await?;
-    let Answer::Topology(signed) = &answer else { return Err(unexpected_answer(&answer)) };
+    let signed = request(client, limit, typed::topology(None)).await?;
     // The connection has authenticated the signer.
     codec::decode(&signed.body, limits::TOPOLOGY_MAX_BYTES)
         .map_err(|error| CommandError::new(Exit::Unexpected, error, "use the keyraft version of the member"))

@@ -10,7 +10,8 @@ use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{FeatureLevel, ObjectId, Places};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ManagementRequest};
+use keyraft_protocol::typed::TypedRequest;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, typed};
 use std::time::Duration;
 
 /// A member that answers requests, for example over its socket.
@@ -20,12 +21,29 @@ pub trait MemberClient: Send + Sync {
 }
 
 /// Sends a request until it is answered, must not be retried, or `limit` has passed.
-pub async fn request(
+pub async fn request<T>(
     client: &dyn MemberClient,
     limit: Duration,
-    request: ClientRequest,
-) -> Result<Answer, ApiError> {
-    group_client(client, limit).send(request).await
+    request: impl Into<TypedRequest<T>>,
+) -> Result<T, ApiError> {
+    let TypedRequest { request, read } = request.into();
+    read(group_client(client, limit).send(request).await?)
+}
+
+/// The same, with None if this caller does not have the permission, or if a release in the group is too old.
+pub async fn request_if_allowed<T>(
+    client: &dyn MemberClient,
+    limit: Duration,
+    group: &GroupStatus,
+    typed: TypedRequest<T>,
+) -> Result<Option<T>, CommandError> {
+    if typed.request.check_level(group.feature_level).is_err() {
+        return Ok(None);
+    }
+    match request(client, limit, typed).await {
+        Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => Ok(None),
+        result => Ok(Some(result?)),
+    }
 }
 
 /// The token objects of the group.
@@ -72,10 +90,7 @@ pub async fn delete_all(objects: &Objects<'_>, ids: &[ObjectId]) -> Result<(), A
 
 /// The status of the group, according to the member.
 pub async fn status(client: &dyn MemberClient, limit: Duration) -> Result<GroupStatus, CommandError> {
-    match request(client, limit, ClientRequest::Status).await? {
-        Answer::Status(status) => Ok(*status),
-        other => Err(unexpected_answer(&other)),
-    }
+    Ok(request(client, limit, typed::status()).await?)
 }
 
 /// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
@@ -85,64 +100,20 @@ pub async fn places(
     limit: Duration,
     group: &GroupStatus,
 ) -> Result<Places, CommandError> {
-    let ask = |what, limit| request(client, limit, ClientRequest::Management(Box::new(what)));
     if group.feature_level >= FeatureLevel::THIRD {
-        return match ask(ManagementRequest::Places, limit).await {
-            Ok(Answer::Places(places)) => Ok(*places),
-            Ok(other) => Err(unexpected_answer(&other)),
-            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
-                Ok(Places::default())
-            }
-            Err(failure) => Err(failure.into()),
-        };
+        return Ok(request_if_allowed(client, limit, group, typed::places()).await?.unwrap_or_default());
     }
     let weights = group.members.iter().map(|row| (row.member, row.weight)).collect();
     let mut places = Places { weights, ..Places::default() };
     let limit = limit.min(limits::PLACES_READ_TIMEOUT);
     if group.primary.is_some()
-        && let Ok(Answer::Settings(settings)) = ask(ManagementRequest::Settings, limit).await
-        && let Ok(Answer::Addresses(addresses)) = request(client, limit, ClientRequest::Addresses).await
+        && let Ok(settings) = request(client, limit, typed::settings()).await
+        && let Ok(addresses) = request(client, limit, typed::addresses()).await
     {
         places.host_configs = settings.host_configs;
         places.orders = addresses.into_iter().map(|address| (address.ip, address.order)).collect();
     }
     Ok(places)
-}
-
-/// The error for an answer of an unexpected type.
-pub fn unexpected_answer(answer: &Answer) -> CommandError {
-    let kind = match answer {
-        Answer::Done => "done",
-        Answer::Status(_) => "a status",
-        Answer::Backup(_) => "a backup",
-        Answer::KeyAdoption(_) => "an adoption",
-        Answer::KeyCopy(_) => "a step of a copy",
-        Answer::Coverage { .. } => "coverage",
-        Answer::Invitation(_) => "an invitation",
-        Answer::Addresses(_) => "virtual addresses",
-        Answer::Findings(_) => "findings",
-        Answer::Slot(_) => "slot",
-        Answer::Certified { .. } => "a certificate",
-        Answer::Clients(_) => "clients",
-        Answer::Settings(_) => "settings",
-        Answer::Places(_) => "the places of members",
-        Answer::Quotas(_) => "quotas",
-        Answer::Operators(_) => "operators",
-        Answer::Synchronized { .. } => "a comparison",
-        Answer::Callers(_) => "callers",
-        Answer::DependentApplications(_) => "dependent applications",
-        Answer::Activity(_) => "recent activity",
-        Answer::CoverageGaps(_) => "missing objects",
-        Answer::Copies { .. } => "copies",
-        Answer::AuditHeads(_) => "heads of an audit log",
-        Answer::HealthReports(_) => "health reports",
-        Answer::Operations { .. } => "operations",
-        Answer::ComparedAndSet(_) => "a compare-and-set",
-        Answer::Topology(_) => "the topology",
-        Answer::Operator { .. } => "an operator's call",
-    };
-    let message = format!("the member answered with {kind}, which was not requested");
-    CommandError::new(Exit::Unexpected, message, "use the same keyraft version as the member")
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use crate::encoding::{authority_pem, to_pem};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::MemberClient;
+use crate::member_client::{MemberClient, request};
 use crate::text_file::{Access, replace_file};
 use futures::future::BoxFuture;
 use keyraft_client::failover::{ClientOptions, GroupClient};
@@ -10,7 +10,7 @@ use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, MEMBERS, OperatorF
 use keyraft_client::trust::KnownMembers;
 use keyraft_client::{Credentials, MemberAddress, Sockets, run_blocking, topology};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, typed};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -59,11 +59,8 @@ impl OperatorClient {
         credentials: &Credentials,
     ) -> io::Result<()> {
         let renew = Some(credentials.certificate().first().to_vec());
-        let fetch = ClientRequest::Topology { application: None, host_config: None, renew };
-        let Answer::Topology(signed) = self.call(fetch, limits::ATTEMPT).await.map_err(io::Error::other)?
-        else {
-            return Err(io::Error::other("the member sent an unexpected answer"));
-        };
+        let signed =
+            request(self, limits::ATTEMPT, typed::topology(renew)).await.map_err(io::Error::other)?;
         let topology = topology::verify(&signed, credentials.trust()).map_err(io::Error::other)?;
         if !stored.is_outdated_by(&topology) {
             return Ok(());

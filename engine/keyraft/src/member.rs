@@ -274,12 +274,8 @@ impl Member {
     /// There is no quorum.
     pub async fn invite(&self) -> Result<String, Error> {
         let local = self.local.0.clone();
-        let life_seconds = INVITATION_LIFE.as_secs();
-        let invited = spawn(async move { local.call(ClientRequest::Invite { life_seconds }).await });
-        match invited.await? {
-            Answer::Invitation(text) => Ok(text),
-            _ => Err(Error::Refused("the group created no invitation".into())),
-        }
+        let invite = keyraft_client::protocol::typed::invite(INVITATION_LIFE.as_secs());
+        spawn(async move { local.call(invite.request).await.and_then(invite.read) }).await
     }
 
     /// Resolves with the reason when the member cannot continue, for example because its disk has failed.

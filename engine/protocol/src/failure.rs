@@ -108,6 +108,14 @@ impl ApiError {
         Self::new(FailureKind::Pkcs11 { code }, message)
     }
 
+    /// The error for an answer that does not belong to its request.
+    pub fn unexpected_answer() -> Self {
+        Self::new(
+            FailureKind::Internal,
+            "a member sent an unexpected answer: use the keyraft version that it runs",
+        )
+    }
+
     /// True if the token's return value does not show who caused the error ([`is_indeterminate`]). Another
     /// member's token can decide that.
     pub fn is_doubtful(&self) -> bool {

@@ -28,6 +28,7 @@ mod service; // who serves which callers
 mod slot; // requests to the virtual slot
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
+pub mod typed; // requests with the type of their answer
 
 pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};

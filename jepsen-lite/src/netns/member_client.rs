@@ -6,7 +6,7 @@ pub use keyraft_client::CallError;
 use keyraft_client::Connection;
 use keyraft_client::objects::SendRequest;
 use keyraft_core::domain::{Attributes, MemberId};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ObjectRow};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ObjectRow, typed};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -42,10 +42,9 @@ impl MemberClient {
 
     /// The status of the group, according to this member.
     pub fn status(&mut self, limit: Duration) -> Result<GroupStatus, String> {
-        match self.call(&ClientRequest::Status, limit).map_err(|error| error.to_string())? {
-            Answer::Status(status) => Ok(*status),
-            _ => Err("the member sent an unexpected answer".into()),
-        }
+        let status = typed::status();
+        let answer = self.call(&status.request, limit).map_err(|error| error.to_string())?;
+        (status.read)(answer).map_err(|failure| failure.message)
     }
 
     /// All objects with all attributes, according to this member, which has this id.

@@ -60,7 +60,7 @@ impl RegisterClient {
         match self.retry(&request) {
             Ok(Answer::ComparedAndSet(true)) => Outcome::Done(CallResult::Done),
             Ok(Answer::ComparedAndSet(false)) => Outcome::CompareFailed,
-            Ok(_) => Outcome::Unknown("the member sent an unexpected answer".into()),
+            Ok(_) => Outcome::Unknown(ApiError::unexpected_answer().message),
             Err((failure, _)) if failure.is_not_found() => Outcome::Absent,
             Err((failure, true)) => Outcome::Unknown(failure.message),
             Err((failure, false)) => Outcome::NotExecuted(failure.message),

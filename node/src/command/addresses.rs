@@ -5,12 +5,12 @@ use super::places::vacant_places;
 use super::run_change;
 use crate::cli::AddressCommand;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::member_client::{MemberClient, request};
 use crate::output::{self, AddressRow, CommandOutput};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AddressChange, Place, VirtualAddress};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ClientRequest, MemberHealth};
+use keyraft_protocol::{ClientRequest, typed};
 use std::time::Duration;
 
 /// Executes the commands of `address`.
@@ -29,8 +29,8 @@ pub(super) async fn run(
             Ok(CommandOutput::done(format!("{address} was removed: its holder releases it within a second")))
         }
         AddressCommand::List => {
-            let addresses = addresses(client, limit).await?;
-            let members = health_reports(client, limit).await?;
+            let addresses = request(client, limit, typed::addresses()).await?;
+            let members = request(client, limit, typed::health_reports()).await?;
             let rows: Vec<_> = addresses.iter().map(|address| AddressRow::new(address, &members)).collect();
             let places = vacant_places(client, limit).await?;
             Ok(output::addresses(&rows).with_vacancies(&places, |place| matches!(place, Place::Order { .. })))
@@ -51,7 +51,7 @@ async fn add(
     // A member that is delayed for a moment misses one round of reports, so one round without a backup is not final.
     let mut had_backups = true;
     loop {
-        let row = AddressRow::new(&address, &health_reports(client, limit).await?);
+        let row = AddressRow::new(&address, &request(client, limit, typed::health_reports()).await?);
         if !row.holders.is_empty() {
             return Ok(output::addresses(&[row]));
         }
@@ -63,26 +63,5 @@ async fn add(
         }
         had_backups = !row.backups.is_empty();
         tokio::time::sleep(limits::RETRY_PAUSE).await;
-    }
-}
-
-/// The virtual addresses of the group.
-pub(super) async fn addresses(
-    client: &dyn MemberClient,
-    limit: Duration,
-) -> Result<Vec<VirtualAddress>, CommandError> {
-    match request(client, limit, ClientRequest::Addresses).await? {
-        Answer::Addresses(addresses) => Ok(addresses),
-        other => Err(unexpected_answer(&other)),
-    }
-}
-
-async fn health_reports(
-    client: &dyn MemberClient,
-    limit: Duration,
-) -> Result<Vec<MemberHealth>, CommandError> {
-    match request(client, limit, ClientRequest::HealthReports).await? {
-        Answer::HealthReports(members) => Ok(members),
-        other => Err(unexpected_answer(&other)),
     }
 }

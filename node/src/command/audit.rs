@@ -5,13 +5,13 @@ use super::{found, print, write_out};
 use crate::cli::{AuditExport, AuditFormat, AuditVerify, Global};
 use crate::config::Config;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::member_client::{MemberClient, request};
 use crate::output;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_engine::audit::{self, AuditFile, Record, Verification};
 use keyraft_engine::member::data_dir;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, HeldAuditHeads};
+use keyraft_protocol::{ApiError, HeldAuditHeads, typed};
 use std::path::{Path, PathBuf};
 
 /// The answer of each member.
@@ -96,10 +96,7 @@ async fn verify_with_heads(
     let mut retries = 0..limits::AUDIT_VERIFY_RETRIES;
     loop {
         let oldest = oldest_file()?;
-        let holders = match request(client, global.deadline(), ClientRequest::AuditHeads(member)).await? {
-            Answer::AuditHeads(holders) => holders,
-            other => return Err(unexpected_answer(&other)),
-        };
+        let holders = request(client, global.deadline(), typed::audit_heads(member)).await?;
         let heads: Vec<_> = holders
             .iter()
             .filter_map(|(holder, held)| Some((*holder, held.as_ref().ok()?.latest?)))

@@ -5,13 +5,13 @@ use crate::config::Config;
 use crate::engine::{self, NewMember};
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
-use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::member_client::{MemberClient, request};
 use crate::output::CommandOutput;
 use crate::time_format::format_utc;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::member::VerifiedBackup;
-use keyraft_protocol::{Answer, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest};
+use keyraft_protocol::{BackupId, BackupRequest, BackupSummary, ClientRequest, typed};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Write};
@@ -31,10 +31,7 @@ pub(super) async fn create(
     let failed = |error: io::Error| CommandError::io(format!("writing {}", path.display()), &error);
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new().prefix(".keyraft-backup.").tempfile_in(dir).map_err(failed)?;
-    let (id, summary) = match request(client, limit, ClientRequest::Backup(BackupRequest::Begin)).await? {
-        Answer::Backup(BackupAnswer::Begun(id, summary)) => (id, summary),
-        other => return Err(unexpected_answer(&other)),
-    };
+    let (id, summary) = request(client, limit, typed::begin_backup()).await?;
     let copied = copy_pages(client, limit, id, |bytes| file.write_all(bytes).map_err(failed)).await;
     // If this is lost, the member closes the backup by itself later.
     let _ = client.call(ClientRequest::Backup(BackupRequest::End(id)), limits::ATTEMPT).await;
@@ -54,13 +51,12 @@ async fn copy_pages(
 ) -> Result<(), CommandError> {
     let mut next = Some(0);
     while let Some(from) = next {
-        match request(client, limit, ClientRequest::Backup(BackupRequest::Page { id, from })).await? {
-            Answer::Backup(BackupAnswer::Page(page)) if page.next.is_none_or(|next| next > from) => {
-                write(&page.bytes)?;
-                next = page.next;
-            }
-            other => return Err(unexpected_answer(&other)),
+        let page = request(client, limit, typed::backup_page(id, from)).await?;
+        if page.next.is_some_and(|next| next <= from) {
+            return Err(keyraft_protocol::ApiError::unexpected_answer().into());
         }
+        write(&page.bytes)?;
+        next = page.next;
     }
     Ok(())
 }

@@ -6,11 +6,11 @@ use crate::cli::ClientCommand;
 use crate::client_folder::{CONFIG, committed_topology};
 use crate::encoding::authority_pem;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use crate::member_client::{MemberClient, objects, request};
 use crate::output::{self, CommandOutput};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{ApplicationName, ManagementChange, Name};
-use keyraft_protocol::{Answer, ClientRequest};
+use keyraft_protocol::{ClientRequest, typed};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
@@ -40,10 +40,7 @@ pub(super) async fn run(
             }))
         }
         ClientCommand::Authority => authority(client, limit).await,
-        ClientCommand::List => match request(client, limit, ClientRequest::Clients).await? {
-            Answer::Clients(clients) => Ok(output::clients(&clients)),
-            other => Err(unexpected_answer(&other)),
-        },
+        ClientCommand::List => Ok(output::clients(&request(client, limit, typed::clients()).await?)),
         ClientCommand::Remove { name } => {
             run_change(client, limit, ClientRequest::RemoveClient(name.clone())).await?;
             Ok(CommandOutput::done(format!("the client {name} was removed: members refuse it from now on")))
@@ -69,8 +66,7 @@ pub(crate) async fn add(
     let members = objects(client, limit)?.settings().await?.members;
     let addresses: Vec<String> = members.into_values().map(|member| member.address).collect();
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
-    let add =
-        ClientRequest::AddClient { name: name.clone(), signing_request: new.signing_request()?, host_config };
+    let add = typed::add_client(name.clone(), new.signing_request()?, host_config);
     new.finish(request(client, limit, add).await, &config(&addresses))?;
     let text = format!(
         "the client {name} was added. Copy {} to its machine in a way that keeps {KEY} secret, and set \

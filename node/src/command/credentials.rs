@@ -5,10 +5,9 @@
 
 use crate::encoding::{authority_pem, from_pem, to_pem};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::unexpected_answer;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::transport::pki::{self, PkiError};
-use keyraft_protocol::{Answer, ApiError, RetryAdvice};
+use keyraft_protocol::{ApiError, RetryAdvice, typed};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -51,12 +50,13 @@ impl NewCredentials {
     }
 
     /// Completes the folder with the group's answer.
-    pub fn finish(self, answer: Result<Answer, ApiError>, config: &str) -> Result<(), CommandError> {
+    pub fn finish(
+        self,
+        answer: Result<typed::Certified, ApiError>,
+        config: &str,
+    ) -> Result<(), CommandError> {
         let [certificate, authority] = match answer {
-            Ok(Answer::Certified { certificate, topology }) => {
-                [to_pem("CERTIFICATE", &certificate), authority_pem(&topology)]
-            }
-            Ok(other) => return Err(unexpected_answer(&other)),
+            Ok((certificate, topology)) => [to_pem("CERTIFICATE", &certificate), authority_pem(&topology)],
             Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.may_have_happened() => {
                 if !self.is_resumed {
                     remove(&self.pending)?;
@@ -154,7 +154,7 @@ mod tests {
             is_authority_exposed: false,
             certificate: None,
         });
-        let answer = Answer::Certified { certificate: vec![1], topology };
+        let answer = (vec![1], topology);
         begin(folder).expect("resumes").finish(Ok(answer), "").expect("completes");
         assert_eq!(read_key(&folder.join(KEY)), Ok(key));
         assert_eq!(fs::read_dir(folder).expect("lists").count(), 4);

@@ -2,10 +2,10 @@
 
 use crate::cli::DomainCommand;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, request, status, unexpected_answer};
+use crate::member_client::{MemberClient, request, status};
 use crate::output::{self, CommandOutput};
 use crate::secret::{SecretPurpose, SecretSource};
-use keyraft_protocol::{Answer, ClientRequest, DomainChange, SecretBytes};
+use keyraft_protocol::{DomainChange, SecretBytes, typed};
 use std::time::Duration;
 
 pub(super) async fn run(
@@ -28,8 +28,5 @@ pub(super) async fn run(
             format!("the cloning domain {name} was removed from this member"),
         ),
     };
-    match request(client, limit, ClientRequest::ChangeDomain(change)).await? {
-        Answer::Findings(warnings) => Ok(CommandOutput::done(text).with_warnings(&warnings)),
-        other => Err(unexpected_answer(&other)),
-    }
+    Ok(CommandOutput::done(text).with_warnings(&request(client, limit, typed::change_domain(change)).await?))
 }

@@ -6,13 +6,13 @@ mod report; // the result
 use crate::cli::Drill;
 use crate::command::key_lookup::with_label;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, Objects, objects, request, status, unexpected_answer};
+use crate::member_client::{MemberClient, Objects, objects, request, status};
 use crate::output::CommandOutput;
 use crate::process;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, ObjectClass};
-use keyraft_protocol::{Answer, ClientRequest, GroupStatus, ObjectRow};
+use keyraft_protocol::{Answer, ClientRequest, GroupStatus, ObjectRow, typed};
 use load::{Load, LoadStats};
 use report::DrillReport;
 use std::io::IsTerminal;
@@ -160,10 +160,8 @@ async fn transfer_leadership(
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     let requested = Clock.now();
-    match request(client, limit, ClientRequest::StepDown { to: None }).await? {
-        Answer::Done => Ok((requested, Clock.now())),
-        other => Err(unexpected_answer(&other)),
-    }
+    request(client, limit, typed::change(ClientRequest::StepDown { to: None })).await?;
+    Ok((requested, Clock.now()))
 }
 
 /// Records the current primary until the end.

@@ -2,9 +2,9 @@
 
 use crate::cli::Explain;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::member_client::{MemberClient, request};
 use crate::output::{self, CommandOutput};
-use keyraft_protocol::{Answer, ClientRequest};
+use keyraft_protocol::typed;
 use std::time::Duration;
 
 pub(super) async fn run(
@@ -12,9 +12,6 @@ pub(super) async fn run(
     limit: Duration,
     options: &Explain,
 ) -> Result<CommandOutput, CommandError> {
-    let explain = ClientRequest::Explain { client: options.client.clone(), last: options.last };
-    match request(client, limit, explain).await? {
-        Answer::Operations { rows, silent } => Ok(output::operations(&rows, &silent)),
-        other => Err(unexpected_answer(&other)),
-    }
+    let (rows, silent) = request(client, limit, typed::explain(options.client.clone(), options.last)).await?;
+    Ok(output::operations(&rows, &silent))
 }

@@ -1,18 +1,17 @@
 //! Commands for the group and its members.
 
-use super::addresses::addresses;
 use super::member_lookup::{find_member, find_optional_member};
 use super::places::{forget_member, remove_member};
 use super::{member_roles, run_change};
 use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, places, request, status, unexpected_answer};
+use crate::member_client::{MemberClient, places, request, request_if_allowed, status};
 use crate::option_warning::option_warning;
 use crate::output::{self, CommandOutput, Risks};
 use crate::secret;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys};
-use keyraft_protocol::{Answer, Callers, ClientRequest, CoverageRow, FailureKind, GroupStatus, MemberHealth};
+use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -24,13 +23,13 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        Command::Invite { life, .. } => member_roles::invitation(
-            request(client, limit, ClientRequest::Invite { life_seconds: *life }).await?,
-        ),
-        Command::Check => findings(request(client, limit, ClientRequest::Check).await?, json, None),
+        Command::Invite { life, .. } => {
+            Ok(member_roles::invitation(&request(client, limit, typed::invite(*life)).await?))
+        }
+        Command::Check => findings(&request(client, limit, typed::check()).await?, json),
         Command::Synchronize => {
             let spinner = spinner("comparing the group's state with every member's token", json);
-            let answer = request(client, limit, ClientRequest::Synchronize).await;
+            let answer = request(client, limit, typed::synchronize()).await;
             spinner.finish_and_clear();
             member_roles::synchronized(answer?, json)
         }
@@ -44,9 +43,12 @@ pub(super) async fn run(
                 .map_or("the primary has stepped down".into(), |m| format!("the primary is now {m}"));
             Ok(CommandOutput::line(text, json!({"done": true, "primary": primary})))
         }
-        Command::Recover(_) => match request(client, limit, ClientRequest::Recover).await? {
-            Answer::Done => Ok(CommandOutput::done("this member rejoins as soon as it has caught up")),
-            answer => findings(answer, json, Some("the token works: there is nothing to recover")),
+        Command::Recover(_) => match request(client, limit, typed::recover()).await? {
+            None => Ok(CommandOutput::done("this member rejoins as soon as it has caught up")),
+            Some(lines) if lines.is_empty() => {
+                Ok(CommandOutput::done("the token works: there is nothing to recover"))
+            }
+            Some(lines) => findings(&lines, json),
         },
         // `run` in the crate root handles all other commands.
         other => Err(CommandError::usage(format!("{other:?} needs no running member"), "")),
@@ -61,11 +63,13 @@ pub(super) async fn status_view(
     let group = status(client, limit).await?;
     // At the same time, because each waits for silent members.
     let (reports, callers, risks) = tokio::try_join!(
-        member_reports(client, limit),
-        callers(client, limit),
+        request_if_allowed(client, limit, &group, typed::health_reports()),
+        request_if_allowed(client, limit, &group, typed::callers()),
         risks(client, limit, &group)
     )?;
-    let addresses = if reports.is_some() { addresses(client, limit).await? } else { Vec::new() };
+    let callers = callers.unwrap_or_default();
+    let addresses =
+        if reports.is_some() { request(client, limit, typed::addresses()).await? } else { Vec::new() };
     Ok(output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix()))
 }
 
@@ -75,72 +79,28 @@ pub(crate) async fn risks(
     limit: Duration,
     group: &GroupStatus,
 ) -> Result<Risks, CommandError> {
-    let ask = async |what: ClientRequest| match what.check_level(group.feature_level) {
-        Ok(()) => match request(client, limit, what).await {
-            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
-                Ok(None)
-            }
-            answer => answer.map(Some),
-        },
-        Err(_) => Ok(None),
-    };
     let (copies, dependents, places) = tokio::join!(
-        ask(ClientRequest::Copies),
-        ask(ClientRequest::DependentApplications),
+        request_if_allowed(client, limit, group, typed::copies()),
+        request_if_allowed(client, limit, group, typed::dependent_applications()),
         places(client, limit, group)
     );
-    let copies = match copies? {
-        // A copy refuses most other requests.
-        Some(Answer::Copies { is_copy: true, findings }) => {
-            return Ok(Risks { is_copy: true, copies: findings, ..Risks::default() });
-        }
-        Some(Answer::Copies { findings, .. }) => findings,
-        Some(other) => return Err(unexpected_answer(&other)),
-        None => Vec::new(),
-    };
-    let dependents = match dependents? {
-        Some(Answer::DependentApplications(applications)) if group.members.len() > 1 => applications,
-        // Every application depends on the only member.
-        Some(Answer::DependentApplications(_)) | None => Vec::new(),
-        Some(other) => return Err(unexpected_answer(&other)),
-    };
-    Ok(Risks { places: places?, dependents, copies, is_copy: false })
+    let (is_copy, copies) = copies?.unwrap_or_default();
+    // A copy refuses most other requests.
+    if is_copy {
+        return Ok(Risks { is_copy, copies, ..Risks::default() });
+    }
+    // Every application depends on the only member.
+    let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
+    Ok(Risks { places: places?, dependents, copies, is_copy })
 }
 
-/// The status of all members. None if this caller does not have the permission.
-async fn member_reports(
-    client: &dyn MemberClient,
-    limit: Duration,
-) -> Result<Option<Vec<MemberHealth>>, CommandError> {
-    match request(client, limit, ClientRequest::HealthReports).await {
-        Ok(Answer::HealthReports(reports)) => Ok(Some(reports)),
-        Ok(other) => Err(unexpected_answer(&other)),
-        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(None),
-        Err(failure) => Err(failure.into()),
+/// The problems that a member found: an error if there are any.
+fn findings(lines: &[String], json: bool) -> Result<CommandOutput, CommandError> {
+    if lines.is_empty() {
+        return Ok(output::findings(lines));
     }
-}
-
-/// Where the processes of clients are served. Empty if this caller does not have the permission.
-async fn callers(client: &dyn MemberClient, limit: Duration) -> Result<Callers, CommandError> {
-    match request(client, limit, ClientRequest::Callers).await {
-        Ok(Answer::Callers(callers)) => Ok(callers),
-        Ok(other) => Err(unexpected_answer(&other)),
-        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(Callers::default()),
-        Err(failure) => Err(failure.into()),
-    }
-}
-
-/// The problems that a member found: an error if there are any, otherwise `good` or an empty list.
-fn findings(answer: Answer, json: bool, success: Option<&str>) -> Result<CommandOutput, CommandError> {
-    match (answer, success) {
-        (Answer::Findings(lines), Some(success)) if lines.is_empty() => Ok(CommandOutput::done(success)),
-        (Answer::Findings(lines), None) if lines.is_empty() => Ok(output::findings(&lines)),
-        (Answer::Findings(lines), _) => {
-            super::print(&output::findings(&lines), json)?;
-            Err(super::found(&lines))
-        }
-        (other, _) => Err(unexpected_answer(&other)),
-    }
+    super::print(&output::findings(lines), json)?;
+    Err(super::found(lines))
 }
 
 /// Shows progress on a terminal.
@@ -164,17 +124,13 @@ pub(crate) async fn coverage(
     let mut all: Vec<CoverageRow> = Vec::new();
     loop {
         let after: Option<ObjectId> = all.last().map(|row| row.object);
-        match request(client, limit, ClientRequest::Coverage { after }).await? {
-            Answer::Coverage { rows, more } => {
-                let end = rows.is_empty() || !more;
-                all.extend(rows);
-                progress.set_message(format!("{} of {total} objects", all.len()));
-                if end {
-                    progress.finish_and_clear();
-                    return Ok(all);
-                }
-            }
-            other => return Err(unexpected_answer(&other)),
+        let (rows, more) = request(client, limit, typed::coverage(after)).await?;
+        let end = rows.is_empty() || !more;
+        all.extend(rows);
+        progress.set_message(format!("{} of {total} objects", all.len()));
+        if end {
+            progress.finish_and_clear();
+            return Ok(all);
         }
     }
 }
@@ -196,14 +152,8 @@ pub(super) async fn member(
         }
         Member::SetAddress { member, address } => {
             let member = find_member(client, limit, member).await?;
-            let change = ClientRequest::SetMemberAddress { member, address: address.clone() };
-            match request(client, limit, change).await? {
-                Answer::Findings(warnings) => {
-                    Ok(CommandOutput::done(format!("{member} is looked for at {address}"))
-                        .with_warnings(&warnings))
-                }
-                other => Err(unexpected_answer(&other)),
-            }
+            let warnings = request(client, limit, typed::set_member_address(member, address.clone())).await?;
+            Ok(CommandOutput::done(format!("{member} is looked for at {address}")).with_warnings(&warnings))
         }
         Member::Weight { member, weight } => {
             let member = find_member(client, limit, member).await?;

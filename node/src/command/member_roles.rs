@@ -4,10 +4,10 @@ use super::member_lookup::find_member;
 use super::run_change;
 use crate::cli::{Member, RecoveryKind, RecoveryMode};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::member_client::{MemberClient, request};
 use crate::output::{self, CommandOutput};
 use keyraft_core::domain::{AutoRecovery, GroupOption, ServingRole};
-use keyraft_protocol::{Answer, ClientRequest};
+use keyraft_protocol::{ClientRequest, typed};
 use serde_json::json;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) async fn member(
     match command {
         Member::AddStandby(options) => {
             let life_seconds = options.life;
-            invitation(request(client, limit, ClientRequest::InviteStandby { life_seconds }).await?)
+            Ok(invitation(&request(client, limit, typed::invite_standby(life_seconds)).await?))
         }
         Member::Activate(one) => {
             let (member, serving_role) =
@@ -46,11 +46,8 @@ pub(super) async fn member(
 }
 
 /// The output of an invitation.
-pub(super) fn invitation(answer: Answer) -> Result<CommandOutput, CommandError> {
-    match answer {
-        Answer::Invitation(text) => Ok(CommandOutput::line(text.clone(), json!({"invitation": text}))),
-        other => Err(unexpected_answer(&other)),
-    }
+pub(super) fn invitation(text: &str) -> CommandOutput {
+    CommandOutput::line(text, json!({"invitation": text}))
 }
 
 /// `recovery-mode`.
@@ -73,8 +70,8 @@ pub(super) async fn recovery_mode(
 }
 
 /// The report of `synchronize`. It is printed even if something failed, which is an error.
-pub(super) fn synchronized(answer: Answer, json: bool) -> Result<CommandOutput, CommandError> {
-    let Answer::Synchronized { rows, totals, more } = answer else { return Err(unexpected_answer(&answer)) };
+pub(super) fn synchronized(answer: typed::Synchronized, json: bool) -> Result<CommandOutput, CommandError> {
+    let (rows, totals, more) = answer;
     let view = output::synchronized(&rows, &totals, more);
     let failures: u64 = totals.iter().map(|(_, totals)| totals.cannot).sum();
     if failures == 0 && rows.iter().all(|row| row.action.urgency() > 0) {

@@ -36,9 +36,9 @@ pub(crate) use key_lookup::with_label;
 
 use crate::cli::{AuditCommand, BackupCommand, Cli, Command};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::member_client::{MemberClient, request};
 use crate::output::CommandOutput;
-use keyraft_protocol::{Answer, ClientRequest};
+use keyraft_protocol::{ClientRequest, typed};
 use std::io::Write;
 use std::time::Duration;
 
@@ -96,10 +96,7 @@ async fn run_change(
     limit: Duration,
     change: ClientRequest,
 ) -> Result<(), CommandError> {
-    match request(client, limit, change).await? {
-        Answer::Done => Ok(()),
-        other => Err(unexpected_answer(&other)),
-    }
+    Ok(request(client, limit, typed::change(change)).await?)
 }
 
 /// The error of a check that found problems.

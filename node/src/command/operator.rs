@@ -3,12 +3,12 @@
 use super::credentials::NewCredentials;
 use crate::cli::OperatorCommand;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use crate::member_client::{MemberClient, objects, request};
 use crate::output::{self, CommandOutput};
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
 use keyraft_core::domain::ManagementChange;
-use keyraft_protocol::{Answer, ClientRequest, ManagementRequest};
+use keyraft_protocol::typed;
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
@@ -19,16 +19,12 @@ pub(super) async fn run(
     command: &OperatorCommand,
     own_folder: Option<&Path>,
 ) -> Result<CommandOutput, CommandError> {
-    let send = |management| request(client, limit, ClientRequest::Management(Box::new(management)));
     match command {
         OperatorCommand::Add { name, out } => {
             let members = format_members(&objects(client, limit)?.settings().await?);
             let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
-            let add = ManagementRequest::AddOperator {
-                name: name.clone(),
-                signing_request: new.signing_request()?,
-            };
-            new.finish(send(add).await, &members)?;
+            let add = typed::add_operator(name.clone(), new.signing_request()?);
+            new.finish(request(client, limit, add).await, &members)?;
             let folder = out.display().to_string();
             let text = format!(
                 "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
@@ -44,10 +40,7 @@ pub(super) async fn run(
             replace_file(&path, &members, Access::PUBLIC)?;
             Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
         }
-        OperatorCommand::List => match send(ManagementRequest::Operators).await? {
-            Answer::Operators(operators) => Ok(output::operators(&operators)),
-            other => Err(unexpected_answer(&other)),
-        },
+        OperatorCommand::List => Ok(output::operators(&request(client, limit, typed::operators()).await?)),
         OperatorCommand::Remove { name } => {
             objects(client, limit)?.manage(ManagementChange::RemoveOperator(name.clone())).await?;
             Ok(CommandOutput::done(format!(

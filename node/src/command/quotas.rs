@@ -2,10 +2,10 @@
 
 use crate::cli::{QuotaCommand, QuotaTarget};
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, objects, request, unexpected_answer};
+use crate::member_client::{MemberClient, objects, request};
 use crate::output::{self, CommandOutput};
 use keyraft_core::domain::{ManagementChange, Resource};
-use keyraft_protocol::{Answer, ClientRequest, ManagementRequest};
+use keyraft_protocol::typed;
 use std::time::Duration;
 
 pub(super) async fn run(
@@ -14,14 +14,7 @@ pub(super) async fn run(
     command: &QuotaCommand,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        QuotaCommand::List => {
-            match request(client, limit, ClientRequest::Management(Box::new(ManagementRequest::Quotas)))
-                .await?
-            {
-                Answer::Quotas(rows) => Ok(output::quotas(&rows)),
-                other => Err(unexpected_answer(&other)),
-            }
-        }
+        QuotaCommand::List => Ok(output::quotas(&request(client, limit, typed::quotas()).await?)),
         QuotaCommand::Set { target, objects: count, bytes, connections, calls } => {
             let given = Resource::ALL.into_iter().zip([*count, *bytes, *connections, *calls]);
             let quotas = given.filter_map(|(resource, quota)| Some((resource, quota?))).collect();

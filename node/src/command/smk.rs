@@ -3,11 +3,11 @@
 use super::run_change;
 use crate::cli::SmkCommand;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request, status, unexpected_answer};
+use crate::member_client::{MemberClient, request, status};
 use crate::output::{self, CommandOutput};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ClientRequest, SmkStatus};
+use keyraft_protocol::{ClientRequest, SmkStatus, typed};
 use std::time::Duration;
 
 /// Executes the commands of `smk`.
@@ -46,8 +46,5 @@ async fn rotate(client: &dyn MemberClient, limit: Duration, wait: bool) -> Resul
 
 /// With an outdated generation, the request would count as the repetition of an earlier one.
 async fn latest_status(client: &dyn MemberClient, limit: Duration) -> Result<SmkStatus, CommandError> {
-    match request(client, limit, ClientRequest::StatusAtReadIndex).await? {
-        Answer::Status(status) => Ok(status.smk),
-        other => Err(unexpected_answer(&other)),
-    }
+    Ok(request(client, limit, typed::status_at_read_index()).await?.smk)
 }

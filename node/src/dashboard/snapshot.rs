@@ -2,12 +2,12 @@
 
 use crate::command;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{self, MemberClient, request, unexpected_answer};
+use crate::member_client::{self, MemberClient, request};
 use crate::output::Risks;
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ClientRequest, CoverageGaps, GroupStatus, MemberActivity, MemberHealth};
+use keyraft_protocol::{CoverageGaps, GroupStatus, MemberActivity, MemberHealth, typed};
 
 /// The answers of a member at one time. A part that failed has its reason, and the page shows the others.
 pub(super) struct Snapshot {
@@ -32,7 +32,6 @@ impl Snapshot {
 
     async fn ask(client: &dyn MemberClient) -> Result<Self, CommandError> {
         let limit = limits::DASHBOARD_REQUEST_TIMEOUT;
-        let ask = |what| request(client, limit, what);
         // At the same time, because each waits for silent members.
         let status_and_risks = async {
             let status = member_client::status(client, limit).await?;
@@ -41,36 +40,20 @@ impl Snapshot {
         };
         let (status, reports, addresses, activity, gaps) = tokio::join!(
             status_and_risks,
-            ask(ClientRequest::HealthReports),
-            ask(ClientRequest::Addresses),
-            ask(ClientRequest::Activity),
-            ask(ClientRequest::CoverageGaps),
+            request(client, limit, typed::health_reports()),
+            request(client, limit, typed::addresses()),
+            request(client, limit, typed::activity()),
+            request(client, limit, typed::coverage_gaps()),
         );
-        let reason = |answer: Result<Answer, _>| match answer {
-            Ok(other) => unexpected_answer(&other).message,
-            Err(failure) => CommandError::from(failure).message,
-        };
         let (status, risks) = status?;
         Ok(Self {
             now: Clock.unix(),
             status,
             risks,
-            reports: match reports? {
-                Answer::HealthReports(reports) => reports,
-                other => return Err(unexpected_answer(&other)),
-            },
-            addresses: match addresses {
-                Ok(Answer::Addresses(addresses)) => Ok(addresses),
-                other => Err(reason(other)),
-            },
-            activity: match activity {
-                Ok(Answer::Activity(activity)) => Ok(activity),
-                other => Err(reason(other)),
-            },
-            gaps: match gaps {
-                Ok(Answer::CoverageGaps(gaps)) => Ok(gaps),
-                other => Err(reason(other)),
-            },
+            reports: reports?,
+            addresses: addresses.map_err(|failure| failure.message),
+            activity: activity.map_err(|failure| failure.message),
+            gaps: gaps.map_err(|failure| failure.message),
         })
     }
 

@@ -6,11 +6,11 @@ use super::files::USER_PIN;
 use crate::config::Config;
 use crate::engine::Invitation;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, request, unexpected_answer};
+use crate::member_client::{MemberClient, request};
 use crate::output::CommandOutput;
 use crate::secret::SecretPurpose;
 use data_encoding::BASE64URL_NOPAD;
-use keyraft_protocol::{Answer, ClientRequest};
+use keyraft_protocol::typed;
 use serde_json::json;
 use std::io::{ErrorKind, IsTerminal};
 use std::time::Duration;
@@ -86,8 +86,7 @@ pub(crate) async fn invite(
         }
         Err(error) => return Err(CommandError::io(format_args!("reading {}", path.display()), &error)),
     };
-    let answer = request(client, limit, ClientRequest::Invite { life_seconds }).await?;
-    let Answer::Invitation(invitation) = &answer else { return Err(unexpected_answer(&answer)) };
+    let invitation = &request(client, limit, typed::invite(life_seconds)).await?;
     if std::io::stdout().is_terminal() {
         eprintln!("warning: this line gives access to all keys, and the secrets in it do not expire");
     }

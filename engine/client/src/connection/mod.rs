@@ -254,7 +254,7 @@ impl Connection {
                 // The answer may arrive before an earlier sign of progress.
                 (_, ResponseFrame::Pong | ResponseFrame::Working) => {}
                 (_, ResponseFrame::Refused(failure)) => return Err(failure.into()),
-                _ => return Err(CallError::Lost(io::Error::other("the member sent an unexpected answer"))),
+                _ => return Err(CallError::Lost(io::Error::other(ApiError::unexpected_answer()))),
             }
         }
     }

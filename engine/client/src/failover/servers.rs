@@ -379,7 +379,7 @@ impl<I: Io> Servers<I> {
                 (CallOutcome::Answered, NextStep::End(Ok(answer)))
             }
             AttemptEnd::Done(Ok(_)) => {
-                self.io.report_problem(member, &"it sent an unexpected answer");
+                self.io.report_problem(member, &ApiError::unexpected_answer());
                 (CallOutcome::Failed, NextStep::RetryWithinBudget(GroupCallError::Unreachable))
             }
             AttemptEnd::Done(Err(CallError::Failed(failure))) => {

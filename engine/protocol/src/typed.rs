@@ -1,0 +1,116 @@
+//! Requests with the type of their answer. On the wire they are a [`ClientRequest`] and an [`Answer`].
+
+use super::activity::MemberActivity;
+use super::audit::HeldAuditHeads;
+use super::backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
+use super::client::{Answer, ClientRequest, ComparisonRow, GroupStatus};
+use super::coverage::{CoverageGaps, CoverageRow};
+use super::failure::ApiError;
+use super::join::DomainChange;
+use super::key_adoption::{AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
+use super::management::{ClientRow, GroupSettings, ManagementRequest, QuotaRow};
+use super::service::{Callers, DependentApplication};
+use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
+use super::topology::{SignedTopology, Topology};
+use keyraft_core::domain::{Fingerprint, ForeignObject, MemberId, Name, ObjectId, Places, VirtualAddress};
+
+/// A request whose answer is a `T`.
+#[derive(Debug)]
+pub struct TypedRequest<T> {
+    /// What is sent.
+    pub request: ClientRequest,
+    /// Takes the result out of the answer, and refuses the answer to another request.
+    pub read: fn(Answer) -> Result<T, ApiError>,
+}
+
+/// For callers that examine the answer themselves.
+impl From<ClientRequest> for TypedRequest<Answer> {
+    fn from(request: ClientRequest) -> Self {
+        Self { request, read: Ok }
+    }
+}
+
+/// Each row is `signature = request, answer => result;`.
+macro_rules! requests {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty = $request:expr, $($answer:pat => $value:expr),+;)*) => {$(
+        #[doc = concat!("Sends `", stringify!($request), "`, and accepts", $(" `", stringify!($answer), "`",)+ ".")]
+        pub fn $name($($argument: $type),*) -> TypedRequest<$result> {
+            use {Answer as A, ClientRequest as R};
+            let request: R = $request;
+            let read = |answer| match answer {
+                $($answer => Ok($value),)+
+                _ => Err(ApiError::unexpected_answer()),
+            };
+            TypedRequest { request, read }
+        }
+    )*};
+}
+
+/// A new certificate (DER), with the members and the CA that its holder trusts at first.
+pub type Certified = (Vec<u8>, Box<Topology>);
+/// The fields of [`Answer::Synchronized`].
+pub type Synchronized = (Vec<ComparisonRow>, Vec<(MemberId, ComparisonTotals)>, bool);
+
+requests! {
+    change(change: ClientRequest) -> () = change, A::Done => ();
+    status() -> GroupStatus = R::Status, A::Status(status) => *status;
+    status_at_read_index() -> GroupStatus = R::StatusAtReadIndex, A::Status(status) => *status;
+    health_reports() -> Vec<MemberHealth> = R::HealthReports, A::HealthReports(rows) => rows;
+    activity() -> Vec<(MemberId, Option<MemberActivity>)> = R::Activity, A::Activity(rows) => rows;
+    addresses() -> Vec<VirtualAddress> = R::Addresses, A::Addresses(rows) => rows;
+    callers() -> Callers = R::Callers, A::Callers(callers) => callers;
+    clients() -> Vec<ClientRow> = R::Clients, A::Clients(rows) => rows;
+    copies() -> (bool, Vec<String>) = R::Copies, A::Copies { is_copy, findings } => (is_copy, findings);
+    dependent_applications() -> Vec<DependentApplication> =
+        R::DependentApplications, A::DependentApplications(rows) => rows;
+    coverage(after: Option<ObjectId>) -> (Vec<CoverageRow>, bool) =
+        R::Coverage { after }, A::Coverage { rows, more } => (rows, more);
+    coverage_gaps() -> CoverageGaps = R::CoverageGaps, A::CoverageGaps(gaps) => gaps;
+    explain(client: Option<String>, last: u32) -> (Vec<Operation>, Vec<MemberId>) =
+        R::Explain { client, last }, A::Operations { rows, silent } => (rows, silent);
+    audit_heads(member: MemberId) -> Vec<(MemberId, Result<HeldAuditHeads, ApiError>)> =
+        R::AuditHeads(member), A::AuditHeads(rows) => rows;
+    topology(renew: Option<Vec<u8>>) -> SignedTopology =
+        R::Topology { application: None, host_config: None, renew }, A::Topology(signed) => signed;
+
+    check() -> Vec<String> = R::Check, A::Findings(lines) => lines;
+    recover() -> Option<Vec<String>> = R::Recover, A::Findings(lines) => Some(lines), A::Done => None;
+    synchronize() -> Synchronized = R::Synchronize, A::Synchronized { rows, totals, more } => (rows, totals, more);
+    invite(life_seconds: u64) -> String = R::Invite { life_seconds }, A::Invitation(text) => text;
+    invite_standby(life_seconds: u64) -> String = R::InviteStandby { life_seconds }, A::Invitation(text) => text;
+    change_domain(change: DomainChange) -> Vec<String> = R::ChangeDomain(change), A::Findings(lines) => lines;
+    set_member_address(member: MemberId, address: String) -> Vec<String> =
+        R::SetMemberAddress { member, address }, A::Findings(lines) => lines;
+    add_client(name: Name, signing_request: Vec<u8>, host_config: Option<Name>) -> Certified =
+        R::AddClient { name, signing_request, host_config },
+        A::Certified { certificate, topology } => (certificate, topology);
+
+    add_operator(name: Name, signing_request: Vec<u8>) -> Certified =
+        R::Management(ManagementRequest::AddOperator { name, signing_request }.into()),
+        A::Certified { certificate, topology } => (certificate, topology);
+    operators() -> Vec<(Name, Fingerprint)> =
+        R::Management(ManagementRequest::Operators.into()), A::Operators(rows) => rows;
+    settings() -> GroupSettings = R::Management(ManagementRequest::Settings.into()), A::Settings(all) => *all;
+    quotas() -> Vec<QuotaRow> = R::Management(ManagementRequest::Quotas.into()), A::Quotas(rows) => rows;
+    places() -> Places = R::Management(ManagementRequest::Places.into()), A::Places(places) => *places;
+
+    begin_backup() -> (BackupId, BackupSummary) =
+        R::Backup(BackupRequest::Begin), A::Backup(BackupAnswer::Begun(id, summary)) => (id, summary);
+    backup_page(id: BackupId, from: u64) -> BackupPage =
+        R::Backup(BackupRequest::Page { id, from }), A::Backup(BackupAnswer::Page(page)) => page;
+    foreign_objects(label: Option<String>) -> Vec<ForeignObject> =
+        R::KeyAdoption(KeyAdoptionRequest::List { label }), A::KeyAdoption(KeyAdoptionAnswer::Listed(all)) => all;
+    adopt_key(object: ForeignObject) -> AdoptionRow =
+        R::KeyAdoption(KeyAdoptionRequest::Adopt(object)), A::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => row;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answer_to_another_request_is_an_error() {
+        assert_eq!((invite(1).read)(Answer::Invitation("text".into())), Ok("text".into()));
+        assert_eq!((invite(1).read)(Answer::Done), Err(ApiError::unexpected_answer()));
+    }
+}
