@@ -1,4 +1,4 @@
-//! Creates, starts, checks and recovers the member of this configuration, and connects to a running one.
+//! Creates, starts, checks and recovers the member of this configuration.
 //! Combines the engine with the storage.
 
 pub mod migrate; // `migrate`
@@ -11,12 +11,8 @@ use crate::addresses::LinuxHost;
 use crate::config::Config;
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
-use crate::member_client::MemberClient;
 use crate::process;
-use crate::restart_note::RestartNote;
 use crate::secret::{SecretPurpose, SecretSource};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use keyraft::setup;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{GroupId, MemberId};
@@ -28,92 +24,19 @@ use keyraft_engine::member::{
     setup_attempt,
 };
 use keyraft_engine::raft::{ConsensusError, Timings};
-use keyraft_engine::transport::Client;
 use keyraft_engine::{member, virtual_slot};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, SecretBytes};
+use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_storage::{RaftLog, Storage, StorageError};
 use keyraft_token as token;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
+pub use crate::socket_client::SocketClient;
 pub use keyraft_engine::admission::Invitation;
 pub use keyraft_engine::member::{FatalError, Findings, Health, InitGroup, Monitor, RecoveryCheck};
 pub use keyraft_token::RecoveryKey;
-
-/// A member at a Unix socket. If the connection is lost, the next attempt opens a new one.
-pub struct SocketClient {
-    path: PathBuf,
-    client: Mutex<Option<Arc<Client>>>,
-}
-
-impl SocketClient {
-    /// Does not connect yet.
-    pub fn new(path: PathBuf) -> Self {
-        Self { path, client: Mutex::new(None) }
-    }
-
-    /// The path of the socket.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Connects. An error if no member is running.
-    pub async fn connect(&self) -> Result<(), CommandError> {
-        let denied = |e: std::io::Error| e.kind() == std::io::ErrorKind::PermissionDenied;
-        self.client().await.map(|_| ()).map_err(|failure| match failure.kind {
-            _ if std::os::unix::net::UnixStream::connect(&self.path).is_err_and(denied) => {
-                let (user, path) = (rustix::process::geteuid().as_raw(), self.path.display());
-                let remedy = "add the user id to member.socket_users of that member, or run this command as \
-                              root";
-                CommandError::new(Exit::Refused, format!("user {user} may not use the socket {path}"), remedy)
-            }
-            FailureKind::Forbidden | FailureKind::BadRequest => failure.into(),
-            _ => {
-                let remedy = match RestartNote::read(&self.path) {
-                    Some(reason) => {
-                        format!("it is started again by itself. Its last attempt ended with: {reason}")
-                    }
-                    None => "start the member with 'keyraft serve', or specify another socket with --socket"
-                        .into(),
-                };
-                CommandError::new(
-                    Exit::Unreachable,
-                    format!("no member answers at {}", failure.message),
-                    remedy,
-                )
-            }
-        })
-    }
-
-    async fn client(&self) -> Result<Arc<Client>, ApiError> {
-        let mut current = self.client.lock().await;
-        // The connection may belong to a process of the member that has ended.
-        if let Some(client) = current.as_ref().filter(|client| !client.is_closed()) {
-            return Ok(client.clone());
-        }
-        let client = Arc::new(Client::connect_unix(&self.path).await?);
-        *current = Some(client.clone());
-        Ok(client)
-    }
-}
-
-impl MemberClient for SocketClient {
-    fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
-        async move {
-            let client = self.client().await?;
-            let answer = client.call(request, limit).await;
-            if client.is_closed() {
-                self.client.lock().await.take_if(|current| Arc::ptr_eq(current, &client));
-            }
-            answer
-        }
-        .boxed()
-    }
-}
 
 /// A group that has lost all of its tokens, as stored by one of its members.
 pub type GroupRestore = Restore<RaftLog>;

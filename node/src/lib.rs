@@ -31,6 +31,7 @@ pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member
 pub mod settings_plan; // what `settings push` changes (pure)
 pub mod setup; // `keyraft setup`
+mod socket_client; // sends requests to the member on this machine
 pub mod supervisor; // restarts a crashed member
 mod text_file; // replaces files atomically
 pub mod time_format; // times and durations

@@ -12,22 +12,45 @@ use keyraft_core::domain::{FeatureLevel, ObjectId, Places};
 use keyraft_core::limits;
 use keyraft_protocol::typed::TypedRequest;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, typed};
+use std::sync::LazyLock;
 use std::time::Duration;
+use tokio::runtime::{Builder, Runtime};
 
 /// A member that answers requests, for example over its socket.
 pub trait MemberClient: Send + Sync {
     /// One attempt. If the connection is lost, the next attempt opens a new one.
     fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>>;
+
+    /// Attempts until the request is answered, must not be retried, or `limit` has passed.
+    fn call_with_retries(
+        &self,
+        request: ClientRequest,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<Answer, ApiError>> {
+        Box::pin(async move {
+            GroupClient::new(OneMember(self), ClientOptions::new(1, limit)).send(request).await
+        })
+    }
 }
 
-/// Sends a request until it is answered, must not be retried, or `limit` has passed.
+/// Waits for a blocking connection. The threads are not those of the caller's runtime, which would wait for an
+/// abandoned call before the program ends.
+pub(crate) async fn on_thread<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    static THREADS: LazyLock<Runtime> =
+        LazyLock::new(|| Builder::new_current_thread().build().expect("only a driver for IO could fail"));
+    THREADS.spawn_blocking(call).await.map_err(|error| ApiError::new(FailureKind::Internal, error))?
+}
+
+/// Sends a request with retries, and returns its result.
 pub async fn request<T>(
     client: &dyn MemberClient,
     limit: Duration,
     request: impl Into<TypedRequest<T>>,
 ) -> Result<T, ApiError> {
     let TypedRequest { request, read } = request.into();
-    read(group_client(client, limit).send(request).await?)
+    read(client.call_with_retries(request, limit).await?)
 }
 
 /// The same, with None if this caller does not have the permission, or if a release in the group is too old.
@@ -47,7 +70,7 @@ pub async fn request_if_allowed<T>(
 }
 
 /// The token objects of the group.
-pub type Objects<'a> = ObjectClient<GroupClient<OneMember<'a>>>;
+pub type Objects<'a> = ObjectClient<Requests<'a>>;
 
 /// The token objects of the group, with requests to this member that are retried until `limit`.
 pub fn objects(client: &dyn MemberClient, limit: Duration) -> Result<Objects<'_>, CommandError> {
@@ -55,17 +78,22 @@ pub fn objects(client: &dyn MemberClient, limit: Duration) -> Result<Objects<'_>
     rand::fill(&mut nonce).map_err(|_| {
         CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
     })?;
-    Ok(ObjectClient::new(group_client(client, limit), u64::from_be_bytes(nonce)))
+    Ok(ObjectClient::new(Requests(client, limit), u64::from_be_bytes(nonce)))
 }
 
-fn group_client(client: &dyn MemberClient, limit: Duration) -> GroupClient<OneMember<'_>> {
-    GroupClient::new(OneMember(client), ClientOptions::new(1, limit))
+/// Retries each request until this limit.
+pub struct Requests<'a>(&'a dyn MemberClient, Duration);
+
+impl SendRequest for Requests<'_> {
+    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        self.0.call_with_retries(request, self.1).await
+    }
 }
 
 /// Lets the failover use a single member, which forwards requests to others itself.
-pub struct OneMember<'a>(&'a dyn MemberClient);
+struct OneMember<'a, C: ?Sized>(&'a C);
 
-impl Io for OneMember<'_> {
+impl<C: MemberClient + ?Sized> Io for OneMember<'_, C> {
     async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
         let time_left = attempt.deadline.saturating_duration_since(Clock.now());
         AttemptResult::done(self.0.call(attempt.request.clone(), time_left).await.map_err(CallError::Failed))

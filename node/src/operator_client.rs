@@ -2,7 +2,7 @@
 
 use crate::encoding::{authority_pem, to_pem};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request};
+use crate::member_client::{MemberClient, on_thread, request};
 use crate::text_file::{Access, replace_file};
 use futures::future::BoxFuture;
 use keyraft_client::failover::{ClientOptions, GroupClient};
@@ -26,7 +26,8 @@ impl OperatorClient {
         let OperatorFolder { members, credentials, stored } =
             OperatorFolder::read(folder).map_err(|why| CommandError::new(Exit::Config, why, ""))?;
         let members = via.map_or(members, |address| vec![address.to_string()]);
-        let options = ClientOptions::new(members.len(), limit);
+        // Each call has its own limit.
+        let options = ClientOptions::new(members.len(), Duration::MAX);
         let members =
             members.into_iter().map(|address| MemberAddress::HostPort(address, credentials.clone()));
         let sockets = Sockets::new(members, |problem| tracing::debug!("{problem}"));
@@ -82,9 +83,15 @@ impl OperatorClient {
 impl MemberClient for OperatorClient {
     fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
         let group = self.0.clone();
-        Box::pin(async move {
-            let call = tokio::task::spawn_blocking(move || run_blocking(group.send_within(limit, request)));
-            call.await.map_err(|error| ApiError::new(FailureKind::Internal, error))?
-        })
+        Box::pin(on_thread(move || run_blocking(group.send_within(limit, request))))
+    }
+
+    /// The failover between the members retries already.
+    fn call_with_retries(
+        &self,
+        request: ClientRequest,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<Answer, ApiError>> {
+        self.call(request, limit)
     }
 }

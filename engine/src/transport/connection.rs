@@ -25,6 +25,7 @@ const NO_TOKEN_PROOF: &str = "it does not prove that it has the group's envelope
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PeerMonitor {
     /// The kernel reports it immediately (Unix socket).
+    #[cfg(test)]
     Kernel,
     /// By pings when the connection is idle.
     Pings,
@@ -243,7 +244,7 @@ async fn read_answers<R: AsyncRead + Unpin>(mut reader: R, calls: Arc<Calls>) ->
 }
 
 async fn watch_peer(activity: ActivityMonitor, monitor: PeerMonitor, queue: mpsc::Sender<Frame>) -> String {
-    if monitor == PeerMonitor::Kernel {
+    if monitor != PeerMonitor::Pings {
         return std::future::pending().await;
     }
     let mut tick = interval(limits::PING_EVERY);

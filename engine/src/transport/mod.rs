@@ -8,7 +8,6 @@
 //! sender and affects nobody else. A dropped call leaves nothing behind.
 
 mod caller_limits; // the limits of each kind of caller
-mod client; // connections of local clients
 mod connection; // the requesting side of a connection
 mod connection_limits; // limits the connections of each kind of caller
 mod handshake; // checks the hello messages (pure)
@@ -31,7 +30,6 @@ mod tls; // TLS configurations
 mod token_proof; // binds a connection to the member's token (pure)
 mod unix; // creates the Unix socket
 
-pub use client::Client;
 pub use join::{JoinClient, Pinned};
 pub use keyraft_client::tls::Renewed;
 pub use peer_links::Links;
@@ -41,7 +39,7 @@ pub use server::kmip::{KMIP_PROCESS, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp};
 pub use tls::own_certificate;
-pub use unix::{bind_unix, find_inaccessible_directory};
+pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;

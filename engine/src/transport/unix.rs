@@ -15,7 +15,7 @@ use tokio::net::UnixListener;
 const PATH_MAX_BYTES: usize = 107;
 
 /// Refuses a path that is too long for a socket, because the kernel's error does not explain it.
-pub(super) fn check_length(path: &Path) -> io::Result<()> {
+pub fn check_socket_path(path: &Path) -> io::Result<()> {
     let length = path.as_os_str().len();
     if length <= PATH_MAX_BYTES {
         return Ok(());
@@ -38,7 +38,7 @@ fn dir(path: &Path) -> &Path {
 /// retry. An old socket without a process is removed first. An error if a process listens there, or if the
 /// path is not a socket.
 pub fn bind_unix(path: &Path, shared: bool) -> io::Result<UnixListener> {
-    check_length(path)?;
+    check_socket_path(path)?;
     let dir = dir(path);
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();

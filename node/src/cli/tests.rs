@@ -142,3 +142,37 @@ fn local_configuration_is_the_default_only_without_that_of_the_system() {
     std::fs::write(&system, "").expect("writes");
     assert_eq!(super::default_config(&system, &local), system);
 }
+
+#[test]
+fn explain_names_commands_where_the_audit_log_has_other_names() {
+    use keyraft_core::domain::{
+        ClientId, HostConfigEdit as E, LogIndex, ManagementChange as M, MemberId, Name, RequestId, Server,
+        ServingRole,
+    };
+    use keyraft_protocol::{Change, ClientRequest, ManagementRequest};
+    let (member, name) = (MemberId(1), || "web".parse::<Name>().expect("a name"));
+    let request = RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 };
+    let id = Change { request, watermark: 1 };
+    let manage = |change| ClientRequest::Management(ManagementRequest::Change { id, change }.into());
+    let edits = [
+        E::Set(Default::default()),
+        E::AddCluster(name()),
+        E::MoveCluster { cluster: name(), position: 1 },
+        E::RemoveCluster(name()),
+        E::AddServer { cluster: None, server: Server::Member(member) },
+        E::RemoveServer { cluster: None, server: Server::Member(member) },
+        E::RemoveClusters,
+        E::RemoveServers,
+    ];
+    let edits = edits.map(|edit| (manage(M::EditHostConfig { name: name(), edit }), "host-config change"));
+    let roles = [ServingRole::Active, ServingRole::Standby]
+        .map(|serving_role| (ClientRequest::SetServingRole { member, serving_role }, "member role"));
+    let push =
+        (manage(M::PutHostConfig { name: name(), config: Default::default() }), "host-config overwrite");
+    for (request, action) in edits.into_iter().chain(roles).chain([push]) {
+        let info = request.info();
+        let line = format!("{} --help", info.command.expect("is shown"));
+        assert_eq!(parse(&line).expect_err(&line).kind(), ErrorKind::DisplayHelp, "{line}");
+        assert_eq!(info.audit.expect("is recorded").0, action);
+    }
+}

@@ -23,7 +23,7 @@ use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::frames::spin::Spinning;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Hello, Request, Response};
+use keyraft_protocol::{Answer, ApiError, Channel, ClientRequest, FailureKind, Hello, Request, Response};
 use local::LocalStream;
 use remote::TlsStream;
 use rustix::fs::fstat;
@@ -90,6 +90,7 @@ impl Pipe for Stream {
 #[derive(Debug)]
 pub struct Connection {
     frames: FrameStream<Stream>,
+    channel: Channel,
     next_id: u64,
     /// The socket behind the descriptor.
     file: Option<FileId>,
@@ -107,6 +108,18 @@ impl Connection {
     /// No member listens there, or it refuses this process.
     pub fn open(path: &Path, limit: Duration) -> Result<Self, CallError> {
         Self::connect_local(path, handshake_deadlines(limit))
+    }
+
+    /// Connects for the command line, within [`limits::CONNECT`]. An operator does not count as an application
+    /// then, and is served while applications use all their connections, or while the token hangs.
+    ///
+    /// # Errors
+    /// No member listens there, or it refuses this process.
+    pub fn open_for_commands(path: &Path) -> Result<Self, CallError> {
+        let deadlines = Deadlines { byte_timeout: limits::CONNECT, ..handshake_deadlines(limits::CONNECT) };
+        let local = LocalStream::connect(path, deadlines).map_err(|error| not_connected(path, error))?;
+        Self { channel: Channel::Calls, ..Self::new(Stream::Local(Spinning::new(local))) }
+            .handshake(deadlines)
     }
 
     fn connect_local(path: &Path, deadlines: Deadlines) -> Result<Self, CallError> {
@@ -138,6 +151,7 @@ impl Connection {
         let file = stream.file();
         Self {
             frames: FrameStream::new(stream),
+            channel: Channel::Slot,
             next_id: NO_REQUEST + 1,
             file,
             member: None,
@@ -173,7 +187,7 @@ impl Connection {
 
     fn send_hello(&mut self, deadlines: Deadlines) -> Result<(), CallError> {
         self.frames.stream().set_deadlines(deadlines);
-        let hello = RequestFrame::<&Request>::Hello(Hello::application());
+        let hello = RequestFrame::<&Request>::Hello(Hello { channel: self.channel, ..Hello::anonymous() });
         let hello = frame::encode(NO_REQUEST, &hello, limits::FRAME_UNPROVEN_MAX_BYTES)
             .map_err(|e| CallError::Unreachable(io::Error::other(e.to_string())))?;
         self.frames.write(&hello).map_err(CallError::Unreachable)
@@ -220,9 +234,22 @@ impl Connection {
     /// See [`CallError`].
     pub fn call(&mut self, request: &ClientRequest, limit: Duration) -> Result<Answer, CallError> {
         let deadline = Clock.now() + limit;
-        let mut pending = self.send(request, deadline, limit)?;
+        let pending = self.send(request, deadline, limit)?;
+        self.wait(pending, deadline, limit)
+    }
+
+    /// Like [`Self::receive`], but only returns with the answer.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub fn wait(
+        &mut self,
+        mut pending: PendingRequest,
+        deadline: Instant,
+        byte_timeout: Duration,
+    ) -> Result<Answer, CallError> {
         loop {
-            if let Received::Answer(answer) = self.receive(&mut pending, deadline, limit)? {
+            if let Received::Answer(answer) = self.receive(&mut pending, deadline, byte_timeout)? {
                 return Ok(answer);
             }
         }

@@ -73,11 +73,11 @@ async fn applications_do_not_use_up_operator_connections() {
     // Idle connections of operators' own programs are closed for new ones.
     let mut idle = Vec::new();
     for _ in 0..limits::CONNECTIONS_OPERATORS_MAX + 1 {
-        idle.push(Client::connect_unix(&path).await.expect("connects"));
+        idle.push(connect_operator(&path).await);
     }
-    let operator = Client::connect_unix(&path).await.expect("connects");
-    assert!(matches!(operator.call(ClientRequest::Status, TIMEOUT).await, Ok(Answer::Done)));
-    wait_until(|| idle[0].is_closed()).await;
+    let operator = connect_operator(&path).await;
+    assert!(matches!(ask_status(&operator).await, Ok(Response::Client(Answer::Done))));
+    wait_until(|| !idle[0].is_open()).await;
     assert!(applications.iter().all(Connection::is_open), "no application lost its connection");
     stop.send_replace(true);
     timeout(TIMEOUT, task).await.expect("stops in time").expect("no panic");

@@ -398,26 +398,26 @@ async fn local_clients_are_identified_by_the_kernel() {
     let (stop, stopped) = watch::channel(false);
     let listener = bind_unix(&path, false).expect("binds");
     let task = tokio::spawn(serve_unix(listener, Arc::new(echo.clone()), Vec::new(), stopped));
-    let client = Client::connect_unix(&path).await.expect("connects");
-    let answer = client.call(ClientRequest::Status, TIMEOUT).await;
-    assert!(matches!(answer, Ok(Answer::Done)));
+    let connection = connect_operator(&path).await;
+    assert!(matches!(ask_status(&connection).await, Ok(Response::Client(Answer::Done))));
     let uid = rustix::process::geteuid().as_raw();
     let pid = i32::try_from(std::process::id()).ok();
     assert_eq!(echo.callers.lock().as_slice(), [Caller::Local { uid, pid }]);
-    let stream = tokio::net::UnixStream::connect(&path).await.expect("connects");
-    let (connection, _) =
-        Connection::open(stream, &keyraft_protocol::Hello::anonymous(), PeerMonitor::Kernel, None)
-            .await
-            .expect("opens");
     let answer = connection.call(&raft(b"x"), Instant::now() + TIMEOUT).await;
     assert!(matches!(answer, Ok(Response::Failed(failure)) if failure.kind == FailureKind::Forbidden));
     stop.send_replace(true);
     timeout(TIMEOUT, task).await.expect("stops in time").expect("no panic");
-    assert!(client.call(ClientRequest::Status, TIMEOUT).await.is_err());
-    let failure = Client::connect_unix(&path).await.err().expect("nobody serves");
-    assert!(failure.message.contains("keyraft serve"), "{failure}");
-    let long = dir.path().join("x".repeat(200));
-    assert_eq!(Client::connect_unix(&long).await.err().expect("long").kind, FailureKind::BadRequest);
+    assert!(ask_status(&connection).await.is_err());
+    assert!(tokio::net::UnixStream::connect(&path).await.is_err());
+}
+
+async fn connect_operator(path: &std::path::Path) -> Connection {
+    let stream = tokio::net::UnixStream::connect(path).await.expect("connects");
+    Connection::open(stream, &Hello::anonymous(), PeerMonitor::Kernel, None).await.expect("opens").0
+}
+
+async fn ask_status(connection: &Connection) -> Result<Response, LinkError> {
+    connection.call(&Request::Client(ClientRequest::Status), Instant::now() + TIMEOUT).await
 }
 
 /// Prints the number of calls per second over TLS on the loopback interface: `cargo test --release -p

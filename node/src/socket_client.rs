@@ -1,0 +1,173 @@
+//! Sends requests to the member on this machine.
+
+use crate::exit::{CommandError, Exit};
+use crate::member_client::{MemberClient, on_thread};
+use crate::restart_note::RestartNote;
+use futures::future::BoxFuture;
+use keyraft_client::{CallError, Connection};
+use keyraft_core::clock::Clock;
+use keyraft_engine::transport::{LinkError, check_socket_path};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
+use parking_lot::Mutex;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A member at a Unix socket. No other member could take over, so a call waits for it even while it is silent.
+#[derive(Clone)]
+pub struct SocketClient {
+    path: PathBuf,
+    idle: Arc<Mutex<Vec<Connection>>>,
+}
+
+impl SocketClient {
+    /// Does not connect yet.
+    pub fn new(path: PathBuf) -> Self {
+        Self { path, idle: Arc::default() }
+    }
+
+    /// The path of the socket.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Connects. An error if no member is running.
+    pub async fn connect(&self) -> Result<(), CommandError> {
+        let denied = |e: std::io::Error| e.kind() == std::io::ErrorKind::PermissionDenied;
+        let client = self.clone();
+        let opened = on_thread(move || client.open()).await;
+        opened.map(|connection| self.idle.lock().push(connection)).map_err(|failure| match failure.kind {
+            _ if std::os::unix::net::UnixStream::connect(&self.path).is_err_and(denied) => {
+                let (user, path) = (rustix::process::geteuid().as_raw(), self.path.display());
+                let remedy = "add the user id to member.socket_users of that member, or run this command as \
+                              root";
+                CommandError::new(Exit::Refused, format!("user {user} may not use the socket {path}"), remedy)
+            }
+            FailureKind::Forbidden | FailureKind::BadRequest => failure.into(),
+            _ => {
+                let remedy = match RestartNote::read(&self.path) {
+                    Some(reason) => {
+                        format!("it is started again by itself. Its last attempt ended with: {reason}")
+                    }
+                    None => "start the member with 'keyraft serve', or specify another socket with --socket"
+                        .into(),
+                };
+                CommandError::new(
+                    Exit::Unreachable,
+                    format!("no member answers at {}", failure.message),
+                    remedy,
+                )
+            }
+        })
+    }
+
+    fn open(&self) -> Result<Connection, ApiError> {
+        check_socket_path(&self.path).map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
+        Connection::open_for_commands(&self.path).map_err(|error| {
+            let path = self.path.display();
+            let why = match error {
+                CallError::Failed(failure) if failure.kind == FailureKind::Forbidden => {
+                    return ApiError::new(failure.kind, format!("{path}: refused: {}", failure.message));
+                }
+                error if error.is_timeout() => "not reachable: no answer in time".into(),
+                error => error.to_string(),
+            };
+            let text =
+                format!("{path}: {why}. Is the member running ('keyraft serve'), and is this its socket?");
+            // Nothing was sent, so the request can be repeated.
+            ApiError::new(FailureKind::NotPrimary { primary: None }, text)
+        })
+    }
+
+    /// None if the member had closed the connection, so that it has not received the request.
+    fn call_on(
+        &self,
+        mut connection: Connection,
+        request: &ClientRequest,
+        deadline: Instant,
+    ) -> Result<Option<Answer>, ApiError> {
+        let result = match connection.send(request, deadline, Duration::MAX) {
+            Err(error @ CallError::Lost(_)) if !error.is_timeout() => return Ok(None),
+            sent => sent.and_then(|pending| connection.wait(pending, deadline, Duration::MAX)),
+        };
+        let result = match result {
+            Ok(answer) => Ok(Some(answer)),
+            Err(CallError::Failed(failure)) => Err(failure),
+            Err(error) if error.is_timeout() => return Err(LinkError::Deadline.into()),
+            Err(_) => return Err(LinkError::Lost.into()),
+        };
+        self.idle.lock().push(connection);
+        result
+    }
+}
+
+impl MemberClient for SocketClient {
+    fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
+        let request = Arc::new(request);
+        Box::pin(async move {
+            loop {
+                let (idle, client) = (self.idle.lock().pop(), self.clone());
+                let is_new = idle.is_none();
+                let connection = match idle {
+                    Some(connection) => connection,
+                    None => on_thread(move || client.open()).await?,
+                };
+                let (client, request, deadline) = (self.clone(), request.clone(), Clock.now() + limit);
+                let call = on_thread(move || client.call_on(connection, &request, deadline));
+                // The kernel ends a long wait for a socket up to an eighth late.
+                match tokio::time::timeout(limit, call).await.map_err(|_| LinkError::Deadline)?? {
+                    Some(answer) => return Ok(answer),
+                    None if is_new => return Err(LinkError::Lost.into()),
+                    None => {}
+                }
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::limits::{FRAME_MAX_BYTES, OVERALL};
+    use keyraft_protocol::frames::blocking::FrameStream;
+    use keyraft_protocol::frames::frame::{self, RequestFrame, ResponseFrame};
+    use keyraft_protocol::{Channel, Hello, Request, Response};
+    use std::os::unix::net::UnixListener;
+
+    /// Accepts one connection, reads one request, and closes it.
+    fn serve_once(listener: &UnixListener, answer: Option<Answer>) {
+        let mut frames = FrameStream::new(listener.accept().expect("accepts").0);
+        let answer = answer.map(|answer| ResponseFrame::Response(Response::Client(answer)));
+        for reply in [Some(ResponseFrame::Welcome(Hello::anonymous())), answer] {
+            let (id, read) =
+                frames.read::<RequestFrame<Request>>(FRAME_MAX_BYTES).expect("reads").expect("a frame");
+            assert!(matches!(
+                read,
+                RequestFrame::Hello(Hello { channel: Channel::Calls, .. }) | RequestFrame::Request(_)
+            ));
+            let Some(reply) = reply else { return };
+            frames.write(&frame::encode(id, &reply, FRAME_MAX_BYTES).expect("encodes")).expect("writes");
+        }
+    }
+
+    #[tokio::test]
+    async fn closed_connection_is_replaced_but_a_received_request_is_not_sent_again() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let client = SocketClient::new(dir.path().join("socket"));
+        let listener = Arc::new(UnixListener::bind(client.path()).expect("binds"));
+        for failure in [None, None, Some(ApiError::from(LinkError::Lost))] {
+            let (listener, answer) = (listener.clone(), failure.is_none().then_some(Answer::Done));
+            let member = std::thread::spawn(move || serve_once(&listener, answer));
+            assert_eq!(client.call(ClientRequest::Recover, OVERALL).await.err(), failure);
+            member.join().expect("was called as by an operator");
+        }
+    }
+
+    #[test]
+    fn unusable_socket_is_explained() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let open = |name: &str| SocketClient::new(dir.path().join(name)).open().expect_err("nobody serves");
+        assert!(open("socket").message.contains("keyraft serve"));
+        assert_eq!(open(&"x".repeat(200)).kind, FailureKind::BadRequest);
+    }
+}
