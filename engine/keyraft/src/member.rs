@@ -275,7 +275,7 @@ impl Member {
     pub async fn invite(&self) -> Result<String, Error> {
         let local = self.local.0.clone();
         let invite = keyraft_client::protocol::typed::invite(INVITATION_LIFE.as_secs());
-        spawn(async move { local.call(invite.request).await.and_then(invite.read) }).await
+        Ok(spawn(async move { local.call(invite.request).await.and_then(invite.read) }).await?)
     }
 
     /// Resolves with the reason when the member cannot continue, for example because its disk has failed.

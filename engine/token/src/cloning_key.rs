@@ -2,11 +2,12 @@
 //! it is the only way to the group's keys.
 
 use super::backend::{Handle, Session};
+use super::public_key::read_public;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::TokenInner;
-use super::{SmkPresence, TokenError, key_check, key_wrap};
+use super::{SmkPresence, TokenError, key_check};
 use aws_lc_rs::signature::ParsedPublicKey;
 use cryptoki_sys::{CKD_NULL, CKM_ECDH1_DERIVE};
 use keyraft_core::domain::{
@@ -155,6 +156,6 @@ pub(super) fn agree(
 }
 
 fn read_point(session: &Session, public: Handle) -> Result<CloningKey, TokenError> {
-    CloningKey::from_point(key_wrap::read_public(session, public, PAIR)?.key())
+    CloningKey::from_point(read_public(session, public, PAIR)?.key())
         .ok_or(TokenError::Differs("its cloning key is not a P-256 key"))
 }

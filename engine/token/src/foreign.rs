@@ -5,6 +5,7 @@ use super::backend::{Handle, Session};
 use super::error::Fault;
 use super::key_import::IncomingKey;
 use super::keys::{KeyMaterial, is_sensitive};
+use super::public_key::read_public;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
@@ -275,6 +276,6 @@ fn find_public_key(
         .number(A::CLASS, ObjectClass::PublicKey.number())
         .number(A::KEY_TYPE, algorithm.key_type());
     let handles = session.find(&template)?.into_iter();
-    let mut keys = handles.filter_map(|handle| key_wrap::read_public(session, handle, algorithm).ok());
+    let mut keys = handles.filter_map(|handle| read_public(session, handle, algorithm).ok());
     Ok(keys.find(|public| key_check::check_private(session, private, public).is_ok()))
 }

@@ -3,8 +3,9 @@
 
 use super::TokenError;
 use super::backend::{Handle, Operation, Session};
+use super::public_key::{create_public, read_public};
 use super::temp_objects::TempObjects;
-use super::{key_wrap, template};
+use super::template;
 use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use aws_lc_rs::{digest, kem};
 use const_oid::db::rfc5912::ID_SHA_256;
@@ -149,13 +150,13 @@ fn check_ml_kem(session: &Session, key: Handle, set: MlKem, public: &PublicKey) 
 /// A signature can block the token for seconds. So the public key that is part of the private key is compared, if
 /// the token returns it.
 fn check_slh_dsa(session: &Session, key: Handle, public: &PublicKey) -> Result<(), TokenError> {
-    if let Ok(contained) = key_wrap::read_public(session, key, public.algorithm()) {
+    if let Ok(contained) = read_public(session, key, public.algorithm()) {
         let differs = TokenError::Differs("it contains another public key than the recorded one");
         return if contained == *public { Ok(()) } else { Err(differs) };
     }
     let mechanism = Mechanism::plain(CKM_SLH_DSA);
     let signature = session.run(Operation::Sign, &mechanism, key, MESSAGE)?;
     let mut temporary = TempObjects::new(session);
-    let public = temporary.add(key_wrap::create_public(session, public, &[A::VERIFY])?);
+    let public = temporary.add(create_public(session, public, &[A::VERIFY])?);
     Ok(session.verify(&mechanism, public, MESSAGE, &signature)?)
 }

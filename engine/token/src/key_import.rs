@@ -9,6 +9,7 @@ use super::crypto_ops::check_modulus_length;
 use super::fips::check_mechanism;
 use super::key_wrap::{self, GeneratedKey};
 use super::keys::is_sensitive;
+use super::public_key::read_public;
 use super::temp_objects::TempObjects;
 use super::template::Template;
 use super::token_state::TokenInner;
@@ -322,7 +323,7 @@ impl TokenInner {
         key: Handle,
         algorithm: KeyAlgorithm,
     ) -> Result<PublicKey, TokenError> {
-        if let Ok(public) = key_wrap::read_public(session, key, algorithm) {
+        if let Ok(public) = read_public(session, key, algorithm) {
             return Ok(public);
         }
         let is_embedded = self.state.profile.wrap_formats.contains(&WrapAlgorithm::InEnvelope);

@@ -1,9 +1,9 @@
-//! Creates keys as session objects, wraps them, and reads their public attributes. Used for new keys and for
-//! the capability probe.
+//! Creates keys as session objects, and wraps them. Used for new keys and for the capability probe.
 
 use super::TokenError;
 use super::backend::{Handle, Session};
 use super::key_check;
+use super::public_key::read_public;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
@@ -255,41 +255,4 @@ pub(super) fn read_value(
     let numbers = algorithm.value_attributes().iter().map(|number| session.read(key, *number));
     let values = numbers.collect::<Result<_, _>>()?;
     PrivateKey { algorithm, values }.pkcs8().ok_or(INVALID)
-}
-
-/// The public attributes of a key pair, read from its public key, or from a private key that has them.
-pub(super) fn read_public(
-    session: &Session,
-    key: Handle,
-    algorithm: KeyAlgorithm,
-) -> Result<PublicKey, TokenError> {
-    // The CKA_VALUE of a private key is not its public key.
-    let is_private = || session.read_number(key, A::CLASS) != Some(ObjectClass::PublicKey.number());
-    let public = if algorithm.is_post_quantum() && is_private() {
-        PublicKey::parse(&session.read(key, A::PUBLIC_KEY_INFO)?)
-    } else {
-        PublicKey::from_attributes(algorithm, |attribute| session.read(key, attribute))?
-    };
-    public
-        .filter(|public| public.algorithm() == algorithm)
-        .ok_or(TokenError::Differs("its public attributes are not those of this key type"))
-}
-
-/// Creates a public key as a session object with these usages.
-pub(super) fn create_public(
-    session: &Session,
-    public: &PublicKey,
-    usages: &[A],
-) -> Result<Handle, TokenError> {
-    let public_attributes =
-        public.attributes().into_iter().filter(|(attribute, _)| *attribute != A::PUBLIC_KEY_INFO);
-    let template = Template::default()
-        .number(A::CLASS, ObjectClass::PublicKey.number())
-        .number(A::KEY_TYPE, public.algorithm().key_type())
-        .flag(A::TOKEN, false)
-        .flag(A::PRIVATE, false)
-        .usages(ObjectClass::PublicKey, |usage| usages.contains(&usage))
-        .extend(public_attributes)
-        .extend(public.value());
-    Ok(session.create(&template)?)
 }

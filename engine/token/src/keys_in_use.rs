@@ -1,10 +1,11 @@
 //! Finds the keys of an operation in the token, and imports those that are missing.
 
+use super::TokenError;
 use super::backend::Handle;
 use super::keys::KeyMaterial;
+use super::public_key::create_public;
 use super::session_object_cache::{CachedObjectName, PUBLIC_USAGES, UsedKey};
 use super::token_state::{Copies, TokenInner};
-use super::{TokenError, key_wrap};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, ObjectId, Residency,
     SessionObjectId, UnsupportedReason, WrapAlgorithm, WrappedKey,
@@ -180,7 +181,7 @@ impl TokenInner {
         }
         self.evict_if_full()?;
         let usages: Vec<A> = PUBLIC_USAGES.into_iter().filter(|usage| record.flag(*usage)).collect();
-        key_wrap::create_public(&self.owner_session, &public, &usages)
+        create_public(&self.owner_session, &public, &usages)
     }
 
     /// Removes objects that the token has lost from the lists. False if it has lost none of them.

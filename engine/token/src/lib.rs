@@ -28,6 +28,7 @@ mod library; // loads and reconnects the libraries of vendors
 #[cfg(feature = "test-hooks")]
 mod model; // a simulated token
 mod probe; // tests the capabilities of a token
+mod public_key; // reads and creates public keys
 mod raw; // templates and mechanisms as C structures
 mod recovery_key; // RSA operations outside of the token
 mod rotation; // replaces the SMK

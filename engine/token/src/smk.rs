@@ -5,6 +5,7 @@
 
 use super::backend::{Handle, Session};
 use super::error::retry;
+use super::public_key::{create_public, read_public};
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
@@ -54,8 +55,7 @@ impl TokenInner {
             Some(handle) => handle,
             None => self.create_member_key(purpose)?,
         };
-        let key =
-            MemberKey { handle, public: key_wrap::read_public(&self.owner_session, handle, MEMBER_KEY)? };
+        let key = MemberKey { handle, public: read_public(&self.owner_session, handle, MEMBER_KEY)? };
         let mut index = self.state.index.lock();
         match purpose {
             Purpose::Transport => index.transport = Some(key.clone()),
@@ -351,7 +351,7 @@ impl TokenInner {
         public: &PublicKey,
     ) -> Result<Vec<u8>, TokenError> {
         let mut temporary = TempObjects::new(session);
-        let recipient = temporary.add(key_wrap::create_public(session, public, &[A::WRAP])?);
+        let recipient = temporary.add(create_public(session, public, &[A::WRAP])?);
         Ok(session.wrap(&oaep(), recipient, key)?)
     }
 }

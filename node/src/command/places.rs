@@ -1,14 +1,13 @@
 //! `member remove` and `member forget`, which leave and drop vacant places.
 
-use super::addresses::addresses;
 use super::member_lookup::find_member;
 use super::run_change;
 use crate::cli::MemberName;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, objects, places, status};
+use crate::member_client::{MemberClient, objects, places, request, status};
 use crate::output::{self, CommandOutput, SingleMember};
 use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, Places};
-use keyraft_protocol::ClientRequest;
+use keyraft_protocol::{ClientRequest, typed};
 use std::time::Duration;
 
 /// `member remove`.
@@ -23,7 +22,7 @@ pub(super) async fn remove_member(
     // Asked before the removal, because this member may be the removed one.
     let mut places = places(client, limit, &rest).await?;
     rest.members.retain(|row| row.member != member);
-    let mut addresses = addresses(client, limit).await?;
+    let mut addresses = request(client, limit, typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
     run_change(client, limit, ClientRequest::RemoveMember(member)).await?;
 

@@ -94,3 +94,13 @@ pub(crate) async fn invite(
     let text = SetupInvitation::to_text(invitation, &config.domain, &secret, pin);
     Ok(CommandOutput::line(text.as_str(), json!({"invitation": text.as_str()})))
 }
+
+/// Reads an invitation from a file, or from standard input if the path is `-`.
+pub(super) fn read_invitation(path: &std::path::Path) -> Result<SetupInvitation, CommandError> {
+    SetupInvitation::parse(&crate::engine::read_invitation_text(path)?)
+}
+
+/// The addresses of the members in an invitation.
+pub(super) fn peers(invitation: Option<&SetupInvitation>) -> Vec<&str> {
+    invitation.iter().flat_map(|all| &all.invitation.members).map(|(address, _)| address.as_str()).collect()
+}

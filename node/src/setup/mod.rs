@@ -7,6 +7,7 @@
 mod address; // the default addresses of a member
 mod files; // the files of an installation, with their owners and modes
 mod invitation; // an invitation with the secrets that a new machine needs
+mod options; // makes the plan from the options
 mod plan; // what will be set up
 mod processes; // creates and starts the member as its own user
 mod questions; // asks on a terminal
@@ -25,7 +26,7 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ApplicationName, MemberId};
 use keyraft_core::limits;
 use keyraft_protocol::GroupStatus;
-use plan::{Mode, Plan};
+use plan::Mode;
 use processes::StartedMember;
 use serde_json::json;
 use std::path::Path;
@@ -59,7 +60,7 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
             eprintln!("continuing with the member in {}", installation.config.display());
         }
         Progress::Vacant => {
-            let plan = Plan::read(options, &installation)?;
+            let plan = options::read_plan(options, &installation)?;
             installation.write(&plan)?;
             processes::create_member(&installation, &plan)?;
         }

@@ -1,6 +1,6 @@
 //! The questions of `setup` on a terminal. Options that were given are the suggested answers.
 
-use super::invitation::SetupInvitation;
+use super::invitation::{SetupInvitation, peers, read_invitation};
 use super::{address, plan};
 use crate::cli::Setup;
 use crate::exit::{CommandError, Exit};
@@ -13,14 +13,14 @@ pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, Co
         let answer = ask("Output of 'keyraft invite --with-secrets' on a member, or a file with it", "")?;
         Some(match SetupInvitation::has_prefix(&answer) {
             true => SetupInvitation::parse(&answer)?,
-            false => plan::read_invitation(Path::new(answer.as_str()))?,
+            false => read_invitation(Path::new(answer.as_str()))?,
         })
     } else {
         None
     };
     let name = options.name.clone().unwrap_or_else(plan::host_name);
     options.name = Some(ask("Name of this member", &name)?.to_string());
-    let peers = plan::peers(invitation.as_ref());
+    let peers = peers(invitation.as_ref());
     // Without a suggestion, the question is repeated until it has an answer.
     let address =
         address::advertised(options.advertise.as_deref(), options.listen, &peers).unwrap_or_default();

@@ -1,0 +1,137 @@
+//! Makes the plan. All inputs are read and checked here, before anything is written.
+
+use super::files::{self, Installation};
+use super::invitation::{SetupInvitation, peers, read_invitation};
+use super::plan::{
+    DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, RecoveryKey, host_name, invitation_variable,
+    random_hex, random_pin,
+};
+use super::{address, questions};
+use crate::cli::Setup;
+use crate::config::Config;
+use crate::encoding::to_pem;
+use crate::exit::{CommandError, Exit};
+use crate::secret::{SecretPurpose, SecretSource};
+use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
+use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
+use std::io::IsTerminal;
+use std::path::PathBuf;
+use zeroize::Zeroizing;
+
+const DOMAIN_SECRET_BYTES: usize = 32;
+
+/// Reads the options, the environment and the files that they name. Asks on a terminal if they name no mode.
+pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<Plan, CommandError> {
+    let mut options = options.clone();
+    let invitation = match (Mode::requested(&options)?, options.join.clone(), invitation_variable()) {
+        (Some(_), Some(path), _) => Some(read_invitation(&path)?),
+        (Some(_), _, Some(text)) => Some(SetupInvitation::parse(&text)?),
+        (Some(_), None, None) => None,
+        (None, ..) if std::io::stdin().is_terminal() => questions::ask_all(&mut options)?,
+        (None, ..) => {
+            let help = format!(
+                "use --new-group or --join FILE, or set KEYRAFT_NEW_GROUP=true or {INVITATION_VARIABLE}"
+            );
+            return Err(CommandError::usage("setup has to create a group or join one", help));
+        }
+    };
+    let config = config_text(&options, invitation.as_ref(), installation)?;
+    Config::parse(&installation.config, &config).map_err(|problem| {
+        let what = format!("the options give an invalid configuration: {}", problem.message);
+        CommandError::usage(what, problem.help)
+    })?;
+    let read = |path: &Option<PathBuf>, purpose| {
+        path.clone().map(|path| SecretSource::File(path).read(purpose)).transpose()
+    };
+    let token_pin = read(&options.token_pin_file, SecretPurpose::SetupTokenPin)?;
+    let domain_secret = read(&options.domain_secret_file, SecretPurpose::SetupDomainSecret)?;
+    let user_pin = read(&options.group_pin_file, SecretPurpose::GroupPin)?;
+    let Some(invitation) = invitation else {
+        let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
+        return Ok(Plan {
+            config,
+            token_pin,
+            domain_secret: domain_secret.map_or_else(|| random_hex(DOMAIN_SECRET_BYTES), Ok)?,
+            user_pin: Some(user_pin.map_or_else(random_pin, Ok)?),
+            group: Group::New { label, so_pin: random_pin()?, recovery_key: recovery_key(&options)? },
+        });
+    };
+    if options.label.is_some() || options.recovery_key.is_some() || options.no_recovery_key {
+        let what = "the label and the recovery key are chosen when a group is created";
+        return Err(CommandError::usage(what, "omit --label, --recovery-key and --no-recovery-key"));
+    }
+    let domain_secret = domain_secret.or(invitation.domain_secret).ok_or_else(|| {
+        CommandError::usage(
+            "the invitation does not contain the secret of the cloning domain",
+            "create it with 'keyraft invite --with-secrets', or add --domain-secret-file",
+        )
+    })?;
+    let user_pin = user_pin.or(invitation.user_pin);
+    Ok(Plan { config, token_pin, domain_secret, user_pin, group: Group::Existing(invitation.invitation) })
+}
+
+fn config_text(
+    options: &Setup,
+    invitation: Option<&SetupInvitation>,
+    installation: &Installation,
+) -> Result<String, CommandError> {
+    let advertise = address::advertised(options.advertise.as_deref(), options.listen, &peers(invitation))?;
+    let listen = options.listen.unwrap_or_else(|| address::listening(&advertise));
+    let module = match &options.module {
+        Some(path) => files::absolute(path)?.display().to_string(),
+        None => "embedded".into(),
+    };
+    let domain = options.domain.clone().or_else(|| invitation?.domain.clone());
+    let member = [
+        ("name", Some(options.name.clone().unwrap_or_else(host_name))),
+        ("data", Some(installation.data.display().to_string())),
+        ("listen", Some(listen.to_string())),
+        ("advertise", Some(advertise)),
+        // Unlike the data directory, the unit's runtime directory can be entered by member.socket_users.
+        ("socket", installation.uses_systemd.then(|| "/run/keyraft/keyraft.sock".into())),
+        ("metrics", options.metrics.map(|address| address.to_string())),
+        ("kmip", options.kmip.map(|address| address.to_string())),
+        ("client_folder", Some(files::CLIENT_FOLDER.into())),
+    ];
+    let token = [
+        ("module", Some(module)),
+        ("label", options.token_label.clone()),
+        ("pin_file", Some(files::TOKEN_PIN.into())),
+    ];
+    let domain = [
+        ("name", Some(domain.unwrap_or_else(|| DEFAULT_NAME.into()))),
+        ("secret_file", Some(files::DOMAIN_SECRET.into())),
+    ];
+    let mut text =
+        String::from("# Written by 'keyraft setup'. 'keyraft config example' explains all keys.\n");
+    for (section, keys) in [("member", &member[..]), ("token", &token[..]), ("domain", &domain[..])] {
+        text.push_str(&format!("\n[{section}]\n"));
+        for (key, value) in keys.iter().filter_map(|(key, value)| Some((key, value.as_deref()?))) {
+            text.push_str(&format!("{key} = {}\n", toml::Value::from(value)));
+        }
+    }
+    Ok(text)
+}
+
+fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>, CommandError> {
+    match (&options.recovery_key, options.no_recovery_key) {
+        (Some(_), true) => Err(CommandError::usage(
+            "--recovery-key and --no-recovery-key exclude each other",
+            "use one of them",
+        )),
+        (None, true) => Ok(None),
+        (Some(path), false) => {
+            let public = to_pem("PUBLIC KEY", &crate::inputs::recovery_key(path)?);
+            Ok(Some(RecoveryKey { public, private: None }))
+        }
+        (None, false) => {
+            let failed =
+                |_| CommandError::new(Exit::Unexpected, "no recovery key was generated", "try again");
+            let key = PrivateDecryptingKey::generate(KeySize::Rsa3072).map_err(failed)?;
+            let public: PublicKeyX509Der = key.public_key().as_der().map_err(failed)?;
+            let private: Pkcs8V1Der = key.as_der().map_err(failed)?;
+            let private = Some(Zeroizing::new(to_pem("PRIVATE KEY", private.as_ref())));
+            Ok(Some(RecoveryKey { public: to_pem("PUBLIC KEY", public.as_ref()), private }))
+        }
+    }
+}
