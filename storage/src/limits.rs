@@ -43,5 +43,3 @@ pub const FAILURE_POLL: Duration = Duration::from_millis(500);
 
 /// Version of the store's format. It also changes with the format of the commands in the log.
 pub const FORMAT_VERSION: u8 = 4;
-/// Length and CRC32, before the body.
-const HEADER_BYTES: usize = 8;

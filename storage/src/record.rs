@@ -5,6 +5,9 @@ use crate::limits::RECORD_MAX_BYTES;
 use keyraft_state::codec;
 use serde::{Serialize, de::DeserializeOwned};
 
+/// Length and CRC32, before the body.
+const HEADER_BYTES: usize = 8;
+
 /// A record whose checksum is correct.
 #[derive(Clone, Copy)]
 pub struct Record<'a> {

@@ -8,6 +8,7 @@ use crate::slot::Slot;
 use crate::ttlv::{self, Item, secret};
 use cryptoki_sys::CKR_PIN_INCORRECT;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LoginMethod, ObjectId};

@@ -7,7 +7,7 @@ use super::backend::{Handle, Session};
 use super::cloning::generate_object_key;
 use super::crypto_ops::check_modulus_length;
 use super::fips::check_mechanism;
-use super::key_wrap::{self, GeneratedKey};
+use super::key_wrap::GeneratedKey;
 use super::keys::is_sensitive;
 use super::public_key::read_public;
 use super::temp_objects::TempObjects;

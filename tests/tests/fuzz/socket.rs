@@ -7,7 +7,6 @@ use crate::wire::{client_requests, hello_body, request_body};
 use keyraft_client::Connection;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::LogIndex;
-use keyraft_engine::transport::Client;
 use keyraft_protocol::{Answer, ClientRequest, Hello, SlotCall};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -95,9 +94,8 @@ fn member_survives_hostile_socket_streams() {
             .expect("a valid application is accepted");
         let status = application.call(&ClientRequest::Status, REQUEST_TIMEOUT);
         assert!(matches!(status, Ok(Answer::Status(_))), "{status:?}");
-        let status = runtime.block_on(async {
-            Client::connect_unix(&socket).await?.call(ClientRequest::Status, REQUEST_TIMEOUT).await
-        });
+        let status = Connection::open_for_commands(&socket)
+            .and_then(|mut operator| operator.call(&ClientRequest::Status, REQUEST_TIMEOUT));
         assert!(matches!(status, Ok(Answer::Status(_))), "{status:?}");
         let growth = resident_kib().saturating_sub(before);
         assert!(growth < GROWTH_MAX_KIB, "the memory has grown by {growth} KiB");
