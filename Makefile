@@ -117,7 +117,7 @@ soak: deps-rest soak-upgrade
 	KEYRAFT_BACKUP_KEYS=10000 cargo test --package keyraft-tests --test group backup::file_and -- --nocapture
 	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test crash -- --nocapture
 	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --workspace --test commands --test group -- --nocapture
-	KEYRAFT_REPLICATION=cloning cargo test --package keyraft-tests --test group --test clients --test programs --test pauses
+	KEYRAFT_REPLICATION=cloning cargo test --package keyraft-tests --test group --test clients --test programs
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --mode fence --seed 10001..20000 \
 		--out $(TARGET)/soak-fence
@@ -130,7 +130,8 @@ soak: deps-rest soak-upgrade
 	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture
 	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
 	KEYRAFT_PIN_STORM_GUESSES=30 cargo test --package keyraft-tests --test group pin_storm -- --nocapture
-	KEYRAFT_MEMBERS=32 cargo test --package keyraft-tests --test engine of_nine_members -- --nocapture
+	KEYRAFT_MEMBERS=32 cargo test --workspace --test scenarios of_nine_members
+	KEYRAFT_SCENARIO_SEEDS=20 cargo test --workspace --test scenarios
 	cargo run --release --package keyraft-benches -- --only large
 
 bench: deps-bench bench-addresses

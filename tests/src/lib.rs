@@ -20,6 +20,7 @@ pub mod requests; // requests to programs during faults, and their results
 mod root; // tests that require root
 pub mod search; // searches files for a secret
 pub mod signers; // an application that signs during faults
+pub mod slot_calls; // single calls of an application
 pub mod test_application; // controls `pkcs11-client`
 pub mod token; // inspects the token of a stopped member
 pub mod wall_clock; // changes the wall clock of processes

@@ -3,26 +3,22 @@
 mod support;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
-use cryptoki_sys::{CKM_AES_ECB, CKR_ARGUMENTS_BAD, CKR_OBJECT_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN};
+use cryptoki_sys::{CKM_AES_ECB, CKR_ARGUMENTS_BAD, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::{CallError, Connection};
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Curve, Generation, GroupOption, KeyAlgorithm, LogIndex, MemberId,
-    ObjectClass, Principal, UseKind,
+    AttributeType, AttributeValue, Curve, Generation, KeyAlgorithm, LogIndex, MemberId, ObjectClass,
+    Principal, UseKind,
 };
-use keyraft_core::limits::{ATTEMPT, LEADER_TRANSFER_STEADY, MEMBER_HEARTBEAT, VOTERS_MAX};
+use keyraft_core::limits::{ATTEMPT, MEMBER_HEARTBEAT};
 use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys};
 use keyraft_engine::transport::LinkError;
 use keyraft_protocol::{
-    Answer, ClientRequest, CoverageState, FailureKind, GroupStatus, MemberRequest, OperatorCall, RaftCall,
-    Response, SlotCall, SlotRequest,
+    Answer, ClientRequest, FailureKind, MemberRequest, OperatorCall, RaftCall, Response, SlotCall,
+    SlotRequest,
 };
 use keyraft_tests::eventually;
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 use support::outsider::{Outsider, StoredData, copied_identity, recover_elsewhere};
-use support::{Creation, Group, labelled, sign_and_verify};
+use support::{Creation, Group, sign_and_verify};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn single_member_creates_uses_and_deletes_keys() {
@@ -110,139 +106,16 @@ async fn repeated_create_returns_its_result_after_a_deletion() {
     }
 }
 
-async fn compare_and_set(group: &Group, at: u64, request: &ClientRequest) -> bool {
-    match group.call(at, request.clone()).await.expect("is answered") {
-        Answer::ComparedAndSet(set) => set,
-        other => panic!("{other:?}"),
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn attribute_is_compared_and_set_atomically() {
-    let mut group = Group::new();
-    group.form(3).await;
-    let object =
-        group.create(1, KeyAlgorithm::Aes { bits: 128 }, "register").await.expect("creates")[0].object;
-    let first = group.compare_and_set(object, b"", b"1");
-    assert!(compare_and_set(&group, 1, &first).await);
-    let failed = group.compare_and_set(object, b"0", b"2");
-    assert!(!compare_and_set(&group, 2, &failed).await);
-    // The result of a request never changes, whatever the current value is.
-    let second = group.compare_and_set(object, b"1", b"0");
-    assert!(compare_and_set(&group, 3, &second).await);
-    for at in 1..=3 {
-        assert!(compare_and_set(&group, at, &first).await && !compare_and_set(&group, at, &failed).await);
-        let row = group.objects(at).read(object).await.expect("is there");
-        assert_eq!(row.bytes(AttributeType::ID), Some(&b"0"[..]));
-    }
-    // If several requests expect the same value, only one succeeds.
-    let requests: Vec<_> = (1..=9u8).map(|n| group.compare_and_set(object, b"0", &[n])).collect();
-    let answers = futures::future::join_all(
-        requests.iter().zip((1..=3).cycle()).map(|(request, at)| compare_and_set(&group, at, request)),
-    );
-    assert_eq!(answers.await.into_iter().filter(|set| *set).count(), 1);
-    // The result is still known after a change of the primary, and after the object was deleted.
-    group.step_down(1, None).await;
-    assert!(compare_and_set(&group, 1, &first).await && !compare_and_set(&group, 1, &failed).await);
-    group.delete(1, &[object]).await.expect("deletes");
-    assert!(compare_and_set(&group, 2, &first).await && !compare_and_set(&group, 2, &failed).await);
-    let error = group.call(1, group.compare_and_set(object, b"0", b"1")).await.expect_err("was deleted");
-    assert_eq!(error.kind, FailureKind::Pkcs11 { code: CKR_OBJECT_HANDLE_INVALID });
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn three_members_have_every_key_and_survive_the_loss_of_one() {
-    let mut group = Group::new();
-    group.form(3).await;
-    let key = group.create(2, KeyAlgorithm::Ec(Curve::P256), "pay").await.expect("creates");
-    for at in 1..=3 {
-        for by in 1..=3 {
-            let signature = group.sign(at, key[0].object, Some(by)).await.expect("signs");
-            assert_eq!(signature.by.0, by);
-            support::verify_outside(&key[1], &signature.output);
-        }
-    }
-
-    // The primary fails, and the others continue.
-    let primary = group.primary(1).await;
-    group.kill(primary);
-    let remaining = (1..=3).find(|id| *id != primary).expect("two are left");
-    let created_meanwhile =
-        group.create(remaining, KeyAlgorithm::Ec(Curve::P384), "away").await.expect("creates");
-    let deleted = group.create(remaining, KeyAlgorithm::Aes { bits: 128 }, "gone").await.expect("creates");
-    group.delete(remaining, &[deleted[0].object]).await.expect("deletes");
-    group.sign(remaining, key[0].object, None).await.expect("signs");
-
-    // It returns, and receives what it has missed.
-    group.start(primary).await;
-    // It may be the last one to learn that it is in sync.
-    group.wait_in_sync(remaining, 3).await;
-    group.wait_in_sync(primary, 3).await;
-    let signature =
-        group.sign(remaining, created_meanwhile[0].object, Some(primary)).await.expect("signs there");
-    assert_eq!(signature.by.0, primary);
-    assert_eq!(group.labels(primary).await, ["pay", "pay", "away", "away"]);
-    let Answer::Coverage { rows, more: false } =
-        group.call(remaining, ClientRequest::Coverage { after: None }).await.expect("answers")
-    else {
-        panic!("the coverage fits in one answer");
-    };
-    for row in rows {
-        let states: Vec<_> = row.members.iter().map(|cell| cell.state.clone()).collect();
-        assert_eq!(states, vec![CoverageState::Present; 3], "{} of {}", row.object, row.label);
-    }
-    group.call(remaining, ClientRequest::Synchronize).await.expect("all are equal");
-    for id in 1..=3 {
-        group.stop(id).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn keys_stay_usable_without_a_quorum() {
-    let mut group = Group::new();
-    group.form(3).await;
-    let key = group.create(1, KeyAlgorithm::Ed25519, "alone").await.expect("creates");
-    let primary = group.primary(1).await;
-    let remaining = (1..=3).find(|id| *id != primary).expect("two are left");
-    // After this read at the read index, the member itself knows that the key is finalized.
-    assert_eq!(group.labels(remaining).await, ["alone", "alone"]);
-    for id in (1..=3).filter(|id| *id != remaining) {
-        group.kill(id);
-    }
-    group.sign(remaining, key[0].object, None).await.expect("one running member is sufficient");
-    let refused = tokio::time::timeout(
-        Duration::from_secs(40),
-        group.create(remaining, KeyAlgorithm::Aes { bits: 128 }, "no"),
-    );
-    let refused = refused.await.expect("a deadline holds").expect_err("changes need a quorum");
-    // The first attempt may have been sent before the failure of the primary was detected. Then the result is
-    // unknown.
-    assert!(matches!(refused.kind, FailureKind::NoQuorum | FailureKind::Deadline), "{refused:?}");
-    let has_reason = ["no primary", "quorum", "no other was elected"]
-        .iter()
-        .any(|reason| refused.message.contains(reason));
-    assert!(has_reason, "{refused}");
-    // That an object does not exist is not certain either.
-    let unknown = group.objects(remaining).list(&labelled("none"), usize::MAX).await;
-    assert_eq!(unknown.expect_err("the result is uncertain").kind, FailureKind::NoQuorum);
-    let known = group.objects(remaining).list(&labelled("alone"), usize::MAX).await;
-    assert_eq!(known.expect("existing objects are found").0.len(), 2);
-    // The same after a restart, once the member has waited for the others without success.
-    group.stop(remaining).await;
-    group.start(remaining).await;
-    group.sign(remaining, key[0].object, None).await.expect("one running member is sufficient");
-    for id in (1..=3).filter(|id| *id != remaining) {
-        group.start(id).await;
-    }
-    group.wait_in_sync(remaining, 3).await;
-    group.create(remaining, KeyAlgorithm::Aes { bits: 128 }, "yes").await.expect("the quorum is back");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_token_is_detected_and_replaced() {
     let mut group = Group::new();
     group.form(3).await;
     let key = group.create(1, KeyAlgorithm::Ec(Curve::P256), "pay").await.expect("creates");
+    for by in 1..=3 {
+        let signature = group.sign(2, key[0].object, Some(by)).await.expect("a new key works at once");
+        assert_eq!(signature.by.0, by);
+        support::verify_outside(&key[1], &signature.output);
+    }
     let primary = group.primary(1).await;
     let affected = (1..=3).find(|id| *id != primary).expect("two are left");
     group.delete_token(affected);
@@ -259,30 +132,6 @@ async fn lost_token_is_detected_and_replaced() {
     group.wait_in_sync(affected, 3).await;
     let signature = group.sign(primary, key[0].object, Some(affected)).await.expect("signs there");
     assert_eq!(signature.by.0, affected);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_domain_secret_and_a_used_invitation_are_refused() {
-    let mut group = Group::new();
-    group.init().await;
-    group.start(1).await;
-    let invitation = group.invite().await;
-    group.add_config(2);
-    group.set_wrong_domain(2);
-    let refused = group.try_join(2, &invitation).await.expect_err("the domain secret is wrong");
-    assert!(refused.to_string().contains("domain"), "{refused}");
-    group.set_right_domain(2);
-    // The member is admitted without learning it. Only this member can use the same invitation again.
-    group.join_and_lose_the_answer(2, &invitation).await;
-    assert_eq!(group.status(1).await.members.len(), 2);
-    group.try_join(2, &invitation).await.expect("joins");
-    let members: Vec<u64> = group.status(1).await.members.iter().map(|row| row.member.0).collect();
-    assert_eq!(members, [1, 2], "it is the member that was admitted before");
-    group.start(2).await;
-    group.wait_in_sync(1, 2).await;
-    group.add_config(3);
-    let refused = group.try_join(3, &invitation).await.expect_err("the invitation was used");
-    assert!(refused.to_string().contains("invitation"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -353,24 +202,10 @@ async fn imported_private_key_gets_its_public_key() {
     sign_and_verify(&group, 1, &pair).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn leadership_transfers_and_members_are_removed_on_request() {
-    let mut group = Group::with_slow_elections();
-    group.form(3).await;
-    let primary = group.primary(1).await;
-    group.step_down(1, None).await;
-    assert_ne!(group.primary(primary).await, primary);
-    let (leaving, remaining) = (primary, primary % 3 + 1);
-    group.call(remaining, ClientRequest::RemoveMember(MemberId(leaving))).await.expect("removes");
-    wait_until(&group, remaining, "two members are left", |s| s.members.len() == 2).await;
-    group.kill(leaving);
-    group.create(remaining, KeyAlgorithm::Aes { bits: 128 }, "two").await.expect("two are sufficient");
-}
-
 /// A member that has not yet learned of a transfer forwards requests to the former primary.
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_does_not_answer_forwarded_requests_as_the_primary() {
-    let mut group = Group::with_slow_elections();
+    let mut group = Group::new();
     group.form(3).await;
     group.make_primary(1).await;
     group.stop(3).await;
@@ -389,7 +224,7 @@ async fn follower_does_not_answer_forwarded_requests_as_the_primary() {
 /// member that was away does not know a primary that joined in the meantime, but accepts its connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn copied_identity_is_refused_but_new_members_are_accepted() {
-    let mut group = Group::with_slow_elections();
+    let mut group = Group::new();
     group.form(3).await;
     let clients_request = || MemberRequest::Forward(Box::new(ClientRequest::Clients));
     let copied = copied_identity(&group, 2);
@@ -416,10 +251,6 @@ async fn copied_identity_is_refused_but_new_members_are_accepted() {
     group.try_join(4, &invitation).await.expect("joins");
     group.start(4).await;
     group.wait_in_sync(1, 3).await;
-    // A slow transfer is not recorded as the operator's choice, so the priority keeps the leadership there.
-    let priority = ClientRequest::SetPriority { member: MemberId(4), priority: 1 };
-    group.call(1, priority).await.expect("is committed");
-    group.call(1, ClientRequest::SetOption(GroupOption::PrimaryOverride(true))).await.expect("is committed");
     group.make_primary(4).await;
     group.start(3).await;
     group.wait_in_sync(1, 4).await;
@@ -451,138 +282,4 @@ async fn copied_identity_is_refused_but_new_members_are_accepted() {
         tokio::time::sleep(2 * MEMBER_HEARTBEAT).await;
     }
     assert_eq!(group.primary(1).await, 4, "the primary has not changed");
-}
-
-/// Waits until a condition is true, according to a member.
-async fn wait_until(group: &Group, at: u64, what: &str, is_met: impl Fn(&GroupStatus) -> bool) {
-    let start = Clock.now();
-    loop {
-        let status = group.status(at).await;
-        if is_met(&status) {
-            return;
-        }
-        assert!(Clock.now().duration_since(start) < Duration::from_secs(60), "timeout: {what}: {status:#?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn leadership_transfers_under_load_lose_no_key() {
-    let mut group = Group::new();
-    group.form(3).await;
-    let is_finished = AtomicBool::new(false);
-    let count = AtomicUsize::new(0);
-    let creator = async |at: u64| {
-        let mut labels = Vec::new();
-        while !is_finished.load(Ordering::Relaxed) {
-            let label = format!("{at}-{}", labels.len());
-            group.create(at, KeyAlgorithm::Aes { bits: 128 }, &label).await.expect("is answered");
-            labels.push(label);
-            count.fetch_add(1, Ordering::Relaxed);
-        }
-        labels
-    };
-    let transfers = async {
-        for _ in 0..10 {
-            // Each primary answers some requests before the next transfer, however slow the machine is.
-            let so_far = count.load(Ordering::Relaxed);
-            wait_until(&group, 1, "there is a primary and keys are created", |s| {
-                s.primary.is_some() && count.load(Ordering::Relaxed) > so_far
-            })
-            .await;
-            let before = group.primary(1).await;
-            let term = group.status(before).await.term;
-            group.step_down(before % 3 + 1, None).await;
-            // If another member was elected just before the request, the leadership can return to `before`.
-            wait_until(&group, before, "the leadership has moved", |s| {
-                s.primary.is_some_and(|p| p.0 != before || s.term > term)
-            })
-            .await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        is_finished.store(true, Ordering::Relaxed);
-    };
-    let (one, two, three, ()) = tokio::join!(creator(1), creator(2), creator(3), transfers);
-    let mut acknowledged = [one, two, three].concat();
-    acknowledged.sort();
-    assert!(acknowledged.len() > 10, "{acknowledged:?}");
-    for at in 1..=3 {
-        let mut found = group.labels(at).await;
-        found.sort();
-        assert_eq!(found, acknowledged, "at {at}: each acknowledged key exists once");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn preferred_member_leads_until_an_operator_overrides_it() {
-    let mut group = Group::with_slow_elections();
-    group.form(3).await;
-    let before = group.primary(1).await;
-    let preferred = before % 3 + 1;
-    let priority = ClientRequest::SetPriority { member: MemberId(preferred), priority: 1 };
-    group.call(before, priority).await.expect("is committed");
-    // The priority is compared before the uptime only if the group's option says so.
-    tokio::time::sleep(LEADER_TRANSFER_STEADY + Duration::from_secs(1)).await;
-    assert_eq!(group.primary(before).await, before);
-    group.call(1, ClientRequest::SetOption(GroupOption::PrimaryOverride(true))).await.expect("is committed");
-    wait_until(&group, 1, "the preferred member is the primary", |s| s.primary == Some(MemberId(preferred)))
-        .await;
-    let chosen = preferred % 3 + 1;
-    group.step_down(before, Some(chosen)).await;
-    tokio::time::sleep(LEADER_TRANSFER_STEADY + Duration::from_secs(1)).await;
-    assert_eq!(group.primary(1).await, chosen, "the operator's choice overrides the priority");
-    // A restart resets that.
-    group.stop(chosen).await;
-    group.start(chosen).await;
-    wait_until(&group, preferred, "the preferred member is the primary again", |s| {
-        s.primary.is_some_and(|p| p.0 != chosen)
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_primary_without_a_token_steps_down() {
-    let mut group = Group::new();
-    group.form(3).await;
-    let before = group.primary(1).await;
-    group.delete_token(before);
-    wait_until(&group, before % 3 + 1, "another member is the primary", |s| {
-        s.primary.is_some_and(|p| p.0 != before)
-    })
-    .await;
-    group.create(before, KeyAlgorithm::Aes { bits: 128 }, "on").await.expect("the others continue");
-}
-
-/// The number of members from the environment. By default nine, which is more than the maximum of voters.
-fn many() -> u64 {
-    std::env::var("KEYRAFT_MEMBERS").ok().map_or(9, |count| count.parse().expect("a number of members"))
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn seven_of_nine_members_vote_and_learners_replace_lost_voters() {
-    let count = many();
-    let mut group = Group::with_slow_elections();
-    group.form(count).await;
-    let voters = |status: &GroupStatus| -> BTreeSet<u64> {
-        status.members.iter().filter(|m| m.voter).map(|m| m.member.0).collect()
-    };
-    let primary = group.primary(1).await;
-    let before = voters(&group.status(primary).await);
-    assert_eq!(before.len(), VOTERS_MAX);
-    let lost = *before.iter().find(|id| **id != primary).expect("other voters");
-    group.kill(lost);
-    group.call(primary, ClientRequest::RemoveMember(MemberId(lost))).await.expect("removes");
-    wait_until(&group, primary, "seven members vote again", |s| {
-        let current = voters(s);
-        s.members.len() as u64 == count - 1 && current.len() == VOTERS_MAX && !current.contains(&lost)
-    })
-    .await;
-    let after = voters(&group.status(primary).await);
-    assert_eq!(after.difference(&before).count(), 1, "one of the learners votes now");
-    let key = group.create(primary, KeyAlgorithm::Ec(Curve::P256), "all").await.expect("creates");
-    for by in (1..=count).filter(|id| *id != lost) {
-        let signature = group.sign(primary, key[0].object, Some(by)).await.expect("signs");
-        assert_eq!(signature.by.0, by);
-        support::verify_outside(&key[1], &signature.output);
-    }
 }

@@ -31,7 +31,7 @@ mod input_lengths; // wrong lengths, and the limits of all interfaces
 #[path = "group/invalid_input.rs"]
 mod invalid_input; // invalid input
 #[path = "group/isolation.rs"]
-mod isolation; // members without a quorum
+mod isolation; // force-quorum
 #[path = "group/key_adoption.rs"]
 mod key_adoption; // keys that a token already holds
 #[path = "group/kmip.rs"]
@@ -44,8 +44,6 @@ mod limits; // quotas, and attacks on logins
 mod listener; // detecting two holders of an address
 #[path = "group/load_balancer.rs"]
 mod load_balancer; // HAProxy in front of the members
-#[path = "group/login.rs"]
-mod login; // PINs and tickets
 #[path = "group/long_running.rs"]
 mod long_running; // applications that run for months
 #[path = "group/lost.rs"]
@@ -76,8 +74,6 @@ mod rotation; // the rotation of the SMK
 mod secrets; // no plaintext keys
 #[path = "group/service_modes.rs"]
 mod service_modes; // active-passive and distributed
-#[path = "group/sites.rs"]
-mod sites; // clusters of members
 #[path = "group/standby.rs"]
 mod standby; // standby members and recovery
 #[path = "group/store_attacks.rs"]
@@ -90,7 +86,5 @@ mod token_outage; // tokens that go away, and refused PINs
 mod topology; // applications with host configurations
 #[path = "group/under_load.rs"]
 mod under_load; // all faults under load
-#[path = "group/unresponsive.rs"]
-mod unresponsive; // members that do not respond
 #[path = "group/upgrade.rs"]
 mod upgrade; // members and modules of different releases

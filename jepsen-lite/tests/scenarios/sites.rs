@@ -7,8 +7,8 @@ use crate::harness::*;
 use keyraft_client::balance::Clusters;
 use keyraft_client::failover::ClientOptions;
 use keyraft_core::domain::{
-    AddressChange, Cluster, GroupOption, HostConfig, IsolatedService, ManagementChange, Name, Server,
-    ServiceMode, ServingRole, VirtualAddress, WithoutQuorum,
+    AddressChange, Cluster, GroupOption, HostConfig, IsolatedService, ManagementChange, Name, ObjectId,
+    Server, ServiceMode, ServingRole, VirtualAddress, WithoutQuorum,
 };
 use keyraft_core::limits::*;
 use keyraft_jepsen_lite::sim::parts::{ClientConfig, OUTSIDE};
@@ -49,7 +49,7 @@ fn address_of(site: usize) -> IpAddr {
 }
 
 /// Sets up the installation of docs/SITES.md, and starts the application in the first site.
-fn install(group: &mut Group) -> Application {
+fn install(group: &mut Group, key: ObjectId) -> Application {
     group.set_role(STANDBY, ServingRole::Standby);
     for site in 0..2 {
         group.change(keyraft_protocol::ClientRequest::ChangeAddress(AddressChange::Add(VirtualAddress {
@@ -74,7 +74,6 @@ fn install(group: &mut Group) -> Application {
     group.run(async move { operator.manage(change).await }).expect("is stored");
     let web =
         ClientConfig::local(&group.simulation).certified(&mut group.simulation, "web", Some(name("sites")));
-    let key = group.create(0, "key");
     group.application_with(web.expect("is added").client(3 * OVERALL), key)
 }
 
@@ -121,7 +120,8 @@ fn follow_table(mode: ServiceMode) {
         scenario(STANDBY + 1, |group| {
             group.set(GroupOption::ServiceMode(mode));
             group.set(GroupOption::IsolatedService(isolated_service));
-            let (application, mut was_served) = (install(group), true);
+            let key = group.create(0, "key");
+            let (application, mut was_served) = (install(group, key), true);
             for row in table::read(mode.name(), column) {
                 enter(group, &row);
                 // An election with a split vote, after which the new primary waits for leases and reports.
@@ -139,6 +139,15 @@ fn follow_table(mode: ServiceMode) {
                         group.longest_call(&application),
                         ..if was_served { SILENT_MAX } else { OVERALL },
                     );
+                } else {
+                    // The application may only be waiting for a silent member.
+                    let reached =
+                        if row.links == Links::Intact { group.running() } else { SITES[0].1.to_vec() };
+                    assert!(
+                        reached.iter().all(|member| group.use_at(*member, key).is_err()),
+                        "{}",
+                        row.state
+                    );
                 }
                 was_served = is_served;
             }
@@ -147,19 +156,16 @@ fn follow_table(mode: ServiceMode) {
 }
 
 #[test]
-#[ignore = "long"]
 fn balanced_sites_follow_the_table() {
     follow_table(ServiceMode::Balanced);
 }
 
 #[test]
-#[ignore = "long"]
 fn active_passive_sites_follow_the_table() {
     follow_table(ServiceMode::ActivePassive);
 }
 
 #[test]
-#[ignore = "long"]
 fn distributed_sites_follow_the_table() {
     follow_table(ServiceMode::Distributed);
 }

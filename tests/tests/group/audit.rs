@@ -1,6 +1,5 @@
 //! The audit log: what it records, changes to its files, crashes, and a full disk.
 
-use crate::login::login;
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId};
 use keyraft_core::events::Event;
@@ -15,6 +14,7 @@ use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
 use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};
 use keyraft_tests::signers::Signers;
+use keyraft_tests::slot_calls::login;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root, test_application};
 use sha2::{Digest, Sha256};
 use std::fs;

@@ -9,44 +9,7 @@ use keyraft_tests::signers::Signers;
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
 use keyraft_tests::{Group, TokenKind, acquire_group_permit, eventually};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
-
-const THREADS: u32 = 8;
-/// From the end of a member's process to the next answer: almost immediate, with a margin for a busy machine.
-pub(super) const KILLED_MAX: Duration = Duration::from_secs(3);
-
-/// An application that signs with all its threads on command.
-pub(super) struct Application {
-    process: TestApplication,
-    session: String,
-    key: String,
-}
-
-impl Application {
-    pub(super) fn start(config: &Path) -> Self {
-        let mut process =
-            TestApplication::start(client_command_with_config(Command::new(program()), config, "commands"));
-        let session = process.login();
-        let key = process.request_ok(&format!("ec {session} token works-on"));
-        process.request_ok(&format!("measure-pauses {THREADS} 500 {key}"));
-        Self { process, session, key }
-    }
-
-    /// Signs with all threads for this time.
-    pub(super) fn work_for(&mut self, time: Duration) {
-        self.process.send(&format!("measure-pauses {THREADS} {} {}", time.as_millis(), self.key));
-    }
-
-    /// The number of signatures, and the longest pause.
-    pub(super) fn finish_work(&mut self) -> (u64, Duration) {
-        let result = self.process.receive_ok("measure-pauses");
-        let (count, longest) = result.split_once(' ').expect("two numbers");
-        let number = |text: &str| text.parse::<u64>().expect("is a number");
-        (number(count), Duration::from_millis(number(longest)))
-    }
-}
 
 /// A group, and the configuration of a local application.
 pub(super) async fn group_with(kinds: &[TokenKind]) -> (Group, std::path::PathBuf) {
@@ -152,9 +115,9 @@ async fn multi_part_operation_survives_the_loss_of_each_member() {
     let _permit = acquire_group_permit().await;
     let mut group = group(Embedded).await;
     Target::group("a group that loses members between parts", &group);
-    let mut application = Application::start(&group.path("client.toml"));
-    let session = application.session.clone();
-    let process = &mut application.process;
+    let command = client_command_with_config(Command::new(program()), &group.path("client.toml"), "commands");
+    let mut process = TestApplication::start(command);
+    let session = process.login();
     let key = process.request_ok(&format!("aes {session} token parts"));
     let (begin, part, last) = (
         format!("encrypt-init {session} {key}"),

@@ -1,7 +1,6 @@
 //! SoftHSM and the embedded token in one group. Keys that both support are equal on both. Others are refused.
 
 use super::members::{make_primary, remove_member};
-use super::unresponsive::call;
 use cryptoki_sys::{CKM_AES_CBC, CKM_AES_OFB, CKR_MECHANISM_INVALID};
 use keyraft_client::objects::NamedMechanism;
 use keyraft_core::domain::{
@@ -18,6 +17,7 @@ use keyraft_tests::clients::{Target, set_user_pin};
 use keyraft_tests::keys::{
     CreatedKey, DATA, check_usable, coverage, create_at, list, show, use_key, wait_replicated,
 };
+use keyraft_tests::slot_calls::call;
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::process::Command;

@@ -41,6 +41,11 @@ async fn new_key_at(group: &Group, at: usize, algorithm: KeyAlgorithm) -> Create
     create_at(&group.members[at].socket, "key", algorithm).await.expect("is created")
 }
 
+async fn keys_of_each_kind(group: &Group) -> Vec<CreatedKey> {
+    let kinds = [AES, P256, KeyAlgorithm::Rsa { bits: 2048 }, KeyAlgorithm::GenericSecret { bytes: 32 }];
+    stream::iter(kinds).then(|kind| new_key_at(group, 0, kind)).collect().await
+}
+
 /// Waits until exactly these generations are live, and the last one has all objects.
 pub async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) -> SmkStatus {
     eventually(async || {
@@ -171,7 +176,8 @@ const STEPS: [&str; 9] = [
     "forgotten",
 ];
 
-#[tokio::test(flavor = "multi_thread")]
+/// Runs with cloning, which the simulated token lacks. With an SMK it is a scenario.
+#[tokio::main]
 pub async fn rotation_continues_after_a_kill_at_every_step() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded, SoftHsm, Embedded, Embedded]);
@@ -180,11 +186,7 @@ pub async fn rotation_continues_after_a_kill_at_every_step() {
     group.environment.push(("KEYRAFT_PAUSE_DIR".into(), pauses.display().to_string()));
     group.create_group().await;
     let (first, next) = first_generations(&group).await;
-    let mut keys = Vec::new();
-    for algorithm in [AES, P256, KeyAlgorithm::Rsa { bits: 2048 }, KeyAlgorithm::GenericSecret { bytes: 32 }]
-    {
-        keys.push(new_key_at(&group, 0, algorithm).await);
-    }
+    let keys = keys_of_each_kind(&group).await;
     for step in STEPS {
         fs::write(pauses.join(format!("rotation.{step}")), "").expect("requests the pause");
     }
@@ -204,10 +206,6 @@ pub async fn rotation_continues_after_a_kill_at_every_step() {
     let id = group.status(0).await.group;
     for member in 0..3 {
         wait_for_single_generation(&group, member).await;
-        // Without an SMK, a member that was killed at the last step has nothing left to destroy.
-        for smk in expected_smks(first) {
-            wait_for_event(&group, member, Event::GenerationDestroyed, &smk.to_string()).await;
-        }
     }
     for member in 0..3 {
         group.kill(member);
@@ -222,10 +220,9 @@ pub async fn rotation_continues_after_a_kill_at_every_step() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn absent_members_delay_retirement_and_catch_up() {
+async fn real_tokens_follow_rotations_and_are_replaced_during_them() {
     let _permit = acquire_group_permit().await;
-    let mut group = Group::prepare(&[SoftHsm, Embedded, Embedded, Embedded]);
-    let late = group.members.pop().expect("is prepared");
+    let mut group = Group::prepare(&[SoftHsm, Embedded, Embedded]);
     let (public, private) = new_key(&group, "recovery");
     // With cloning, a token that joins late adds a generation: cloning.rs tests that.
     group.create_group_with(&["--replication", "smk", "--recovery-key", &public]).await;
@@ -247,58 +244,52 @@ async fn absent_members_delay_retirement_and_catch_up() {
     make_primary(&group, 1).await;
     let partial = new_key_at(&group, 1, KeyAlgorithm::GenericSecret { bytes: 33 }).await;
     make_primary(&group, 0).await;
-    let mut keys = vec![new_key_at(&group, 0, P256).await];
+    let keys = keys_of_each_kind(&group).await;
 
-    // One member is away. Another one joins between two rotations, and is started after them.
+    // One member is away.
     group.kill(2);
     group.json(1, &["smk", "rotate"]).await;
-    group.members.push(late);
+    wait_for_generations(&group, 0, &[1, 2]).await;
+    eventually(async || {
+        let text = group.run(0, &["smk", "status"]).await.stdout;
+        if text.contains("waits for m3 to import g2") { Ok(()) } else { Err(text) }
+    })
+    .await;
+    group.start(2).await;
+    for member in [0, 2] {
+        wait_for_event(&group, member, Event::GenerationDestroyed, "g1").await;
+    }
+
     let so_pin = group.path("so-pin").display().to_string();
     let create_token = ["--create-token", "--so-pin-file", &so_pin];
-    let joined = group.join(3, 0, &create_token).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
-    group.members[3].id = MemberId(4);
-    for _ in 0..2 {
-        group.json(1, &["smk", "rotate"]).await;
-        keys.push(new_key_at(&group, 0, AES).await);
-    }
-    wait_for_generations(&group, 0, &[1, 2, 4]).await;
-    let text = group.run(0, &["smk", "status"]).await.stdout;
-    assert!(text.contains("waits for m3 to import g4"), "{text}");
-    check_keys(&group, &keys).await;
-    group.start(3).await;
-    wait_for_generations(&group, 0, &[1, 4]).await;
-    group.start(2).await;
-    wait_for_generations(&group, 0, &[4]).await;
-    wait_for_event(&group, 2, Event::GenerationDestroyed, "g1").await;
-
     // Its token is lost, and replaced during the next rotation.
     group.stop(2).await;
     group.json(1, &["smk", "rotate"]).await;
     fs::remove_dir_all(group.members[2].token(Embedded)).expect("the token is lost");
     group.json(2, &[&["recover"][..], &create_token].concat()).await;
     group.start(2).await;
-    wait_for_generations(&group, 0, &[5]).await;
+    wait_for_generations(&group, 0, &[3]).await;
     group.wait_in_sync().await;
     check_keys(&group, &keys).await;
     check_usable(&group.members[2].socket, &partial, MemberId(3), &[MemberId(2)]).await;
     let (session, mut application) = own_slot();
     assert_eq!(application.request_ok(&format!("encrypt {session} {own_key}")), ciphertext);
 
-    // All tokens are lost during a rotation. The restored group rotates again, and then on its schedule.
-    group.kill(3);
+    // All tokens are lost during a rotation. The restored group rotates again.
+    group.kill(2);
     group.json(1, &["smk", "rotate"]).await;
     (0..3).for_each(|member| group.kill(member));
+    let tags: Vec<String> = softhsm_objects(&group.members[0]).into_iter().map(|object| object.id).collect();
+    let count = |end: &str| tags.iter().filter(|tag| tag.ends_with(end)).count();
+    assert_eq!([count("smk.1"), count("smk.3"), count(".1.1")], [0, 1, keys.len()], "{tags:?}");
     fs::remove_dir_all(group.members[1].token(Embedded)).expect("the token is lost");
     group.json(1, &[&["recover", "--recovery-key", &private][..], &create_token].concat()).await;
     group.start(1).await;
-    wait_for_generations(&group, 1, &[7]).await;
+    wait_for_generations(&group, 1, &[5]).await;
     check_keys(&group, &keys).await;
     group.json(1, &["option", "set", "smk_rotation", "90d"]).await;
     let smk = group.status(1).await.smk;
     assert_eq!(smk.next.map(|at| at.0), smk.last.map(|(at, _)| at.0 + 90 * 86_400_000));
-    group.json(1, &["option", "set", "smk_rotation", "1s"]).await;
-    wait_for_event(&group, 1, Event::GenerationInstalled, "scheduled").await;
 }
 
 /// The store of a stopped member, with the checkpoint that it wrote when it destroyed a generation.

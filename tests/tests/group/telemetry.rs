@@ -3,7 +3,6 @@
 
 use super::clients::add_client;
 use super::rotation::wait_for_event;
-use super::unresponsive::call;
 use keyraft_core::domain::{
     Fingerprint, InviteId, LogIndex, MemberInfo, Residency, TokenCapabilities, TokenIdentity,
 };
@@ -16,6 +15,7 @@ use keyraft_protocol::{JoinRequest, SlotRequest};
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{PIN, module};
 use keyraft_tests::monitoring::{group_with_monitoring, health, http_request, readiness, scrape, signs};
+use keyraft_tests::slot_calls::call;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use serde_json::Value;

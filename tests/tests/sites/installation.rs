@@ -2,8 +2,7 @@
 
 use super::table::{Links, SITES};
 use keyraft_core::clock::Clock;
-use keyraft_node::engine::SocketClient;
-use keyraft_node::member_client::{request, status};
+use keyraft_node::member_client::request;
 use keyraft_protocol::{Answer, ClientRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::address_listener::AddressListener;
@@ -13,7 +12,7 @@ use keyraft_tests::haproxy::{HAPROXY, HaProxy};
 use keyraft_tests::network::{Network, PORT, member_address};
 use keyraft_tests::signers::{Signers, set_members};
 use keyraft_tests::test_application::program;
-use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -22,9 +21,9 @@ use std::time::Duration;
 /// The application in the first site, which follows a host configuration.
 pub const WEB: &str = "web";
 /// The application that knows the addresses of all members.
-pub const LIST: &str = "list";
+const LIST: &str = "list";
 /// The application that knows only the load balancer. All remaining ones know only virtual addresses.
-pub const BEHIND_LOAD_BALANCER: &str = "load-balancer";
+const BEHIND_LOAD_BALANCER: &str = "load-balancer";
 /// The virtual addresses whose order begins with the members of each site.
 pub const SITE_ADDRESSES: [[&str; 2]; 2] = [["10.77.0.101", "fd77::101"], ["10.77.0.102", "fd77::102"]];
 /// A virtual address that stays with its holder.
@@ -136,28 +135,6 @@ impl Installation {
         self.group.members.iter().position(|member| Some(member.id) == primary).ok_or("no primary".into())
     }
 
-    /// Ends when a member outside the intended site is elected while the link between the sites is cut. It never
-    /// ends in other states, which do not depend on the place of the primary.
-    pub fn wait_primary_left_site(&self) -> impl Future<Output = ()> + use<> {
-        let socket = SocketClient::new(self.group.members[STANDBY].socket.path().to_path_buf());
-        let site = match self.links {
-            Links::CutBetweenSites { site_of_primary } => {
-                Some(SITES[site_of_primary].1.map(|member| self.group.members[member].id))
-            }
-            Links::Intact | Links::SiteCutOff(_) => None,
-        };
-        async move {
-            let Some(site) = site else { return std::future::pending::<()>().await };
-            loop {
-                let primary = status(&socket, STEP_LIMIT).await.expect("the standby member answers").primary;
-                if primary.is_some_and(|primary| !site.contains(&primary)) {
-                    return;
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
-    }
-
     /// The members that sign for an application from now on.
     pub async fn members_serving(&self, application: &str) -> Result<Vec<usize>, String> {
         let since = Clock.unix();
@@ -204,13 +181,8 @@ impl Installation {
     async fn move_primary(&self, site: usize) {
         let member = SITES[site].1[0];
         let id = self.group.members[member].id.to_string();
-        eventually(async || {
-            if self.primary().await? == member {
-                return Ok(());
-            }
-            Err(self.group.run(member, &["step-down", "--to", &id]).await.text())
-        })
-        .await;
+        self.group.json(member, &["step-down", "--to", &id]).await;
+        assert_eq!(self.group.primary(member).await, member);
     }
 }
 

@@ -4,13 +4,12 @@
 pub mod outsider; // a caller that is not a member
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
-use cryptoki_sys::{CKM_ECDSA, CKM_EDDSA};
-use futures::future::BoxFuture;
+use cryptoki_sys::CKM_ECDSA;
 use keyraft_client::objects::{NewObject, ObjectClient, create_request, created_rows};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, Fingerprint, KeyAlgorithm, LogIndex, Mechanism,
-    MemberId, ObjectId, RequestId, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, KeyAlgorithm, LogIndex, Mechanism, MemberId,
+    ObjectId, RequestId, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_core::limits::VOTERS_MAX;
@@ -18,10 +17,9 @@ use keyraft_engine::admission::{Domain, Invitation};
 use keyraft_engine::member;
 use keyraft_engine::member::{Engine, InitGroup, MemberConfig, StartError};
 use keyraft_engine::raft::Timings;
-use keyraft_engine::transport::{JoinConnector, JoinTarget, Pinned};
 use keyraft_protocol::{
-    Answer, ApiError, Change, ClientRequest, CompareAndSet, FailureKind, GroupStatus, JoinAnswer,
-    JoinRequest, ObjectRow, OperatorCall, SecretBytes, SlotRequest,
+    Answer, ApiError, Change, ClientRequest, FailureKind, GroupStatus, ObjectRow, OperatorCall, SecretBytes,
+    SlotRequest,
 };
 use keyraft_state::store::Store;
 use keyraft_storage::Storage;
@@ -41,6 +39,13 @@ const SECRET: &[u8] = b"a domain secret of some length";
 const DATA: &[u8] = b"what is signed";
 /// The timeout of any operation on a busy machine.
 const LONG: Duration = Duration::from_secs(30);
+
+/// A short pause of the machine causes no election.
+const TIMINGS: Timings = Timings {
+    heartbeat: Duration::from_millis(100),
+    election_min: Duration::from_millis(1500),
+    election_max: Duration::from_secs(2),
+};
 
 /// A creation that can be repeated.
 #[derive(Clone)]
@@ -87,68 +92,19 @@ pub struct OperationResult {
     pub by: MemberId,
 }
 
-/// Connections of a joining member on which the last answer is lost.
-struct LosesLastAnswer;
-
-impl JoinConnector for LosesLastAnswer {
-    fn connect<'a>(
-        &'a self,
-        address: &'a str,
-        key: Fingerprint,
-    ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>> {
-        Box::pin(async move {
-            let sponsor = Pinned.connect(address, key).await?;
-            Ok(Box::new(LosingTarget(sponsor)) as Box<dyn JoinTarget>)
-        })
-    }
-}
-
-struct LosingTarget(Box<dyn JoinTarget>);
-
-impl JoinTarget for LosingTarget {
-    fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, Result<JoinAnswer, ApiError>> {
-        let is_last = matches!(request, JoinRequest::Prove { .. });
-        Box::pin(async move {
-            let answer = self.0.call(request, deadline).await?;
-            if is_last {
-                Err(ApiError::new(FailureKind::Deadline, "the connection broke"))
-            } else {
-                Ok(answer)
-            }
-        })
-    }
-}
-
 /// A group: the configurations of its members, and the running ones.
 pub struct Group {
     root: tempfile::TempDir,
     configs: BTreeMap<u64, MemberConfig>,
-    running: BTreeMap<u64, Arc<Engine>>,
+    running: BTreeMap<u64, Engine>,
     sequence: AtomicU64,
-    timings: Timings,
 }
 
 impl Group {
     pub fn new() -> Self {
-        Self::with_election_max(Duration::from_secs(1))
-    }
-
-    /// A group for tests that assert who is primary. A short pause of the machine causes no election.
-    pub fn with_slow_elections() -> Self {
-        Self::with_election_max(Duration::from_secs(6))
-    }
-
-    fn with_election_max(election_max: Duration) -> Self {
         let root = tempfile::tempdir().expect("a folder");
-        let timings =
-            Timings { heartbeat: Duration::from_millis(100), election_min: election_max / 2, election_max };
-        let mut group = Self {
-            root,
-            configs: BTreeMap::new(),
-            running: BTreeMap::new(),
-            sequence: AtomicU64::new(1),
-            timings,
-        };
+        let mut group =
+            Self { root, configs: BTreeMap::new(), running: BTreeMap::new(), sequence: AtomicU64::new(1) };
         group.add_config(1);
         group
     }
@@ -175,20 +131,12 @@ impl Group {
                 fips: None,
             },
             domain: domain(SECRET),
-            timings: self.timings,
+            timings: TIMINGS,
             kmip: None,
             monitored_interfaces: Vec::new(),
             address_host: None,
         };
         self.configs.insert(id, config);
-    }
-
-    pub fn set_wrong_domain(&mut self, id: u64) {
-        self.configs.get_mut(&id).expect("is configured").domain = domain(b"another secret, as long");
-    }
-
-    pub fn set_right_domain(&mut self, id: u64) {
-        self.configs.get_mut(&id).expect("is configured").domain = domain(SECRET);
     }
 
     pub async fn init(&self) {
@@ -210,7 +158,7 @@ impl Group {
             }
         };
         let engine = Engine::start(config, storage.log, storage.store as Arc<dyn Store>).await?;
-        self.running.insert(id, Arc::new(engine));
+        self.running.insert(id, engine);
         Ok(())
     }
 
@@ -227,13 +175,7 @@ impl Group {
     }
 
     pub async fn stop(&mut self, id: u64) {
-        let engine = Arc::into_inner(self.running.remove(&id).expect("runs"));
-        engine.expect("no other task uses the member").stop().await;
-    }
-
-    /// Drops a member without shutting it down.
-    pub fn kill(&mut self, id: u64) {
-        drop(self.running.remove(&id).expect("runs"));
+        self.running.remove(&id).expect("runs").stop().await;
     }
 
     pub async fn invite(&self) -> String {
@@ -247,13 +189,6 @@ impl Group {
     pub async fn try_join(&self, id: u64, invitation: &str) -> Result<(), StartError> {
         let invitation = Invitation::parse(invitation).expect("an invitation");
         member::join(&self.configs[&id], invitation).await.map(drop)
-    }
-
-    /// The group admits a member whose connection is lost before it receives the answer.
-    pub async fn join_and_lose_the_answer(&self, id: u64, invitation: &str) {
-        let invitation = Invitation::parse(invitation).expect("an invitation");
-        let joined = member::join_through(&self.configs[&id], invitation, &LosesLastAnswer).await;
-        joined.expect_err("the answer was lost");
     }
 
     pub async fn recover(&self, id: u64) {
@@ -313,11 +248,6 @@ impl Group {
         initialize(&source, &label, &Pin::new(PIN.into()), &Pin::new(PIN.into())).expect("a token");
     }
 
-    /// A running member for another task.
-    pub fn engine(&self, id: u64) -> Arc<Engine> {
-        self.running[&id].clone()
-    }
-
     /// The Unix socket of a member.
     pub fn socket(&self, id: u64) -> PathBuf {
         self.configs[&id].socket.clone()
@@ -341,26 +271,10 @@ impl Group {
             .0
     }
 
-    /// Makes the primary step down. After a pause of the machine, it refuses until others are in sync.
-    pub async fn step_down(&self, at: u64, to: Option<u64>) {
-        eventually(async || match self.call(at, ClientRequest::StepDown { to: to.map(MemberId) }).await {
-            Err(failure) if failure.kind == FailureKind::Refused && failure.message.contains("in sync") => {
-                Err(failure.to_string())
-            }
-            answer => Ok(answer),
-        })
-        .await
-        .expect("transfers leadership");
-    }
-
-    /// Transfers the leadership, and waits until the member has it. The transfer is refused until it is in sync.
+    /// Transfers the leadership with a single request.
     pub async fn make_primary(&self, id: u64) {
-        eventually(async || {
-            let answer = self.call(id, ClientRequest::StepDown { to: Some(MemberId(id)) }).await;
-            let primary = self.status(id).await.primary;
-            if primary == Some(MemberId(id)) { Ok(()) } else { Err(format!("{primary:?}: {answer:?}")) }
-        })
-        .await;
+        self.call(id, ClientRequest::StepDown { to: Some(MemberId(id)) }).await.expect("steps down");
+        assert_eq!(self.primary(id).await, id);
     }
 
     pub async fn wait_in_sync(&self, at: u64, count: usize) {
@@ -400,25 +314,6 @@ impl Group {
         self.create_with(at, &self.creation(algorithm, label).await).await
     }
 
-    /// A compare-and-set of CKA_ID that can be repeated.
-    pub fn compare_and_set(&self, object: ObjectId, expected: &[u8], value: &[u8]) -> ClientRequest {
-        let bytes = |bytes: &[u8]| AttributeValue::Bytes(bytes.to_vec());
-        ClientRequest::CompareAndSet(Box::new(CompareAndSet {
-            request: self.request(),
-            watermark: 1,
-            object,
-            attribute: AttributeType::ID,
-            expected: Some(bytes(expected)),
-            value: bytes(value),
-            time_left_ms: 0,
-        }))
-    }
-
-    /// A deletion that can be repeated.
-    pub fn deletion(&self, object: ObjectId) -> ClientRequest {
-        operator(SlotRequest::Destroy { change: Change { request: self.request(), watermark: 1 }, object })
-    }
-
     pub async fn delete(&self, at: u64, objects: &[ObjectId]) -> Result<(), ApiError> {
         let client = self.objects(at);
         for object in objects {
@@ -440,18 +335,14 @@ impl Group {
         rows.iter().map(|row| String::from_utf8(label(row)).expect("is text")).collect()
     }
 
-    /// Signs with an EC or Ed25519 key.
+    /// Signs with an EC key.
     pub async fn sign(
         &self,
         at: u64,
         object: ObjectId,
         by: Option<u64>,
     ) -> Result<OperationResult, ApiError> {
-        let (mechanism, data) = match self.objects(at).read(object).await?.algorithm {
-            Some(KeyAlgorithm::Ed25519) => (CKM_EDDSA, DATA.to_vec()),
-            _ => (CKM_ECDSA, digest()),
-        };
-        self.use_key(at, object, UseKind::Sign, mechanism, data, by).await
+        self.use_key(at, object, UseKind::Sign, CKM_ECDSA, digest(), by).await
     }
 
     pub async fn use_key(
@@ -464,22 +355,8 @@ impl Group {
         by: Option<u64>,
     ) -> Result<OperationResult, ApiError> {
         let objects = self.objects(at).at(by.map(MemberId));
-        let end = Clock.now() + LONG;
-        let (output, by) = loop {
-            let data = SecretBytes(Zeroizing::new(data.clone()));
-            match objects.use_key(object, kind.clone(), Mechanism::plain(mechanism), data).await {
-                // A pause of the machine removes members from the in-sync set for a moment. A member that is
-                // in sync but lacks the key returns another message, and that is still an error.
-                Err(failure)
-                    if by.is_some()
-                        && failure.message.contains("is not in sync yet")
-                        && Clock.now() < end =>
-                {
-                    tokio::time::sleep(limits::RETRY_PAUSE).await;
-                }
-                result => break result?,
-            }
-        };
+        let (output, by) =
+            objects.use_key(object, kind, Mechanism::plain(mechanism), SecretBytes(data.into())).await?;
         Ok(OperationResult { output: output.0.to_vec(), by: by.expect("operators learn the member") })
     }
 }

@@ -11,12 +11,12 @@ mod persistence; // restarts, rotation, backup, and what is stored
 mod signatures; // ML-DSA and SLH-DSA
 mod vectors; // NIST's known answers
 
-use crate::unresponsive::call;
 use keyraft_core::domain::{KeyAlgorithm, LogIndex, MlDsa, MlKem, SlhDsa};
 use keyraft_core::events::Event;
 use keyraft_protocol::{Answer, SlotAnswer, SlotRequest};
 use keyraft_tests::Group;
 use keyraft_tests::group::Member;
+use keyraft_tests::slot_calls::call;
 
 const ML_DSA: KeyAlgorithm = KeyAlgorithm::MlDsa(MlDsa::MlDsa65);
 const ML_KEM: KeyAlgorithm = KeyAlgorithm::MlKem(MlKem::MlKem768);
