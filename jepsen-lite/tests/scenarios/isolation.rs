@@ -25,7 +25,7 @@ fn fenced_member_does_not_use_a_deleted_key() {
             let acknowledged = group.now() - isolated;
             assert_within(
                 acknowledged,
-                election + LEASE_WAIT - LEASE_AGE..=3 * election + LEASE_WAIT + MEMBER_HEARTBEAT + 2 * COMMIT,
+                election + LEASE_WAIT - LEASE_AGE..=4 * election + LEASE_WAIT + MEMBER_HEARTBEAT + 2 * COMMIT,
             );
             group.advance(ISOLATION_GRACE + SILENCE_MAX);
             group.heal();

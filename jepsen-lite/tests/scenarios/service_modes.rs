@@ -53,9 +53,9 @@ fn reported_serving(group: &mut Group, at: usize) -> Vec<usize> {
     serving.map(|row| group.index(row.member)).collect()
 }
 
-/// The longest call while a killed primary is replaced: the election, and the pause of a retry.
+/// The longest call while a killed primary is replaced: the election with a split vote, and the pause of a retry.
 fn election_pause() -> Duration {
-    ELECTION_MAX + FAST_ELECTION_STEP + FAST_ELECTION_PAUSE + RETRY_PAUSE + 4 * COMMIT
+    2 * ELECTION_MAX + FAST_ELECTION_STEP + FAST_ELECTION_PAUSE + RETRY_PAUSE + 4 * COMMIT
 }
 
 #[test]
