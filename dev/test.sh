@@ -35,7 +35,7 @@ case "${1:-}" in
         others=()
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
         run_groups -- "${others[@]}"
-        run --test monitoring --test programs --test sim --test stalls
+        run --test monitoring --test programs --test sim
         cargo test --workspace --doc || failed=1
         ;;
     long) run --test mutants --test netns --test recipes --test sites ;;

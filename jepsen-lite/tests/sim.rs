@@ -7,29 +7,6 @@ use std::process::{Command, Output};
 /// Duration of a seed, seconds of simulated time.
 const TIME: &str = "10";
 
-/// The faults among which these seeds have selected. With others, they would have other schedules.
-const REGRESSION_FAULTS: &str = "kill,pause,partition,loss,duplicate,delay,clock,disk-full,slow-disk,hung-disk,\
-    erring-disk,power,token-lost,token-slow,token-hung,token-lying,membership,snapshot,rotation";
-
-/// Seed, mode, members, seconds.
-const REGRESSION_SEEDS: [(&str, &str, &str, &str); 7] = [
-    // Two primaries in one term, which openraft's default leader ids permit.
-    ("30720", "fence", "5", "20"),
-    // A refused creation was executed later, because an earlier attempt was still in progress.
-    ("396", "serve", "3", "10"),
-    // A primary that had just started lacked keys that were not checked yet.
-    ("1097", "serve", "3", "10"),
-    // An error of the test: it compared lists while a member was still executing a request that a client had
-    // given up.
-    ("10384", "fence", "3", "10"),
-    // Errors of the test: messages that were lost in a partition were not given up afterwards. An isolated
-    // member does not answer, as required. A group was considered healthy while a lost message still isolated
-    // a member.
-    ("14009", "fence", "3", "10"),
-    ("15634", "fence", "3", "10"),
-    ("7585", "serve", "3", "10"),
-];
-
 fn jepsen_lite(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_jepsen-lite")).args(arguments).output().expect("starts")
 }
@@ -58,22 +35,6 @@ fn same_seed_gives_an_identical_history() {
         let first = of("first");
         assert!(first == of("second"), "two histories of seed {} differ", run.0);
         assert!(seen.insert(first), "two seeds have one history");
-    }
-}
-
-/// Seeds that once found an error in the engine or in the test. Their operations change with the code, but
-/// they must still pass.
-#[test]
-fn seeds_that_once_found_an_error_pass() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let out = dir.path().display().to_string();
-    for (seed, mode, members, time) in REGRESSION_SEEDS {
-        let arguments =
-            ["run", "--rung", "sim", "--workload", "mix", "--nemesis", REGRESSION_FAULTS, "--out", &out];
-        let more = ["--seed", seed, "--mode", mode, "--members", members, "--time", time];
-        let output = jepsen_lite(&[&arguments[..], &more].concat());
-        assert_eq!(output.status.code(), Some(0), "seed {seed}: {}", output_text(&output));
-        assert!(!output_text(&output).contains("nothing to check"), "seed {seed}: {}", output_text(&output));
     }
 }
 

@@ -24,14 +24,12 @@ mod run; // one seed
 mod seeds; // many seeds
 mod shared; // what all parts use
 mod simulation; // all machines and their time
-mod stalls; // a leader with an overloaded machine
 mod tokens; // inspects the members' tokens
 mod year; // the availability during a year
 
 pub use access::Access;
 pub use run::{BY_VALUE, Options, commits_by_fault, simulate};
 pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, simulate_seeds};
-pub use stalls::leader_changes;
 pub use year::{Availability, Incident, YearOptions, simulate_year};
 
 /// What the scenarios in `tests/scenarios` are built from.
@@ -45,6 +43,8 @@ pub mod parts {
     pub use super::network::{LATENCY_MS, LinkFault, Network, Route};
     pub use super::network_io::NetworkIo;
     pub use super::peers::SimJoinConnector;
+    pub use super::probes::record_final_state;
+    pub use super::recorder::Recorder;
     pub use super::run::{form_with, in_simulation, wait_healthy};
     pub use super::shared::{OUTSIDE, lock};
     pub use super::simulation::Simulation;

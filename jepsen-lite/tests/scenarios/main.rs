@@ -8,6 +8,7 @@ mod elections; // who is the primary, and when
 mod isolation; // members without a quorum, and leases
 mod login; // PINs and tickets
 mod members; // joins and removals
+mod regressions; // defects that were found once
 mod rotation; // the rotation of the SMK
 mod service_modes; // active-passive and distributed
 mod sites; // clusters of members
