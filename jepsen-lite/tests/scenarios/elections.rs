@@ -15,11 +15,16 @@ fn wait_for_successor(group: &mut Group, former: usize) -> Duration {
 fn killed_primary_is_replaced_when_its_lease_ends() {
     scenario(3, |group| {
         group.advance(MEMBER_DEAD);
-        let term = group.status(1).term; group.kill(0); let latest = ELECTION_MAX + FAST_ELECTION_STEP + FAST_ELECTION_PAUSE + 3 * ROUND_TRIP;
-        assert_within(group.wait_until(|group| group.status(1).term > term), ELECTION_MAX - RAFT_TICK..=latest);
-let time = wait_for_successor(group, 0);
-let split_votes = (group.status(1).term - term - 1) as u32;
-assert_within(time, ..=2 * COMMIT + split_votes * ELECTION_MAX);
+        let term = group.status(1).term;
+        group.kill(0);
+        let latest = ELECTION_MAX + FAST_ELECTION_STEP + FAST_ELECTION_PAUSE + 3 * ROUND_TRIP;
+        assert_within(
+            group.wait_until(|group| group.status(1).term > term),
+            ELECTION_MAX - RAFT_TICK..=latest,
+        );
+        let time = wait_for_successor(group, 0);
+        let split_votes = (group.status(1).term - term - 1) as u32;
+        assert_within(time, ..=2 * COMMIT + split_votes * ELECTION_MAX);
     });
 }
 
