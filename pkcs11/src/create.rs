@@ -13,7 +13,7 @@ use cryptoki_sys::{
 };
 use keyraft_client::domain::{AttributeType as A, Attributes, KeyAlgorithm, Mechanism, ObjectClass};
 use keyraft_client::limits;
-use keyraft_client::protocol::{CreateMethod, CreatedObject, KeyRef, Persistence, SlotAnswer, SlotRequest};
+use keyraft_client::protocol::{CreateMethod, CreatedObject, KeyRef, Persistence, SlotRequest};
 use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,10 +46,7 @@ fn request_objects(
 ) -> Result<Vec<CreatedObject>> {
     let request =
         |change, keys| SlotRequest::Create { change, keep: persistence, by: Box::new(method(keys)) };
-    match session.slot.change_with_keys(keys, request)? {
-        SlotAnswer::Created(created) => Ok(created),
-        _ => Err(Rv(CKR_DEVICE_ERROR)),
-    }
+    Ok(session.slot.change_with_keys(keys, request)?.created()?)
 }
 
 /// PKCS#11 has no warnings, so those of a process's first object that has any go to standard error. Later ones

@@ -6,16 +6,14 @@ mod tests;
 
 use crate::config::GroupConfig;
 use crate::rv::{Rv, debug_log};
-use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_DEVICE_REMOVED, CKR_USER_NOT_LOGGED_IN};
+use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_DEVICE_REMOVED};
 pub(crate) use keyraft_client::failover::GroupCallError;
 use keyraft_client::failover::{self, ClientOptions};
 use keyraft_client::health::CallClass;
-use keyraft_client::protocol::{Answer, ClientRequest, SlotCall, SlotReply};
+use keyraft_client::protocol::{ClientRequest, SlotCall};
+use keyraft_client::session::{CallResult, UnexpectedAnswer};
 use keyraft_client::{MemberAddress, Sockets, run_blocking};
 use std::time::Duration;
-
-/// The result of a call, and whether an attempt may have been executed although its answer was lost.
-pub(crate) type GroupCallResult = failover::GroupCallResult<SlotReply>;
 
 /// The members of a group.
 pub(crate) struct BlockingGroupClient(failover::GroupClient<Sockets>);
@@ -38,25 +36,14 @@ impl BlockingGroupClient {
         Self(failover::GroupClient::new(Sockets::new(local.chain(remote), debug_log), options))
     }
 
-    /// Sends a call to the group. Always returns by the deadline.
-    pub fn call(&self, call: SlotCall, class: CallClass) -> Result<SlotReply, GroupCallError> {
-        self.call_detailed(call, class).answer
-    }
-
-    /// The same, and also reports whether the answer to an attempt was lost.
-    pub fn call_detailed(&self, call: SlotCall, class: CallClass) -> GroupCallResult {
-        self.call_within(Duration::MAX, call, class)
-    }
-
-    /// The same, with an additional limit.
-    pub fn call_within(&self, limit: Duration, call: SlotCall, class: CallClass) -> GroupCallResult {
-        let result = run_blocking(self.0.call_within(limit, request(call), class));
-        GroupCallResult { answer: result.answer.and_then(reply), answer_lost: result.answer_lost }
+    /// Sends a call to the group. Always returns by the deadline, and within `limit`.
+    pub fn call_within(&self, limit: Duration, call: SlotCall, class: CallClass) -> CallResult {
+        Ok(run_blocking(self.0.call_within(limit, request(call), class)).answer?.try_into()?)
     }
 
     /// The same with a single attempt at each member, without waiting for members to return.
-    pub fn call_once(&self, call: SlotCall, class: CallClass) -> Result<SlotReply, GroupCallError> {
-        run_blocking(self.0.call_once(request(call), class)).and_then(reply)
+    pub fn call_once(&self, call: SlotCall, class: CallClass) -> CallResult {
+        Ok(run_blocking(self.0.call_once(request(call), class))?.try_into()?)
     }
 
     /// Closes the idle connections that a forked child has inherited.
@@ -67,14 +54,6 @@ impl BlockingGroupClient {
 
 fn request(call: SlotCall) -> ClientRequest {
     ClientRequest::Slot(Box::new(call))
-}
-
-fn reply(answer: Answer) -> Result<SlotReply, GroupCallError> {
-    match answer {
-        Answer::Slot(reply) => Ok(*reply),
-        // The failover has already tried other members in this case.
-        _ => Err(GroupCallError::Unreachable),
-    }
 }
 
 impl From<GroupCallError> for Rv {
@@ -88,7 +67,8 @@ impl From<GroupCallError> for Rv {
     }
 }
 
-/// True if the error means that nobody is logged in: the ticket is missing, invalid, or for another role.
-pub(crate) fn is_not_logged_in(error: &GroupCallError) -> bool {
-    matches!(error, GroupCallError::Failed(failure) if failure.ckr() == CKR_USER_NOT_LOGGED_IN)
+impl From<UnexpectedAnswer> for Rv {
+    fn from(error: UnexpectedAnswer) -> Self {
+        GroupCallError::from(error).into()
+    }
 }

@@ -4,7 +4,8 @@ use crate::config::{GroupConfig, MemberConfig};
 use crate::group_client::{BlockingGroupClient, GroupCallError};
 use keyraft_client::clock::Clock;
 use keyraft_client::health::CallClass;
-use keyraft_client::protocol::{SlotAnswer, SlotCall, SlotInfo, SlotReply};
+use keyraft_client::protocol::{SlotCall, SlotInfo};
+use keyraft_client::session::Reply;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -48,8 +49,8 @@ impl MemberSlot {
         // Does not wait for a member that is not running, because programs check all slots one after another.
         let answer = self.presence_client.call_once(info, CallClass::Quick);
         let present = !matches!(answer, Err(GroupCallError::Unreachable));
-        if let Ok(SlotReply { answer: SlotAnswer::Info(info), .. }) = answer {
-            *self.last_info.lock() = Some(*info);
+        if let Ok(Ok(info)) = answer.map(Reply::info) {
+            *self.last_info.lock() = Some(info);
         }
         *self.last_check.lock() = Some((Clock.now(), present));
         self.reported_presence.lock().get_or_insert(present);

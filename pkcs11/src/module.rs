@@ -2,13 +2,12 @@
 
 use crate::attribute::{self, Unreadable};
 use crate::config::Config;
-use crate::group_client::GroupCallError;
 use crate::object::{Object, ObjectContent};
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
 use crate::session::{OperationCategory, Search, Session};
-use crate::slot::{Slot, unexpected_answer};
+use crate::slot::Slot;
 use cryptoki_sys::{
     CKF_ASYNC_SESSION, CKF_DIGEST, CKF_DONT_BLOCK, CKF_FIND_OBJECTS, CKF_RW_SESSION, CKF_SERIAL_SESSION,
     CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR, CKR_FUNCTION_NOT_SUPPORTED, CKR_NO_EVENT,
@@ -22,7 +21,8 @@ use keyraft_client::clock::Clock;
 use keyraft_client::domain::{AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId};
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
-use keyraft_client::protocol::{CreatedObject, KeyRef, Role, SecretBytes, SlotAnswer, SlotRequest};
+use keyraft_client::protocol::{CreatedObject, KeyRef, Role, SecretBytes, SlotRequest};
+use keyraft_client::session::{CallResult, Found};
 use parking_lot::RwLock;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -160,7 +160,7 @@ impl Module {
             CKU_USER => Role::User,
             CKU_SO => Role::SecurityOfficer,
             CKU_CONTEXT_SPECIFIC => {
-                session.slot.verify_pin(Role::User, pin)?;
+                session.slot.verify_pin(pin)?;
                 return session.authenticate();
             }
             _ => return Err(Rv(CKR_USER_TYPE_INVALID)),
@@ -221,8 +221,8 @@ pub(crate) fn set_pin(session: &Session, old: &[u8], new: &[u8]) -> Result<()> {
     let answer =
         session.slot.change(|change| SlotRequest::SetPin { change, old: old.clone(), new: new.clone() })?;
     // The old ticket became invalid with the old PIN. The login continues with the new one.
-    if let SlotAnswer::Ticket(ticket) = answer {
-        session.slot.replace_ticket(ticket);
+    if let Ok(ticket) = answer.ticket() {
+        session.slot.client.replace_ticket(ticket);
     }
     Ok(())
 }
@@ -242,12 +242,9 @@ pub(crate) fn wrap_key(
         wrapping: keys.remove(0),
         key: keys.remove(0),
     };
-    match session.slot.request_with_keys(CallClass::Heavy, &[&wrapping, &wrapped], request)? {
-        SlotAnswer::Output(output) => Ok(match Output::fit(output.0, buffer) {
-            Ok(output) | Err((output, _)) => output,
-        }),
-        _ => Err(Rv(CKR_DEVICE_ERROR)),
-    }
+    let output =
+        session.slot.request_with_keys(CallClass::Heavy, &[&wrapping, &wrapped], request)?.output()?;
+    Ok(Output::fit(output.0, buffer).unwrap_or_else(|(output, _)| output))
 }
 
 /// C_DestroyObject.
@@ -304,7 +301,7 @@ pub(crate) fn set_attributes(session: &Session, handle: u64, attributes: &Attrib
         attributes: attributes.clone(),
     };
     let answer = session.slot.change_with_keys(&[&object], request)?;
-    if let (SlotAnswer::Created(created), Object::Session(session_object)) = (answer, &object)
+    if let (Ok(created), Object::Session(session_object)) = (answer.created(), &object)
         && let Some(CreatedObject {
             key: KeyRef::Session { name, sealed: Some(sealed) },
             record: Some(record),
@@ -358,18 +355,14 @@ fn cached_objects(session: &Session, template: &Attributes) -> Vec<ObjectId> {
     session.slot.attribute_cache.matching(template, with_private)
 }
 
-fn find_more(session: &Session, search: &mut Search) -> std::result::Result<(), GroupCallError> {
+fn find_more(session: &Session, search: &mut Search) -> CallResult<()> {
     let after = search.continue_after.take().filter(|after| *after != ObjectId(0));
     let request = SlotRequest::Find { template: search.template.clone(), after };
-    match session.slot.try_request(request, CallClass::Search)? {
-        SlotAnswer::Found { objects, more } => {
-            search.continue_after = objects.last().copied().filter(|_| more);
-            search.found.extend(objects.iter().map(|object| object.0));
-            search.page = objects;
-            Ok(())
-        }
-        _ => Err(unexpected_answer()),
-    }
+    let Found { objects, more, .. } = session.slot.request(request, CallClass::Search)?.found()?;
+    search.continue_after = objects.last().copied().filter(|_| more);
+    search.found.extend(objects.iter().map(|object| object.0));
+    search.page = objects;
+    Ok(())
 }
 
 /// C_FindObjects: returns at most `max` handles.
@@ -553,8 +546,8 @@ pub(crate) fn random(session: &Session, bytes: usize) -> Result<Zeroizing<Vec<u8
     while all.len() < bytes {
         let next = (bytes - all.len()).min(limits::RANDOM_MAX_BYTES);
         let request = SlotRequest::Random { bytes: u32::try_from(next).unwrap_or(u32::MAX) };
-        match session.slot.request(request, CallClass::Quick)? {
-            SlotAnswer::Output(output) if output.0.len() == next => all.extend_from_slice(&output.0),
+        match session.slot.request(request, CallClass::Quick)?.output()? {
+            output if output.0.len() == next => all.extend_from_slice(&output.0),
             _ => return Err(Rv(CKR_DEVICE_ERROR)),
         }
     }

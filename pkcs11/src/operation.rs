@@ -308,9 +308,8 @@ impl KeyedOperation {
             }
         });
         match answer? {
-            SlotAnswer::Output(output) => Ok(output.0),
-            SlotAnswer::Done => Ok(Zeroizing::default()),
-            _ => Err(Rv(CKR_DEVICE_ERROR)),
+            reply if matches!(reply.body.answer, SlotAnswer::Done) => Ok(Zeroizing::default()),
+            reply => Ok(reply.output()?.0),
         }
     }
 

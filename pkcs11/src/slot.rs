@@ -1,28 +1,24 @@
 //! A group as a slot: the application's identity, its login, and its session objects.
 
 mod key_refs; // how calls refer to session objects
-mod login; // the login of an application
 
 use crate::attribute_cache::AttributeCache;
 use crate::config::{GroupConfig, MemberConfig};
-use crate::group_client::{BlockingGroupClient, GroupCallError, GroupCallResult};
+use crate::group_client::BlockingGroupClient;
 use crate::mechanism;
 use crate::member_slot::{self, MemberSlot};
 use crate::object::{Object, SessionObjects};
-use crate::rv::{Result, Rv};
-use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_RANDOM_NO_RNG, CKR_TOKEN_NOT_PRESENT};
+use crate::rv::{Result, Rv, debug_log};
+use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_RANDOM_NO_RNG, CKR_TOKEN_NOT_PRESENT, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::{AttributeRecord, ClientId, LogIndex, MechanismInfo, ObjectId, RequestId};
+use keyraft_client::domain::{AttributeRecord, ClientId, LoginMethod, MechanismInfo, ObjectId};
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
-use keyraft_client::protocol::{
-    ApiError, Change, FailureKind, KeyRef, SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
-};
-use login::Login;
+use keyraft_client::protocol::{ApiError, Change, KeyRef, Role, SlotAnswer, SlotCall, SlotInfo, SlotRequest};
+use keyraft_client::run_blocking;
+use keyraft_client::session::{CallResult, Reply, Session, Transport};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// If no member has returned information about the group, the next request is sent after this time.
@@ -42,7 +38,8 @@ pub(crate) struct Slot {
     /// Additional state if this is the slot of a single member.
     pub member_slot: Option<MemberSlot>,
     group: BlockingGroupClient,
-    seen_index: AtomicU64,
+    /// The request ids and the login, which all PKCS#11 sessions of the slot share.
+    pub client: Session,
     state: Mutex<State>,
     /// The cached attributes of the group's objects.
     pub attribute_cache: AttributeCache,
@@ -57,11 +54,6 @@ struct State {
     info_invalidations: u64,
     /// When the last request for information about the group timed out.
     last_info_timeout: Option<Instant>,
-    client_id: Option<ClientId>,
-    login: Login,
-    last_sequence: u64,
-    /// The sequences of changes in progress.
-    open_changes: BTreeSet<u64>,
 }
 
 impl State {
@@ -117,53 +109,59 @@ impl Slot {
             session_objects: SessionObjects::default(),
             member_slot,
             group: BlockingGroupClient::new(config),
-            seen_index: AtomicU64::new(0),
+            client: Session::default(),
             state: Mutex::default(),
             attribute_cache: AttributeCache::default(),
         }
     }
 
+    /// A call that does not wait for a pending login.
     fn slot_call(&self, request: SlotRequest) -> SlotCall {
         SlotCall {
-            ticket: self.ticket(),
-            seen: LogIndex(self.seen_index.load(Ordering::Relaxed)),
             to_member_slot: self.member_slot.is_some(),
-            ..SlotCall::new(request)
+            ..self.client.slot_call(self.client.ticket(), request)
         }
     }
 
-    fn ticket(&self) -> Option<Ticket> {
-        self.state.lock().login.ticket().cloned()
+    /// The role, even if the login is not completed yet.
+    pub fn role(&self) -> Option<Role> {
+        self.client.role()
     }
 
-    fn call(&self, call: SlotCall, class: CallClass) -> std::result::Result<SlotAnswer, GroupCallError> {
-        self.update_seen_index(self.group.call(call, class))
+    /// C_Login.
+    pub fn login(&self, role: Role, pin: &[u8]) -> Result<()> {
+        run_blocking(self.client.log_in(self, role, pin))?;
+        if self.client.ticket().is_none() {
+            debug_log(&"no member is reachable to log in now: the next call that reaches one logs in");
+        }
+        Ok(())
     }
 
-    /// Updates the highest index that this application has seen.
-    fn update_seen_index(
-        &self,
-        reply: std::result::Result<SlotReply, GroupCallError>,
-    ) -> std::result::Result<SlotAnswer, GroupCallError> {
-        let reply = reply?;
-        self.seen_index.fetch_max(reply.index.0, Ordering::Relaxed);
-        self.session_objects.record_generation(reply.generation);
-        Ok(reply.answer)
+    /// False if the group is known to require a PIN from this client. A missing PIN must not count as a wrong one.
+    pub fn may_log_in_without_pin(&self) -> bool {
+        !self.refresh_group_info().is_ok_and(|group| group.info.login == LoginMethod::Pin)
+    }
+
+    /// Checks the user's PIN without changing the login.
+    pub fn verify_pin(&self, pin: &[u8]) -> Result<()> {
+        Ok(run_blocking(self.client.verify_pin(self, pin))?)
+    }
+
+    /// C_Logout. Deletes private session objects.
+    pub fn logout(&self) -> Result<()> {
+        self.role().ok_or(Rv(CKR_USER_NOT_LOGGED_IN))?;
+        self.clear_login();
+        Ok(())
+    }
+
+    /// Ends the login, if there is one.
+    pub fn clear_login(&self) {
+        self.client.log_out(self);
     }
 
     /// Sends a request to the group.
-    pub fn request(&self, request: SlotRequest, class: CallClass) -> Result<SlotAnswer> {
-        Ok(self.try_request(request, class)?)
-    }
-
-    /// The same, for a caller that needs the reason of an error.
-    pub fn try_request(
-        &self,
-        request: SlotRequest,
-        class: CallClass,
-    ) -> std::result::Result<SlotAnswer, GroupCallError> {
-        self.ensure_login()?;
-        self.call_and_drop_rejected_login(|| self.call(self.slot_call(request.clone()), class))
+    pub fn request(&self, request: SlotRequest, class: CallClass) -> CallResult {
+        run_blocking(self.client.call(self, class, || request.clone()))
     }
 
     /// Sends a request that refers to keys.
@@ -172,47 +170,15 @@ impl Slot {
         class: CallClass,
         keys: &[&Object],
         request: impl Fn(Vec<KeyRef>) -> SlotRequest,
-    ) -> Result<SlotAnswer> {
-        self.with_key_refs(keys, |keys| self.request(request(keys), class))
+    ) -> Result<Reply> {
+        self.with_key_refs(keys, |keys| Ok(self.request(request(keys), class)?))
     }
 
     /// Sends a change, which is executed once even if it has to be repeated.
-    pub fn change(&self, request: impl Fn(Change) -> SlotRequest) -> Result<SlotAnswer> {
-        self.ensure_login()?;
-        let attempt = || {
-            let first = self.change_once(&request)?;
-            match first.answer {
-                // The group has dropped this client from its table, and the change was not executed: a new
-                // identity is needed. If the answer to an attempt was lost, it may have been executed, and
-                // only the caller can check that.
-                Err(GroupCallError::Failed(failure))
-                    if failure.kind == FailureKind::Expired && !first.answer_lost =>
-                {
-                    self.state.lock().client_id = None;
-                    Ok(self.change_once(&request)?.answer?.answer)
-                }
-                answer => Ok(answer?.answer),
-            }
-        };
-        Ok(self.call_and_drop_rejected_login(attempt)?)
-    }
-
-    fn change_once(
-        &self,
-        request: impl Fn(Change) -> SlotRequest,
-    ) -> std::result::Result<GroupCallResult, GroupCallError> {
-        let change = self.open_change()?;
-        let result = self.group.call_detailed(self.slot_call(request(change)), CallClass::Slow);
+    pub fn change(&self, request: impl Fn(Change) -> SlotRequest) -> Result<Reply> {
+        let reply = run_blocking(self.client.change(self, |change| Ok(request(change))));
         self.attribute_cache.record_change(Clock.now());
-        let mut state = self.state.lock();
-        state.open_changes.remove(&change.request.sequence);
-        state.invalidate_info();
-        drop(state);
-        if let Ok(reply) = &result.answer {
-            self.seen_index.fetch_max(reply.index.0, Ordering::Relaxed);
-            self.session_objects.record_generation(reply.generation);
-        }
-        Ok(result)
+        Ok(reply?)
     }
 
     /// The same for a change that refers to keys.
@@ -220,7 +186,7 @@ impl Slot {
         &self,
         keys: &[&Object],
         request: impl Fn(Change, Vec<KeyRef>) -> SlotRequest,
-    ) -> Result<SlotAnswer> {
+    ) -> Result<Reply> {
         self.with_key_refs(keys, |keys| self.change(|change| request(change, keys.clone())))
     }
 
@@ -246,9 +212,7 @@ impl Slot {
 
     /// Removes the login and the idle connections that a forked child has inherited.
     pub fn release_inherited(&self) {
-        if let Some(mut state) = self.state.try_lock() {
-            state.login = Login::LoggedOut;
-        }
+        self.client.wipe_login_in_child();
         self.group.close_idle_in_child();
         self.member_slot.iter().for_each(MemberSlot::close_idle_in_child);
     }
@@ -319,46 +283,24 @@ impl Slot {
         info.is_none_or(|info| info.info.fences)
     }
 
-    fn request_group_info(&self, limit: Duration) -> std::result::Result<Arc<GroupInfo>, GroupCallError> {
+    fn request_group_info(&self, limit: Duration) -> CallResult<Arc<GroupInfo>> {
         let (requested, invalidations) = (Clock.now(), self.state.lock().info_invalidations);
-        let result = self.group.call_within(limit, self.slot_call(SlotRequest::Info), CallClass::Search);
-        match self.update_seen_index(result.answer)? {
-            SlotAnswer::Info(info) => {
-                let mechanisms = mechanism::slot_mechanisms(&info.mechanisms);
-                let info = Arc::new(GroupInfo { info: *info, mechanisms });
-                let mut state = self.state.lock();
-                (state.info, state.last_info_timeout) = (Some(info.clone()), None);
-                // Another thread may have logged in while this answer was on its way.
-                state.info_expires =
-                    (state.info_invalidations == invalidations).then(|| requested + limits::TOKEN_INFO_REUSE);
-                Ok(info)
-            }
-            _ => Err(unexpected_answer()),
-        }
-    }
-
-    /// This application's client id in the group.
-    fn client_id(&self) -> std::result::Result<ClientId, GroupCallError> {
-        if let Some(client) = self.state.lock().client_id {
-            return Ok(client);
-        }
-        let current = self.state.lock().current_info(Clock.now());
-        let born = current.map_or_else(|| self.request_group_info(Duration::MAX), Ok)?.info.applied;
-        let mut nonce = [0; 8];
-        getrandom::fill(&mut nonce)
-            .map_err(|error| GroupCallError::Failed(ApiError::pkcs11(CKR_RANDOM_NO_RNG, error)))?;
-        let client = ClientId { born, nonce: u64::from_ne_bytes(nonce) };
-        Ok(*self.state.lock().client_id.get_or_insert(client))
-    }
-
-    fn open_change(&self) -> std::result::Result<Change, GroupCallError> {
-        let client = self.client_id()?;
+        let reply = self.group.call_within(limit, self.slot_call(SlotRequest::Info), CallClass::Search)?;
+        let info = self.record_reply(reply).info()?;
+        let info = Arc::new(GroupInfo { mechanisms: mechanism::slot_mechanisms(&info.mechanisms), info });
         let mut state = self.state.lock();
-        state.last_sequence += 1;
-        let sequence = state.last_sequence;
-        state.open_changes.insert(sequence);
-        let watermark = state.open_changes.first().copied().unwrap_or(sequence);
-        Ok(Change { request: RequestId { client, sequence }, watermark })
+        (state.info, state.last_info_timeout) = (Some(info.clone()), None);
+        // Another thread may have logged in while this answer was on its way.
+        state.info_expires =
+            (state.info_invalidations == invalidations).then(|| requested + limits::TOKEN_INFO_REUSE);
+        Ok(info)
+    }
+
+    /// Learns from the reply to a [`Slot::slot_call`].
+    fn record_reply(&self, reply: Reply) -> Reply {
+        self.client.record_index(&reply);
+        self.session_objects.record_generation(reply.body.generation);
+        reply
     }
 
     /// The attributes of an object of the group, requested from a member.
@@ -373,15 +315,10 @@ impl Slot {
 
     fn fetch(&self, object: ObjectId, request: SlotRequest) -> Result<Arc<AttributeRecord>> {
         let requested = Clock.now();
-        let (records, readable) = match self.request(request, CallClass::Search) {
-            Ok(SlotAnswer::Record(record)) => (vec![(object, *record)], None),
-            Ok(SlotAnswer::Records(records)) => (records, Some(requested)),
-            Ok(_) => return Err(Rv(CKR_DEVICE_ERROR)),
-            Err(rv) => {
-                self.attribute_cache.remove(object);
-                return Err(rv);
-            }
-        };
+        let reply =
+            self.request(request, CallClass::Search).inspect_err(|_| self.attribute_cache.remove(object))?;
+        let readable = matches!(reply.body.answer, SlotAnswer::Records(_)).then_some(requested);
+        let records = reply.records(object)?;
         let records: Vec<_> = records.into_iter().map(|(id, record)| (id, Arc::new(record))).collect();
         let record = records.iter().find(|(id, _)| *id == object).map(|(_, record)| record.clone());
         self.attribute_cache.insert(records, readable);
@@ -397,7 +334,30 @@ impl Slot {
     }
 }
 
-/// The error for an answer of an unexpected type.
-pub(crate) fn unexpected_answer() -> GroupCallError {
-    GroupCallError::Failed(ApiError::pkcs11(CKR_DEVICE_ERROR, "a member sent an unexpected answer"))
+/// Its futures block the thread.
+impl Transport for Slot {
+    async fn send_call(&self, mut call: SlotCall, class: CallClass) -> CallResult {
+        call.to_member_slot = self.member_slot.is_some();
+        let reply = match call.request {
+            // The old ticket remains valid, so this does not wait for members to return.
+            SlotRequest::Renew => self.group.call_once(call, class),
+            _ => self.group.call_within(Duration::MAX, call, class),
+        };
+        if class == CallClass::Slow {
+            self.state.lock().invalidate_info();
+        }
+        reply.inspect(|reply| self.session_objects.record_generation(reply.body.generation))
+    }
+
+    async fn new_client_id(&self) -> CallResult<ClientId> {
+        let current = self.state.lock().current_info(Clock.now());
+        let born = current.map_or_else(|| self.request_group_info(Duration::MAX), Ok)?.info.applied;
+        let nonce = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;
+        Ok(ClientId { born, nonce })
+    }
+
+    fn login_ended(&self) {
+        self.attribute_cache.clear(Clock.now());
+        self.session_objects.remove_private();
+    }
 }

@@ -1,5 +1,4 @@
-//! A simulated application that uses the virtual slot like the PKCS#11 module: its login, its request ids,
-//! and the request for each call of the workload.
+//! A simulated application: the session of the PKCS#11 module, and the request for each call of the workload.
 
 use super::network_io::NetworkIo;
 use super::shared::lock;
@@ -9,17 +8,20 @@ use cryptoki_sys::{
     CKK_AES, CKM_AES_ECB, CKM_AES_KEY_GEN, CKR_ACTION_PROHIBITED, CKR_FUNCTION_REJECTED,
     CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN,
 };
+use futures::FutureExt;
 use keyraft_client::failover::{GroupCallError, GroupClient};
 use keyraft_client::health::CallClass;
+use keyraft_client::session::{Found, Reply, Session, Transport, UnexpectedAnswer};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, ClientId, Generation, LogIndex, Mechanism,
-    ObjectClass, ObjectId, RequestId, SessionObjectId, UseKind,
+    AttributeType as A, AttributeValue as V, Attributes, ClientId, Mechanism, ObjectClass, ObjectId,
+    SessionObjectId, UseKind,
 };
 use keyraft_protocol::{
-    Answer, ApiError, Change, ClientRequest, CompareAndSet, CreateMethod, CreatedObject, FailureKind, KeyRef,
-    Persistence, Role, Sealed, SecretBytes, SlotAnswer, SlotCall, SlotRequest, Ticket,
+    Answer, Change, ClientRequest, CompareAndSet, CreateMethod, CreatedObject, KeyRef, Persistence, Role,
+    Sealed, SecretBytes, SlotCall, SlotRequest,
 };
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// The user's PIN of every token and of the group.
@@ -45,32 +47,32 @@ pub struct Application {
     group_client: GroupClient<NetworkIo>,
     objects: SessionObjects,
     seed: u64,
-    seen: LogIndex,
-    generation: Generation,
-    ticket: Option<Ticket>,
-    client: Option<ClientId>,
-    last_sequence: u64,
+    session: Session,
+    /// The newest generation that a member has reported.
+    generation: AtomicU32,
 }
 
 type RequestResult<T> = Result<T, GroupCallError>;
 
-fn unexpected_answer() -> GroupCallError {
-    GroupCallError::Failed(ApiError::new(FailureKind::Internal, "a member sent an unexpected answer"))
+impl Transport for Application {
+    async fn send_call(&self, call: SlotCall, class: CallClass) -> RequestResult<Reply> {
+        let result = self.group_client.call(ClientRequest::Slot(Box::new(call)), class).boxed().await;
+        let reply = Reply::try_from(result.answer?)?;
+        self.generation.fetch_max(reply.body.generation.0, Ordering::Relaxed);
+        Ok(reply)
+    }
+
+    async fn new_client_id(&self) -> RequestResult<ClientId> {
+        let info = self.session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
+        let nonce = keyraft_engine::transport::random_bytes().map_err(|_| GroupCallError::Unreachable)?;
+        Ok(ClientId { born: info.applied, nonce: u64::from_le_bytes(nonce) })
+    }
 }
 
 impl Application {
     /// Creates an application that sends its requests through `group_client`.
     pub fn new(group_client: GroupClient<NetworkIo>, objects: SessionObjects, seed: u64) -> Self {
-        Self {
-            group_client,
-            objects,
-            seed,
-            seen: LogIndex(0),
-            generation: Generation(0),
-            ticket: None,
-            client: None,
-            last_sequence: 0,
-        }
+        Self { group_client, objects, seed, session: Session::default(), generation: AtomicU32::new(0) }
     }
 
     /// Its client of the group.
@@ -79,24 +81,16 @@ impl Application {
     }
 
     /// Logs in if necessary. False if that fails.
-    pub async fn log_in(&mut self) -> bool {
-        if self.ticket.is_some() {
-            return true;
-        }
-        let pin = SecretBytes(PIN.as_bytes().to_vec().into());
-        let request = |change: Change| SlotRequest::Login {
-            role: Role::User,
-            pin: pin.clone(),
-            attempt: change.request,
+    pub async fn log_in(&self) -> bool {
+        let result = match self.session.role() {
+            None => self.session.log_in(self, Role::User, PIN.as_bytes()).await,
+            Some(_) => self.session.complete_login(self).await.map(drop),
         };
-        if let Ok(SlotAnswer::Ticket(ticket)) = self.change(request).await {
-            self.ticket = Some(ticket);
-        }
-        self.ticket.is_some()
+        result.is_ok() && self.session.ticket().is_some()
     }
 
     /// Executes a call of the workload.
-    pub async fn execute(&mut self, call: &Call) -> Outcome {
+    pub async fn execute(&self, call: &Call) -> Outcome {
         let result = match call {
             Call::Create { label, tag } => self.create(label, tag, call.imports()).await,
             Call::Find { label } => self.find(label).await,
@@ -120,75 +114,18 @@ impl Application {
                 Ok(CallResult::Done)
             }
         };
-        if matches!(&result, Err(GroupCallError::Failed(failure)) if failure.ckr() == CKR_USER_NOT_LOGGED_IN)
-        {
-            self.ticket = None;
-        }
         to_outcome(result)
     }
 
-    fn slot_call(&self, request: SlotRequest) -> ClientRequest {
-        ClientRequest::Slot(Box::new(SlotCall {
-            ticket: self.ticket.clone(),
-            seen: self.seen,
-            ..SlotCall::new(request)
-        }))
+    async fn request(&self, request: SlotRequest, class: CallClass) -> RequestResult<Reply> {
+        self.session.call(self, class, || request.clone()).await
     }
 
-    fn slot_answer(&mut self, answer: Answer) -> RequestResult<SlotAnswer> {
-        let Answer::Slot(reply) = answer else { return Err(unexpected_answer()) };
-        self.seen = self.seen.max(reply.index);
-        self.generation = self.generation.max(reply.generation);
-        Ok(reply.answer)
+    async fn change(&self, request: impl Fn(Change) -> SlotRequest) -> RequestResult<Reply> {
+        self.session.change(self, |change| Ok(request(change))).await
     }
 
-    async fn request(&mut self, request: SlotRequest, class: CallClass) -> RequestResult<SlotAnswer> {
-        let reply = self.group_client.call(self.slot_call(request), class).await;
-        self.slot_answer(reply.answer?)
-    }
-
-    async fn client(&mut self) -> RequestResult<ClientId> {
-        if let Some(client) = self.client {
-            return Ok(client);
-        }
-        let SlotAnswer::Info(info) = self.request(SlotRequest::Info, CallClass::Search).await? else {
-            return Err(unexpected_answer());
-        };
-        let nonce = keyraft_engine::transport::random_bytes().map_err(|_| GroupCallError::Unreachable)?;
-        let client = ClientId { born: info.applied, nonce: u64::from_le_bytes(nonce) };
-        self.client = Some(client);
-        Ok(client)
-    }
-
-    async fn next_request(&mut self) -> RequestResult<Change> {
-        let client = self.client().await?;
-        self.last_sequence += 1;
-        Ok(Change {
-            request: RequestId { client, sequence: self.last_sequence },
-            watermark: self.last_sequence,
-        })
-    }
-
-    /// Sends a change, which is executed once even if it has to be repeated.
-    async fn change(&mut self, request: impl Fn(Change) -> SlotRequest) -> RequestResult<SlotAnswer> {
-        let change = self.next_request().await?;
-        let reply = self.group_client.call(self.slot_call(request(change)), CallClass::Slow).await;
-        match reply.answer {
-            // The group has dropped this client from its table, and the change was not executed: a new
-            // identity is needed.
-            Err(GroupCallError::Failed(failure))
-                if failure.kind == FailureKind::Expired && !reply.answer_lost =>
-            {
-                self.client = None;
-                let change = self.next_request().await?;
-                let reply = self.group_client.call(self.slot_call(request(change)), CallClass::Slow).await;
-                self.slot_answer(reply.answer?)
-            }
-            answer => self.slot_answer(answer?),
-        }
-    }
-
-    async fn create(&mut self, label: &str, tag: &str, imported: bool) -> RequestResult<CallResult> {
+    async fn create(&self, label: &str, tag: &str, imported: bool) -> RequestResult<CallResult> {
         let mut template = Attributes::from([
             (A::TOKEN, V::Bool(true)),
             (A::ENCRYPT, V::Bool(true)),
@@ -211,26 +148,21 @@ impl Application {
         };
         match self.create_object(Persistence::Replicated, by).await?.key {
             KeyRef::Object(id) => Ok(CallResult::Key(number(id))),
-            KeyRef::Session { .. } => Err(unexpected_answer()),
+            KeyRef::Session { .. } => Err(UnexpectedAnswer.into()),
         }
     }
 
-    async fn create_object(&mut self, keep: Persistence, by: CreateMethod) -> RequestResult<CreatedObject> {
+    async fn create_object(&self, keep: Persistence, by: CreateMethod) -> RequestResult<CreatedObject> {
         let request = |change| SlotRequest::Create { change, keep, by: Box::new(by.clone()) };
-        match self.change(request).await? {
-            SlotAnswer::Created(created) => created.into_iter().next().ok_or_else(unexpected_answer),
-            _ => Err(unexpected_answer()),
-        }
+        Ok(self.change(request).await?.created()?.pop().ok_or(UnexpectedAnswer)?)
     }
 
-    async fn find(&mut self, label: &str) -> RequestResult<CallResult> {
+    async fn find(&self, label: &str) -> RequestResult<CallResult> {
         let template = Attributes::from([(A::LABEL, V::Bytes(label.as_bytes().to_vec()))]);
         let (mut found, mut after) = (Vec::new(), None);
         loop {
             let request = SlotRequest::Find { template: template.clone(), after };
-            let SlotAnswer::Found { objects, more } = self.request(request, CallClass::Search).await? else {
-                return Err(unexpected_answer());
-            };
+            let Found { objects, more, .. } = self.request(request, CallClass::Search).await?.found()?;
             found.extend(objects.iter().copied().map(number));
             after = objects.last().copied();
             if !more || after.is_none() {
@@ -239,16 +171,12 @@ impl Application {
         }
     }
 
-    async fn read_id(&mut self, key: i64) -> RequestResult<CallResult> {
-        match self.request(SlotRequest::Read(object(key)), CallClass::Search).await? {
-            SlotAnswer::Record(record) => {
-                Ok(CallResult::Id(String::from_utf8_lossy(record.bytes(A::ID)).into_owned()))
-            }
-            _ => Err(unexpected_answer()),
-        }
+    async fn read_id(&self, key: i64) -> RequestResult<CallResult> {
+        let record = self.request(SlotRequest::Read(object(key)), CallClass::Search).await?.record()?;
+        Ok(CallResult::Id(String::from_utf8_lossy(record.bytes(A::ID)).into_owned()))
     }
 
-    async fn write_id(&mut self, key: i64, tag: &str, value: &str) -> RequestResult<CallResult> {
+    async fn write_id(&self, key: i64, tag: &str, value: &str) -> RequestResult<CallResult> {
         let id = join_id(tag, value).into_bytes();
         let request = |change| SlotRequest::SetAttributes {
             change,
@@ -258,7 +186,7 @@ impl Application {
         self.change(request).await.map(|_| CallResult::Done)
     }
 
-    async fn encrypt(&mut self, key: KeyRef) -> RequestResult<SlotAnswer> {
+    async fn encrypt(&self, key: KeyRef) -> RequestResult<Reply> {
         let request = SlotRequest::Use {
             key,
             kind: UseKind::Encrypt,
@@ -268,16 +196,16 @@ impl Application {
         self.request(request, CallClass::Quick).await
     }
 
-    async fn compare_and_set(&mut self, key: i64, tag: &str, from: i64, to: i64) -> Outcome {
-        let change = match self.next_request().await {
-            Ok(change) => change,
+    async fn compare_and_set(&self, key: i64, tag: &str, from: i64, to: i64) -> Outcome {
+        let open = match self.session.open_change(self).await {
+            Ok(open) => open,
             // No request was sent yet.
             Err(error) => return Outcome::NotExecuted(error.to_string()),
         };
         let id = |value: i64| V::Bytes(join_id(tag, &value.to_string()).into_bytes());
         let request = ClientRequest::CompareAndSet(Box::new(CompareAndSet {
-            request: change.request,
-            watermark: change.watermark,
+            request: open.change.request,
+            watermark: open.change.watermark,
             object: object(key),
             attribute: A::ID,
             expected: Some(id(from)),
@@ -287,12 +215,12 @@ impl Application {
         match self.group_client.call(request, CallClass::Slow).await.answer {
             Ok(Answer::ComparedAndSet(true)) => Outcome::Done(CallResult::Done),
             Ok(Answer::ComparedAndSet(false)) => Outcome::CompareFailed,
-            Ok(_) => to_outcome(Err(unexpected_answer())),
+            Ok(_) => to_outcome(Err(UnexpectedAnswer.into())),
             Err(error) => to_outcome(Err(error)),
         }
     }
 
-    async fn create_session_key(&mut self) -> RequestResult<CallResult> {
+    async fn create_session_key(&self) -> RequestResult<CallResult> {
         let template = Attributes::from([
             (A::TOKEN, V::Bool(false)),
             (A::VALUE_LEN, V::Number(KEY_BYTES)),
@@ -307,24 +235,25 @@ impl Application {
                 session_objects.all.insert(number, (name, *sealed));
                 Ok(CallResult::Key(number))
             }
-            _ => Err(unexpected_answer()),
+            _ => Err(UnexpectedAnswer.into()),
         }
     }
 
-    async fn use_session_key(&mut self, key: i64) -> Outcome {
+    async fn use_session_key(&self, key: i64) -> Outcome {
         let Some((name, sealed)) = lock(&self.objects).all.get(&key).cloned() else {
             return Outcome::Absent;
         };
         let mut used = self.encrypt(KeyRef::Session { name, sealed: None }).await;
         let mut sealed = Box::new(sealed);
-        if sealed.generation < self.generation
-            && let Ok(SlotAnswer::Resealed(new)) =
+        if sealed.generation.0 < self.generation.load(Ordering::Relaxed)
+            && let Ok(reply) =
                 self.request(SlotRequest::Reseal { name, sealed: sealed.clone() }, CallClass::Quick).await
+            && let Ok(new) = reply.resealed()
         {
             lock(&self.objects).all.entry(key).and_modify(|(_, old)| *old = new.clone());
             *sealed = new;
         }
-        if matches!(used, Ok(SlotAnswer::SendSealed(_))) {
+        if used.as_ref().is_ok_and(Reply::needs_sealed) {
             used = self.encrypt(KeyRef::Session { name, sealed: Some(sealed) }).await;
         }
         // The documented limit: it was idle from a rotation until all reachable members had been restarted.

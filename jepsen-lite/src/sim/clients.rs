@@ -78,7 +78,7 @@ impl Clients {
             None => self.client_config.clone(),
         };
         let group_client = config.client(Duration::from_millis(limits::CALL_TIMEOUT_MS));
-        let mut application = Application::new(group_client, self.objects.clone(), self.config.seed);
+        let application = Application::new(group_client, self.objects.clone(), self.config.seed);
         let mut revision = 0;
         while self.are_running() {
             tokio::time::sleep(Duration::from_millis(client.pause_ms()) * PAUSE_FACTOR).await;

@@ -1,10 +1,11 @@
 //! How calls refer to session objects, and how these follow the rotations of the group's SMK.
 
-use super::{Slot, unexpected_answer};
+use super::Slot;
 use crate::object::{Object, ObjectContent};
 use crate::rv::{Result, debug_log};
 use keyraft_client::health::CallClass;
-use keyraft_client::protocol::{ApiError, KeyRef, RetryAdvice, SlotAnswer, SlotRequest};
+use keyraft_client::protocol::{ApiError, KeyRef, RetryAdvice, SlotRequest};
+use keyraft_client::session::Reply;
 
 impl Slot {
     /// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
@@ -12,8 +13,8 @@ impl Slot {
     pub(super) fn with_key_refs(
         &self,
         keys: &[&Object],
-        call: impl Fn(Vec<KeyRef>) -> Result<SlotAnswer>,
-    ) -> Result<SlotAnswer> {
+        call: impl Fn(Vec<KeyRef>) -> Result<Reply>,
+    ) -> Result<Reply> {
         let key_refs = |with_sealed| keys.iter().map(|key| key.key_ref(with_sealed)).collect::<Vec<_>>();
         let answer = call(key_refs(false))?;
         keys.iter().for_each(|key| self.reseal_if_outdated(key));
@@ -21,10 +22,7 @@ impl Slot {
         if let Some(idle) = self.session_objects.next_to_reseal() {
             self.reseal_if_outdated(&idle);
         }
-        match answer {
-            SlotAnswer::SendSealed(_) => call(key_refs(true)),
-            answer => Ok(answer),
-        }
+        if answer.needs_sealed() { call(key_refs(true)) } else { Ok(answer) }
     }
 
     /// If this fails, the object keeps its old form, which members usually still accept. A later call tries again.
@@ -35,13 +33,13 @@ impl Slot {
         }
         let ObjectContent { name, sealed, .. } = object.content();
         let call = self.slot_call(SlotRequest::Reseal { name, sealed: Box::new(sealed) });
-        match self.update_seen_index(self.group.call_once(call, CallClass::Quick)) {
-            Ok(SlotAnswer::Resealed(sealed)) => {
+        let reply = self.group.call_once(call, CallClass::Quick);
+        match reply.and_then(|reply| Ok(self.record_reply(reply).resealed()?)) {
+            Ok(sealed) => {
                 object.replace_sealed(name, sealed);
                 // The member may not have imported the new generation yet.
                 self.session_objects.reseal_later(object);
             }
-            Ok(_) => debug_log(&unexpected_answer()),
             Err(error) => {
                 debug_log(&error);
                 if ApiError::from(error).retry_advice() != RetryAdvice::Fail {

@@ -94,6 +94,12 @@ impl GroupCallError {
     }
 }
 
+impl From<ApiError> for GroupCallError {
+    fn from(failure: ApiError) -> Self {
+        Self::Failed(failure)
+    }
+}
+
 /// For callers that need no other type of error.
 impl From<GroupCallError> for ApiError {
     fn from(error: GroupCallError) -> Self {

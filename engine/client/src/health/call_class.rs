@@ -24,14 +24,19 @@ pub enum CallClass {
 impl CallClass {
     /// The kind of a request, for callers that know nothing about the key.
     pub fn of(request: &ClientRequest) -> Self {
-        let request = match request {
-            ClientRequest::Slot(call) => &call.request,
-            ClientRequest::Operator(call) => &call.request,
-            ClientRequest::Status => return Self::Search,
-            _ => return Self::Slow,
-        };
+        match request {
+            ClientRequest::Slot(call) => Self::of_slot(&call.request),
+            ClientRequest::Operator(call) => Self::of_slot(&call.request),
+            ClientRequest::Status => Self::Search,
+            _ => Self::Slow,
+        }
+    }
+
+    /// The same for a request to the virtual slot.
+    pub fn of_slot(request: &SlotRequest) -> Self {
         match request {
             SlotRequest::Info
+            | SlotRequest::Renew
             | SlotRequest::Find { .. }
             | SlotRequest::Read(_)
             | SlotRequest::ReadAhead { .. } => Self::Search,

@@ -1,13 +1,12 @@
 //! Key encapsulation with ML-KEM, for callers that need the secret itself. Nothing is stored in the group.
 
-use super::{ObjectClient, SendRequest, unexpected_answer};
+use super::{ObjectClient, SendRequest};
+use crate::session::UnexpectedAnswer;
 use cryptoki_sys::CKM_ML_KEM;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, MemberId, MlKem, ObjectId,
 };
-use keyraft_protocol::{
-    ApiError, CreateMethod, FailureKind, KeyRef, Persistence, SecretBytes, SlotAnswer, SlotRequest,
-};
+use keyraft_protocol::{ApiError, CreateMethod, FailureKind, KeyRef, Persistence, SecretBytes, SlotRequest};
 use zeroize::Zeroizing;
 
 /// The result of an encapsulation or a decapsulation.
@@ -39,7 +38,7 @@ impl<R: SendRequest> ObjectClient<R> {
         };
         let shared = self.create_secret(&method).await?;
         if shared.ciphertext.len() != expected {
-            return Err(unexpected_answer());
+            return Err(UnexpectedAnswer.into());
         }
         Ok(shared)
     }
@@ -72,16 +71,14 @@ impl<R: SendRequest> ObjectClient<R> {
 
     /// Creates a session object, and keeps only its value.
     async fn create_secret(&self, method: &CreateMethod) -> Result<SharedSecret, ApiError> {
-        let send = |change| {
-            let by = Box::new(method.clone());
-            self.call(SlotRequest::Create { change, keep: Persistence::Session, by })
+        let request = |change| {
+            Ok(SlotRequest::Create { change, keep: Persistence::Session, by: Box::new(method.clone()) })
         };
-        let (SlotAnswer::Created(created), by) = self.with_change_id(send).await? else {
-            return Err(unexpected_answer());
-        };
+        let reply = self.change(request).await?;
+        let (by, created) = (reply.by, reply.created()?);
         let record = created.first().and_then(|object| object.record.as_ref());
         let record = record.filter(|record| record.bytes(A::VALUE).len() == usize::from(MlKem::SECRET_BYTES));
-        let record = record.ok_or_else(unexpected_answer)?;
+        let record = record.ok_or(UnexpectedAnswer)?;
         let secret = SecretBytes(Zeroizing::new(record.bytes(A::VALUE).to_vec()));
         Ok(SharedSecret { secret, ciphertext: record.bytes(A::CIPHERTEXT).to_vec(), by })
     }

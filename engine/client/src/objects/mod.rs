@@ -10,6 +10,7 @@ mod mechanism; // mechanisms by name
 mod slot_calls; // single functions of PKCS#11
 mod template; // the templates of new objects
 
+pub use crate::session::Found;
 pub use encapsulation::SharedSecret;
 pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
@@ -17,19 +18,16 @@ pub use template::NewObject;
 
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;
-use cryptoki_sys::CKR_USER_NOT_LOGGED_IN;
+use crate::session::{CallResult, Reply, Session, Transport, UnexpectedAnswer};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, ClientId, LogIndex, Mechanism, MemberId, ObjectClass,
-    ObjectId, RequestId, UseKind,
+    AttributeRecord, AttributeType, Attributes, ClientId, Mechanism, MemberId, ObjectClass, ObjectId, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Change, ClientRequest, CreatedObject, FailureKind, InDoubt, KeyRef, OperatorCall,
-    Persistence, RetryAdvice, Role, SecretBytes, SlotAnswer, SlotCall, SlotReply, SlotRequest, Ticket,
+    Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
 };
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::pin::Pin;
 use std::time::Duration;
 
 /// Sends requests to a member, or to the member in the same process.
@@ -74,68 +72,22 @@ pub struct ObjectClient<R> {
     requests: R,
     at: Option<MemberId>,
     nonce: u64,
-    /// The highest index in the answers so far.
-    seen: AtomicU64,
-    changes: Mutex<ChangeNumbers>,
-    /// None for an operator, who needs no PIN.
-    login: Option<Login>,
-}
-
-/// The result of a search.
-#[derive(Debug)]
-pub struct Found {
-    /// The ids, ascending.
-    pub objects: Vec<ObjectId>,
-    /// True if there are more.
-    pub more: bool,
-    /// False if no primary has confirmed it, so that new objects may be missing.
-    pub is_confirmed: bool,
-}
-
-/// The login of a user.
-struct Login {
-    pin: SecretBytes,
-    ticket: Mutex<Option<Ticket>>,
-    /// Why the group refuses the PIN.
-    refused: Mutex<Option<ApiError>>,
-}
-
-/// Numbers the changes of one client.
-#[derive(Default)]
-struct ChangeNumbers {
-    client: Option<ClientId>,
-    last: u64,
-    /// The changes in progress. The lowest one is the watermark.
-    open: BTreeSet<u64>,
-}
-
-/// A change in progress. Once it is dropped, it is never repeated.
-struct OpenChange<'a> {
-    change: Change,
-    numbers: &'a Mutex<ChangeNumbers>,
-}
-
-impl Drop for OpenChange<'_> {
-    fn drop(&mut self) {
-        lock(self.numbers).open.remove(&self.change.request.sequence);
-    }
-}
-
-fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    session: Session,
+    /// Operators need no PIN.
+    is_operator: bool,
 }
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Creates a client. `nonce` is a random number that no other client has.
     pub fn new(requests: R, nonce: u64) -> Self {
-        Self { requests, at: None, nonce, seen: AtomicU64::new(0), changes: Mutex::default(), login: None }
+        Self { requests, at: None, nonce, session: Session::default(), is_operator: true }
     }
 
     /// Logs in with the group's user PIN, when the first object is needed. Otherwise the requests are those of an
     /// operator.
     #[must_use]
     pub fn with_pin(self, pin: SecretBytes) -> Self {
-        Self { login: Some(Login { pin, ticket: Mutex::default(), refused: Mutex::default() }), ..self }
+        Self { session: Session::with_pin(pin), is_operator: false, ..self }
     }
 
     /// The random number that identifies this client.
@@ -183,8 +135,8 @@ impl<R: SendRequest> ObjectClient<R> {
         object: &NewObject,
         attributes: &Attributes,
     ) -> Result<Vec<ObjectRow>, ApiError> {
-        let answer = self.change(|change| create_request(change, object, attributes)).await?;
-        created_rows(answer, object, attributes)
+        let reply = self.change(|change| create_request(change, object, attributes)).await?;
+        created_rows(reply.body.answer, object, attributes)
     }
 
     /// Deletes an object.
@@ -192,10 +144,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// It does not exist, cannot be deleted, or the group does not answer in time.
     pub async fn delete(&self, object: ObjectId) -> Result<(), ApiError> {
-        match self.change(|change| Ok(SlotRequest::Destroy { change, object })).await? {
-            SlotAnswer::Done => Ok(()),
-            _ => Err(unexpected_answer()),
-        }
+        Ok(self.change(|change| Ok(SlotRequest::Destroy { change, object })).await?.done()?)
     }
 
     /// The ids of objects after `after` whose attributes are equal to those in the template, ascending. True if
@@ -217,13 +166,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// Like [`ObjectClient::find`].
     pub async fn search(&self, template: &Attributes, after: Option<ObjectId>) -> Result<Found, ApiError> {
-        let (reply, _) = self.call_for_reply(SlotRequest::Find { template: template.clone(), after }).await?;
-        match reply.answer {
-            SlotAnswer::Found { objects, more } => {
-                Ok(Found { objects, more, is_confirmed: !reply.may_be_stale })
-            }
-            _ => Err(unexpected_answer()),
-        }
+        Ok(self.call(SlotRequest::Find { template: template.clone(), after }).await?.found()?)
     }
 
     /// The first `max` of these objects with their attributes. True if there are more.
@@ -250,9 +193,7 @@ impl<R: SendRequest> ObjectClient<R> {
         while let [first, next @ ..] = objects {
             let next = next.iter().take(limits::READ_AHEAD_MAX - 1).copied().collect();
             let records = match self.call(SlotRequest::ReadAhead { object: *first, next }).await {
-                Ok((SlotAnswer::Record(record), _)) => vec![(*first, *record)],
-                Ok((SlotAnswer::Records(records), _)) => records,
-                Ok(_) => return Err(unexpected_answer()),
+                Ok(reply) => reply.records(*first)?,
                 Err(failure) if failure.kind == FailureKind::NotFound => Vec::new(),
                 Err(failure) => return Err(failure),
             };
@@ -268,10 +209,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// It does not exist, or the group does not answer in time.
     pub async fn read(&self, object: ObjectId) -> Result<ObjectRow, ApiError> {
-        match self.call(SlotRequest::Read(object)).await?.0 {
-            SlotAnswer::Record(record) => Ok(row(object, *record)),
-            _ => Err(unexpected_answer()),
-        }
+        Ok(row(object, self.call(SlotRequest::Read(object)).await?.record()?))
     }
 
     /// Uses a key. Returns the output, which is empty for a valid signature that was verified, and the member
@@ -288,127 +226,57 @@ impl<R: SendRequest> ObjectClient<R> {
         data: SecretBytes,
     ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
         let request = SlotRequest::Use { key: KeyRef::Object(object), kind, mechanism, data };
-        match self.call(request).await? {
-            (SlotAnswer::Output(output), by) => Ok((output, by)),
-            _ => Err(unexpected_answer()),
-        }
+        let reply = self.call(request).await?;
+        let by = reply.by;
+        Ok((reply.output()?, by))
     }
 
-    /// Sends a change, which is executed once however often it has to be repeated.
+    async fn call(&self, request: SlotRequest) -> Result<Reply, ApiError> {
+        Ok(self.session.call(self, CallClass::of_slot(&request), || request.clone()).await?)
+    }
+
     async fn change(
         &self,
         request: impl Fn(Change) -> Result<SlotRequest, ApiError>,
-    ) -> Result<SlotAnswer, ApiError> {
-        let request = &request;
-        self.with_change_id(|id| async move { Ok(self.call(request(id)?).await?.0) }).await
+    ) -> Result<Reply, ApiError> {
+        Ok(self.session.change(self, |change| Ok(request(change)?)).await?)
     }
 
-    /// Calls `send` with the id for a new change.
+    /// Calls `send` with the id for a change that is no call to the virtual slot.
     async fn with_change_id<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         send: impl Fn(Change) -> F,
     ) -> Result<T, ApiError> {
-        let open = self.open_change().await?;
-        match send(open.change).await {
-            // The group remembers a limited number of clients, and has dropped this one. The change was not
-            // executed, and needs a new identity.
-            Err(failure) if failure.kind == FailureKind::Expired => {
-                lock(&self.changes).client = None;
-                let open = self.open_change().await?;
-                send(open.change).await
-            }
-            result => result,
-        }
+        let send = &send;
+        Ok(self.session.with_change_id(self, |change| async move { Ok(send(change).await?) }).await?)
     }
+}
 
-    /// Sends a call, after a login if that is necessary. Returns the answer, and the member that executed it.
-    async fn call(&self, request: SlotRequest) -> Result<(SlotAnswer, Option<MemberId>), ApiError> {
-        self.call_for_reply(request).await.map(|(reply, by)| (reply.answer, by))
-    }
-
-    async fn call_for_reply(&self, request: SlotRequest) -> Result<(SlotReply, Option<MemberId>), ApiError> {
-        let Some(login) = &self.login else { return self.send(request, None).await };
-        let ticket = lock(&login.ticket).clone();
-        let ticket = match ticket {
-            Some(ticket) => ticket,
-            None => self.log_in(login).await?,
-        };
-        match self.send(request.clone(), Some(ticket)).await {
-            // The ticket is no longer valid, for example because the PIN was changed.
-            Err(failure) if failure.ckr() == CKR_USER_NOT_LOGGED_IN => {
-                let ticket = self.log_in(login).await?;
-                self.send(request, Some(ticket)).await
-            }
-            result => result,
-        }
-    }
-
-    async fn log_in(&self, login: &Login) -> Result<Ticket, ApiError> {
-        // A wrong PIN is tried once, because each attempt counts.
-        if let Some(refused) = lock(&login.refused).clone() {
-            return Err(refused);
-        }
-        let open = self.open_change().await?;
-        let attempt = open.change.request;
-        let request = SlotRequest::Login { role: Role::User, pin: login.pin.clone(), attempt };
-        match self.send(request, None).await {
-            Ok((SlotReply { answer: SlotAnswer::Ticket(ticket), .. }, _)) => {
-                *lock(&login.ticket) = Some(ticket.clone());
-                Ok(ticket)
-            }
-            Ok(_) => Err(unexpected_answer()),
-            Err(failure) => {
-                if failure.retry_advice() == RetryAdvice::Fail && !failure.is_unconfirmed() {
-                    *lock(&login.refused) = Some(failure.clone());
-                }
-                Err(failure)
-            }
-        }
-    }
-
-    async fn send(
-        &self,
-        request: SlotRequest,
-        ticket: Option<Ticket>,
-    ) -> Result<(SlotReply, Option<MemberId>), ApiError> {
-        let seen = LogIndex(self.seen.load(Ordering::Relaxed));
-        let request = if self.login.is_some() {
-            ClientRequest::Slot(Box::new(SlotCall { ticket, seen, ..SlotCall::new(request) }))
-        } else {
+impl<R: SendRequest> Transport for ObjectClient<R> {
+    /// [`SendRequest`] derives the class from the request.
+    async fn send_call(&self, call: SlotCall, _class: CallClass) -> CallResult {
+        let request = if self.is_operator {
+            let SlotCall { seen, request, .. } = call;
             let at = self.at.filter(|_| request.in_doubt() == InDoubt::Nothing);
             ClientRequest::Operator(Box::new(OperatorCall { at, seen, request, time_left_ms: 0 }))
+        } else {
+            ClientRequest::Slot(Box::new(call))
         };
-        let (reply, by) = match self.requests.send(request).await {
-            Ok(Answer::Operator { by, reply }) => (reply, Some(by)),
-            Ok(Answer::Slot(reply)) => (reply, None),
-            Ok(_) => return Err(unexpected_answer()),
+        // Erases the large future of the failover, which each step of the session would otherwise contain.
+        let answer: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(self.requests.send(request));
+        Ok(match answer.await {
+            Ok(answer) => Reply::try_from(answer).map_err(ApiError::from),
             // PKCS#11 has a different constant for each function.
             Err(failure) if failure.is_not_found() => {
-                return Err(ApiError { kind: FailureKind::NotFound, ..failure });
+                Err(ApiError { kind: FailureKind::NotFound, ..failure })
             }
-            Err(failure) => return Err(failure),
-        };
-        self.seen.fetch_max(reply.index.0, Ordering::Relaxed);
-        Ok((*reply, by))
+            Err(failure) => Err(failure),
+        }?)
     }
 
-    async fn open_change(&self) -> Result<OpenChange<'_>, ApiError> {
-        let client = lock(&self.changes).client;
-        let client = match client {
-            Some(client) => client,
-            None => match self.send(SlotRequest::Info, None).await?.0.answer {
-                SlotAnswer::Info(info) => ClientId { born: info.applied, nonce: self.nonce },
-                _ => return Err(unexpected_answer()),
-            },
-        };
-        let mut numbers = lock(&self.changes);
-        let client = *numbers.client.get_or_insert(client);
-        numbers.last += 1;
-        let sequence = numbers.last;
-        numbers.open.insert(sequence);
-        let watermark = numbers.open.first().copied().unwrap_or(sequence);
-        let change = Change { request: RequestId { client, sequence }, watermark };
-        Ok(OpenChange { change, numbers: &self.changes })
+    async fn new_client_id(&self) -> CallResult<ClientId> {
+        let info = self.session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
+        Ok(ClientId { born: info.applied, nonce: self.nonce })
     }
 }
 
@@ -461,8 +329,7 @@ fn row(object: ObjectId, mut record: AttributeRecord) -> ObjectRow {
 }
 
 fn unexpected_answer() -> ApiError {
-    let text = "the member sent an unexpected answer: use the keyraft version that the member runs";
-    ApiError::new(FailureKind::Internal, text)
+    UnexpectedAnswer.into()
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
 //! Calls that correspond to one function of PKCS#11 each, for callers that translate another protocol.
 
-use super::{
-    NewObject, ObjectClient, SendRequest, create_request, created_rows, lock, row, unexpected_answer,
-};
+use super::{NewObject, ObjectClient, SendRequest, create_request, created_rows, row};
+use crate::session::UnexpectedAnswer;
 use keyraft_core::domain::{Attributes, Mechanism, ObjectId};
-use keyraft_protocol::{ApiError, CreateMethod, KeyRef, ObjectRow, SecretBytes, SlotAnswer, SlotRequest};
+use keyraft_protocol::{ApiError, CreateMethod, KeyRef, ObjectRow, SecretBytes, SlotRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// The CKR_ constant with which the group has refused this client's login. It does not try again.
     pub fn login_refusal(&self) -> Option<u64> {
-        lock(&self.login.as_ref()?.refused).as_ref().map(ApiError::ckr)
+        self.session.pin_refusal().map(ApiError::ckr)
     }
 
     /// Like [`ObjectClient::create`], but an imported private key gets no public key, and the public key of a generated
@@ -32,7 +31,7 @@ impl<R: SendRequest> ObjectClient<R> {
             }
             Ok(request)
         };
-        let rows = created_rows(self.change(request).await?, object, attributes)?;
+        let rows = created_rows(self.change(request).await?.body.answer, object, attributes)?;
         Ok(rows.iter().map(|row| row.object).collect())
     }
 
@@ -42,12 +41,8 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The object does not exist, another client owns it, or the group does not answer in time.
     pub async fn fetch(&self, object: ObjectId) -> Result<ObjectRow, ApiError> {
-        let record = match self.call(SlotRequest::ReadAhead { object, next: Vec::new() }).await?.0 {
-            SlotAnswer::Record(record) => Some(*record),
-            SlotAnswer::Records(mut records) => records.pop().map(|(_, record)| record),
-            _ => None,
-        };
-        Ok(row(object, record.ok_or_else(unexpected_answer)?))
+        let reply = self.call(SlotRequest::ReadAhead { object, next: Vec::new() }).await?;
+        Ok(row(object, reply.records(object)?.pop().ok_or(UnexpectedAnswer)?.1))
     }
 
     /// Changes attributes of an object.
@@ -77,9 +72,6 @@ impl<R: SendRequest> ObjectClient<R> {
     ) -> Result<SecretBytes, ApiError> {
         let request =
             SlotRequest::Wrap { mechanism, wrapping: KeyRef::Object(wrapping), key: KeyRef::Object(key) };
-        match self.call(request).await?.0 {
-            SlotAnswer::Output(wrapped) => Ok(wrapped),
-            _ => Err(unexpected_answer()),
-        }
+        Ok(self.call(request).await?.output()?)
     }
 }

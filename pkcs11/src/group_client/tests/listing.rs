@@ -9,7 +9,7 @@ use keyraft_client::domain::{AttributeRecord, AttributeType, Attributes, ObjectC
 const OBJECTS: u64 = 30;
 
 /// The answer of a member with this number of objects.
-pub(super) fn answer(request: SlotRequest) -> SlotAnswer {
+fn answer(request: SlotRequest) -> SlotAnswer {
     let record =
         || AttributeRecord { class: ObjectClass::Data, algorithm: None, attributes: Attributes::new() };
     match request {
@@ -20,7 +20,6 @@ pub(super) fn answer(request: SlotRequest) -> SlotAnswer {
         SlotRequest::ReadAhead { object, next } => {
             SlotAnswer::Records(std::iter::once(object).chain(next).map(|id| (id, record())).collect())
         }
-        SlotRequest::Renew => SlotAnswer::Ticket(renewal::ticket(2)),
         request => panic!("{request:?}"),
     }
 }

@@ -7,7 +7,7 @@ use crate::module::Module;
 use cryptoki_sys::{CKF_SERIAL_SESSION, CKF_SIGN, CKM_ECDSA, CKU_USER};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{GroupId, LoginMethod, MechanismInfo};
-use keyraft_client::protocol::{PinState, SlotInfo};
+use keyraft_client::protocol::{PinState, SlotInfo, Ticket};
 
 fn answer(request: SlotRequest) -> SlotAnswer {
     let pin = PinState { set: true, tries: 0, tries_max: 3 };
@@ -28,7 +28,9 @@ fn answer(request: SlotRequest) -> SlotAnswer {
             so_pin: pin,
             member: None,
         })),
-        SlotRequest::Login { .. } => SlotAnswer::Ticket(renewal::ticket(1)),
+        SlotRequest::Login { role, attempt, .. } => {
+            SlotAnswer::Ticket(Ticket { client: attempt.client, who: Principal::default(), role, pin: None })
+        }
         request => panic!("{request:?}"),
     }
 }

@@ -1,7 +1,9 @@
 use super::*;
-use keyraft_core::domain::{AttributeValue, GroupId, KeyAlgorithm};
-use keyraft_protocol::{PinState, SlotInfo, SlotReply};
+use cryptoki_sys::{CKR_PIN_INCORRECT, CKR_USER_NOT_LOGGED_IN};
+use keyraft_core::domain::{AttributeValue, GroupId, KeyAlgorithm, LogIndex, RequestId};
+use keyraft_protocol::{PinState, Principal, Role, SlotInfo, SlotReply, Ticket};
 use std::pin::pin;
+use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 128 };
@@ -108,4 +110,73 @@ fn missing_object_is_reported_as_not_found() {
     let client = ObjectClient::new(Group::default(), 9);
     assert_eq!(poll_once(client.read(ObjectId(8))).map(|row| row.class), Ok(ObjectClass::SecretKey));
     assert_eq!(poll_once(client.read(ObjectId(7))).expect_err("does not exist").kind, FailureKind::NotFound);
+}
+
+/// A group with logins. It records each call with the number of its ticket, and fails the calls in `failures`.
+#[derive(Default)]
+struct Logins {
+    calls: parking_lot::Mutex<Vec<String>>,
+    failures: Vec<(usize, FailureKind)>,
+}
+
+impl SendRequest for Logins {
+    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        let ClientRequest::Slot(call) = request else { panic!("{request:?}") };
+        let name: String =
+            format!("{:?}", call.request).chars().take_while(char::is_ascii_alphabetic).collect();
+        let mut calls = self.calls.lock();
+        calls.push(name + &call.ticket.map(|ticket| ticket.client.nonce.to_string()).unwrap_or_default());
+        if let Some((_, kind)) = self.failures.iter().find(|(number, _)| *number == calls.len()) {
+            return Err(ApiError::new(kind.clone(), "as scripted"));
+        }
+        // A ticket has the number of the call that received it.
+        let client = ClientId { born: LogIndex(1), nonce: calls.len() as u64 };
+        let answer = match &call.request {
+            SlotRequest::Login { .. } | SlotRequest::Renew => {
+                SlotAnswer::Ticket(Ticket { client, who: Principal::default(), role: Role::User, pin: None })
+            }
+            request => answer(request)?,
+        };
+        Ok(Answer::Slot(Box::new(SlotReply::new(LogIndex(1), answer))))
+    }
+}
+
+/// A client as the library creates it.
+fn user(failures: &[(usize, FailureKind)]) -> ObjectClient<Logins> {
+    let group = Logins { failures: failures.to_vec(), ..Logins::default() };
+    ObjectClient::new(group, 9).with_pin(SecretBytes(b"1234".to_vec().into()))
+}
+
+fn read(client: &ObjectClient<Logins>) -> Result<(), FailureKind> {
+    poll_once(client.read(ObjectId(1))).map(drop).map_err(|failure| failure.kind)
+}
+
+#[test]
+fn old_login_ticket_is_renewed_once() {
+    let like_module = ObjectClient { session: Session::default(), ..user(&[]) };
+    poll_once(like_module.session.log_in(&like_module, Role::User, b"1234")).expect("logs in");
+    for (client, last) in
+        [(like_module, "Read5"), (user(&[]), "Read5"), (user(&[(5, FailureKind::Busy)]), "Read2")]
+    {
+        assert_eq!(read(&client), Ok(()));
+        client.session.backdate_ticket();
+        assert_eq!([read(&client), read(&client)], [Ok(()), Ok(())]);
+        assert_eq!(*client.requests.calls.lock(), ["Info", "Login", "Read2", "Read2", "Renew2", last]);
+    }
+}
+
+#[test]
+fn kept_pin_replaces_a_rejected_ticket_until_it_is_wrong() {
+    let [rejected, wrong] =
+        [CKR_USER_NOT_LOGGED_IN, CKR_PIN_INCORRECT].map(|code| FailureKind::Pkcs11 { code });
+    let client = user(&[(3, rejected.clone()), (6, rejected), (7, wrong.clone())]);
+    assert_eq!([read(&client), read(&client), read(&client)], [Ok(()), Err(wrong.clone()), Err(wrong)]);
+    assert_eq!(*client.requests.calls.lock(), ["Info", "Login", "Read2", "Login", "Read4", "Read4", "Login"]);
+}
+
+#[test]
+fn client_that_the_group_has_dropped_gets_a_new_identity() {
+    let client = user(&[(3, FailureKind::Expired)]);
+    assert_eq!(poll_once(client.delete(ObjectId(2))), Ok(()));
+    assert_eq!(*client.requests.calls.lock(), ["Info", "Login", "Destroy2", "Info", "Destroy2"]);
 }

@@ -1,0 +1,385 @@
+//! What a client keeps between its calls to the virtual slot: its request ids, the highest index that it has seen,
+//! and its login. The PKCS#11 module, the library, the command line, KMIP and the simulated applications differ
+//! only in their [`Transport`]. No lock is held during a call.
+
+mod login; // tickets, and PINs that wait for a member
+mod reply; // answers by their type
+
+pub use reply::{Found, Reply, UnexpectedAnswer};
+
+use crate::failover::GroupCallError;
+use crate::health::CallClass;
+use cryptoki_sys::CKR_USER_NOT_LOGGED_IN;
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{ClientId, LogIndex, RequestId};
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, Change, FailureKind, Role, SecretBytes, SlotCall, SlotRequest, Ticket};
+use login::{KeptPin, Login, PinLogin};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// The result of a call to the group.
+pub type CallResult<T = Reply> = Result<T, GroupCallError>;
+
+/// How the calls of a session reach the group.
+pub trait Transport: Sync {
+    /// Sends a call, and repeats it if that can help.
+    fn send_call(&self, call: SlotCall, class: CallClass) -> impl Future<Output = CallResult> + Send;
+
+    /// An identity that no other client has, born at the group's current index.
+    fn new_client_id(&self) -> impl Future<Output = CallResult<ClientId>> + Send;
+
+    /// Drops what only a logged-in user may see.
+    fn login_ended(&self) {}
+}
+
+/// One client of the virtual slot. Several threads may use it at the same time.
+#[derive(Default)]
+pub struct Session {
+    seen: AtomicU64,
+    ids: Mutex<RequestIds>,
+    login: Mutex<Login>,
+    kept_pin: Option<KeptPin>,
+}
+
+#[derive(Default)]
+struct RequestIds {
+    client: Option<ClientId>,
+    last: u64,
+    /// The sequences of the changes in progress. The lowest one is the watermark.
+    open: BTreeSet<u64>,
+}
+
+/// A change in progress. Once it is dropped, it is never repeated.
+pub struct OpenChange<'a> {
+    /// Its request id and watermark.
+    pub change: Change,
+    ids: &'a Mutex<RequestIds>,
+}
+
+impl Drop for OpenChange<'_> {
+    fn drop(&mut self) {
+        self.ids.lock().open.remove(&self.change.request.sequence);
+    }
+}
+
+impl Session {
+    /// Sends a request with the login.
+    pub async fn call(
+        &self,
+        group: &impl Transport,
+        class: CallClass,
+        request: impl Fn() -> SlotRequest,
+    ) -> CallResult {
+        self.with_login(group, |ticket| self.send(group, ticket, request(), class)).await
+    }
+
+    /// Sends a change with the login. It is executed once however often it has to be repeated.
+    pub async fn change(
+        &self,
+        group: &impl Transport,
+        request: impl Fn(Change) -> CallResult<SlotRequest>,
+    ) -> CallResult {
+        let request = &request;
+        let change = |ticket: Option<Ticket>| {
+            self.with_change_id(group, move |change| {
+                let ticket = ticket.clone();
+                async move { self.send(group, ticket, request(change)?, CallClass::Slow).await }
+            })
+        };
+        self.with_login(group, change).await
+    }
+
+    /// Calls `send` with the id for a new change.
+    pub(crate) async fn with_change_id<T, F: Future<Output = CallResult<T>>>(
+        &self,
+        group: &impl Transport,
+        send: impl Fn(Change) -> F,
+    ) -> CallResult<T> {
+        let open = self.open_change(group).await?;
+        match send(open.change).await {
+            // The group has dropped this client from its table. The change was not executed, because the failover
+            // reports another error after a lost answer.
+            Err(GroupCallError::Failed(failure)) if failure.kind == FailureKind::Expired => drop(open),
+            result => return result,
+        }
+        self.ids.lock().client = None;
+        let open = self.open_change(group).await?;
+        send(open.change).await
+    }
+
+    /// Numbers a change.
+    pub async fn open_change(&self, group: &impl Transport) -> CallResult<OpenChange<'_>> {
+        let known = self.ids.lock().client;
+        let client = match known {
+            Some(client) => client,
+            None => group.new_client_id().await?,
+        };
+        let mut ids = self.ids.lock();
+        ids.last += 1;
+        let request = RequestId { client: *ids.client.get_or_insert(client), sequence: ids.last };
+        ids.open.insert(request.sequence);
+        let watermark = ids.open.first().copied().unwrap_or(request.sequence);
+        Ok(OpenChange { change: Change { request, watermark }, ids: &self.ids })
+    }
+
+    /// Sends a request with this ticket, whatever the state of the login is.
+    pub async fn send(
+        &self,
+        group: &impl Transport,
+        ticket: Option<Ticket>,
+        request: SlotRequest,
+        class: CallClass,
+    ) -> CallResult {
+        let reply = group.send_call(self.slot_call(ticket, request), class).await;
+        reply.inspect(|reply| self.record_index(reply))
+    }
+
+    /// The call for a request, for callers that send it themselves.
+    pub fn slot_call(&self, ticket: Option<Ticket>, request: SlotRequest) -> SlotCall {
+        SlotCall { ticket, seen: LogIndex(self.seen.load(Ordering::Relaxed)), ..SlotCall::new(request) }
+    }
+
+    /// Makes later answers at least as recent as this one.
+    pub fn record_index(&self, reply: &Reply) {
+        self.seen.fetch_max(reply.body.index.0, Ordering::Relaxed);
+    }
+}
+
+/// The login.
+impl Session {
+    /// A session that logs in as the user with its first call, and again when the group rejects its ticket.
+    pub fn with_pin(pin: SecretBytes) -> Self {
+        Self { kept_pin: Some(KeptPin { pin, refusal: OnceLock::new() }), ..Self::default() }
+    }
+
+    /// Why the group has refused the PIN of [`Session::with_pin`].
+    pub fn pin_refusal(&self) -> Option<&ApiError> {
+        self.kept_pin.as_ref()?.refusal.get()
+    }
+
+    /// The role, even if the login is not completed yet.
+    pub fn role(&self) -> Option<Role> {
+        self.login.lock().role()
+    }
+
+    /// The ticket of a completed login.
+    pub fn ticket(&self) -> Option<Ticket> {
+        self.login.lock().ticket().cloned()
+    }
+
+    /// C_Login. If no member can be reached, the PIN is kept and the function succeeds, because libp11, and
+    /// therefore nginx and Apache, never retry a failed C_Login. Replaces a login that the group does not
+    /// accept any more, and a pending one with another PIN.
+    pub async fn log_in(&self, group: &impl Transport, role: Role, pin: &[u8]) -> CallResult<()> {
+        self.revalidate_login(group).await;
+        let pin_login = Arc::new(PinLogin::new(role, pin));
+        let replaced = self.login.lock().check_replaceable(&pin_login)?;
+        let next = match self.request_ticket(group, &pin_login).await {
+            Ok(ticket) => Login::logged_in(ticket),
+            Err(error) if error.is_temporary() => Login::Pending(pin_login.clone()),
+            Err(error) => {
+                if let Some(replaced) = replaced {
+                    self.end_login_if(group, |login| login.is_pending(&replaced));
+                }
+                return Err(error);
+            }
+        };
+        let mut login = self.login.lock();
+        // Another thread may have logged in in the meantime.
+        login.check_replaceable(&pin_login)?;
+        *login = next;
+        Ok(())
+    }
+
+    /// Checks the user's PIN without changing the login.
+    pub async fn verify_pin(&self, group: &impl Transport, pin: &[u8]) -> CallResult<()> {
+        self.request_ticket(group, &PinLogin::new(Role::User, pin)).await.map(drop)
+    }
+
+    /// Ends the login, if there is one.
+    pub fn log_out(&self, group: &impl Transport) {
+        self.end_login_if(group, |_| true);
+    }
+
+    /// Wipes the login that a forked child has inherited, unless another thread held its lock during the fork.
+    pub fn wipe_login_in_child(&self) {
+        if let Some(mut login) = self.login.try_lock() {
+            *login = Login::LoggedOut;
+        }
+    }
+
+    /// Replaces the ticket after the PIN was changed.
+    pub fn replace_ticket(&self, ticket: Ticket) {
+        *self.login.lock() = Login::logged_in(ticket);
+    }
+
+    /// The ticket for the next call, after a login if one is pending or the PIN is kept.
+    pub async fn complete_login(&self, group: &impl Transport) -> CallResult<Option<Ticket>> {
+        let pending = match &*self.login.lock() {
+            Login::LoggedIn { ticket, .. } => return Ok(Some(ticket.clone())),
+            Login::Pending(login) => Some(login.clone()),
+            Login::LoggedOut => None,
+        };
+        // Rare steps are boxed, so that the future of every call stays small.
+        match (pending, &self.kept_pin) {
+            (Some(pending), _) => Box::pin(self.complete_pending(group, &pending)).await,
+            (None, Some(kept)) => Box::pin(self.log_in_with_kept(group, kept)).await.map(Some),
+            (None, None) => Ok(None),
+        }
+    }
+
+    /// Executes a call with the login. If the group does not accept the login any more, it ends here too. The call
+    /// is repeated once if another thread has replaced the login in the meantime, or if the PIN is kept.
+    async fn with_login<F: Future<Output = CallResult>>(
+        &self,
+        group: &impl Transport,
+        call: impl Fn(Option<Ticket>) -> F,
+    ) -> CallResult {
+        let used = self.complete_login(group).await?;
+        let rejected = match call(used.clone()).await {
+            Ok(reply) => {
+                // After an answer, so that a call during an outage does not wait twice.
+                if let Some(old) = self.take_due_renewal() {
+                    // Tickets do not expire, so the old one remains valid if this fails.
+                    let _ = Box::pin(self.renew(group, &old)).await;
+                }
+                return Ok(reply);
+            }
+            Err(error) if is_not_logged_in(&error) => error,
+            Err(error) => return Err(error),
+        };
+        if self.ticket() == used {
+            match &used {
+                Some(ticket) if ticket.role == Role::User => self.end_login(group, ticket),
+                // A security officer receives the same error for functions that are reserved for the user.
+                Some(_) => Box::pin(self.revalidate_login(group)).await,
+                None => {}
+            }
+            if self.kept_pin.is_none() {
+                return Err(rejected);
+            }
+        }
+        call(self.complete_login(group).await?).await
+    }
+
+    async fn complete_pending(
+        &self,
+        group: &impl Transport,
+        pending: &Arc<PinLogin>,
+    ) -> CallResult<Option<Ticket>> {
+        match self.request_ticket(group, pending).await {
+            Ok(ticket) => {
+                let mut login = self.login.lock();
+                // Another thread may have completed or ended it in the meantime.
+                if login.is_pending(pending) {
+                    *login = Login::logged_in(ticket);
+                }
+                Ok(login.ticket().cloned())
+            }
+            Err(error) if error.is_temporary() => Err(error),
+            Err(error) => {
+                if is_final(&error) {
+                    self.end_login_if(group, |login| login.is_pending(pending));
+                }
+                // Only few functions may return the error of a wrong PIN.
+                let text = format!("the login that waited for a member was refused: {error}");
+                Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text).into())
+            }
+        }
+    }
+
+    async fn log_in_with_kept(&self, group: &impl Transport, kept: &KeptPin) -> CallResult<Ticket> {
+        if let Some(refusal) = kept.refusal.get() {
+            return Err(refusal.clone().into());
+        }
+        let login = PinLogin::new(Role::User, &kept.pin.0);
+        let ticket = self.request_ticket(group, &login).await;
+        match &ticket {
+            Ok(ticket) => self.replace_ticket(ticket.clone()),
+            // Without a request id, the PIN was not sent.
+            Err(error) if is_final(error) && login.request_id.get().is_some() => {
+                kept.refusal.get_or_init(|| error.clone().into());
+            }
+            Err(_) => {}
+        }
+        ticket
+    }
+
+    async fn request_ticket(&self, group: &impl Transport, login: &PinLogin) -> CallResult<Ticket> {
+        let next = self.open_change(group).await?.change.request;
+        let attempt = *login.request_id.get_or_init(|| next);
+        let request = SlotRequest::Login { role: login.role, pin: login.pin.clone(), attempt };
+        Ok(self.send(group, self.ticket(), request, CallClass::Slow).await?.ticket()?)
+    }
+
+    fn end_login(&self, group: &impl Transport, ticket: &Ticket) {
+        self.end_login_if(group, |login| login.ticket() == Some(ticket));
+    }
+
+    /// Ends the login if `is_meant` returns true, because another thread may have replaced it.
+    fn end_login_if(&self, group: &impl Transport, is_meant: impl Fn(&Login) -> bool) {
+        let mut login = self.login.lock();
+        if is_meant(&login) {
+            *login = Login::LoggedOut;
+            drop(login);
+            group.login_ended();
+        }
+    }
+
+    /// Ends a login that the group does not accept any more, for example because somebody else has changed
+    /// the PIN.
+    async fn revalidate_login(&self, group: &impl Transport) {
+        if let Some(ticket) = self.ticket()
+            && self.renew(group, &ticket).await.is_err_and(|error| is_not_logged_in(&error))
+        {
+            self.end_login(group, &ticket);
+        }
+    }
+
+    /// The ticket if it is old. Only one caller receives it.
+    fn take_due_renewal(&self) -> Option<Ticket> {
+        let now = Clock.now();
+        match &mut *self.login.lock() {
+            Login::LoggedIn { since, ticket } if now >= *since + limits::TICKET_RENEWAL => {
+                *since = now;
+                Some(ticket.clone())
+            }
+            _ => None,
+        }
+    }
+
+    /// Requests a ticket with the MAC of the group's current ticket key. The member uses the group's latest state
+    /// for this, as for a search.
+    async fn renew(&self, group: &impl Transport, old: &Ticket) -> CallResult<()> {
+        let new =
+            self.send(group, Some(old.clone()), SlotRequest::Renew, CallClass::Search).await?.ticket()?;
+        let mut login = self.login.lock();
+        if login.ticket() == Some(old) {
+            *login = Login::logged_in(new);
+        }
+        Ok(())
+    }
+}
+
+/// True if the ticket is missing, invalid, or for another role.
+fn is_not_logged_in(error: &GroupCallError) -> bool {
+    matches!(error, GroupCallError::Failed(failure) if failure.ckr() == CKR_USER_NOT_LOGGED_IN)
+}
+
+/// True if not even a member that is up to date would accept the login later.
+fn is_final(error: &GroupCallError) -> bool {
+    !error.is_temporary() && !matches!(error, GroupCallError::Failed(failure) if failure.is_unconfirmed())
+}
+
+#[cfg(test)]
+impl Session {
+    /// Makes the ticket old enough to be renewed.
+    pub(crate) fn backdate_ticket(&self) {
+        if let Login::LoggedIn { since, .. } = &mut *self.login.lock() {
+            *since -= limits::TICKET_RENEWAL;
+        }
+    }
+}
