@@ -1,58 +1,49 @@
-//! Creates a host configuration: the example program of CA Single Sign-On's management interface, line by line.
-//! The argument is a folder that `keyraft operator add` wrote, or the socket of a member.
+//! Moves a shop from one gateway to two sites, and prints where its calls go before and afterwards. The argument is
+//! a folder that `keyraft operator add` wrote, or the socket of a member.
 
-use keyraft::{ConnectOptions, Error, HostSettings, PoolSize, Ports, blocking::Group};
+use keyraft::blocking::{Group, HostConfig};
+use keyraft::{ConnectOptions, Error, HostSettings, Ports, Server};
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// In the order of preference.
+const SITES: [(&str, &[&str]); 2] =
+    [("paris", &["192.0.2.11", "192.0.2.12", "192.0.2.13"]), ("berlin", &["198.51.100.21", "198.51.100.22"])];
+
 fn main() -> Result<(), Error> {
     let path = PathBuf::from(std::env::args_os().nth(1).unwrap_or("operator".into()));
-
-    // Connect to the group, and create a host configuration.
     let options = ConnectOptions::new();
-    let session =
+    let group =
         Group::connect_with(if path.is_dir() { options.operator(path)? } else { options.member(path) })?;
+
+    // Paris serves while two of its three servers answer. After an outage, it must be stable for a minute.
     let settings = HostSettings {
-        description: "description".into(),
-        enable_failover: false,
-        connections: PoolSize { max: 2, min: 2, step: 1 },
-        request_timeout: Duration::from_secs(30),
-        // The original has no deadline. It must be above the request timeout.
-        deadline: Duration::from_secs(90),
+        description: "the web shop".into(),
+        failover_threshold: 66,
+        failback_delay: Duration::from_secs(60),
         ..HostSettings::default()
     };
-    let host_config = session.create_host_config("host", settings)?;
+    let shop = group.create_host_config("shop", settings)?;
+    shop.add_server("203.0.113.5", Ports { az: 7400, auth: 7401, acct: 7402 })?;
+    print_routes("before", &shop)?;
 
-    // Add two servers without a cluster, each with three ports.
-    host_config.add_server("1.1.1.1", Ports { az: 44443, auth: 44442, acct: 44441 })?;
-    host_config.add_server("2.2.2.2", Ports { az: 44443, auth: 44442, acct: 44441 })?;
+    for (name, hosts) in SITES {
+        let site = shop.add_cluster(name)?;
+        hosts.iter().try_for_each(|host| site.add_server(host, Ports::single(7400)))?;
+    }
+    shop.remove_all_servers()?;
+    print_routes("after", &shop)
+}
 
-    // Add two clusters with two servers, each with one port.
-    let cluster1 = host_config.add_cluster("c1")?;
-    cluster1.add_server("1.1.1.1", Ports::single(44443))?;
-    cluster1.add_server("2.2.2.2", Ports::single(44443))?;
-    let cluster2 = host_config.add_cluster("c2")?;
-    cluster2.add_server("3.3.3.3", Ports::single(44443))?;
-    cluster2.add_server("4.4.4.4", Ports::single(44443))?;
-
-    // Print the servers without a cluster.
-    for server in host_config.servers()? {
-        let address = server.address();
+fn print_routes(when: &str, config: &HostConfig) -> Result<(), Error> {
+    for server in config.servers()? {
         let Ports { az, auth, acct } = server.ports();
-        println!("Server: {address},{az},{auth},{acct}");
+        println!("{when}: {} with ports {az}, {auth} and {acct}", server.address());
     }
-
-    // Print the servers of all clusters.
-    for (number, cluster) in (1..).zip(host_config.clusters()?) {
-        for server in cluster.servers()? {
-            let address = server.address();
-            let port = server.ports().az;
-            println!("Cluster {number} Server: {address},{port}");
-        }
+    let address = |server: &Server| format!("{}:{}", server.address(), server.ports().az);
+    for site in config.clusters()? {
+        let servers: Vec<String> = site.servers()?.iter().map(address).collect();
+        println!("{when}: {} at {}", site.name(), servers.join(" "));
     }
-
-    // Remove all clusters and all servers without a cluster.
-    host_config.remove_all_clusters()?;
-    host_config.remove_all_servers()?;
     Ok(())
 }

@@ -312,21 +312,28 @@ async fn certificate_authority_signs_with_a_key_of_the_group() {
 }
 
 #[tokio::test]
-async fn host_config_example_prints_what_the_original_prints() {
+async fn host_config_example_moves_a_shop_to_two_sites() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
     let output = example("host_config").arg(dir.path().join("a/keyraft.sock")).output().expect("runs");
     assert!(output.status.success(), "{output:?}");
     let expected = [
-        "Server: 1.1.1.1,44443,44442,44441",
-        "Server: 2.2.2.2,44443,44442,44441",
-        "Cluster 1 Server: 1.1.1.1,44443",
-        "Cluster 1 Server: 2.2.2.2,44443",
-        "Cluster 2 Server: 3.3.3.3,44443",
-        "Cluster 2 Server: 4.4.4.4,44443",
+        "before: 203.0.113.5 with ports 7400, 7401 and 7402",
+        "after: paris at 192.0.2.11:7400 192.0.2.12:7400 192.0.2.13:7400",
+        "after: berlin at 198.51.100.21:7400 198.51.100.22:7400",
     ];
     assert_eq!(String::from_utf8_lossy(&output.stdout).lines().collect::<Vec<_>>(), expected);
-    let host = member.group().host_config("host").await.expect("exists");
+    let host = member.group().host_config("shop").await.expect("exists");
+    for address in ["203.0.113.7", "203.0.113.6"] {
+        host.add_server(address, keyraft::Ports::single(7400)).await.expect("adds");
+    }
+    let servers = host.servers().await.expect("reads");
+    assert_eq!(
+        servers.iter().map(keyraft::Server::address).collect::<Vec<_>>(),
+        ["203.0.113.7", "203.0.113.6"]
+    );
+    host.remove_all_servers().await.expect("removes");
+    host.remove_all_clusters().await.expect("removes");
     assert_eq!(host.warnings().await.expect("reads"), ["no server is named, so the whole group serves"]);
     member.stop().await;
 }
