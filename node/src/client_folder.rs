@@ -7,7 +7,8 @@ use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, objects, request};
 use crate::text_file::{Access, replace_file};
-use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_client::config::{ClientFile, with_members};
+use keyraft_client::operator_folder::AUTHORITY;
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{Topology, typed};
@@ -24,47 +25,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first client.toml of a folder. Its paths are absolute, because applications read it through a link.
 pub(crate) fn config_text(folder: &Path, topology: &Topology) -> String {
-    let path = |name| toml::Value::from(folder.join(name).display().to_string());
+    let file = ClientFile::of_folder(folder, &addresses(topology), Some(0)).to_toml();
     format!(
-        "# The member on this machine updates the list of members, and leaves all other lines as they are.\n\
-         [[group]]\nslot = 0\nmembers = {}\ncertificate = {}\nkey = {}\nauthority = {}\n",
-        toml::Value::from(addresses(topology)),
-        path(CERTIFICATE),
-        path(KEY),
-        path(AUTHORITY)
+        "# The member on this machine updates the list of members, and leaves all other lines as they are.\n{file}"
     )
 }
 
 fn addresses(topology: &Topology) -> Vec<&str> {
     topology.members.iter().map(|member| member.address.as_str()).collect()
-}
-
-/// The configuration with another list of members for its first group. None if it has no such list, or a fixed one.
-fn with_members(config: &str, addresses: &[&str]) -> Option<String> {
-    #[derive(serde::Deserialize)]
-    struct File {
-        group: Vec<Group>,
-    }
-    #[derive(serde::Deserialize)]
-    struct Group {
-        members: Option<toml::Spanned<Vec<String>>>,
-        #[serde(default)]
-        fixed_members: bool,
-    }
-    let span = toml::from_str::<File>(config)
-        .ok()?
-        .group
-        .first()
-        .filter(|group| !group.fixed_members)?
-        .members
-        .as_ref()?
-        .span();
-    Some(format!(
-        "{}{}{}",
-        config.get(..span.start)?,
-        toml::Value::from(addresses.to_vec()),
-        config.get(span.end..)?
-    ))
 }
 
 /// The members and the CA as a member knows them, which may be out of date.
@@ -142,24 +110,4 @@ fn outdated_files(folder: &Path, topology: &Topology) -> Result<Vec<(PathBuf, St
             .map(|new| (config_path, new)),
     );
     Ok(files)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_members_of_the_first_group_are_replaced() {
-        let file = |members| {
-            format!("# mine\n[[group]]\nmembers = {members} # too\nslot = 7\n[[group]]\nmembers = ['x:1']\n")
-        };
-        let replaced = with_members(&file("[\n  'a:1',\n]"), &["a:1", "b:2"]);
-        assert_eq!(replaced, Some(file(r#"["a:1", "b:2"]"#)));
-        assert_eq!(with_members("[[group]]\n[[group.cluster]]\nmembers = ['a:1']\n", &["b:2"]), None);
-    }
-
-    #[test]
-    fn fixed_list_is_kept() {
-        assert_eq!(with_members("[[group]]\nmembers = ['a:1']\nfixed_members = true\n", &["b:2"]), None);
-    }
 }

@@ -25,6 +25,7 @@ pub use smk::smk;
 pub use status::{Risks, SingleMember, status, status_exit, status_with_risks};
 
 use crate::encoding::hex;
+use keyraft_client::config::ClientFile;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, Fingerprint, KeyAlgorithm, Name, OPTIONS, ObjectClass,
     OptionValue,
@@ -88,9 +89,7 @@ fn printable(text: &str) -> String {
 
 /// `client config`: a client.toml with one group.
 pub fn client_config(sockets: &[PathBuf]) -> CommandOutput {
-    let quoted = |path: &PathBuf| json!(path.display().to_string()).to_string();
-    let list: Vec<String> = sockets.iter().map(quoted).collect();
-    let text = format!("[[group]]\nsockets = [{}]", list.join(", "));
+    let text = ClientFile::of_sockets(sockets).to_toml().trim_end().to_string();
     let names: Vec<String> = sockets.iter().map(|path| path.display().to_string()).collect();
     CommandOutput { text, json: json!({"group": [{"sockets": names}]}) }
 }

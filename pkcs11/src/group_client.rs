@@ -8,32 +8,19 @@ use crate::config::GroupConfig;
 use crate::rv::{Rv, debug_log};
 use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_DEVICE_REMOVED};
 pub(crate) use keyraft_client::failover::GroupCallError;
-use keyraft_client::failover::{self, ClientOptions};
+use keyraft_client::failover::GroupClient;
 use keyraft_client::health::CallClass;
 use keyraft_client::protocol::{ClientRequest, SlotCall};
 use keyraft_client::session::{CallResult, UnexpectedAnswer};
-use keyraft_client::{MemberAddress, Sockets, run_blocking};
+use keyraft_client::{Sockets, run_blocking};
 use std::time::Duration;
 
 /// The members of a group.
-pub(crate) struct BlockingGroupClient(failover::GroupClient<Sockets>);
+pub(crate) struct BlockingGroupClient(GroupClient<Sockets>);
 
 impl BlockingGroupClient {
     pub fn new(config: &GroupConfig) -> Self {
-        let local = config.sockets.iter().cloned().map(MemberAddress::Socket);
-        let remote = config.remote.iter().flat_map(|remote| {
-            let credentials = &remote.credentials;
-            remote.members.iter().map(|address| MemberAddress::HostPort(address.clone(), credentials.clone()))
-        });
-        let options = ClientOptions {
-            timeout: config.timeout,
-            ranking: config.ranking,
-            weights: config.weights(),
-            clusters: config.clusters.clone(),
-            replay_bytes_max: config.replay_bytes_max,
-            subscription: config.remote.as_ref().and_then(|remote| remote.subscription.clone()),
-        };
-        Self(failover::GroupClient::new(Sockets::new(local.chain(remote), debug_log), options))
+        Self(GroupClient::new(Sockets::new(config.addresses(), debug_log), config.client_options()))
     }
 
     /// Sends a call to the group. Always returns by the deadline, and within `limit`.

@@ -9,6 +9,7 @@ extern crate self as keyraft_client; // for a test module that other crates incl
 
 pub mod balance; // selection of the member to ask
 mod call_error; // why a member has not answered
+pub mod config; // client.toml
 mod connection; // a connection to one member
 pub mod failover; // retries at other members
 pub mod health; // health of each member, as a client sees it

@@ -4,8 +4,8 @@ use crate::{Credentials, Error};
 use keyraft_client::balance::Clusters;
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::operator_folder::OperatorFolder;
-use keyraft_client::topology::{Overrides, Subscription};
-use keyraft_client::{MemberAddress, limits};
+use keyraft_client::topology::Subscription;
+use keyraft_client::{MemberAddress, config, limits};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -42,6 +42,8 @@ pub struct ConnectOptions {
     failover_threshold: Option<u8>,
     pub(crate) pin: Option<Zeroizing<String>>,
     timeout: Option<Duration>,
+    /// The settings of a client.toml. Those above take precedence.
+    of_file: Option<ClientOptions>,
 }
 
 /// Without the PIN and the credentials.
@@ -59,6 +61,33 @@ impl ConnectOptions {
     /// No members yet, no login, and a timeout of 20 seconds.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The members, credentials and settings of the only group in a `client.toml`, the file of the PKCS#11 module.
+    /// Its settings can be changed afterwards, but no members can be added. A client with a certificate needs
+    /// [`ConnectOptions::pin`], with an empty PIN if it logs in by certificate.
+    ///
+    /// # Errors
+    /// The file or its credentials are missing or invalid, every user may read the key, or it has several groups.
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let [only] = <[Self; 1]>::try_from(Self::all_from_file(&path)?).map_err(|all| {
+            let (path, count) = (path.as_ref().display(), all.len());
+            Error::Refused(format!("{path} has {count} groups: choose one of ConnectOptions::all_from_file"))
+        })?;
+        Ok(only)
+    }
+
+    /// Like [`ConnectOptions::from_file`], for each group in the order of the file.
+    ///
+    /// # Errors
+    /// The file or its credentials are missing or invalid, or every user may read a key.
+    pub fn all_from_file(path: impl AsRef<Path>) -> Result<Vec<Self>, Error> {
+        let options = |group: &config::GroupConfig| Self {
+            members: group.addresses().collect(),
+            of_file: Some(group.client_options()),
+            ..Self::default()
+        };
+        Ok(config::load(path.as_ref()).map_err(Error::Refused)?.groups.iter().map(options).collect())
     }
 
     /// Adds the member at this Unix socket.
@@ -125,6 +154,9 @@ impl ConnectOptions {
         if self.members.is_empty() {
             return Err(Error::Refused("ConnectOptions: add at least one member".into()));
         }
+        if self.of_file.is_some() && !self.clusters.is_empty() {
+            return Err(Error::Refused("ConnectOptions::from_file: add further members to the file".into()));
+        }
         if self.timeout == Some(Duration::ZERO) {
             return Err(Error::Refused("ConnectOptions::timeout is 0".into()));
         }
@@ -135,9 +167,23 @@ impl ConnectOptions {
     }
 
     pub(crate) fn client_options(&self) -> ClientOptions {
-        let clusters = Clusters::new(self.clusters.clone(), self.failover_threshold.unwrap_or(0));
-        let defaults = ClientOptions::new(self.members.len(), self.timeout.unwrap_or(limits::OVERALL));
-        ClientOptions { clusters, subscription: self.subscription(), ..defaults }
+        let mut options = self.of_file.clone().unwrap_or_else(|| ClientOptions {
+            clusters: Clusters::new(self.clusters.clone(), 0),
+            subscription: self.subscription(),
+            ..ClientOptions::new(self.members.len(), limits::OVERALL)
+        });
+        options.timeout = self.timeout.unwrap_or(options.timeout);
+        if let Some(percent) = self.failover_threshold {
+            options.clusters = options.clusters.with_failover_threshold(percent);
+        }
+        if let Some(Subscription { overrides, .. }) = &mut options.subscription {
+            overrides.timeout = self.timeout.or(overrides.timeout);
+            overrides.failover_threshold = self.failover_threshold.or(overrides.failover_threshold);
+            if self.is_fixed || self.next_cluster > 0 {
+                overrides.clusters = Some(options.clusters.of_members().to_vec());
+            }
+        }
+        options
     }
 
     /// None if all members are reached by their sockets.
@@ -147,12 +193,34 @@ impl ConnectOptions {
             MemberAddress::Socket(_) => None,
         })?;
         let seeds = self.members.iter().map(MemberAddress::to_string).collect();
-        let overrides = Overrides {
-            timeout: self.timeout,
-            failover_threshold: self.failover_threshold,
-            clusters: (self.is_fixed || self.next_cluster > 0).then(|| self.clusters.clone()),
-            ..Overrides::default()
-        };
-        Some(Subscription { overrides, ..credentials.subscription(seeds, None) })
+        Some(credentials.subscription(seeds, None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_a_file_apply_unless_they_are_changed() {
+        let file = tempfile::NamedTempFile::new().expect("creates a file");
+        let text = "[[group]]\ntimeout_ms = 700\nfailover_threshold = 60\nweights = { '/b' = 3 }\n\
+                    cluster = [{ sockets = ['/a'] }, { sockets = ['/b'] }]\n";
+        std::fs::write(&file, text).expect("writes");
+        let options = ConnectOptions::from_file(&file).expect("is valid");
+        let changed = options.clone().timeout(Duration::from_secs(1)).failover_threshold(10);
+        for (options, millis, percent) in [(&options, 700, 60), (&changed, 1000, 10)] {
+            let ClientOptions { timeout, weights, clusters, .. } = options.client_options();
+            assert_eq!((timeout.as_millis(), weights), (millis, vec![1, 3]));
+            assert_eq!(clusters, Clusters::new(vec![0, 1], percent));
+        }
+        assert!(options.check().is_ok() && options.member("/c").check().is_err());
+        for (text, why) in [("[[group]]\ncolour = 1", "colour"), (&text.repeat(2), "has 2 groups")] {
+            std::fs::write(&file, text).expect("writes");
+            assert!(
+                matches!(ConnectOptions::from_file(&file), Err(Error::Refused(text)) if text.contains(why))
+            );
+        }
+        assert_eq!(ConnectOptions::all_from_file(&file).expect("is valid").len(), 2);
     }
 }

@@ -8,7 +8,8 @@ use crate::encoding::authority_pem;
 use crate::exit::CommandError;
 use crate::member_client::{MemberClient, objects, request};
 use crate::output::{self, CommandOutput};
-use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_client::config::ClientFile;
+use keyraft_client::operator_folder::KEY;
 use keyraft_core::domain::{ApplicationName, ManagementChange, Name};
 use keyraft_protocol::{ClientRequest, typed};
 use serde_json::json;
@@ -67,34 +68,13 @@ pub(crate) async fn add(
     let addresses: Vec<String> = members.into_values().map(|member| member.address).collect();
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
     let add = typed::add_client(name.clone(), new.signing_request()?, host_config);
-    new.finish(request(client, limit, add).await, &config(&addresses))?;
+    // Its paths are relative, because the folder is copied to another machine.
+    let config = ClientFile::of_folder(Path::new(""), &addresses, None).to_toml();
+    new.finish(request(client, limit, add).await, &config)?;
     let text = format!(
         "the client {name} was added. Copy {} to its machine in a way that keeps {KEY} secret, and set \
          KEYRAFT_CONFIG to the path of {CONFIG} there",
         out.display()
     );
     Ok(CommandOutput::line(text, json!({"client": name.to_string(), "folder": out, "members": addresses})))
-}
-
-/// The configuration for the PKCS#11 module. Paths are relative to the file.
-fn config(addresses: &[String]) -> String {
-    let list: Vec<String> = addresses.iter().map(|address| json!(address).to_string()).collect();
-    format!(
-        "[[group]]\nmembers = [{}]\ncertificate = \"{CERTIFICATE}\"\nkey = \"{KEY}\"\nauthority = \"{AUTHORITY}\"\n",
-        list.join(", ")
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn configuration_contains_every_member() {
-        let text = config(&["a:1".into(), "b:2".into()]);
-        let read: toml::Table = text.parse().expect("is TOML");
-        let group = &read["group"][0];
-        assert_eq!(group["members"].as_array().map(Vec::len), Some(2));
-        assert_eq!(group["key"].as_str(), Some("key.pem"));
-    }
 }

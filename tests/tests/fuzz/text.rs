@@ -7,10 +7,6 @@ use keyraft_node::config::{Config, example};
 use keyraft_node::encoding::{Encoding, from_pem, to_pem};
 use std::path::Path;
 
-#[allow(dead_code, reason = "the module finds its file; here only the text is read")]
-#[path = "../../../pkcs11/src/config.rs"]
-mod client;
-
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
@@ -31,7 +27,7 @@ fn keyraft_toml() {
 fn client_toml() {
     let groups = "[[group]]\nsockets = ['/run/a', '/run/b']\nslot = 7\ntimeout_ms = 1000\n[[group]]\nsockets = ['/c']\n";
     fuzz(vec![groups.into()], |bytes| {
-        client::parse(&text(bytes), std::path::Path::new("/nonexistent")).is_ok()
+        keyraft_client::config::parse(&text(bytes), std::path::Path::new("/nonexistent")).is_ok()
     });
 }
 

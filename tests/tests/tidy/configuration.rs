@@ -27,7 +27,7 @@ fn fields(path: &str, name: &str) -> Vec<(String, String)> {
 fn client_rows() -> String {
     let rows = |(section, name): (&'static str, _)| {
         let row = move |(key, meaning)| format!("| `{section}.{key}` | {meaning} |\n");
-        fields("pkcs11/src/config.rs", name).into_iter().map(row)
+        fields("engine/client/src/config/file.rs", name).into_iter().map(row)
     };
     [("group", "GroupTable"), ("group.cluster", "ClusterTable")].into_iter().flat_map(rows).collect()
 }

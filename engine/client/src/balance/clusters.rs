@@ -73,6 +73,12 @@ impl Clusters {
         }
     }
 
+    /// The same clusters with another threshold, in percent.
+    #[must_use]
+    pub fn with_failover_threshold(self, failover_threshold: u8) -> Self {
+        Self { failover_threshold, ..self }
+    }
+
     /// Delays the return to an earlier cluster, unless the serving one is below its threshold.
     #[must_use]
     pub fn with_failback_delay(self, failback_delay: Duration) -> Self {

@@ -119,30 +119,6 @@ fn errors_name_the_invalid_key() {
 }
 
 #[test]
-fn unreadable_file_is_distinguished_from_a_missing_one() {
-    let missing = PathBuf::from("/nonexistent/client.toml");
-    assert!(matches!(find_readable(std::slice::from_ref(&missing)), Err(ConfigNotFound::Missing(_))));
-    let dir = std::env::temp_dir().join(format!("keyraft-find-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("creates a directory");
-    let [own, system] = ["own.toml", "system.toml"].map(|name| dir.join(name));
-    std::fs::write(&own, "").expect("writes");
-    std::fs::write(&system, "").expect("writes");
-    std::fs::set_permissions(&own, PermissionsExt::from_mode(0o000)).expect("sets the mode");
-    let both = find_readable(&[missing, own.clone(), system.clone()]);
-    let alone = find_readable(std::slice::from_ref(&own));
-    std::fs::remove_dir_all(&dir).expect("is removed");
-    // Root can read every file.
-    if geteuid().is_root() {
-        assert_eq!((both, alone), (Ok(own.clone()), Ok(own)));
-    } else {
-        assert_eq!(both, Ok(system));
-        assert!(
-            matches!(alone, Err(ConfigNotFound::NoPermission(text)) if text.contains("own.toml") && text.contains("chmod"))
-        );
-    }
-}
-
-#[test]
 fn world_readable_private_key_is_refused() {
     let dir = std::env::temp_dir().join(format!("keyraft-config-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("creates a directory");
