@@ -6,7 +6,7 @@
 mod attribute; // converts attributes between C and Rust
 mod attribute_cache; // the attributes of the group's objects
 mod cipher_stream; // multi-part encryption and decryption
-mod config; // client.toml
+mod config; // finds client.toml
 mod group_client; // sends calls to the members of a group
 mod hash; // hashes, which need no member
 mod mechanism; // the mechanisms of the slot
@@ -26,5 +26,5 @@ mod initialization; // C_Initialize and forks
 mod message; // message-based operations
 mod module; // slots, sessions and all functions, in safe Rust
 
-mod ffi; // the C interface, and the only file with `unsafe`
+mod ffi; // the C interface, and the only module with `unsafe`
 mod info; // the structures of C_GetInfo and similar functions

@@ -7,15 +7,13 @@ fn assert_none(problems: &[String], rule: &str) {
 }
 
 const LINES_MAX: usize = 600;
-/// All `unsafe` code of the module is in one file, and PKCS#11 has about a hundred functions.
-const LONG: &str = "pkcs11/src/ffi.rs";
 
 #[test]
 fn files_are_not_too_long() {
     let long: Vec<String> = files(&[".rs"])
         .into_iter()
         .map(|path| (text(&path).lines().count(), path))
-        .filter(|(lines, path)| *lines > LINES_MAX && path != LONG)
+        .filter(|(lines, _)| *lines > LINES_MAX)
         .map(|(lines, path)| format!("{path} has {lines} lines"))
         .collect();
     assert_none(&long, "a file has at most 600 lines; split it by topic:");
