@@ -15,8 +15,8 @@ use crate::precheck;
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;
 use cryptoki_sys::{
-    CKM_AES_CBC, CKM_RSA_X_509, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_KEY_HANDLE_INVALID,
-    CKR_MECHANISM_INVALID, CKR_OPERATION_NOT_INITIALIZED, CKR_SIGNATURE_LEN_RANGE, CKR_USER_NOT_LOGGED_IN,
+    CKM_AES_CBC, CKM_RSA_X_509, CKR_DATA_LEN_RANGE, CKR_KEY_HANDLE_INVALID, CKR_MECHANISM_INVALID,
+    CKR_OPERATION_NOT_INITIALIZED, CKR_SIGNATURE_LEN_RANGE, CKR_USER_NOT_LOGGED_IN,
 };
 use keyraft_client::domain::{
     AttributeRecord, AttributeType as A, AttributeValue, KeyAlgorithm, Mechanism, Parameters, UseKind,
