@@ -106,3 +106,18 @@ async fn removed_application_is_refused_at_once_and_permanently() {
     returned.request_ok(&format!("sign {session} {key}"));
     assert!(application.request(&sign).contains(REJECTED));
 }
+
+#[tokio::test]
+async fn library_connects_with_the_file_of_client_add() -> Result<(), keyraft::Error> {
+    let _permit = acquire_group_permit().await;
+    let (group, dir) = group_with_client().await;
+    let options = keyraft::ConnectOptions::from_file(dir.join("client.toml"))?;
+    let with_pin = keyraft::Group::connect_with(options.clone().pin(keyraft_tests::clients::PIN))?;
+    let key = with_pin.generate(keyraft::KeySpec::ec_p256().label("web")).await?;
+    let signature = key.sign("message").await?;
+
+    group.json(0, &["client", "set", "web", "--login", "certificate"]).await;
+    group.wait_applied().await;
+    let without_pin = keyraft::Group::connect_with(options.pin(""))?;
+    without_pin.find("web").await?.verify("message", signature).await
+}
