@@ -1,6 +1,6 @@
 //! Copies objects from one group to another. Only an operator of both may do that.
 
-use super::{ObjectClient, SendRequest, unexpected_answer};
+use super::{ObjectClient, SendRequest};
 use keyraft_core::domain::ObjectId;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, KeyCopyAnswer, KeyCopyRequest};
 
@@ -18,24 +18,24 @@ impl<R: SendRequest> ObjectClient<R> {
             let KeyCopyAnswer::Prepared(target) =
                 other.send_key_copy(KeyCopyRequest::Prepare(change)).await?
             else {
-                return Err(unexpected_answer());
+                return Err(ApiError::unexpected_answer());
             };
             let export = KeyCopyRequest::Export { target: target.clone(), objects: objects.to_vec() };
             let KeyCopyAnswer::Exported(objects) = self.send_key_copy(export).await? else {
-                return Err(unexpected_answer());
+                return Err(ApiError::unexpected_answer());
             };
             other.send_key_copy(KeyCopyRequest::Import { target, objects }).await
         };
         match other.with_change_id(copy).await? {
             KeyCopyAnswer::Imported(objects) => Ok(objects),
-            _ => Err(unexpected_answer()),
+            _ => Err(ApiError::unexpected_answer()),
         }
     }
 
     async fn send_key_copy(&self, request: KeyCopyRequest) -> Result<KeyCopyAnswer, ApiError> {
         match self.requests.send(ClientRequest::KeyCopy(Box::new(request))).await? {
             Answer::KeyCopy(answer) => Ok(*answer),
-            _ => Err(unexpected_answer()),
+            _ => Err(ApiError::unexpected_answer()),
         }
     }
 }

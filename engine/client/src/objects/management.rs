@@ -1,6 +1,6 @@
 //! Reads and changes the host configurations of a group. Only operators may do that.
 
-use super::{ObjectClient, SendRequest, unexpected_answer};
+use super::{ObjectClient, SendRequest};
 use keyraft_core::domain::ManagementChange;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupSettings, ManagementRequest};
 
@@ -13,7 +13,7 @@ impl<R: SendRequest> ObjectClient<R> {
         let send = |id| self.send_management(ManagementRequest::Change { id, change: change.clone() });
         match self.with_change_id(send).await? {
             Answer::Done => Ok(()),
-            _ => Err(unexpected_answer()),
+            _ => Err(ApiError::unexpected_answer()),
         }
     }
 
@@ -24,7 +24,7 @@ impl<R: SendRequest> ObjectClient<R> {
     pub async fn settings(&self) -> Result<GroupSettings, ApiError> {
         match self.send_management(ManagementRequest::Settings).await? {
             Answer::Settings(settings) => Ok(*settings),
-            _ => Err(unexpected_answer()),
+            _ => Err(ApiError::unexpected_answer()),
         }
     }
 

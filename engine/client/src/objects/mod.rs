@@ -18,7 +18,7 @@ pub use template::NewObject;
 
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;
-use crate::session::{CallResult, Reply, Session, Transport, UnexpectedAnswer};
+use crate::session::{CallResult, Reply, Session, Transport};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, Attributes, ClientId, Mechanism, MemberId, ObjectClass, ObjectId, UseKind,
 };
@@ -303,7 +303,7 @@ pub fn created_rows(
     object: &NewObject,
     attributes: &Attributes,
 ) -> Result<Vec<ObjectRow>, ApiError> {
-    let SlotAnswer::Created(created) = answer else { return Err(unexpected_answer()) };
+    let SlotAnswer::Created(created) = answer else { return Err(ApiError::unexpected_answer()) };
     // C_GenerateKeyPair returns the public key first.
     let classes = [object.class(), ObjectClass::PublicKey];
     let created = created.into_iter().rev().zip(classes);
@@ -316,7 +316,7 @@ pub fn created_rows(
             attributes: attributes.clone(),
             warnings,
         }),
-        (KeyRef::Session { .. }, _) => Err(unexpected_answer()),
+        (KeyRef::Session { .. }, _) => Err(ApiError::unexpected_answer()),
     });
     rows.collect()
 }
@@ -326,10 +326,6 @@ fn row(object: ObjectId, mut record: AttributeRecord) -> ObjectRow {
     let mut attributes = std::mem::take(&mut record.attributes);
     attributes.remove(&AttributeType::CLASS);
     ObjectRow { object, class: record.class, algorithm: record.algorithm, attributes, warnings: Vec::new() }
-}
-
-fn unexpected_answer() -> ApiError {
-    UnexpectedAnswer.into()
 }
 
 #[cfg(test)]

@@ -4,24 +4,22 @@ use crate::failover::GroupCallError;
 use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::{AttributeRecord, MemberId, ObjectId};
 use keyraft_protocol::{
-    Answer, ApiError, CreatedObject, FailureKind, Sealed, SecretBytes, SlotAnswer, SlotInfo, SlotReply,
-    Ticket,
+    Answer, ApiError, CreatedObject, Sealed, SecretBytes, SlotAnswer, SlotInfo, SlotReply, Ticket,
 };
 
 /// An answer does not belong to its request.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the member sent an unexpected answer: use the keyraft version that the member runs")]
+#[derive(Clone, Copy, Debug)]
 pub struct UnexpectedAnswer;
 
 impl From<UnexpectedAnswer> for ApiError {
-    fn from(error: UnexpectedAnswer) -> Self {
-        Self::new(FailureKind::Internal, error)
+    fn from(_: UnexpectedAnswer) -> Self {
+        Self::unexpected_answer()
     }
 }
 
 impl From<UnexpectedAnswer> for GroupCallError {
-    fn from(error: UnexpectedAnswer) -> Self {
-        Self::Failed(ApiError::pkcs11(CKR_DEVICE_ERROR, error))
+    fn from(_: UnexpectedAnswer) -> Self {
+        Self::Failed(ApiError::pkcs11(CKR_DEVICE_ERROR, ApiError::unexpected_answer()))
     }
 }
 
