@@ -4,14 +4,12 @@ mod support;
 
 use cryptoki_sys::{
     CKM_AES_ECB, CKM_AES_KEY_GEN, CKM_EC_KEY_PAIR_GEN, CKM_ECDSA, CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS,
-    CKR_KEY_SIZE_RANGE, CKR_PIN_LOCKED, CKR_USER_PIN_NOT_INITIALIZED,
+    CKR_KEY_SIZE_RANGE,
 };
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, ClientId, GroupOption, KeyAlgorithm, LogIndex,
     Mechanism, ObjectId, Parameters, RequestId, UseKind, WeakKeys,
 };
-use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Change, ClientRequest, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence,
     Principal, Role, SecretBytes, SlotAnswer, SlotCall, SlotReply, SlotRequest, Ticket,
@@ -205,7 +203,6 @@ async fn token_objects_are_created_changed_and_deleted_everywhere() {
     }
 
     check_read_ahead(&app, &created).await;
-    check_searches_during_logins(&app).await;
 
     // The key is deleted on every member, and can only be deleted once.
     let KeyRef::Object(object) = private.key else { panic!("no handle") };
@@ -242,25 +239,6 @@ async fn check_read_ahead(app: &Application<'_>, pair: &[CreatedObject]) {
         assert_eq!(code(unauthenticated.call(at, read(missing)).await), 0x82);
         assert_eq!(code(unauthenticated.call(at, read(hidden)).await), 0x101);
     }
-}
-
-/// The reconciler processes entries that do not change objects at its next tick. Searches do not wait for
-/// that, otherwise each of these rounds would take at least one tick.
-async fn check_searches_during_logins(app: &Application<'_>) {
-    const ROUNDS: usize = 20;
-    let mut durations = Vec::new();
-    for _ in 0..ROUNDS {
-        let start = Clock.now();
-        let pin = SecretBytes(Zeroizing::new(b"1234".to_vec()));
-        let request = SlotRequest::Login { role: Role::SecurityOfficer, pin, attempt: app.change().request };
-        let error_code = code(app.call(1, request).await);
-        assert!([CKR_PIN_LOCKED, CKR_USER_PIN_NOT_INITIALIZED].contains(&error_code), "{error_code:#x}");
-        app.find(2, public_template("old", &[])).await;
-        durations.push(start.elapsed());
-    }
-    // A busy machine can delay any round, so a quarter of them is enough.
-    let fast_rounds = durations.iter().filter(|duration| **duration < limits::MEMBER_HEARTBEAT / 2).count();
-    assert!(fast_rounds >= ROUNDS / 4, "{durations:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

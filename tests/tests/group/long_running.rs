@@ -195,6 +195,7 @@ async fn fenced_group_refuses_searches_without_a_quorum() {
     let key = application.request_ok(&format!("ec {session} token fenced"));
     application.request_ok(&format!("sign {session} {key}"));
     (1..3).for_each(|index| group.kill(index));
+    // The primary grants leases until its own lease of Raft has ended.
     tokio::time::sleep(limits::LEASE * 3).await;
     assert_eq!(application.request_error(&format!("find {session} unknown")), "0x30", "CKR_DEVICE_ERROR");
     assert_eq!(application.request_error(&format!("find {session} fenced")), "0x30", "CKR_DEVICE_ERROR");
@@ -272,6 +273,7 @@ async fn new_process_works_without_a_quorum() {
     let key = first.request_ok(&format!("ec {session} token new"));
     group.wait_applied().await;
     (1..3).for_each(|index| group.kill(index));
+    tokio::time::sleep(limits::QUORUM_WAIT).await;
     let mut application = start();
     let session = application.login();
     assert!(application.request_ok(&format!("find {session} new")).contains(&key));

@@ -1,0 +1,147 @@
+//! How long the calls of applications are delayed when a member fails, and which members execute them.
+
+use crate::harness::*;
+use keyraft_client::objects::ObjectClient;
+use keyraft_core::limits::*;
+use keyraft_jepsen_lite::sim::parts::{ClientConfig, OUTSIDE, PIN};
+use keyraft_protocol::{ClientRequest, Role};
+use keyraft_token::TokenFault;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A new connection, and a call on it.
+const FIRST_CALL: Duration = ROUND_TRIP.saturating_mul(2);
+/// From the failure of a primary to the first change of its successor, with one split vote.
+const ELECTION: Duration = ELECTION_MAX.saturating_add(RAFT_TICK).saturating_add(COMMIT).saturating_mul(3);
+
+/// Sets and clears a fault of the primary, and of a follower. Uses of a key wait for `use_delay` before another member
+/// executes them, and creations at most for `change_delay`.
+fn check_delays(use_delay: Duration, change_delay: Duration, set_fault: fn(&mut Group, usize, bool)) {
+    for member in [0, 1] {
+        scenario(3, |group| {
+            let key = group.create(0, "used");
+            let application = group.application(None, key);
+            assert_eq!(group.serving(0), [0, 1, 2]);
+            set_fault(group, member, true);
+            let (_, time) = group.timed(|group| group.create(2, "meanwhile"));
+            assert_within(time, ..=change_delay + 3 * COMMIT + RETRY_PAUSE);
+            group.advance(SILENCE_MAX);
+            assert_within(group.longest_call(&application), use_delay..=use_delay + ROUND_TRIP + FIRST_CALL);
+            set_fault(group, member, false);
+            group.wait_in_sync();
+            group.wait_until(|group| group.serving(2) == [0, 1, 2]);
+            assert_within(group.longest_call(&application), ..=ROUND_TRIP + FIRST_CALL);
+        });
+    }
+}
+
+#[test]
+fn killed_member_does_not_delay_uses() {
+    check_delays(Duration::ZERO, ELECTION, |group, member, is_set| match is_set {
+        true => group.kill(member),
+        false => group.start(member),
+    });
+}
+
+#[test]
+fn stopped_member_delays_uses_until_they_are_hedged() {
+    check_delays(HEDGE_DELAY_MIN, ELECTION + MEMBER_DEAD, |group, member, is_set| {
+        group.machine(member).pause(is_set);
+    });
+}
+
+#[test]
+fn unreachable_member_delays_uses_until_they_are_hedged() {
+    check_delays(HEDGE_DELAY_MIN, ELECTION + MEMBER_DEAD, |group, member, is_set| match is_set {
+        true => group.cut(&[member], &[1 - member, 2, OUTSIDE]),
+        false => group.heal(),
+    });
+}
+
+#[test]
+fn failing_token_does_not_delay_uses() {
+    check_delays(Duration::ZERO, HEALTH_CHECK_INTERVAL + ELECTION, |group, member, is_set| {
+        group.machine(member).token.set_fault(is_set.then_some(TokenFault::Fails));
+    });
+}
+
+#[test]
+fn hanging_token_delays_uses_for_one_attempt() {
+    scenario(3, |group| {
+        let key = group.create(0, "used");
+        let application = group.application(None, key);
+        group.machine(1).token.set_hung(true);
+        group.advance(2 * HEALTH_CHECK_TIMEOUT);
+        assert_within(group.longest_call(&application), ATTEMPT..=ATTEMPT + ROUND_TRIP + FIRST_CALL);
+    });
+}
+
+#[test]
+fn loss_of_the_quorum_does_not_delay_uses() {
+    scenario(2, |group| {
+        let key = group.create(0, "used");
+        let application = group.application(None, key);
+        group.kill(0);
+        group.advance(2 * QUORUM_WAIT);
+        assert_within(group.longest_call(&application), ..=ROUND_TRIP + FIRST_CALL);
+    });
+}
+
+#[test]
+fn all_members_share_the_load() {
+    scenario(3, |group| {
+        let key = group.create(0, "used");
+        let client = ClientConfig::local(&group.simulation).client(OVERALL);
+        let objects = Arc::new(ObjectClient::new(client, random()).with_pin(secret(PIN)));
+        group.run(async move {
+            encrypt(&objects, key).await.expect("logs in");
+            // The first rounds open the connections.
+            for _ in 0..25 {
+                futures::future::try_join_all((0..9).map(|_| encrypt(&objects, key)))
+                    .await
+                    .expect("encrypts");
+            }
+        });
+        let rows = group.operations(0, 180);
+        assert_eq!(
+            [0, 1, 2].map(|member| rows.iter().filter(|row| row.by == group.id(member)).count()),
+            [60; 3]
+        );
+    });
+}
+
+#[test]
+fn new_processes_do_not_wait_for_a_quorum_that_is_known_to_be_lost() {
+    scenario(3, |group| {
+        let key = group.create(0, "used");
+        group.kill(1);
+        group.kill(2);
+        group.advance(MEMBER_DEAD + SELF_CHECK_INTERVAL + QUORUM_WAIT);
+        for _ in 0..10 {
+            let client = ClientConfig::local(&group.simulation).client(OVERALL);
+            let objects = ObjectClient::new(client, random()).with_pin(secret(PIN));
+            let process = async move {
+                assert_eq!(objects.find(&labelled("used"), None).await?.0, [key]);
+                encrypt(&objects, key).await
+            };
+            let (_, time) = group.timed(|group| group.run(process).expect("works"));
+            // The login, the search and the use may each try all members.
+            assert_within(time, ..=3 * 3 * FIRST_CALL);
+        }
+    });
+}
+
+/// The reconciler processes entries that do not change objects at its next tick.
+#[test]
+fn searches_do_not_wait_for_the_reconciler() {
+    scenario(3, |group| {
+        let key = group.create(0, "found");
+        for attempt in 0..20 {
+            group.call(0, ClientRequest::SetPin { role: Role::User, pin: secret(PIN) }).expect("is set");
+            group.run(group.socket(0).login(Role::SecurityOfficer, PIN, attempt)).expect_err("has no PIN");
+            let (found, time) = group.timed(|group| group.find(1, labelled("found")));
+            assert_eq!(found, Ok(vec![key]));
+            assert_within(time, ..=2 * ROUND_TRIP + COMMIT);
+        }
+    });
+}
