@@ -79,16 +79,16 @@ pub(crate) async fn risks(
     limit: Duration,
     group: &GroupStatus,
 ) -> Result<Risks, CommandError> {
-    let (copies, dependents, places) = tokio::join!(
-        request_if_allowed(client, limit, group, typed::copies()),
-        request_if_allowed(client, limit, group, typed::dependent_applications()),
-        places(client, limit, group)
-    );
-    let (is_copy, copies) = copies?.unwrap_or_default();
-    // A copy refuses most other requests.
+    let (is_copy, copies) =
+        request_if_allowed(client, limit, group, typed::copies()).await?.unwrap_or_default();
+    // A copy refuses most other requests, which would be repeated until their deadline.
     if is_copy {
         return Ok(Risks { is_copy, copies, ..Risks::default() });
     }
+    let (dependents, places) = tokio::join!(
+        request_if_allowed(client, limit, group, typed::dependent_applications()),
+        places(client, limit, group)
+    );
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
     Ok(Risks { places: places?, dependents, copies, is_copy })

@@ -121,7 +121,8 @@ pub(super) async fn form_with_spare(count: usize) -> Group {
 
 async fn wait_for_status(group: &Group, index: usize, exit: Exit, text: &str) {
     eventually(async || {
-        let output = group.run(index, &["status"]).await;
+        // If `status` waited for its deadline, the test would end it.
+        let output = group.run(index, &["--deadline", "120", "status"]).await;
         let is_shown = output.code == i32::from(exit.code()) && output.stdout.contains(text);
         if is_shown { Ok(()) } else { Err(output.text()) }
     })
