@@ -34,8 +34,8 @@ case "${1:-}" in
     rest)
         others=()
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
-        run_groups -- "${others[@]}"
-        run --test monitoring --test programs --test sim
+        run_groups --test monitoring --test programs -- "${others[@]}"
+        run --test sim
         cargo test --workspace --doc || failed=1
         ;;
     long) run --test mutants --test netns --test recipes --test sites ;;

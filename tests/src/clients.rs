@@ -415,3 +415,22 @@ fn unexpected_differences(client: &str, name: &str, direct: &[Step], in_group: &
     }
     problems
 }
+
+/// Sets the user's PIN of a group, and adds a client "web". Returns the directory of the client.
+pub async fn add_client(group: &Group) -> std::path::PathBuf {
+    set_user_pin(group).await;
+    let dir = group.path("web");
+    group.json(1, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
+    // A member refuses a client that it does not know yet.
+    group.wait_applied().await;
+    dir
+}
+
+/// A group, and the configuration of a local application.
+pub async fn group_with(kinds: &[TokenKind]) -> (Group, std::path::PathBuf) {
+    let group = Group::form(kinds).await;
+    set_user_pin(&group).await;
+    Target::group("a group that loses members", &group);
+    let config = group.path("client.toml");
+    (group, config)
+}

@@ -1,10 +1,9 @@
 //! Creates, uses and deletes keys over a member's socket.
 
-use crate::{STEP_LIMIT, eventually};
+use crate::{Group, STEP_LIMIT, eventually};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyraft_client::objects::{NamedMechanism, Purpose};
-use keyraft_client::objects::{NewObject, ObjectClient, SendRequest};
+use keyraft_client::objects::{NamedMechanism, NewObject, ObjectClient, Purpose, SendRequest};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, KeyAlgorithm, MemberId, ObjectClass, ObjectId, UseKind,
 };
@@ -247,4 +246,30 @@ pub fn label(row: &ObjectRow) -> String {
         Some(AttributeValue::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
         _ => String::new(),
     }
+}
+
+/// Uses each key at every running member.
+pub async fn check_keys(group: &Group, keys: &[CreatedKey]) {
+    let running = || group.members.iter().filter(|member| member.is_running());
+    let ids: Vec<MemberId> = running().map(|member| member.id).collect();
+    for member in running() {
+        for key in keys {
+            check_usable(&member.socket, key, member.id, &ids).await;
+        }
+    }
+}
+
+/// Waits until a member reports that a key is excluded from one member with a reason, and present on all others.
+pub async fn wait_for_partial_coverage(group: &Group, at: usize, key: &CreatedKey, excluded: MemberId) {
+    eventually(async || {
+        let rows = coverage(&group.members[at].socket).await;
+        let row = rows.iter().find(|row| row.object == key.token_object()).expect("is covered");
+        assert_eq!(row.members.len(), group.members.len(), "{row:?}");
+        let is_expected = row.members.iter().all(|cell| match &cell.state {
+            CoverageState::Excluded { why } => cell.member == excluded && !why.is_empty(),
+            state => cell.member != excluded && *state == CoverageState::Present,
+        });
+        if is_expected { Ok(()) } else { Err(format!("{row:?}")) }
+    })
+    .await;
 }

@@ -2,7 +2,9 @@
 //! They are ended when the [`Group`] is dropped.
 
 pub mod address_listener; // which members answer for an address
+pub mod backups; // recovery keys, and restores
 pub mod clients; // runs programs that load the module
+pub mod commands; // an operator's commands that change a group
 pub mod disk; // a full disk
 pub mod group; // a group of processes
 pub mod haproxy; // a load balancer
@@ -18,9 +20,11 @@ pub mod releases; // what earlier releases wrote
 pub mod replication; // runs tests with an SMK or with cloning
 pub mod requests; // requests to programs during faults, and their results
 mod root; // tests that require root
+pub mod rotation; // waits for rotations of the SMK
 pub mod search; // searches files for a secret
 pub mod signers; // an application that signs during faults
 pub mod slot_calls; // single calls of an application
+pub mod stores; // inspects and alters the stores of members
 pub mod test_application; // controls `pkcs11-client`
 pub mod token; // inspects the token of a stopped member
 pub mod wall_clock; // changes the wall clock of processes

@@ -2,6 +2,7 @@
 
 use crate::eventually;
 use crate::group::{Group, Member};
+use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
 
 /// Waits until one of the members has logged a line that contains all of these texts.
@@ -24,4 +25,9 @@ pub async fn wait_audit_confirmed(group: &Group, index: usize, holders: usize) {
         if current.count() == holders { Ok(()) } else { Err(output.text()) }
     })
     .await;
+}
+
+/// Waits until a member has logged an event with this text.
+pub async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
+    wait_logged([&group.members[at]], &[event.code(), text]).await;
 }

@@ -1,6 +1,8 @@
 //! Controls an application that loads the module: tests/src/bin/pkcs11-client.
 
 use crate::clients::{PIN, module};
+use crate::group::write_private;
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -106,4 +108,22 @@ impl Drop for TestApplication {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Writes a configuration with this line in place of the members, and a cache of its own.
+pub fn config_with(client: &Path, name: &str, line: &str) -> PathBuf {
+    let dir = client.with_file_name(name);
+    crate::copy_folder(client, &dir);
+    let text = fs::read_to_string(dir.join("client.toml")).expect("was written");
+    let members = text.lines().find(|line| line.starts_with("members")).expect("has members");
+    write_private(&dir.join("client.toml"), &text.replace(members, line));
+    dir.join("client.toml")
+}
+
+/// A process that is logged in, and its session.
+pub fn log_in(config: &Path) -> (TestApplication, String) {
+    let mut process =
+        TestApplication::start(client_command_with_config(Command::new(program()), config, "commands"));
+    let session = process.login();
+    (process, session)
 }

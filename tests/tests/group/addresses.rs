@@ -1,13 +1,12 @@
 //! Virtual addresses, with members in network namespaces and a listener on the wire.
 
-use super::clients::add_client;
-use super::domains::wait_until_selected;
-use super::members::{make_primary, remove_member};
 use keyraft_core::domain::{VirtualAddress, WithoutQuorum};
 use keyraft_engine::addresses::AddressHost;
 use keyraft_node::addresses::LinuxHost;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::address_listener::AddressListener;
+use keyraft_tests::clients::add_client;
+use keyraft_tests::commands::{make_primary, remove_member, wait_until_selected};
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::{Network, PORT};
 use keyraft_tests::signers::{Signers, set_members};

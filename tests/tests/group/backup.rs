@@ -1,8 +1,6 @@
 //! The backup drill: everything is lost except the backup file and the recovery key. `KEYRAFT_BACKUP_KEYS` sets
 //! the number of keys.
 
-use crate::recovery::{encrypted, new_key};
-use crate::store_attacks::write_checkpoints;
 use futures::StreamExt;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
@@ -13,9 +11,11 @@ use keyraft_node::exit::Exit;
 use keyraft_node::member_client::request;
 use keyraft_protocol::{Answer, BackupAnswer, BackupId, BackupRequest, ClientRequest, SecretBytes};
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::backups::{encrypted, new_key, restore};
 use keyraft_tests::clients::{StepRunner, Target, module, set_user_pin};
 use keyraft_tests::group::{PIN, program, write_private};
 use keyraft_tests::keys::{self, CreatedKey, check_usable, create_at, list, objects, wait_replicated};
+use keyraft_tests::stores::write_checkpoints;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
 use std::fs;
 use std::path::Path;
@@ -72,11 +72,6 @@ async fn wait_for_generations(group: &Group, count: usize) {
             .ok_or(format!("{rows:?}"))
     })
     .await;
-}
-
-/// The arguments that restore a file in the directory of a group.
-pub(super) fn restore<'a>(file: &'a str, key: &'a str) -> [&'a str; 8] {
-    ["backup", "restore", file, "--recovery-key", key, "--create-token", "--so-pin-file", "so-pin"]
 }
 
 /// Runs the commands of the drill in docs/RECOVERY.md in a directory, and returns their output.

@@ -1,7 +1,5 @@
 //! Rotation of the CA, renewal of certificates, and a removed member that has the old CA's key.
 
-use super::clients::add_client;
-use super::domains::run;
 use futures::future::BoxFuture;
 use keyraft_client::trust::KnownMembers;
 use keyraft_client::{CallError, Connection, Credentials};
@@ -20,6 +18,8 @@ use keyraft_protocol::{Answer, ClientRequest, FailureKind, Hello, Request, Respo
 use keyraft_state::store::Store;
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::add_client;
+use keyraft_tests::commands::run;
 use keyraft_tests::group::{Member, PIN, write_private};
 use keyraft_tests::signers::set_members;
 use keyraft_tests::test_application::{TestApplication, client_command, program};

@@ -3,7 +3,7 @@
 
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::set_user_pin;
+use keyraft_tests::clients::add_client;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use std::os::unix::fs::PermissionsExt;
@@ -18,16 +18,6 @@ async fn group_with_client() -> (Group, std::path::PathBuf) {
     let group = Group::form(&[Embedded; 3]).await;
     let dir = add_client(&group).await;
     (group, dir)
-}
-
-/// Sets the user's PIN of a group, and adds a client "web". Returns the directory of the client.
-pub(super) async fn add_client(group: &Group) -> std::path::PathBuf {
-    set_user_pin(group).await;
-    let dir = group.path("web");
-    group.json(1, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
-    // A member refuses a client that it does not know yet.
-    group.wait_applied().await;
-    dir
 }
 
 #[tokio::test]

@@ -1,8 +1,5 @@
 //! Groups without an SMK, and copies between groups. `make soak` runs all tests of groups with cloning too.
 
-use super::members::remove_member_at;
-use super::recovery::new_key;
-use super::rotation::{altered, check_keys, open_store, wait_for_event, wait_for_generations};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, ClientId, Curve, EnvelopeContent, KeyAlgorithm,
@@ -18,10 +15,15 @@ use keyraft_protocol::{
 };
 use keyraft_state::store::Store;
 use keyraft_tests::TokenKind::{self, Embedded, SoftHsm};
+use keyraft_tests::backups::new_key;
 use keyraft_tests::clients::set_user_pin;
+use keyraft_tests::commands::remove_member_at;
 use keyraft_tests::group::write_private;
-use keyraft_tests::keys::{CreatedKey, check_usable, create_at, label, list, objects};
+use keyraft_tests::keys::{CreatedKey, check_keys, check_usable, create_at, label, list, objects};
+use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::replication::with_cloning;
+use keyraft_tests::rotation::wait_for_generations;
+use keyraft_tests::stores::{altered, open_store};
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::token::{embedded_objects, softhsm_objects};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};

@@ -1,39 +1,20 @@
 //! Groups whose members have different cloning domains, and attacks on the admission.
 
-use super::members::{make_primary, remove_member_at};
 use super::telemetry::unauthenticated_join;
-use keyraft_core::limits::LOST_LEAD_PAUSE;
 use keyraft_engine::admission::{Domain, Invitation, JoinerHello, JoinerIdentity, Nonce, invite_proof};
 use keyraft_engine::transport::{JoinConnector, Pinned, pki};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{FailureKind, JoinAnswer, JoinRequest};
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::commands::{make_primary, remove_member_at, run, wait_until_selected};
 use keyraft_tests::group::{CommandOutput, write_private};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually_within};
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
 use std::fs;
 
 const EAST_SECRET: &str = "the secret of the domain east";
 const ADD_EAST: &str = "domain add east --secret-file east-secret";
 const NEW_TOKEN: &str = "--create-token --so-pin-file so-pin";
 const WARNING: &str = "if m2 is lost, no primary has a cloning domain in common";
-
-/// Runs a command whose arguments are separated by spaces, checks its exit code, and returns its output.
-pub(super) async fn run(group: &Group, at: usize, line: &str, exit: Exit) -> String {
-    let output = group.run(at, &line.split(' ').collect::<Vec<_>>()).await;
-    assert_eq!(output.code, i32::from(exit.code()), "{line}: {}", output.text());
-    output.text()
-}
-
-/// Waits until the group makes this member the primary by itself. An election on a busy machine can take the
-/// leadership from it. Then no transfer to it is made during a pause, which doubles after a second loss.
-pub(super) async fn wait_until_selected(group: &Group, index: usize) {
-    let id = group.members[index].id;
-    eventually_within(LOST_LEAD_PAUSE * 2 + STEP_LIMIT, async || match group.status(0).await.primary {
-        primary if primary == Some(id) => Ok(()),
-        primary => Err(format!("{primary:?} is the primary instead of {id}")),
-    })
-    .await;
-}
 
 async fn join(group: &Group, index: usize) -> CommandOutput {
     group.join(index, 0, &NEW_TOKEN.split(' ').collect::<Vec<_>>()).await

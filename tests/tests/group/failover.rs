@@ -1,24 +1,14 @@
 //! An application continues while any member is stopped, killed and restarted, and its calls are distributed
 //! over all members. The scenarios show how long its calls are delayed.
 
-use super::clients::add_client;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{Target, group, set_user_pin};
+use keyraft_tests::clients::{Target, add_client, group};
 use keyraft_tests::monitoring::{group_with_monitoring, signs};
 use keyraft_tests::signers::Signers;
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
 use keyraft_tests::{Group, TokenKind, acquire_group_permit, eventually};
 use std::net::SocketAddr;
 use std::process::Command;
-
-/// A group, and the configuration of a local application.
-pub(super) async fn group_with(kinds: &[TokenKind]) -> (Group, std::path::PathBuf) {
-    let group = Group::form(kinds).await;
-    set_user_pin(&group).await;
-    Target::group("a group that loses members", &group);
-    let config = group.path("client.toml");
-    (group, config)
-}
 
 /// A group with its monitoring ports, and two applications that sign: one over sockets, and one over TCP.
 async fn group_in_use(kinds: &[TokenKind]) -> (Group, Vec<SocketAddr>, [Signers; 2]) {

@@ -2,8 +2,6 @@
 //! group is used. The member leaves the in-sync set, no request fails, and once the token works the member
 //! recovers automatically.
 
-use super::failover::group_with;
-use super::members::make_primary;
 use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, UseKind};
@@ -15,6 +13,8 @@ use keyraft_node::process::is_alive;
 use keyraft_protocol::{FailureKind, GroupStatus};
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::{Embedded, Protected, Shim, SoftHsm};
+use keyraft_tests::clients::group_with;
+use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::{
     AnyMember, CreatedKey, DATA, check_usable, create, create_at, list, objects, show, use_key,
     wait_replicated,

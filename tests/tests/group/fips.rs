@@ -1,7 +1,5 @@
 //! Members in FIPS mode beside others. The shim plays their token, and reports whatever it has to refuse.
 
-use super::members::make_primary;
-use super::on_demand::wait_for_rotation;
 use cryptoki_sys::{
     CKK_AES, CKM_AES_ECB_ENCRYPT_DATA, CKM_MD5_RSA_PKCS, CKM_SHA1_RSA_PKCS, CKM_SHA256_RSA_PKCS,
 };
@@ -18,7 +16,9 @@ use keyraft_protocol::{
 };
 use keyraft_tests::TokenKind::{Shim, SoftHsm};
 use keyraft_tests::clients::{PIN, StepRunner, Target, check_success, finish, module, set_user_pin};
+use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::{DATA, coverage, create_at, list, objects};
+use keyraft_tests::rotation::wait_for_rotation;
 use keyraft_tests::slot_calls::call;
 use keyraft_tests::token::softhsm_objects;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};

@@ -1,6 +1,5 @@
 //! A member refuses certificates that are none, and keys with the check value of another key.
 
-use crate::backup::restore;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use cryptoki_sys::*;
 use keyraft_client::objects::NewObject;
@@ -14,6 +13,7 @@ use keyraft_protocol::{
     Change, ClientRequest, CreateMethod, KeyRef, OperatorCall, Persistence, SecretBytes, SlotRequest,
 };
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::backups::restore;
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{label, list, objects};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};

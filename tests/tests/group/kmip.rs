@@ -1,9 +1,6 @@
 //! The KMIP port, with clients that others have written: PyKMIP and OpenBao.
 
 use crate::audit::wait_for_record;
-use crate::backup::restore;
-use crate::clients::add_client;
-use crate::recovery::new_key;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, Curve, KeyAlgorithm, KeyState};
 use keyraft_core::events::Event;
@@ -12,7 +9,10 @@ use keyraft_engine::audit::Outcome;
 use keyraft_kmip::{Tag, ttlv};
 use keyraft_protocol::SecretBytes;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{PIN, check_success, finish, finish_within, module, set_user_pin, start, tool};
+use keyraft_tests::backups::{new_key, restore};
+use keyraft_tests::clients::{
+    PIN, add_client, check_success, finish, finish_within, module, set_user_pin, start, tool,
+};
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::objects;
 use keyraft_tests::logs::wait_logged;

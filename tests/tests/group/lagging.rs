@@ -1,14 +1,13 @@
 //! A member that is not up to date neither hides a key, nor ends a login, nor refuses a new client for good.
 
-use super::clients::add_client;
-use super::member_list::{config_with, log_in};
-use super::members::make_primary;
 use keyraft_client::{CallError, Connection, Credentials};
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{Target, set_user_pin};
+use keyraft_tests::clients::{Target, add_client, set_user_pin};
+use keyraft_tests::commands::make_primary;
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::Network;
+use keyraft_tests::test_application::{config_with, log_in};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root};
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! An application that knows only the address of a load balancer in front of the members.
 
-use super::clients::add_client;
 use keyraft_tests::TokenKind::{Embedded, Shim};
+use keyraft_tests::clients::add_client;
 use keyraft_tests::group::free_port;
 use keyraft_tests::haproxy::{HAPROXY, HaProxy};
 use keyraft_tests::monitoring::{group_with_monitoring, health, readiness};

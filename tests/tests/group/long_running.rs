@@ -1,11 +1,10 @@
 //! Applications that run for months, like web servers: idle for days, forked, and started while no member is
 //! running. None of them has to log in again or to be restarted.
 
-use crate::clients::add_client;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{Target, group, set_user_pin};
+use keyraft_tests::clients::{Target, add_client, group, set_user_pin};
 use keyraft_tests::group::write_private;
 use keyraft_tests::test_application::{TestApplication, client_command, client_command_with_config, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually, root};

@@ -1,8 +1,6 @@
 //! The commands for host configurations, operators on other machines, and `settings push`.
 
 use super::audit::wait_for_record;
-use super::members::remove_member;
-use super::rotation::wait_for_event;
 use keyraft_client::operator_folder::OperatorFolder;
 use keyraft_client::{CallError, Connection};
 use keyraft_core::events::Event;
@@ -10,6 +8,8 @@ use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{ClientRequest, FailureKind};
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::commands::remove_member;
+use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
 use serde_json::{Value, json};
 use std::fs;

@@ -1,34 +1,12 @@
 //! Applications without a host configuration use the members that the group lists, and `status` names those that
 //! cannot.
 
-use super::clients::add_client;
-use super::moves::form_with_spare;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{Target, set_user_pin};
-use keyraft_tests::group::{free_port, write_private};
-use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
+use keyraft_tests::clients::{Target, add_client, set_user_pin};
+use keyraft_tests::commands::form_with_spare;
+use keyraft_tests::group::free_port;
+use keyraft_tests::test_application::{config_with, log_in};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
-/// Writes a configuration with this line in place of the members, and a cache of its own.
-pub(super) fn config_with(client: &Path, name: &str, line: &str) -> PathBuf {
-    let dir = client.with_file_name(name);
-    keyraft_tests::copy_folder(client, &dir);
-    let text = fs::read_to_string(dir.join("client.toml")).expect("was written");
-    let members = text.lines().find(|line| line.starts_with("members")).expect("has members");
-    write_private(&dir.join("client.toml"), &text.replace(members, line));
-    dir.join("client.toml")
-}
-
-/// A process that is logged in, and its session.
-pub(super) fn log_in(config: &Path) -> (TestApplication, String) {
-    let mut process =
-        TestApplication::start(client_command_with_config(Command::new(program()), config, "commands"));
-    let session = process.login();
-    (process, session)
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_status() {

@@ -2,30 +2,9 @@
 
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::commands::remove_member;
 use keyraft_tests::keys::list;
 use keyraft_tests::{Group, acquire_group_permit, eventually};
-
-/// Transfers the leadership with a single command.
-pub(super) async fn make_primary(group: &Group, index: usize) {
-    group.json(index, &["step-down", "--to", &group.members[index].id.to_string()]).await;
-    assert_eq!(group.primary(index).await, index);
-}
-
-/// Removes a member other than the first.
-pub(super) async fn remove_member(group: &Group, member: &str) {
-    remove_member_at(group, 0, member).await;
-}
-
-/// Removes a member through another one, and returns the output. A primary has to step down first.
-pub(super) async fn remove_member_at(group: &Group, at: usize, member: &str) -> String {
-    let mut output = group.run(at, &["member", "remove", member]).await;
-    if output.stderr.contains("is the primary: transfer leadership") {
-        group.json(at, &["step-down", "--to", &group.status(at).await.answered_by.to_string()]).await;
-        output = group.run(at, &["member", "remove", member]).await;
-    }
-    assert_eq!(output.code, 0, "{}", output.text());
-    output.text()
-}
 
 /// The remaining members refuse a removed one: it cannot execute changes, and reports the reason.
 async fn check_refused(group: &Group, index: usize, other: usize) {

@@ -1,25 +1,25 @@
 //! SoftHSM and the embedded token in one group. Keys that both support are equal on both. Others are refused.
 
-use super::members::{make_primary, remove_member};
 use cryptoki_sys::{CKM_AES_CBC, CKM_AES_OFB, CKR_MECHANISM_INVALID};
 use keyraft_client::objects::NamedMechanism;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, KeyAlgorithm, LogIndex, Mechanism, MemberId,
-    Parameters, RequestId, UnsupportedReason, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, KeyAlgorithm, LogIndex, Mechanism, Parameters,
+    RequestId, UnsupportedReason, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, Change, CoverageState, CreateMethod, FailureKind, Persistence, SecretBytes, SlotAnswer,
-    SlotRequest,
+    Answer, Change, CreateMethod, FailureKind, Persistence, SecretBytes, SlotAnswer, SlotRequest,
 };
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{Target, set_user_pin};
+use keyraft_tests::commands::{make_primary, remove_member};
 use keyraft_tests::keys::{
-    CreatedKey, DATA, check_usable, coverage, create_at, list, show, use_key, wait_replicated,
+    CreatedKey, DATA, check_usable, create_at, list, show, use_key, wait_for_partial_coverage,
+    wait_replicated,
 };
 use keyraft_tests::slot_calls::call;
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, acquire_group_permit};
 use std::process::Command;
 
 const MECHANISM_INVALID: &str = "0x70";
@@ -55,26 +55,6 @@ pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
         assert_eq!(list(&member.socket).await.len(), count);
         assert_eq!(wait_replicated(&member.socket, 3).await, count);
     }
-}
-
-/// Waits until a member reports that a key is excluded from one member with a reason, and present on all others.
-pub(super) async fn wait_for_partial_coverage(
-    group: &Group,
-    at: usize,
-    key: &CreatedKey,
-    excluded: MemberId,
-) {
-    eventually(async || {
-        let rows = coverage(&group.members[at].socket).await;
-        let row = rows.iter().find(|row| row.object == key.token_object()).expect("is covered");
-        assert_eq!(row.members.len(), group.members.len(), "{row:?}");
-        let is_expected = row.members.iter().all(|cell| match &cell.state {
-            CoverageState::Excluded { why } => cell.member == excluded && !why.is_empty(),
-            state => cell.member != excluded && *state == CoverageState::Present,
-        });
-        if is_expected { Ok(()) } else { Err(format!("{row:?}")) }
-    })
-    .await;
 }
 
 #[tokio::test]

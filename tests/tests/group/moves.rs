@@ -1,11 +1,11 @@
 //! Members that return at other addresses, and copies of running members.
 
-use super::members::make_primary;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::commands::{form_with_spare, make_primary};
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::{check_usable, create_at, sign_once};
 use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};
@@ -108,15 +108,6 @@ async fn copy_member(group: &mut Group, original: usize, copy: usize) {
     let text = config(group, original).replace(&address(group, original), &address(group, copy));
     write_private(&group.members[copy].dir.join("keyraft.toml"), &text);
     group.start(original).await;
-}
-
-/// A group of `count` members, and the directory of one more.
-pub(super) async fn form_with_spare(count: usize) -> Group {
-    let mut group = Group::prepare(&vec![Embedded; count + 1]);
-    let spare = group.members.pop().expect("is prepared");
-    group.create_group().await;
-    group.members.push(spare);
-    group
 }
 
 async fn wait_for_status(group: &Group, index: usize, exit: Exit, text: &str) {

@@ -1,6 +1,5 @@
 //! A token with space for 100 objects serves many more keys. `KEYRAFT_ON_DEMAND_KEYS` sets their number.
 
-use super::rotation::wait_for_generations;
 use cryptoki_sys::CKM_AES_ECB;
 use futures::{StreamExt, stream};
 use keyraft_core::clock::Clock;
@@ -10,7 +9,8 @@ use keyraft_node::member_client::Objects;
 use keyraft_protocol::{ApiError, SecretBytes};
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::keys::{check_usable, create, create_at, objects};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::rotation::wait_for_rotation;
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
 use std::time::Duration;
 
 /// The member with the small token.
@@ -50,23 +50,6 @@ async fn create_keys(group: &Group, count: usize) -> Vec<Key> {
         (key.token_object(), key.rows[0].bytes(AttributeType::CHECK_VALUE).expect("has one").to_vec())
     };
     stream::iter(0..count).map(create_one).buffered(CALLERS).collect().await
-}
-
-/// Waits for the end of a rotation for as long as it makes progress.
-pub async fn wait_for_rotation(group: &Group, at: usize) {
-    let mut remaining = u64::MAX;
-    while remaining > 0 {
-        remaining = eventually(async || {
-            let generations = group.status(at).await.smk.generations;
-            let old: u64 = generations.iter().rev().skip(1).map(|row| row.objects).sum();
-            (old < remaining).then_some(old).ok_or(format!("{old} objects are not rewrapped"))
-        })
-        .await;
-        // A status counts all objects, so asking without a pause would slow the rotation down.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    let current = group.status(at).await.smk.generations.pop().expect("there is an SMK").generation;
-    wait_for_generations(group, at, &[current.0]).await;
 }
 
 #[tokio::test]

@@ -1,41 +1,15 @@
 //! All tokens are lost. The offline recovery key and one member's data directory are sufficient to restore
 //! every key on new tokens.
 
-use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
-use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
-use keyraft_client::objects::Purpose;
-use keyraft_core::domain::{Curve, KeyAlgorithm, UseKind};
+use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_engine::member::{SetupAttempt, setup_attempt};
-use keyraft_node::encoding;
 use keyraft_node::exit::Exit;
-use keyraft_node::mechanism;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::group::write_private;
-use keyraft_tests::keys::{CreatedKey, DATA, check_usable, create_at, use_key, wait_replicated};
+use keyraft_tests::backups::{encrypted, new_key};
+use keyraft_tests::keys::{check_usable, create_at, wait_replicated};
 use keyraft_tests::{Group, acquire_group_permit, copy_folder};
 use std::fs;
 use std::path::Path;
-
-/// Creates a recovery key, and writes its public and private key. Returns the paths in this order.
-pub(super) fn new_key(group: &Group, name: &str) -> (String, String) {
-    let key = PrivateDecryptingKey::generate(KeySize::Rsa3072).expect("creates a key");
-    let public: PublicKeyX509Der = key.public_key().as_der().expect("has a public half");
-    let private: Pkcs8V1Der = key.as_der().expect("is written");
-    let paths = [("pem", "PUBLIC KEY", public.as_ref()), ("key", "PRIVATE KEY", private.as_ref())];
-    let [public, private] = paths.map(|(extension, label, der)| {
-        let path = group.path(&format!("{name}.{extension}"));
-        write_private(&path, &encoding::to_pem(label, der));
-        path.display().to_string()
-    });
-    (public, private)
-}
-
-/// A text encrypted with a key and a constant nonce, which only the same key reproduces.
-pub(super) async fn encrypted(group: &Group, key: &CreatedKey) -> Vec<u8> {
-    let named = mechanism::default_for(Some(key.algorithm), Purpose::Encrypt).expect("encrypts");
-    let socket = &group.members[0].socket;
-    use_key(socket, key.token_object(), UseKind::Encrypt, named, DATA, None).await.expect("encrypts").0
-}
 
 #[tokio::test]
 async fn offline_key_restores_every_key_without_a_token() {

@@ -1,11 +1,10 @@
 //! Members that replace others under their names.
 
-use super::backup::restore;
-use super::clients::add_client;
-use super::members::remove_member_at;
-use super::recovery::new_key;
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::backups::{new_key, restore};
+use keyraft_tests::clients::add_client;
+use keyraft_tests::commands::remove_member_at;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};
 use serde_json::{Value, json};

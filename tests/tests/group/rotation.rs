@@ -1,8 +1,5 @@
 //! The rotation of the SMK: under load, with crashes and absent members, and against attackers.
 
-use super::clients::add_client;
-use super::members::{make_primary, remove_member};
-use super::recovery::new_key;
 use futures::{StreamExt, stream};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
@@ -17,16 +14,19 @@ use keyraft_engine::virtual_slot::sealed;
 use keyraft_node::member_client::request;
 use keyraft_protocol::{
     Answer, ApiError, Channel, ClientRequest, CompareAndSet, Hello, MemberRequest, Request, Response,
-    RosterRow, SlotCall, SlotRequest, SmkStatus,
+    RosterRow, SlotCall, SlotRequest,
 };
-use keyraft_state::store::{Checkpoint, Store};
+use keyraft_state::store::Store;
 use keyraft_state::{Installation, MemberCopy, RotationChange, Smk};
-use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::clients::{PIN, Target, module};
-use keyraft_tests::keys::{CreatedKey, check_usable, create, create_at, objects};
-use keyraft_tests::logs::wait_logged;
+use keyraft_tests::backups::new_key;
+use keyraft_tests::clients::{PIN, Target, add_client, module};
+use keyraft_tests::commands::{make_primary, remove_member};
+use keyraft_tests::keys::{CreatedKey, check_keys, check_usable, create, create_at, objects};
+use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::replication::expected_smks;
+use keyraft_tests::rotation::wait_for_generations;
+use keyraft_tests::stores::{altered, open_store};
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::token::{embedded_objects, open_embedded, softhsm_objects};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
@@ -46,17 +46,6 @@ async fn keys_of_each_kind(group: &Group) -> Vec<CreatedKey> {
     stream::iter(kinds).then(|kind| new_key_at(group, 0, kind)).collect().await
 }
 
-/// Waits until exactly these generations are live, and the last one has all objects.
-pub async fn wait_for_generations(group: &Group, at: usize, expected: &[u32]) -> SmkStatus {
-    eventually(async || {
-        let smk = group.status(at).await.smk;
-        let is_rewrapped = smk.generations.iter().rev().skip(1).all(|row| row.objects == 0);
-        let is_equal = smk.generations.iter().map(|row| &row.generation.0).eq(expected);
-        if is_rewrapped && is_equal { Ok(smk) } else { Err(format!("expected {expected:?}: {smk:?}")) }
-    })
-    .await
-}
-
 async fn wait_for_single_generation(group: &Group, at: usize) {
     let count = || data_dir::load(&group.members[at].data()).expect("is read").generations.len();
     eventually(async || (count() == 1).then_some(()).ok_or(format!("member {at} has several"))).await;
@@ -69,21 +58,6 @@ async fn first_generations(group: &Group) -> (Generation, Generation) {
     }
     let first = group.status(0).await.smk.current;
     (first, Generation(first.0 + 1))
-}
-
-pub async fn wait_for_event(group: &Group, at: usize, event: Event, text: &str) {
-    wait_logged([&group.members[at]], &[event.code(), text]).await;
-}
-
-/// Uses each key at every running member.
-pub async fn check_keys(group: &Group, keys: &[CreatedKey]) {
-    let running = || group.members.iter().filter(|member| member.is_running());
-    let ids: Vec<MemberId> = running().map(|member| member.id).collect();
-    for member in running() {
-        for key in keys {
-            check_usable(&member.socket, key, member.id, &ids).await;
-        }
-    }
 }
 
 /// Changes CKA_LABEL from the number `step - 1` to `step`.
@@ -292,13 +266,6 @@ async fn real_tokens_follow_rotations_and_are_replaced_during_them() {
     assert_eq!(smk.next.map(|at| at.0), smk.last.map(|(at, _)| at.0 + 90 * 86_400_000));
 }
 
-/// The store of a stopped member, with the checkpoint that it wrote when it destroyed a generation.
-pub fn open_store(group: &Group, member: usize) -> (Storage, Checkpoint) {
-    let storage = Storage::open(&group.members[member].data()).expect("opens");
-    let checkpoint = storage.store.load_checkpoint().expect("is read").expect("exists");
-    (storage, checkpoint)
-}
-
 /// An envelope key that the token of a stopped member decrypts. It must be the newest that the member has.
 async fn envelope_key_of(group: &Group, member: usize, generation: Generation) -> EnvelopeKey {
     let identity = data_dir::load(&group.members[member].data()).expect("is read");
@@ -408,15 +375,6 @@ pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
         );
     }
     assert_eq!(embedded_objects(&group.members[2], id).await.smks, expected_smks(first));
-}
-
-/// The same checkpoint, with one bit changed in the middle of every occurrence of these bytes.
-pub fn altered(checkpoint: &Checkpoint, part: &[u8]) -> Checkpoint {
-    let mut bytes = keyraft_core::codec::encode(checkpoint).expect("encodes");
-    while let Some(at) = bytes.windows(part.len()).position(|window| window == part) {
-        bytes[at + part.len() / 2] ^= 1;
-    }
-    keyraft_core::codec::decode(&bytes, bytes.len()).expect("decodes")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,7 @@
 //! Service modes with real processes: what `status` shows, and a call that crashes its members.
 
-use super::failover::group_with;
 use keyraft_tests::TokenKind::{Embedded, Shim};
+use keyraft_tests::clients::group_with;
 use keyraft_tests::group::write_private;
 use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
 use keyraft_tests::{Group, acquire_group_permit, eventually};

@@ -1,32 +1,22 @@
 //! An attacker changes the store of a stopped member. The storage crate writes the changes, so their checksums
 //! are valid.
 
-use crate::members::make_primary;
-use crate::recovery::new_key;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
 use keyraft_state::store::Store;
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::backups::new_key;
+use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, list, objects, sign_once};
 use keyraft_tests::logs::wait_logged;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
+use keyraft_tests::stores::write_checkpoints;
+use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder};
 use std::fs;
 
 async fn create(group: &Group, label: &str) -> CreatedKey {
     create_at(&group.members[0].socket, label, KeyAlgorithm::Ec(Curve::P256)).await.expect("is created")
-}
-
-/// Lets every member write a checkpoint, as it does to confirm fencing.
-pub(super) async fn write_checkpoints(group: &Group) {
-    for value in ["fence", "serve"] {
-        eventually(async || {
-            let output = group.run(0, &["option", "set", "isolated_service", value]).await;
-            (output.code == 0).then_some(()).ok_or(output.text())
-        })
-        .await;
-    }
 }
 
 #[tokio::test]

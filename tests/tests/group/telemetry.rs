@@ -1,8 +1,6 @@
 //! Diagnostics of a group: metrics and health over the monitoring port, the latest operations of clients, a
 //! status that reports problems, and a drill without losses.
 
-use super::clients::add_client;
-use super::rotation::wait_for_event;
 use keyraft_core::domain::{
     Fingerprint, InviteId, LogIndex, MemberInfo, Residency, TokenCapabilities, TokenIdentity,
 };
@@ -13,7 +11,8 @@ use keyraft_engine::transport::{JoinConnector, Pinned};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{JoinRequest, SlotRequest};
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::clients::{PIN, module};
+use keyraft_tests::clients::{PIN, add_client, module};
+use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::monitoring::{group_with_monitoring, health, http_request, readiness, scrape, signs};
 use keyraft_tests::slot_calls::call;
 use keyraft_tests::test_application::{TestApplication, client_command, program};

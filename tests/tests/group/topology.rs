@@ -1,7 +1,7 @@
 //! Applications that fetch their host configurations from the group, and follow their changes.
 
-use super::clients::add_client;
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::add_client;
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::Network;
 use keyraft_tests::test_application::{TestApplication, client_command, program};

@@ -1,8 +1,8 @@
 //! One fault after another while an application uses eight threads: no call fails, and at
 //! the end all members have the same keys.
 
-use super::clients::add_client;
 use keyraft_tests::TokenKind::{Embedded, Shim};
+use keyraft_tests::clients::add_client;
 use keyraft_tests::disk::TestDisk;
 use keyraft_tests::keys::{list, wait_replicated};
 use keyraft_tests::network::Network;

@@ -1,17 +1,15 @@
 //! Members and modules of different releases. The older one is in the directory $KEYRAFT_PREVIOUS_RELEASE, which
 //! dev/previous-release.sh builds. Without it, this build is the older one, and also claims to be the next.
 
-use super::backup::restore;
-use super::clients::add_client;
 use super::post_quantum::count_offered_types;
-use super::recovery::new_key;
 use keyraft_core::atomic_file;
 use keyraft_core::domain::{FeatureLevel, Release};
 use keyraft_core::events::Event;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{PIN, StepRunner, Target, module, set_user_pin};
+use keyraft_tests::backups::{new_key, restore};
+use keyraft_tests::clients::{PIN, StepRunner, Target, add_client, module, set_user_pin};
 use keyraft_tests::keys::{list, wait_replicated};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::releases::{recorded, recording};
@@ -327,7 +325,7 @@ async fn record_member(archive: &Path) {
     set_user_pin(&group).await;
     group.json(0, &["key", "create", "ec:p256", "--label", "kept"]).await;
     run(&group, SIGN).await;
-    super::store_attacks::write_checkpoints(&group).await;
+    keyraft_tests::stores::write_checkpoints(&group).await;
     group.json(0, &["key", "create", "aes:256", "--label", "last"]).await;
     group.stop(0).await;
     tar(&group, "--create", archive, &["a/data", "kept.sig"]);

@@ -2,7 +2,6 @@
 
 use super::application::{Application, Pair, is_sensitive, read, refusal};
 use super::{ML_KEM, outside};
-use crate::members::make_primary;
 use cryptoki::error::RvError;
 use cryptoki::mechanism::Mechanism::{AesEcb, MlKem as KEM};
 use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass};
@@ -19,6 +18,7 @@ use keyraft_node::member_client::request;
 use keyraft_protocol::{
     Answer, Change, ClientRequest, CreateMethod, KeyRef, OperatorCall, Persistence, SlotAnswer, SlotRequest,
 };
+use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::show;
 use keyraft_tests::{Group, STEP_LIMIT};
 

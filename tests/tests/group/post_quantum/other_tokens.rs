@@ -1,13 +1,12 @@
 //! A group with SoftHSM, which has none of the types. Keys travel by value, so it needs the operator's permission.
 
 use super::{DATA, ML_DSA, ML_KEM, SLH_DSA, count_offered_types, outside};
-use crate::mixed::wait_for_partial_coverage;
 use cryptoki_sys::CKM_ML_DSA;
 use keyraft_core::domain::{AttributeType, Mechanism, UseKind};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::keys::{CreatedKey, create_at, list, objects, show};
+use keyraft_tests::keys::{CreatedKey, create_at, list, objects, show, wait_for_partial_coverage};
 use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
 
 #[tokio::test]

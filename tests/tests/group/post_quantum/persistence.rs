@@ -4,12 +4,11 @@
 use super::application::{Application, Pair, run_as_application};
 use super::vectors::cases;
 use super::{ML_DSA, ML_KEM, SLH_DSA};
-use crate::backup::restore;
-use crate::recovery::new_key;
 use cryptoki::object::Attribute;
 use cryptoki::session::Session;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::backups::{new_key, restore};
 use keyraft_tests::clients::set_user_pin;
 use keyraft_tests::search::SecretPatterns;
 

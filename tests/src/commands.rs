@@ -1,0 +1,55 @@
+//! An operator's commands that change a group.
+
+use crate::TokenKind::Embedded;
+use crate::{Group, STEP_LIMIT, eventually_within};
+use keyraft_core::limits::LOST_LEAD_PAUSE;
+use keyraft_node::exit::Exit;
+
+/// Runs a command whose arguments are separated by spaces, checks its exit code, and returns its output.
+pub async fn run(group: &Group, at: usize, line: &str, exit: Exit) -> String {
+    let output = group.run(at, &line.split(' ').collect::<Vec<_>>()).await;
+    assert_eq!(output.code, i32::from(exit.code()), "{line}: {}", output.text());
+    output.text()
+}
+
+/// Waits until the group makes this member the primary by itself. An election on a busy machine can take the
+/// leadership from it. Then no transfer to it is made during a pause, which doubles after a second loss.
+pub async fn wait_until_selected(group: &Group, index: usize) {
+    let id = group.members[index].id;
+    eventually_within(LOST_LEAD_PAUSE * 2 + STEP_LIMIT, async || match group.status(0).await.primary {
+        primary if primary == Some(id) => Ok(()),
+        primary => Err(format!("{primary:?} is the primary instead of {id}")),
+    })
+    .await;
+}
+
+/// Transfers the leadership with a single command.
+pub async fn make_primary(group: &Group, index: usize) {
+    group.json(index, &["step-down", "--to", &group.members[index].id.to_string()]).await;
+    assert_eq!(group.primary(index).await, index);
+}
+
+/// Removes a member other than the first.
+pub async fn remove_member(group: &Group, member: &str) {
+    remove_member_at(group, 0, member).await;
+}
+
+/// Removes a member through another one, and returns the output. A primary has to step down first.
+pub async fn remove_member_at(group: &Group, at: usize, member: &str) -> String {
+    let mut output = group.run(at, &["member", "remove", member]).await;
+    if output.stderr.contains("is the primary: transfer leadership") {
+        group.json(at, &["step-down", "--to", &group.status(at).await.answered_by.to_string()]).await;
+        output = group.run(at, &["member", "remove", member]).await;
+    }
+    assert_eq!(output.code, 0, "{}", output.text());
+    output.text()
+}
+
+/// A group of `count` members, and the directory of one more.
+pub async fn form_with_spare(count: usize) -> Group {
+    let mut group = Group::prepare(&vec![Embedded; count + 1]);
+    let spare = group.members.pop().expect("is prepared");
+    group.create_group().await;
+    group.members.push(spare);
+    group
+}
