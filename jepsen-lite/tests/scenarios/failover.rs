@@ -103,10 +103,10 @@ fn all_members_share_the_load() {
             }
         });
         let rows = group.operations(0, 180);
-        assert_eq!(
-            [0, 1, 2].map(|member| rows.iter().filter(|row| row.by == group.id(member)).count()),
-            [60; 3]
-        );
+        let shares = [0, 1, 2].map(|member| rows.iter().filter(|row| row.by == group.id(member)).count());
+        assert_eq!(shares.iter().sum::<usize>(), 180);
+        // The default ranking draws members at random.
+        assert!(shares.iter().all(|share| (45..=75).contains(share)), "{shares:?}");
     });
 }
 

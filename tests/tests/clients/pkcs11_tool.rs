@@ -460,7 +460,11 @@ fn built_in_tests(t: &mut StepRunner<'_>) {
     });
     t.step("--test-threads, eight of them", |t| {
         let arguments = ["--test-threads P1GISLT0"; 8].join(" ");
-        let output = open(t, &format!("--use-locking {arguments}"))?;
+        // The main thread sleeps for 30 s if it ends before the others, so it is kept waiting for input.
+        let shell = ["-c", "sleep 2 | pkcs11-tool \"$@\"", "sh"].map(String::from);
+        let arguments =
+            tool_arguments(t, "", &format!("--use-locking {arguments} --hash -m SHA256 -o @hash"));
+        let output = t.run("sh", shell.into_iter().chain(arguments))?;
         check_output(&output, "test_threads all threads have ended with CKR_OK")
     });
 }

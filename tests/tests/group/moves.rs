@@ -129,6 +129,7 @@ async fn copy_of_a_running_member_is_refused_for_good() {
     wait_listed(&group, 3).await;
 
     group.start(3).await;
+    wait_logged([&group.members[3]], &[Event::ProcessIsCopy.code()]).await;
     let refused = Err(FailureKind::NotInSync);
     wait_for_status(&group, 3, Exit::Down, "this process is a copy of m3").await;
     assert_eq!(sign_once(&group.members[3].socket, &key, None, STEP_LIMIT).await, refused);
@@ -161,6 +162,7 @@ async fn copy_of_the_only_member_is_refused_although_it_advertises_the_same_addr
     let text = config(&group, 1).replace("[member]\n", &advertise);
     write_private(&group.members[1].dir.join("keyraft.toml"), &text);
     group.start(1).await;
+    wait_logged([&group.members[1]], &[Event::ProcessIsCopy.code()]).await;
     wait_for_status(&group, 1, Exit::Down, "this process is a copy of m1").await;
     wait_for_status(&group, 0, Exit::Degraded, "a copy of m1 ('a') runs on the machine where").await;
 }
