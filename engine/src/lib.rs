@@ -6,6 +6,7 @@
 
 pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK
+#[path = "requests/mod.rs"]
 pub mod api; // requests: create, use and delete keys
 pub mod audit; // the audit log
 pub mod backup; // the backup file

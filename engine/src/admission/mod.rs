@@ -28,6 +28,7 @@ mod joiner; // the joining member's side
 pub mod key_copy; // two groups prove a common domain
 mod member; // the admitting member's side
 mod message; // the unencrypted messages
+#[path = "../context/domain_overlap.rs"]
 mod overlap; // which members have cloning domains in common
 
 pub use delivery::{GenerationSecrets, Secrets};

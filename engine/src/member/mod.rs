@@ -1,6 +1,7 @@
 //! A complete member: how it is created, recovered, checked and run.
 
 mod check; // checks a member before it serves
+#[path = "../data_dir/mod.rs"]
 pub mod data_dir; // the member's identity
 mod engine; // a running member
 mod force_quorum; // a new cluster epoch after a majority is lost
@@ -8,6 +9,7 @@ mod init; // creates a group
 mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
+#[path = "../data_dir/old_data_dir.rs"]
 pub mod old_data_dir; // recognizes data directories that need a migration
 mod restart_backoff; // the pauses between restarts
 mod restore; // restores a group that lost all of its tokens

@@ -86,7 +86,7 @@ fn warnings_have_a_code() {
         for call in ["warn!(", "error!("] {
             for after in code.split(call).skip(1) {
                 count += 1;
-                if !after.trim_start().starts_with("code") && !path.ends_with("api/failpoints.rs") {
+                if !after.trim_start().starts_with("code") && !path.ends_with("context/failpoints.rs") {
                     problems
                         .push(format!("{path}: {}", after.trim_start().lines().next().unwrap_or_default()));
                 }

@@ -1,11 +1,17 @@
 //! Replaces the SMK and the envelope key (docs/KEY_PROTECTION.md). Every step follows from the replicated state, so a
 //! member or a new primary continues after a crash without knowing what was in progress.
 
+#[path = "../keyring/generations.rs"]
 mod generations; // the generations that requests use
+#[path = "install.rs"]
 mod install; // the primary installs and delivers a generation
+#[path = "local_keys.rs"]
 mod local_keys; // every member imports, confirms and destroys generations
+#[path = "rewrap.rs"]
 mod rewrap; // the primary rewraps objects, and retires generations
+#[path = "session_objects.rs"]
 mod session_objects; // session objects of older generations
+#[path = "tasks.rs"]
 mod tasks; // repeats these steps
 
 pub(super) use generations::smk_status;

@@ -1,58 +1,111 @@
 //! Executes requests: creates, uses and deletes keys, and answers questions about the group. Any member
 //! accepts any request, and forwards those that only the primary or another in-sync member can execute.
 
+#[path = "../diagnostics/activity.rs"]
 mod activity; // recent activity and missing objects, for the dashboard
+#[path = "../addresses/task.rs"]
 mod address_task; // requests and grants leases for virtual addresses
+#[path = "../diagnostics/status.rs"]
 mod admin; // requests of operators
+#[path = "../admission/joins.rs"]
 mod admission; // admits new members
+#[path = "../audit/recording.rs"]
 mod audit; // records requests in the audit log
+#[path = "../audit/task.rs"]
 mod audit_task; // writes the audit log, and exchanges its head
+#[path = "authorization.rs"]
 mod authorization; // what each kind of client may do
+#[path = "../backup/open_backups.rs"]
 mod backup; // sends backups
+#[path = "../quotas/call_rates.rs"]
 mod call_rates; // the calls per second of each client (pure)
+#[path = "../diagnostics/operation_log/callers.rs"]
 mod callers; // counts the processes that members serve
+#[path = "../access/certificates.rs"]
 mod certificates; // rotates the CA, and renews certificates
+#[path = "../objects/replication.rs"]
 mod create; // creates objects
+#[path = "../objects/delete.rs"]
 mod delete; // deletes objects, and waits until a change is finalized
+#[path = "../diagnostics/operation_log/dependent_applications.rs"]
 mod dependent_applications; // applications that could use no other member
+#[path = "../diagnostics/health.rs"]
 mod diagnostics; // the status of all members, and recent operations
+#[path = "../distribution/service_mode.rs"]
 mod distributor; // sends uses of keys where the service mode wants them
+#[path = "../admission/domain_store.rs"]
 mod domain_store; // stores this member's cloning domains
+#[path = "../admission/domain_changes.rs"]
 mod domains; // changes cloning domains, and warns about them
+#[path = "../primary/evict.rs"]
 mod evict; // removes members whose data was rolled back
+#[path = "../keyring/exclusions.rs"]
 pub mod exclusions; // the members that do not get a new key (pure)
+#[path = "../context/failpoints.rs"]
 mod failpoints; // stops this process between two steps, for tests
+#[path = "../context/failures.rs"]
 mod failures; // errors for the caller
+#[path = "../objects/fallback.rs"]
 mod fallback; // the result of a request that is tried at several members (pure)
+#[path = "../member/feature_level.rs"]
 pub mod feature_level; // follows the group's feature level
+#[path = "../primary/in_sync_set.rs"]
 mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
+#[path = "../discovery/introductions.rs"]
 mod introductions; // introduces this process to the other members
+#[path = "../own_slot/key_adoption.rs"]
 mod key_adoption; // takes the keys of this member's token into the group
+#[path = "../key_copy.rs"]
 mod key_copy; // copies between groups
+#[path = "../audit/key_values.rs"]
 mod key_values; // withholds and records the values of keys in answers
+#[path = "../diagnostics/leader_monitor.rs"]
 mod leader_monitor; // metrics and log messages about the primary
+#[path = "../primary/leader_transfer.rs"]
 mod leader_transfer; // transfers the leadership to the best candidate
+#[path = "../primary/lease.rs"]
 pub mod lease; // the rules for leases (pure)
+#[path = "../serving/lease_task.rs"]
 mod lease_task; // requests and grants leases
+#[path = "../own_slot/resolution.rs"]
 mod local_changes; // `synchronize` for a member's own slot
+#[path = "../access/management.rs"]
 mod management; // host configurations, applications and operators
+#[path = "../primary/member_reports.rs"]
 pub mod member_reports; // what the primary knows about the members
+#[path = "../primary/node_health.rs"]
 mod node_health; // this member's fitness to lead
+#[path = "../diagnostics/operation_log/mod.rs"]
 mod operation_log; // records the requests of clients
+#[path = "operator_calls.rs"]
 mod operator_calls; // calls of operators to the virtual slot
+#[path = "../discovery/peer_rosters.rs"]
 mod peer_rosters; // recognizes members that joined while this one was away
+#[path = "../primary/task.rs"]
 mod primary; // the tasks of the primary
+#[path = "../discovery/processes.rs"]
 mod processes; // accepts one process of each member, and refuses copies
+#[path = "../quotas/mod.rs"]
 mod quotas; // enforces the quotas of clients
+#[path = "../quorum.rs"]
 mod read; // lists and reads objects
+#[path = "../primary/rejoin.rs"]
 mod rejoin; // decides when members are readmitted to the in-sync set (pure)
+#[path = "../distribution/relay.rs"]
 mod relay; // one attempt of a relayed call
+#[path = "../rotation/mod.rs"]
 mod rotation; // replaces the SMK and the envelope key
+#[path = "clients.rs"]
 mod routing; // sends a request to a member that can execute it
+#[path = "../distribution/session_pickup.rs"]
 mod session_pickup; // copies the source table to the other members
+#[path = "../objects/mod.rs"]
 mod slot; // requests to the virtual slot
+#[path = "../serving/standby.rs"]
 mod standby; // the tasks of a standby member
+#[path = "../own_slot/synchronize.rs"]
 mod synchronize; // compares the replicated state with all tokens
+#[path = "../access/topology.rs"]
 mod topology; // what applications fetch
 
 pub use address_task::{Addresses, hold_addresses};

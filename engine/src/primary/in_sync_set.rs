@@ -174,4 +174,5 @@ pub fn truncated(text: &str) -> String {
 }
 
 #[cfg(test)]
+#[path = "in_sync_set/tests.rs"]
 pub(super) mod tests;

@@ -2,15 +2,25 @@
 //! objects run at the primary. Everything else is executed here, or by another in-sync member if this one
 //! cannot.
 
+#[path = "attributes.rs"]
 mod attributes; // changes and deletes objects
+#[path = "create.rs"]
 mod create; // creates objects
+#[path = "crypto_ops.rs"]
 mod crypto_ops; // operations with keys
+#[path = "delegation.rs"]
 mod delegation; // calls that need another member's token
+#[path = "encapsulation.rs"]
 mod encapsulation; // checks encapsulations
+#[path = "find.rs"]
 mod find; // searches and reads objects
+#[path = "key_owner.rs"]
 mod key_owner; // gives registered keys their owner
+#[path = "../logins/mod.rs"]
 mod login; // logins
+#[path = "../own_slot/calls.rs"]
 mod member_slot; // a member's own slot
+#[path = "../logins/pins.rs"]
 mod pins; // changes PINs
 
 pub(super) use create::{ObjectSource, set_storage_attributes};
