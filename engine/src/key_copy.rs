@@ -1,10 +1,13 @@
 //! `key copy`: clones objects for another group, and creates those that another group has cloned. Runs at the
 //! primary. [`crate::admission::key_copy`] authenticates the groups.
 
-use super::exclusions::may_pass_by_value;
-use super::slot::ObjectSource;
-use super::{Core, token_failure};
-use crate::admission::key_copy::{self, CopiedObjects};
+use crate::admission::key_copy::CopiedObjects;
+use crate::admission::{Admission, key_copy};
+use crate::context::{Context, internal, token_failure};
+use crate::keyring::{Keyring, may_pass_by_value};
+use crate::objects::{ObjectSource, Objects};
+use crate::quorum::Quorum;
+use crate::rotation::Rotation;
 use crate::transport::random_bytes;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, CloneRecipients, CloningKey, Envelope, EnvelopeContent,
@@ -13,12 +16,44 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
 use keyraft_protocol::{Answer, ApiError, Change, CopyTarget, FailureKind, KeyCopyAnswer, KeyCopyRequest};
-use keyraft_token::TransferMode;
+use keyraft_token::{Token, TransferMode};
+use std::sync::Arc;
 use std::time::Instant;
 use tracing::{info, warn};
 
-impl Core {
-    pub(super) async fn execute_key_copy(
+/// Both sides of a copy between groups.
+pub(crate) struct KeyCopies {
+    cx: Arc<Context>,
+    token: Token,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    rotation: Arc<Rotation>,
+    admission: Arc<Admission>,
+    objects: Arc<Objects>,
+}
+
+impl KeyCopies {
+    pub fn new(
+        cx: &Arc<Context>,
+        token: &Token,
+        quorum: &Arc<Quorum>,
+        keyring: &Arc<Keyring>,
+        rotation: &Arc<Rotation>,
+        admission: &Arc<Admission>,
+        objects: &Arc<Objects>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            token: token.clone(),
+            quorum: quorum.clone(),
+            keyring: keyring.clone(),
+            rotation: rotation.clone(),
+            admission: admission.clone(),
+            objects: objects.clone(),
+        })
+    }
+
+    pub async fn execute_key_copy(
         &self,
         request: KeyCopyRequest,
         until: Instant,
@@ -35,35 +70,33 @@ impl Core {
         Ok(Answer::KeyCopy(Box::new(answer)))
     }
 
-    /// The cloning key of this member's token.
-    pub(super) async fn cloning_key(&self) -> Result<CloningKey, ApiError> {
-        self.local.token.get_or_create_cloning_key().await.map_err(|error| token_failure(self.me, &error))
-    }
-
     async fn prepare_copy(&self, change: Change) -> Result<CopyTarget, ApiError> {
-        let target =
-            CopyTarget { group: self.group, change, token: self.cloning_key().await?, proofs: Vec::new() };
-        key_copy::prove(target, &self.domain_keys(self.group).await?)
-            .map_err(|e| ApiError::new(FailureKind::Internal, e))
+        let target = CopyTarget {
+            group: self.cx.group,
+            change,
+            token: self.rotation.cloning_key().await?,
+            proofs: Vec::new(),
+        };
+        key_copy::prove(target, &self.admission.domain_keys(self.cx.group).await?).map_err(internal)
     }
 
     async fn export_copy(&self, target: &CopyTarget, objects: &[ObjectId]) -> Result<Envelope, ApiError> {
         check_count(objects.len())?;
-        let domains = self.domain_keys(target.group).await?;
+        let domains = self.admission.domain_keys(target.group).await?;
         let domain = key_copy::proved_domain(target, &domains).ok_or_else(|| {
             refuse_copy(format!(
                 "group {} has not proved a cloning domain of {}. Give the members of both groups a common one with \
                  'keyraft domain add'",
                 target.group,
-                self.named(self.me)
+                self.cx.named(self.cx.me)
             ))
         })?;
-        self.wait_read_index_with_retry().await?;
-        let mut copied = CopiedObjects { source: self.group, contents: Vec::new() };
+        self.quorum.wait_read_index_with_retry().await?;
+        let mut copied = CopiedObjects { source: self.cx.group, contents: Vec::new() };
         for object in objects {
             copied.contents.push(self.clone_object(*object, target.token).await?);
         }
-        let nonce = random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        let nonce = random_bytes().map_err(internal)?;
         let sealed = key_copy::seal(domain, target, &copied, nonce)
             .map_err(|e| ApiError::new(FailureKind::Refused, e))?;
         info!(code = Event::ObjectsExported.code(), ?objects, to = %target.group, "objects were cloned for another group");
@@ -76,8 +109,8 @@ impl Core {
         recipient: CloningKey,
     ) -> Result<EnvelopeContent, ApiError> {
         let not_found = || ApiError::new(FailureKind::NotFound, format!("there is no object {object}"));
-        let name = self.active_content(object).ok_or_else(not_found)?;
-        let mut content = self.content(name)?;
+        let name = self.cx.active_content(object).ok_or_else(not_found)?;
+        let mut content = self.keyring.content(name)?;
         if content.record.attributes.get(&A::COPYABLE) == Some(&V::Bool(false)) {
             return Err(refuse_copy(format!(
                 "object {object} has CKA_COPYABLE=false, so it stays in this group"
@@ -86,8 +119,8 @@ impl Core {
         if let Some(key) = content.wrapped.as_mut().filter(|key| key.algorithm != WrapAlgorithm::InEnvelope) {
             let cloning = Some(CloneRecipients { tokens: vec![recipient], recovery: None });
             let transfer = TransferMode { cloning, ..name.generation.into() };
-            let cloned = self.local.token.rewrap(name.generation, transfer, &content.record, key).await;
-            *key = cloned.map_err(|error| token_failure(self.me, &error))?;
+            let cloned = self.token.rewrap(name.generation, transfer, &content.record, key).await;
+            *key = cloned.map_err(|error| token_failure(self.cx.me, &error))?;
         }
         Ok(content)
     }
@@ -98,26 +131,28 @@ impl Core {
         sealed: &Envelope,
         until: Instant,
     ) -> Result<Vec<ObjectId>, ApiError> {
-        let context = self.context(target.change.request, target.change.watermark, sealed)?;
-        if let Some(state) = self.repeated(&context)? {
-            return self.created(self.wait_finished(context.id, state).await?);
+        let context = self.keyring.request_context(target.change.request, target.change.watermark, sealed)?;
+        if let Some(state) = self.cx.repeated(&context)? {
+            return self.objects.created(self.objects.wait_finished(context.id, state).await?);
         }
         let CopiedObjects { source, contents } =
-            key_copy::open(&self.domain_keys(self.group).await?, target, sealed).map_err(|error| {
-                refuse_copy(format!("the sender has not proved a cloning domain: {error}"))
-            })?;
+            key_copy::open(&self.admission.domain_keys(self.cx.group).await?, target, sealed).map_err(
+                |error| refuse_copy(format!("the sender has not proved a cloning domain: {error}")),
+            )?;
         check_count(contents.len())?;
-        if target.token != self.cloning_key().await? {
+        if target.token != self.rotation.cloning_key().await? {
             let text = "the primary of the target group changed, and nothing was copied: run 'keyraft key copy' again";
             return Err(ApiError::new(FailureKind::Refused, text));
         }
-        let generation = self.writable_generation().await?;
+        let generation = self.keyring.writable_generation().await?;
         let mut received = Vec::new();
         for content in contents {
             received.push((generation, self.receive_object(content, generation).await?));
         }
-        let objects =
-            self.create_and_replicate(context, &ObjectSource::Delegated(received), None, until).await?;
+        let objects = self
+            .objects
+            .create_and_replicate(context, &ObjectSource::Delegated(received), None, until)
+            .await?;
         info!(code = Event::ObjectsImported.code(), ?objects, from = %source, "objects of another group were created");
         Ok(objects)
     }
@@ -128,15 +163,16 @@ impl Core {
         mut content: EnvelopeContent,
         generation: Generation,
     ) -> Result<EnvelopeContent, ApiError> {
-        self.check_key_type(content.record.algorithm.filter(|_| content.record.class.is_resident()))?;
+        self.objects
+            .check_key_type(content.record.algorithm.filter(|_| content.record.class.is_resident()))?;
         // Only the security officer of this group decides which keys may export its others.
         content.record.attributes.entry(A::TRUSTED).and_modify(|trusted| *trusted = V::Bool(false));
-        let is_allowed = |algorithm| self.state.read(|state| may_pass_by_value(state, algorithm));
+        let is_allowed = |algorithm| self.cx.state.read(|state| may_pass_by_value(state, algorithm));
         let by_value = content.record.algorithm.is_some_and(is_allowed);
         let Some(key) = &mut content.wrapped else { return Ok(content) };
         match key.algorithm {
             WrapAlgorithm::Cloned => {
-                *key = self.rewrap_here(generation, generation, &content.record, key).await?;
+                *key = self.rotation.rewrap_here(generation, generation, &content.record, key).await?;
             }
             WrapAlgorithm::InEnvelope if by_value => {}
             WrapAlgorithm::InEnvelope => {

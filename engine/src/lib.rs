@@ -4,23 +4,37 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+pub mod access; // certificates, applications and operators
 pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK
-#[path = "requests/mod.rs"]
-pub mod api; // requests: create, use and delete keys
 pub mod audit; // the audit log
 pub mod backup; // the backup file
 pub mod blocking; // blocking work
+mod context; // what every feature needs
+pub mod data_dir; // a member's identity on disk
+mod diagnostics; // status, checks and recent operations
 pub mod discovery; // which process runs each member, and where
 pub mod distribution; // which member serves which process
 pub mod envelope; // how a wrapped key is transported and stored
 #[cfg(feature = "test-hooks")]
 pub mod fuzz_api; // decoders, for fuzz targets only
+mod key_copy; // copies between groups
+mod keyring; // the generations of the SMK, for requests
 pub mod leadership; // selection of the leader and the voters
 pub mod local_changes; // changes to a single member's own slot
+mod logins; // PINs and tickets
 pub mod member; // a complete member
+mod objects; // creates, uses and deletes objects
+mod own_slot; // a member's own slot, and `synchronize`
+mod primary; // what the primary does
+mod quorum; // the read index
+mod quotas; // the quotas of clients
 pub mod raft; // Raft
 pub mod reconciler; // makes the token match the replicated state
+mod requests; // hands each request to its feature
+mod rotation; // replaces the SMK
+mod router; // passes a request on to other members
+mod serving; // whether this member may use its keys
 pub mod telemetry; // metrics and latencies
 pub mod transport; // connections between members
 pub mod virtual_slot; // the virtual slot: objects, attributes, permissions

@@ -8,6 +8,7 @@ mod activity; // recent activity, for the dashboard
 mod addresses; // leases for virtual addresses
 mod audit; // the heads of audit logs
 mod backup; // reading a backup
+mod caller_kind; // who calls the virtual slot
 mod client; // requests of clients
 mod coverage; // which members have which objects
 mod create; // requests that create objects
@@ -34,6 +35,7 @@ pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Perc
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
 pub use audit::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 pub use backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
+pub use caller_kind::CallerKind;
 pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, GroupStatus, MemberStatus, ObjectRow,
 };

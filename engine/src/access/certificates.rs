@@ -1,18 +1,18 @@
 //! Rotates the CA with each SMK generation, and renews certificates. Every member can decrypt the CA's key, so a
 //! renewal needs neither a primary nor a quorum.
 
-use super::Core;
+use super::Access;
+use crate::context::internal;
 use crate::envelope::{open_bytes, seal_bytes};
 use crate::telemetry::LogThrottle;
-use crate::transport::pki::{self, CertSubject};
-use crate::transport::random_bytes;
-use keyraft_core::domain::{Generation, GroupId};
+use crate::transport::pki::CertSubject;
+use crate::transport::{pki, random_bytes};
+use keyraft_core::domain::{Generation, GroupId, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_state::{Authority, Command, State};
 use std::sync::Arc;
-use tokio::sync::watch;
 use tracing::{debug, info, warn};
 use zeroize::Zeroizing;
 
@@ -21,56 +21,33 @@ pub fn authority_context(group: GroupId) -> Vec<u8> {
     [b"keyraft authority key ".as_slice(), &group.0].concat()
 }
 
-/// Keeps this member's certificate up to date, and as primary also the CA.
-pub(super) async fn certificate_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let (mut renewed_for, failures) = (None, LogThrottle::default());
-    let maintain = async {
-        loop {
-            let results = [core.rotate_authority().await, core.renew_own_certificate(&mut renewed_for)];
-            for failure in results.into_iter().filter_map(Result::err) {
-                // The other kinds end by themselves: an election, or a generation that is still being imported.
-                if failure.kind == FailureKind::Internal && failures.should_log((), core.clock.now()) {
-                    warn!(code = Event::RenewalFailed.code(), %failure, "a certificate could not be replaced");
-                } else {
-                    debug!(%failure, "a certificate could not be replaced yet");
-                }
-            }
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
-        }
-    };
-    tokio::select! {
-        () = maintain => {}
-        _ = stop.wait_for(|stop| *stop) => {}
-    }
-}
-
-impl Core {
+impl Access {
     /// True if the group lists this subject with this key. Nothing else in a certificate gives access.
-    pub(super) fn is_listed(&self, subject: &CertSubject) -> bool {
+    pub fn is_listed(&self, subject: &CertSubject) -> bool {
         match subject {
-            CertSubject::Member(named) => self.is_member(named),
+            CertSubject::Member(named) => self.processes.is_member(named),
             CertSubject::Operator(named) => self.is_listed_operator(named),
             CertSubject::Application(named) => {
-                self.state.read(|state| state.applications().has(&named.name, named.tls))
+                self.cx.state.read(|state| state.applications().has(&named.name, named.tls))
             }
         }
     }
 
     /// The group's CA.
     pub(super) fn authority(&self) -> Result<Authority, ApiError> {
-        let authority = self.state.read(|state| state.authority().cloned());
+        let authority = self.cx.state.read(|state| state.authority().cloned());
         authority.ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member knows no group yet"))
     }
 
     /// The CA's private key.
     pub(super) fn authority_key(&self, authority: &Authority) -> Result<Zeroizing<Vec<u8>>, ApiError> {
-        let key = self.envelope_key(authority.generation)?;
-        open_bytes(&key, &authority_context(self.group), &authority.sealed_key).map_err(internal)
+        let key = self.keyring.envelope_key(authority.generation)?;
+        open_bytes(&key, &authority_context(self.cx.group), &authority.sealed_key).map_err(internal)
     }
 
     /// The number of the current renewal period.
     pub(super) fn renewal_period(&self) -> u32 {
-        let period = u128::from(self.clock.unix().0) / limits::CERTIFICATE_RENEWAL_PERIOD.as_millis();
+        let period = u128::from(self.cx.clock.unix().0) / limits::CERTIFICATE_RENEWAL_PERIOD.as_millis();
         u32::try_from(period).unwrap_or(u32::MAX)
     }
 
@@ -79,7 +56,7 @@ impl Core {
     pub(super) fn renew_caller_certificate(&self, old: &[u8]) -> Result<Option<Vec<u8>>, ApiError> {
         let is_listed_caller = |subject: CertSubject| {
             !matches!(subject, CertSubject::Member(_))
-                && subject.group() == self.group
+                && subject.group() == self.cx.group
                 && self.is_listed(&subject)
         };
         if old.len() > limits::CERTIFICATE_MAX_BYTES || !pki::cert_subject(old).is_ok_and(is_listed_caller) {
@@ -111,22 +88,49 @@ impl Core {
 
     /// Replaces the CA if this member is the primary and the SMK was rotated.
     async fn rotate_authority(&self) -> Result<(), ApiError> {
-        let Some(generation) = self.state.read(State::authority_rotation_due).filter(|_| self.leads()) else {
+        let Some(generation) = self.cx.state.read(State::authority_rotation_due).filter(|_| self.cx.leads())
+        else {
             return Ok(());
         };
-        let envelope_key = self.envelope_key(generation)?;
-        let (certificate, key) = pki::new_authority(self.group).map_err(internal)?;
+        let envelope_key = self.keyring.envelope_key(generation)?;
+        let (certificate, key) = pki::new_authority(self.cx.group).map_err(internal)?;
         let nonce = random_bytes().map_err(internal)?;
         let sealed_key =
-            seal_bytes(&envelope_key, &authority_context(self.group), &key, nonce).map_err(internal)?;
-        self.propose_simple(Command::ReplaceAuthority(Authority { certificate, generation, sealed_key }))
+            seal_bytes(&envelope_key, &authority_context(self.cx.group), &key, nonce).map_err(internal)?;
+        self.cx
+            .propose_simple(Command::ReplaceAuthority(Authority { certificate, generation, sealed_key }))
             .await?;
         info!(code = Event::AuthorityRotated.code(), %generation, "the group has a new CA");
-        self.audit_event("authority rotate", generation);
+        self.audit.audit_event("authority rotate", generation);
         Ok(())
     }
-}
 
-fn internal(error: impl std::fmt::Display) -> ApiError {
-    ApiError::new(FailureKind::Internal, error)
+    /// Keeps this member's certificate up to date, and as primary also the CA.
+    pub async fn certificate_loop(self: Arc<Self>) {
+        let (mut renewed_for, failures) = (None, LogThrottle::default());
+        loop {
+            let results = [self.rotate_authority().await, self.renew_own_certificate(&mut renewed_for)];
+            for failure in results.into_iter().filter_map(Result::err) {
+                // The other kinds end by themselves: an election, or a generation that is still being imported.
+                if failure.kind == FailureKind::Internal && failures.should_log((), self.cx.clock.now()) {
+                    warn!(code = Event::RenewalFailed.code(), %failure, "a certificate could not be replaced");
+                } else {
+                    debug!(%failure, "a certificate could not be replaced yet");
+                }
+            }
+            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+        }
+    }
+
+    /// Signs a new member's certificate with the group's CA.
+    pub fn certify(
+        &self,
+        authority: &Authority,
+        request: &[u8],
+        member: MemberId,
+    ) -> Result<Vec<u8>, ApiError> {
+        let authority_key = self.authority_key(authority)?;
+        pki::sign(&authority.certificate, &authority_key, request, member, self.cx.group)
+            .map_err(|e| ApiError::new(FailureKind::BadRequest, e))
+    }
 }

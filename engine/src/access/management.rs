@@ -1,13 +1,13 @@
-//! Requests about host configurations, applications and operators, and the requests of operators on other machines.
+//! Requests about host configurations, applications and operators.
 
-use super::delete::{rejection_failure, unexpected};
-use super::{Core, consensus_failure};
-use crate::transport::pki::{self, OperatorSubject, PkiError};
+use super::Access;
+use crate::context::{rejection_failure, unexpected};
+use crate::transport::pki;
+use crate::transport::pki::{OperatorSubject, PkiError};
 use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, ManagementChange, Name, Principal};
 use keyraft_core::events::Event;
 use keyraft_protocol::{
-    Answer, ApiError, Change, ClientRequest, ClientRow, FailureKind, GroupSettings, ManagementRequest,
-    NamedMember,
+    Answer, ApiError, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest, NamedMember,
 };
 use keyraft_state::{Command, CommandResult, RequestState, State};
 use tracing::info;
@@ -15,87 +15,29 @@ use tracing::info;
 /// [`pki::sign_application`] or [`pki::sign_operator`].
 type Sign = fn(&[u8], &[u8], &[u8], &Name, GroupId) -> Result<Vec<u8>, PkiError>;
 
-impl Core {
-    /// Executes a request of an operator with a certificate. This member may have missed the operator's removal,
-    /// so the list is checked at the read index. Diagnostics are the exception: they must work without a quorum.
-    pub(super) async fn execute_for_operator(
-        &self,
-        operator: &OperatorSubject,
-        mut request: ClientRequest,
-    ) -> Result<Answer, ApiError> {
-        use ClientRequest::{
-            Activity, Addresses, Callers, Check, Copies, CoverageGaps, DependentApplications, Explain,
-            HealthReports, Status, Topology,
-        };
-        // The operator's folder may still list this member, whose diagnostics would say that all others are down.
-        if self.removed(self.me).is_some() {
-            let text = format!("{} was removed from the group: run 'keyraft operator refresh'", self.me);
-            return Err(ApiError::new(FailureKind::NotInSync, text));
-        }
-        let reads_places = matches!(&request, ClientRequest::Management(what) if matches!(**what, ManagementRequest::Places));
-        if !reads_places
-            && !matches!(
-                request,
-                Status
-                    | HealthReports
-                    | Activity
-                    | CoverageGaps
-                    | Copies
-                    | Callers
-                    | Addresses
-                    | DependentApplications
-                    | Check
-                    | Explain { .. }
-                    | Topology { .. }
-            )
-        {
-            // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
-            // executed, also after a timeout.
-            self.wait_read_index().await.map_err(|failure| {
-                let text = format!("no quorum confirms the operator '{}': {failure}", operator.name);
-                ApiError::new(FailureKind::NotPrimary { primary: None }, text)
-            })?;
-        }
-        if !self.is_listed_operator(operator) {
-            let text = format!("the operator '{}' was removed with 'keyraft operator remove'", operator.name);
-            return Err(ApiError::new(FailureKind::Forbidden, text));
-        }
-        // An operator can invite a member, so a domain of its own choice would give it the SMK.
-        if matches!(request, ClientRequest::ChangeDomain(_)) {
-            let text =
-                "cloning domains are changed on the member's machine: run this there, without --operator";
-            info!(code = Event::ConnectionRefused.code(), operator = %operator.name, "{text}");
-            return Err(ApiError::new(FailureKind::Forbidden, text));
-        }
-        let who = Principal(format!("operator:{}", operator.name));
-        if let ClientRequest::Slot(call) = &mut request {
-            call.who = who.clone();
-        }
-        self.execute_and_record(who, request).await.map(|answer| self.with_topology_hint(answer))
+impl Access {
+    pub fn is_listed_operator(&self, operator: &OperatorSubject) -> bool {
+        self.cx.state.read(|state| state.access().has_operator(&operator.name, operator.tls))
     }
 
-    pub(super) fn is_listed_operator(&self, operator: &OperatorSubject) -> bool {
-        self.state.read(|state| state.access().has_operator(&operator.name, operator.tls))
-    }
-
-    pub(super) async fn execute_management(&self, request: ManagementRequest) -> Result<Answer, ApiError> {
+    pub async fn execute_management(&self, request: ManagementRequest) -> Result<Answer, ApiError> {
         match request {
             ManagementRequest::Change { id, change } => self.propose_management_change(id, change).await,
             ManagementRequest::Settings => {
-                self.wait_read_index_with_retry().await?;
-                Ok(Answer::Settings(Box::new(self.state.read(|state| settings(self.group, state)))))
+                self.quorum.wait_read_index_with_retry().await?;
+                Ok(Answer::Settings(Box::new(self.cx.state.read(|state| settings(self.cx.group, state)))))
             }
             ManagementRequest::AddOperator { name, signing_request } => {
                 let (tls, certified) = self.certify_caller(pki::sign_operator, &name, &signing_request)?;
-                self.propose_simple(Command::AddOperator { name: name.clone(), tls }).await?;
+                self.cx.propose_simple(Command::AddOperator { name: name.clone(), tls }).await?;
                 info!(code = Event::ClientCertified.code(), %name, "an operator has a certificate");
                 Ok(certified)
             }
-            ManagementRequest::Places => Ok(Answer::Places(Box::new(self.state.read(State::places)))),
-            ManagementRequest::Quotas => self.list_quotas().await,
+            ManagementRequest::Places => Ok(Answer::Places(Box::new(self.cx.state.read(State::places)))),
+            ManagementRequest::Quotas => self.quotas.list_quotas().await,
             ManagementRequest::Operators => {
-                self.wait_read_index_with_retry().await?;
-                Ok(Answer::Operators(self.state.read(|state| {
+                self.quorum.wait_read_index_with_retry().await?;
+                Ok(Answer::Operators(self.cx.state.read(|state| {
                     state.access().operators().map(|(name, tls)| (name.clone(), tls)).collect()
                 })))
             }
@@ -103,7 +45,7 @@ impl Core {
     }
 
     /// Signs an application's certificate, and adds the application to the list.
-    pub(super) async fn add_client(
+    pub async fn add_client(
         &self,
         name: ApplicationName,
         signing_request: &[u8],
@@ -114,15 +56,15 @@ impl Core {
             Some(host_config) => Command::AddBoundClient { name: name.clone(), tls, host_config },
             None => Command::AddClient { name: name.clone(), tls },
         };
-        self.propose_simple(command).await?;
+        self.cx.propose_simple(command).await?;
         info!(code = Event::ClientCertified.code(), %name, "a client has a certificate");
         Ok(certified)
     }
 
     /// The applications that have a certificate, read at the read index.
-    pub(super) async fn clients(&self) -> Result<Answer, ApiError> {
-        self.wait_read_index_with_retry().await?;
-        Ok(Answer::Clients(self.state.read(|state| {
+    pub async fn clients(&self) -> Result<Answer, ApiError> {
+        self.quorum.wait_read_index_with_retry().await?;
+        Ok(Answer::Clients(self.cx.state.read(|state| {
             let rows = state.applications().all().map(|(name, tls)| ClientRow {
                 name: name.clone(),
                 tls,
@@ -138,9 +80,9 @@ impl Core {
         id: Change,
         change: ManagementChange,
     ) -> Result<Answer, ApiError> {
-        let request = self.context(id.request, id.watermark, &change)?;
+        let request = self.keyring.request_context(id.request, id.watermark, &change)?;
         let command = Command::Manage { request, change: Box::new(change) };
-        match self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1 {
+        match self.cx.propose(command).await? {
             CommandResult::Request(RequestState::Applied) => Ok(Answer::Done),
             CommandResult::Request(RequestState::Rejected(rejection))
             | CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
@@ -160,7 +102,7 @@ impl Core {
         let authority = self.authority()?;
         let key = self.authority_key(&authority)?;
         let certificate =
-            sign(&authority.certificate, &key, request, name, self.group).map_err(bad_request)?;
+            sign(&authority.certificate, &key, request, name, self.cx.group).map_err(bad_request)?;
         Ok((tls, Answer::Certified { certificate, topology: Box::new(self.current_topology(None, None)?) }))
     }
 }

@@ -1,7 +1,8 @@
 //! Tells applications about the members and their host configuration. Answers come from this member's own
 //! state, because applications need them most when there is no quorum.
 
-use super::Core;
+use super::Access;
+use crate::context::internal;
 use keyraft_client::topology;
 use keyraft_core::domain::{ApplicationName, MemberId, Name, ServingRole};
 use keyraft_protocol::{
@@ -9,10 +10,10 @@ use keyraft_protocol::{
 };
 use keyraft_state::{Member, State, SyncState};
 
-impl Core {
+impl Access {
     /// The signed topology with the requested host configuration, or else with the one that the application is
     /// bound to.
-    pub(super) fn topology(
+    pub fn topology(
         &self,
         application: Option<&ApplicationName>,
         requested: Option<&Name>,
@@ -23,7 +24,7 @@ impl Core {
             topology.certificate = self.renew_caller_certificate(old)?;
         }
         let signed = topology::sign(&topology, &self.certificate);
-        signed.map(Answer::Topology).map_err(|error| ApiError::new(FailureKind::Internal, error))
+        signed.map(Answer::Topology).map_err(internal)
     }
 
     /// The same without a certificate and a signature.
@@ -32,7 +33,7 @@ impl Core {
         application: Option<&ApplicationName>,
         requested: Option<&Name>,
     ) -> Result<Topology, ApiError> {
-        let topology = self.state.read(|state| {
+        let topology = self.cx.state.read(|state| {
             let access = state.access();
             let name = requested.or_else(|| access.binding(application?));
             Some(Topology {
@@ -48,16 +49,20 @@ impl Core {
     }
 
     /// Adds the newest version of the topology to an answer of the virtual slot.
-    pub(super) fn with_topology_hint(&self, mut answer: Answer) -> Answer {
+    pub fn with_topology_hint(&self, mut answer: Answer) -> Answer {
         if let Answer::Slot(reply) | Answer::Operator { reply, .. } = &mut answer {
             reply.topology =
-                Some(TopologyHint { version: self.state.read(|state| self.topology_version(state)) });
+                Some(TopologyHint { version: self.cx.state.read(|state| self.topology_version(state)) });
         }
         answer
     }
 
     fn topology_version(&self, state: &State) -> TopologyVersion {
-        TopologyVersion { epoch: self.epoch, index: state.access().changed(), period: self.renewal_period() }
+        TopologyVersion {
+            epoch: self.cx.epoch,
+            index: state.access().changed(),
+            period: self.renewal_period(),
+        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! Virtual addresses: a member requests leases for them, and the primary grants them.
 
-use super::Core;
-use crate::addresses::{AddressHost, Holder, LeaseTable, PeerStates};
+use super::{AddressHost, Holder, LeaseTable, PeerStates};
 use crate::blocking::spawn_blocking;
+use crate::context::{Context, unexpected_answer};
+use crate::primary::Primary;
+use crate::serving::Serving;
 use crate::transport::{LinkError, VirtualListeners};
 use keyraft_core::clock::BootTime;
 use keyraft_core::domain::{MemberId, ServingRole, VirtualAddress};
@@ -17,38 +19,9 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
-
-/// What a member keeps in memory about virtual addresses.
-#[derive(Default)]
-pub struct Addresses {
-    /// The leases that it has granted as the primary.
-    leases: Mutex<LeaseTable>,
-    /// A copy of [`Holder::states`], so that readers never wait for the kernel.
-    pub(super) states: Mutex<Vec<(IpAddr, AddressState)>>,
-    /// A copy of [`Holder::findings`].
-    pub(super) findings: Mutex<Vec<String>>,
-}
-
-/// Holds the addresses that the primary grants to this member, and hands them over at `stop`. A simulated member has no
-/// `listeners`.
-pub async fn hold_addresses(
-    core: Arc<Core>,
-    host: Arc<dyn AddressHost>,
-    listeners: Option<VirtualListeners>,
-    stop: watch::Receiver<bool>,
-) {
-    let holder = Arc::new(Mutex::new(Holder::new(core.me, host)));
-    if let Err(error) = (AddressTask { core: core.clone(), holder, listeners }).run(stop).await {
-        core.addresses.states.lock().clear();
-        error!(
-            code = Event::BackgroundTaskFailed.code(), %error,
-            "this member no longer holds virtual addresses: restart it"
-        );
-    }
-}
 
 /// Why a member has not answered a request about addresses.
 enum NoAnswer {
@@ -64,22 +37,22 @@ fn unavailable(member: MemberId, why: &dyn std::fmt::Display) -> NoAnswer {
 }
 
 struct AddressTask {
-    core: Arc<Core>,
+    addresses: Arc<Addresses>,
     holder: Arc<Mutex<Holder>>,
     listeners: Option<VirtualListeners>,
 }
 
 impl AddressTask {
-    async fn run(&self, mut stop: watch::Receiver<bool>) -> io::Result<()> {
-        let mut applied = self.core.state.last_non_routine();
-        let mut leadership = self.core.consensus.leadership();
-        while !*stop.borrow() {
+    async fn run(&self, stop: CancellationToken) -> io::Result<()> {
+        let mut applied = self.addresses.cx.state.last_non_routine();
+        let mut leadership = self.addresses.cx.consensus.leadership();
+        while !stop.is_cancelled() {
             applied.mark_unchanged();
             leadership.mark_unchanged();
-            if self.core.addresses.states.lock().is_empty() && self.core.own_addresses().is_empty() {
+            if self.addresses.states.lock().is_empty() && self.addresses.own_addresses().is_empty() {
                 tokio::select! {
                     Ok(()) = applied.changed() => continue,
-                    _ = stop.changed() => break,
+                    () = stop.cancelled() => break,
                 }
             }
             let start = Instant::now();
@@ -87,7 +60,7 @@ impl AddressTask {
             tokio::select! {
                 () = sleep_until(start + interval) => {}
                 Ok(()) = leadership.changed() => {}
-                _ = stop.changed() => break,
+                () = stop.cancelled() => break,
             }
         }
         self.hand_over().await
@@ -95,7 +68,7 @@ impl AddressTask {
 
     /// Returns the time from the start of this round to the next.
     async fn run_round(&self) -> io::Result<Duration> {
-        self.prepare(self.core.address_refusal()).await?;
+        self.prepare(self.addresses.address_refusal()).await?;
         match self.request_leases().await {
             Ok(answer) => return self.with_holder(move |holder, now| holder.accept(&answer, now)).await,
             Err(NoAnswer::Excluded) => self.with_holder(|holder, _| holder.note_excluded()).await?,
@@ -108,12 +81,12 @@ impl AddressTask {
         if !self.with_holder(Holder::note_no_answer).await? {
             return Ok(());
         }
-        let core = &self.core;
+        let addresses = &self.addresses;
         // Also members that are in no order, because they may know of this one's removal.
-        let peers: Vec<_> =
-            core.state.read(|state| state.members().map(|(id, _)| id).filter(|id| *id != core.me).collect());
-        let ask =
-            |peer| async move { (peer, core.ask_about_addresses(peer, MemberRequest::HealthReport).await) };
+        let peers = addresses.cx.other_members();
+        let ask = |peer| async move {
+            (peer, addresses.ask_about_addresses(peer, MemberRequest::HealthReport).await)
+        };
         let mut states = PeerStates::new();
         for (peer, answer) in futures::future::join_all(peers.into_iter().map(ask)).await {
             match answer {
@@ -129,7 +102,7 @@ impl AddressTask {
 
     /// Releases all addresses and tells the primary, so that the next holders need not wait for the leases to end.
     async fn hand_over(&self) -> io::Result<()> {
-        if self.core.addresses.states.lock().is_empty() {
+        if self.addresses.states.lock().is_empty() {
             return Ok(());
         }
         // This member may just have transferred the leadership, and a primary only ends a lease that it knows.
@@ -141,7 +114,7 @@ impl AddressTask {
     }
 
     async fn prepare(&self, refusal: Option<String>) -> io::Result<()> {
-        let addresses = self.core.own_addresses();
+        let addresses = self.addresses.own_addresses();
         if let Some(listeners) = &self.listeners {
             listeners.retain(|ip| addresses.iter().any(|address| address.ip == ip));
         }
@@ -154,12 +127,12 @@ impl AddressTask {
     }
 
     async fn request_leases(&self) -> Result<AddressLeases, NoAnswer> {
-        let mut leadership = self.core.consensus.leadership();
+        let mut leadership = self.addresses.cx.consensus.leadership();
         let known = *leadership.borrow_and_update();
-        let offers = self.holder.lock().offers(self.core.clock.boot());
+        let offers = self.holder.lock().offers(self.addresses.cx.clock.boot());
         let primary = known.leader.ok_or(NoAnswer::Unavailable)?;
         let request =
-            self.core.send_address_offers(primary, AddressLeaseRequest { term: known.term, offers });
+            self.addresses.send_address_offers(primary, AddressLeaseRequest { term: known.term, offers });
         tokio::select! {
             answer = timeout(limits::ADDRESS_REQUEST_TIMEOUT, request) => {
                 answer.unwrap_or(Err(NoAnswer::Unavailable))
@@ -174,21 +147,45 @@ impl AddressTask {
         &self,
         step: impl FnOnce(&mut Holder, BootTime) -> T + Send + 'static,
     ) -> io::Result<T> {
-        let (core, holder) = (self.core.clone(), self.holder.clone());
+        let (addresses, holder) = (self.addresses.clone(), self.holder.clone());
         spawn_blocking(move || {
             let mut holder = holder.lock();
-            let result = step(&mut holder, core.clock.boot());
-            *core.addresses.states.lock() = holder.states(core.clock.boot());
-            *core.addresses.findings.lock() = holder.findings();
+            let result = step(&mut holder, addresses.cx.clock.boot());
+            *addresses.states.lock() = holder.states(addresses.cx.clock.boot());
+            *addresses.findings.lock() = holder.findings();
             result
         })
         .await
     }
 }
 
-impl Core {
+/// What a member keeps in memory about virtual addresses.
+pub(crate) struct Addresses {
+    cx: Arc<Context>,
+    primary: Arc<Primary>,
+    serving: Arc<Serving>,
+    /// The leases that it has granted as the primary.
+    leases: Mutex<LeaseTable>,
+    /// A copy of [`Holder::states`], so that readers never wait for the kernel.
+    states: Mutex<Vec<(IpAddr, AddressState)>>,
+    /// A copy of [`Holder::findings`].
+    findings: Mutex<Vec<String>>,
+}
+
+impl Addresses {
+    pub fn new(cx: &Arc<Context>, primary: &Arc<Primary>, serving: &Arc<Serving>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            primary: primary.clone(),
+            serving: serving.clone(),
+            leases: Mutex::default(),
+            states: Mutex::default(),
+            findings: Mutex::default(),
+        })
+    }
+
     /// At the primary: answers a member's request for leases.
-    pub(super) async fn grant_addresses(
+    pub async fn grant_addresses(
         &self,
         to: MemberId,
         request: AddressLeaseRequest,
@@ -198,22 +195,22 @@ impl Core {
             return Err(ApiError::new(FailureKind::BadRequest, "the request names too many addresses"));
         }
         let not_primary = || {
-            let text = format!("{} is not the primary of term {term}", self.me);
+            let text = format!("{} is not the primary of term {term}", self.cx.me);
             ApiError::new(FailureKind::NotPrimary { primary: None }, text)
         };
-        let answer = self.state.read(|state| {
+        let answer = self.cx.state.read(|state| {
             // The term and the time are read under the lock, so that neither goes back in the table.
-            let mut leases = self.addresses.leases.lock();
-            let leadership = self.consensus.current_leadership();
+            let mut leases = self.leases.lock();
+            let leadership = self.cx.consensus.current_leadership();
             if !leadership.is_me || leadership.term != term {
                 return Err(not_primary());
             }
             if leases.term() != term {
                 *leases = LeaseTable::new(term);
             }
-            Ok(leases.answer(state.access().addresses(), &state.in_sync(), to, &offers, self.clock.now()))
+            Ok(leases.answer(state.access().addresses(), &state.in_sync(), to, &offers, self.cx.clock.now()))
         })?;
-        if !answer.granted.is_empty() && self.confirm_leadership().await? != term {
+        if !answer.granted.is_empty() && self.primary.confirm_leadership().await? != term {
             return Err(not_primary());
         }
         Ok(answer)
@@ -224,15 +221,15 @@ impl Core {
         primary: MemberId,
         request: AddressLeaseRequest,
     ) -> Result<AddressLeases, NoAnswer> {
-        if primary == self.me {
+        if primary == self.cx.me {
             return self
-                .grant_addresses(self.me, request)
+                .grant_addresses(self.cx.me, request)
                 .await
                 .map_err(|failure| unavailable(primary, &failure));
         }
         match self.ask_about_addresses(primary, MemberRequest::AddressLeases(request)).await? {
             MemberAnswer::AddressLeases(answer) => Ok(answer),
-            _ => Err(unavailable(primary, &"it sent an unexpected answer")),
+            _ => Err(unavailable(primary, &unexpected_answer("it"))),
         }
     }
 
@@ -242,7 +239,7 @@ impl Core {
         request: MemberRequest,
     ) -> Result<MemberAnswer, NoAnswer> {
         let request = Request::Member(request);
-        match self.links.call(member, Channel::Heartbeat, request, limits::ADDRESS_REQUEST_TIMEOUT).await {
+        match self.cx.links.call(member, Channel::Heartbeat, request, limits::ADDRESS_REQUEST_TIMEOUT).await {
             Ok(Response::Member(answer)) => Ok(answer),
             Err(LinkError::Refused(_)) => Err(NoAnswer::Excluded),
             // The answer to a sender that is not in the member list, until its connection is closed.
@@ -250,23 +247,49 @@ impl Core {
                 Err(NoAnswer::Excluded)
             }
             Ok(Response::Failed(failure)) => Err(unavailable(member, &failure)),
-            Ok(_) => Err(unavailable(member, &"it sent an unexpected answer")),
+            Ok(_) => Err(unavailable(member, &unexpected_answer("it"))),
             Err(error) => Err(unavailable(member, &error)),
         }
     }
 
     /// The addresses whose order has this member.
     fn own_addresses(&self) -> Vec<VirtualAddress> {
-        let is_own = |address: &&VirtualAddress| address.rank(self.me).is_some();
-        self.state.read(|state| state.access().addresses().iter().filter(is_own).cloned().collect())
+        let is_own = |address: &&VirtualAddress| address.rank(self.cx.me).is_some();
+        self.cx.state.read(|state| state.access().addresses().iter().filter(is_own).cloned().collect())
     }
 
     /// Why this member holds no address now. A passive member may hold one, because it forwards the calls.
     fn address_refusal(&self) -> Option<String> {
-        let checked = match self.state.read(|state| state.member(self.me).map(|row| row.serving_role)) {
-            Some(ServingRole::Active) => self.check_may_answer(),
-            Some(ServingRole::Standby) | None => self.check_may_use_keys(),
+        let checked = match self.cx.state.read(|state| state.member(self.cx.me).map(|row| row.serving_role)) {
+            Some(ServingRole::Active) => self.serving.check_may_answer(),
+            Some(ServingRole::Standby) | None => self.serving.check_may_use_keys(),
         };
         checked.err().map(|failure| failure.message)
+    }
+
+    /// Holds the addresses that the primary grants to this member, and hands them over at `stop`. A simulated member has no
+    /// `listeners`.
+    pub async fn hold_addresses(
+        self: Arc<Self>,
+        host: Arc<dyn AddressHost>,
+        listeners: Option<VirtualListeners>,
+        stop: CancellationToken,
+    ) {
+        let holder = Arc::new(Mutex::new(Holder::new(self.cx.me, host)));
+        if let Err(error) = (AddressTask { addresses: self.clone(), holder, listeners }).run(stop).await {
+            self.states.lock().clear();
+            error!(
+                code = Event::BackgroundTaskFailed.code(), %error,
+                "this member no longer holds virtual addresses: restart it"
+            );
+        }
+    }
+
+    pub fn address_states(&self) -> Vec<(IpAddr, AddressState)> {
+        self.states.lock().clone()
+    }
+
+    pub fn address_findings(&self) -> Vec<String> {
+        self.findings.lock().clone()
     }
 }

@@ -2,28 +2,29 @@
 //! lets the primary commit the new member, and sends it the SMK. That member is the primary itself if possible.
 //! [`crate::admission`] implements the handshake. Here its steps are combined with the log, the token and the CA.
 
-use super::domains::{derive, in_sync_domains};
-use super::exclusions::{check_joining_token, passes_by_value_implicitly};
-use super::{Core, consensus_failure, token_failure};
-use crate::admission::{
-    DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, JoinerIdentity, MemberIdentity,
-    Nonce, Proven, Secrets, verify_invite_proof,
+use super::domain_changes::derive;
+use super::{
+    Admission, DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, Invitation,
+    JoinerIdentity, MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
 };
+use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
+use crate::keyring::{check_joining_token, passes_by_value_implicitly};
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, InviteId, KeyAlgorithm, LeaveReason, MemberId, MemberInfo,
+    ServingRole,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    ApiError, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, MemberAnswer, MemberRequest,
-    ProvenJoin,
+    Answer, ApiError, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
 };
-use keyraft_state::{Authority, Command, CommandResult, Rejection, SyncState};
+use keyraft_state::{Command, CommandResult, Rejection, SyncState};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use tracing::{info, warn};
+use zeroize::Zeroizing;
 
 /// A join between its two steps.
 struct Pending {
@@ -52,11 +53,6 @@ enum Refused {
 }
 
 impl Joins {
-    /// Discards the join of a closed connection.
-    pub fn forget(&self, connection: ConnectionId) {
-        self.pending.lock().remove(&connection);
-    }
-
     fn keep(&self, connection: ConnectionId, pending: Pending) -> Result<(), ApiError> {
         let mut all = self.pending.lock();
         if all.len() >= limits::JOINS_MAX && !all.contains_key(&connection) {
@@ -67,13 +63,9 @@ impl Joins {
     }
 }
 
-impl Core {
+impl Admission {
     /// Executes one step of a new member's join.
-    pub(super) async fn join(
-        &self,
-        connection: ConnectionId,
-        request: JoinRequest,
-    ) -> Result<JoinAnswer, ApiError> {
+    pub async fn join(&self, connection: ConnectionId, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
         match request {
             JoinRequest::Open { invite: Some(invite), proof, info, signing_request, hello } => {
                 if self.admitted_before(&info).is_none() {
@@ -95,7 +87,7 @@ impl Core {
     }
 
     /// Executes one step for a member that requests the SMK for a new token.
-    pub(super) async fn rejoin_with_new_token(
+    pub async fn rejoin_with_new_token(
         &self,
         connection: ConnectionId,
         from: MemberId,
@@ -103,7 +95,7 @@ impl Core {
     ) -> Result<JoinAnswer, ApiError> {
         match request {
             JoinRequest::Open { info, hello, .. } => {
-                let known = self.state.read(|state| state.member(from).map(|row| row.info.tls));
+                let known = self.cx.state.read(|state| state.member(from).map(|row| row.info.tls));
                 if known != Some(info.tls) {
                     return Err(ApiError::new(
                         FailureKind::Forbidden,
@@ -120,14 +112,14 @@ impl Core {
     /// Refuses to send the keys to a new token of a member that still runs with its old one. In that case the
     /// request comes from someone with a copy of its data directory and the domain's secret.
     async fn check_silent(&self, member: MemberId) -> Result<(), ApiError> {
-        let last_contact = || self.primary.reports.lock().latest.get(&member).map(|report| report.at);
+        let last_contact = || self.primary.last_reports().get(&member).map(|(at, _)| *at);
         let before = last_contact();
         tokio::time::sleep(limits::MEMBER_DEAD).await;
         if last_contact() == before {
             return Ok(());
         }
-        let named = self.named(member);
-        if self.admission.joins.refused.should_log(Refused::Token(member), self.clock.now()) {
+        let named = self.cx.named(member);
+        if self.joins.refused.should_log(Refused::Token(member), self.cx.clock.now()) {
             warn!(
                 code = Event::TokenNotProved.code(), %member,
                 "a replacement token was refused the group's keys: {named} is running with its own. A copy \
@@ -141,32 +133,33 @@ impl Core {
     /// Refers the joining member to those that have its domain, unless this member delivers the keys. If none has
     /// it, the handshake fails at the primary.
     fn check_delivers(&self, join: &ProvenJoin) -> Result<(), ApiError> {
-        let mut in_sync = self.state.read(in_sync_domains);
+        let mut in_sync = self.cx.state.read(in_sync_domains);
         if let JoinKind::NewToken(member) = join.kind {
             in_sync.0.remove(&member);
         }
         let sharing: Vec<MemberId> = in_sync.sharing(&join.info.domains).collect();
-        let primary = self.consensus.current_leadership().leader;
+        let primary = self.cx.consensus.current_leadership().leader;
         if sharing.is_empty() || primary.is_none_or(|primary| sharing.contains(&primary)) {
             return self.check_is_primary();
         }
-        if sharing.contains(&self.me) {
+        if sharing.contains(&self.cx.me) {
             return Ok(());
         }
-        let others: Vec<String> = sharing.into_iter().map(|member| self.named(member)).collect();
+        let others: Vec<String> = sharing.into_iter().map(|member| self.cx.named(member)).collect();
         let text = format!("only {} can deliver the keys in this cloning domain", others.join(" or "));
         Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
     }
 
     fn check_is_primary(&self) -> Result<(), ApiError> {
-        let leadership = self.consensus.current_leadership();
-        if leadership.leader == Some(self.me) && leadership.ready {
+        let leadership = self.cx.consensus.current_leadership();
+        if leadership.leader == Some(self.cx.me) && leadership.ready {
             return Ok(());
         }
-        let primary = leadership.leader.filter(|leader| *leader != self.me);
-        let at = primary.and_then(|p| self.state.read(|s| s.member(p).map(|row| row.info.address.clone())));
+        let primary = leadership.leader.filter(|leader| *leader != self.cx.me);
+        let at =
+            primary.and_then(|p| self.cx.state.read(|s| s.member(p).map(|row| row.info.address.clone())));
         let text = match at {
-            Some(address) => format!("{} is not the primary: ask {address}", self.named(self.me)),
+            Some(address) => format!("{} is not the primary: ask {address}", self.cx.named(self.cx.me)),
             None => "the group has no primary now: try again".to_string(),
         };
         Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
@@ -182,19 +175,19 @@ impl Core {
                 && row.info.tls == info.tls
                 && row.info.transport_key == info.transport_key
         };
-        self.state.read(|state| state.members().find(|(_, row)| is_same(row)).map(|(member, _)| member))
+        self.cx.state.read(|state| state.members().find(|(_, row)| is_same(row)).map(|(member, _)| member))
     }
 
     fn verify_invite(&self, invite: InviteId, hello: &[u8], proof: &[u8]) -> Result<(), ApiError> {
-        let now = self.clock.unix();
-        let known = self.state.read(|s| s.invite(invite).map(|i| (i.expires, i.secret_hash)));
+        let now = self.cx.clock.unix();
+        let known = self.cx.state.read(|s| s.invite(invite).map(|i| (i.expires, i.secret_hash)));
         let open = known.filter(|(expires, _)| *expires > now);
         if open.is_some_and(|(_, hash)| verify_invite_proof(&hash, hello, proof)) {
             return Ok(());
         }
         // Another member may not have applied the invitation yet.
         self.check_is_primary()?;
-        if self.admission.joins.refused.should_log(Refused::Invite(known.map(|_| invite)), self.clock.now()) {
+        if self.joins.refused.should_log(Refused::Invite(known.map(|_| invite)), self.cx.clock.now()) {
             warn!(code = Event::InvitationRefused.code(), %invite, "a join was refused: its invitation is unknown, used, expired, older than the removal of a member, or not proved");
         }
         Err(ApiError::new(FailureKind::Forbidden, Rejection::InviteInvalid))
@@ -210,21 +203,21 @@ impl Core {
         self.check_delivers(&join)?;
         let info = &join.info;
         let joiner =
-            JoinerIdentity { group: self.group, transport_key: info.transport_key.clone(), tls: info.tls };
-        let own_key = self.state.read(|s| s.member(self.me).map(|row| row.info.transport_key.clone()));
+            JoinerIdentity { group: self.cx.group, transport_key: info.transport_key.clone(), tls: info.tls };
+        let own_key = self.cx.state.read(|s| s.member(self.cx.me).map(|row| row.info.transport_key.clone()));
         let transport_key = own_key
             .ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member is not in the group"))?;
-        let member = MemberIdentity { group: self.group, member: self.me, transport_key };
-        let nonce = Nonce(random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?);
+        let member = MemberIdentity { group: self.cx.group, member: self.cx.me, transport_key };
+        let nonce = Nonce(random_bytes().map_err(internal)?);
         let domain = self.domain_key(info).await?;
         let step = ExpectHello::new(domain, member).and_then(|expect| expect.receive(hello, &joiner, nonce));
         let (expect, challenge) = step.map_err(|error| self.handshake_failure(&info.name, &error))?;
-        self.admission.joins.keep(connection, Pending { expect, join, signing_request })?;
+        self.joins.keep(connection, Pending { expect, join, signing_request })?;
         Ok(JoinAnswer::Challenge { challenge })
     }
 
     fn handshake_failure(&self, name: &str, error: &HandshakeError) -> ApiError {
-        if self.admission.joins.refused.should_log(Refused::Handshake, self.clock.now()) {
+        if self.joins.refused.should_log(Refused::Handshake, self.cx.clock.now()) {
             warn!(
                 code = Event::HandshakeRefused.code(), name, %error,
                 "a join was refused during the handshake; no SMK was sent"
@@ -235,14 +228,14 @@ impl Core {
 
     /// The key of the domain that the joining member names. Without such a domain, any other lets the handshake fail.
     async fn domain_key(&self, joiner: &MemberInfo) -> Result<DomainKey, ApiError> {
-        let (own, group) = (self.admission.domains.list(), self.group);
+        let (own, group) = (self.domains.list(), self.cx.group);
         let domain =
             joiner.domains.first().and_then(|id| own.get(&id.name)).unwrap_or(own.configured()).clone();
         derive(move || domain.key(group)).await
     }
 
     async fn prove(&self, connection: ConnectionId, proof: &[u8]) -> Result<JoinAnswer, ApiError> {
-        let pending = self.admission.joins.pending.lock().remove(&connection);
+        let pending = self.joins.pending.lock().remove(&connection);
         let Some(Pending { expect, join, signing_request }) = pending else {
             return Err(ApiError::new(
                 FailureKind::BadRequest,
@@ -251,8 +244,8 @@ impl Core {
         };
         let proven =
             expect.receive(proof).map_err(|error| self.handshake_failure(&join.info.name, &error))?;
-        let member = match self.consensus.current_leadership().leader {
-            Some(primary) if primary != self.me => self.commit_join_at(primary, join).await?,
+        let member = match self.cx.consensus.current_leadership().leader {
+            Some(primary) if primary != self.cx.me => self.commit_join_at(primary, join).await?,
             _ => self.commit_join(join).await?,
         };
         self.deliver(proven, member, &signing_request).await
@@ -260,19 +253,16 @@ impl Core {
 
     /// Lets the primary commit a join, and waits until this member has applied it.
     async fn commit_join_at(&self, primary: MemberId, join: ProvenJoin) -> Result<MemberId, ApiError> {
-        let answer = self.call_primary(primary, MemberRequest::CommitJoin(join), limits::OVERALL).await?;
-        let MemberAnswer::JoinCommitted(member) = answer else {
-            return Err(ApiError::new(FailureKind::Internal, format!("{primary} sent an unexpected answer")));
-        };
-        self.wait_read_index_with_retry().await?;
+        let member = self.cx.call_primary(primary, calls::commit_join(join), limits::OVERALL).await?;
+        self.quorum.wait_read_index_with_retry().await?;
         Ok(member)
     }
 
     /// See [`check_joining_token`].
     async fn check_post_quantum_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> Result<(), ApiError> {
         // After a start, the index of objects is complete only later than the state.
-        self.wait_read_index().await?;
-        self.state.read(|state| {
+        self.quorum.wait_read_index().await?;
+        self.cx.state.read(|state| {
             let is_needed = |object| match kind {
                 JoinKind::NewMember(_) => true,
                 JoinKind::NewToken(member) => state.object(object).is_some_and(|row| row.is_held_by(member)),
@@ -281,7 +271,7 @@ impl Core {
                 let class = [(A::CLASS, V::Number(key.resident_class().number()))];
                 let key_type = [(A::KEY_TYPE, V::Number(key.key_type()))];
                 let template = class.into_iter().chain(key_type).chain(key.size_attributes()).collect();
-                !self.local.index.search(&template, true, None, 1, is_needed).objects.is_empty()
+                !self.index.search(&template, true, None, 1, is_needed).objects.is_empty()
             };
             let needed: Vec<_> = KeyAlgorithm::post_quantum().filter(exists).collect();
             let needs_option = passes_by_value_implicitly(state);
@@ -290,10 +280,7 @@ impl Core {
     }
 
     /// Commits a join, at the primary. Repeating it returns the same member.
-    pub(super) async fn commit_join(
-        &self,
-        ProvenJoin { kind, info }: ProvenJoin,
-    ) -> Result<MemberId, ApiError> {
+    pub async fn commit_join(&self, ProvenJoin { kind, info }: ProvenJoin) -> Result<MemberId, ApiError> {
         self.check_is_primary()?;
         match kind {
             JoinKind::NewMember(invite) => match self.admitted_before(&info) {
@@ -310,10 +297,10 @@ impl Core {
                 // The content of its old token is lost, so it has to be readmitted to the in-sync set.
                 let reason = LeaveReason::TokenFailed("its token was replaced".into());
                 let leave = Command::LeaveInSync { member, reason };
-                self.consensus.propose(leave).await.map_err(|e| consensus_failure(&e))?;
+                self.cx.propose(leave).await?;
                 self.announce(member, *info).await?;
                 // The operator has requested this at the member itself.
-                self.propose_simple(Command::RequestReadmission { member }).await?;
+                self.cx.propose_simple(Command::RequestReadmission { member }).await?;
                 info!(
                     code = Event::TokenReplaced.code(), %member, name,
                     "a member has a new token: sending it the SMK"
@@ -325,15 +312,15 @@ impl Core {
 
     async fn admit(&self, invite: InviteId, info: Box<MemberInfo>) -> Result<MemberId, ApiError> {
         let name = info.name.clone();
-        let admit = Command::Admit { invite, at: self.clock.unix(), info };
-        match self.consensus.propose(admit).await.map_err(|e| consensus_failure(&e))?.1 {
+        let admit = Command::Admit { invite, at: self.cx.clock.unix(), info };
+        match self.cx.propose(admit).await? {
             CommandResult::Admitted(member) => {
                 info!(code = Event::MemberAdmitted.code(), %member, name, "admitted a member");
-                self.log_domain_warnings();
+                self.cx.log_domain_warnings();
                 Ok(member)
             }
-            CommandResult::Rejected(rejection) => Err(super::delete::rejection_failure(&rejection)),
-            other => Err(super::delete::unexpected(&other)),
+            CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
+            other => Err(unexpected(&other)),
         }
     }
 
@@ -343,22 +330,21 @@ impl Core {
         member: MemberId,
         request: &[u8],
     ) -> Result<JoinAnswer, ApiError> {
-        let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
-        let smks = self.generations_for(member).await?;
+        let smks = self.keyring.generations_for(member).await?;
         let mut generations = Vec::with_capacity(smks.len());
         for (generation, self_blob) in smks {
             let recipient = &proven.joiner().transport_key;
-            let wrapped = self.local.token.wrap_smk_for(generation, &self_blob, recipient).await;
-            let wrapped_smk = wrapped.map_err(|e| token_failure(self.me, &e))?;
-            let envelope_key = self.envelope_key(generation)?;
+            let wrapped = self.token.wrap_smk_for(generation, &self_blob, recipient).await;
+            let wrapped_smk = wrapped.map_err(|e| token_failure(self.cx.me, &e))?;
+            let envelope_key = self.keyring.envelope_key(generation)?;
             generations.push(GenerationSecrets { generation, wrapped_smk, envelope_key, self_blob });
         }
-        let nonce = random_bytes().map_err(|e| internal(&e))?;
-        let sealed = proven.seal(&Secrets { generations }, member, nonce).map_err(|e| internal(&e))?;
-        let group = self.state.read(|s| s.group().cloned()).ok_or_else(|| internal(&"no group"))?;
+        let nonce = random_bytes().map_err(internal)?;
+        let sealed = proven.seal(&Secrets { generations }, member, nonce).map_err(internal)?;
+        let group = self.cx.state.read(|s| s.group().cloned()).ok_or_else(|| internal("no group"))?;
         let certificate = match request {
             [] => Vec::new(),
-            request => self.certify(&group.authority, request, member)?,
+            request => self.access.certify(&group.authority, request, member)?,
         };
         let delivery = Box::new(Delivery {
             group: group.id,
@@ -366,74 +352,46 @@ impl Core {
             label: group.label,
             member,
             certificate,
-            roster: self.roster(),
-            warnings: self.domain_warnings(),
+            roster: self.cx.roster(),
+            warnings: self.cx.domain_warnings(),
             sealed,
         });
         // A member with a new token has no signing request, and has its places already.
-        let notice = self.state.read(|state| state.places().join_notice(&state.member(member)?.info.name));
+        let notice = self.cx.state.read(|state| state.places().join_notice(&state.member(member)?.info.name));
         Ok(match notice.filter(|_| !request.is_empty()) {
             Some(notice) => JoinAnswer::AdmittedWithNotice { delivery, notice },
             None => JoinAnswer::Admitted(delivery),
         })
     }
 
-    /// Signs a new member's certificate with the group's CA.
-    fn certify(&self, authority: &Authority, request: &[u8], member: MemberId) -> Result<Vec<u8>, ApiError> {
-        let authority_key = self.authority_key(authority)?;
-        pki::sign(&authority.certificate, &authority_key, request, member, self.group)
-            .map_err(|e| ApiError::new(FailureKind::BadRequest, e))
+    pub async fn invite(&self, life_seconds: u64, serving_role: ServingRole) -> Result<Answer, ApiError> {
+        let secret = Zeroizing::new(random_bytes::<32>().map_err(internal)?);
+        let id = InviteId(random_bytes().map_err(internal)?);
+        let at = self.cx.clock.unix();
+        let expires = keyraft_core::clock::UnixMillis(at.0.saturating_add(life_seconds.saturating_mul(1000)));
+        let members = self.cx.state.read(|state| {
+            let mut rows: Vec<_> = state.members().collect();
+            rows.sort_by_key(|(id, row)| (*id != self.cx.me, row.sync_state != SyncState::InSync));
+            // Not all members of a large group fit, so those with a further cloning domain come first.
+            let mut domains = BTreeSet::new();
+            let (first, rest): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(_, row)| {
+                let before = domains.len();
+                domains.extend(row.info.domains.iter().cloned());
+                domains.len() > before
+            });
+            let rows = first.into_iter().chain(rest).take(limits::INVITATION_ADDRESSES_MAX);
+            rows.map(|(_, row)| (row.info.address.clone(), row.info.tls)).collect()
+        });
+        let invitation = Invitation { group: self.cx.group, members, id, secret };
+        let command =
+            Command::Invite { id, secret_hash: invitation.secret_hash(), at, expires, serving_role };
+        self.cx.propose_simple(command).await?;
+        let text = invitation.to_text().map_err(internal)?;
+        Ok(Answer::Invitation(text.to_string()))
     }
 
-    /// Updates this member's data in the member list. Returns true if they are up to date.
-    pub async fn announce_self(&self, info: &MemberInfo) -> bool {
-        let known = self.state.read(|state| state.member(self.me).map(|row| row.info == *info));
-        match known {
-            Some(true) => return true,
-            Some(false) => {}
-            None => return false,
-        }
-        let leader = self.consensus.current_leadership().leader;
-        let result = match leader {
-            Some(leader) if leader == self.me => self.announce(self.me, info.clone()).await,
-            Some(leader) => {
-                let request = MemberRequest::Announce(Box::new(info.clone()));
-                self.call_member(leader, request, limits::ATTEMPT).await.map(|_| ())
-            }
-            None => return false,
-        };
-        if let Err(failure) = result {
-            tracing::debug!(%failure, "the primary did not record this member's new details; trying again");
-        }
-        false
-    }
-
-    /// Stores a member's reported data if they differ from the member list.
-    pub(super) async fn announce(&self, member: MemberId, info: MemberInfo) -> Result<(), ApiError> {
-        let known = self.state.read(|state| state.member(member).map(|row| row.info.clone()));
-        match known {
-            None => Err(super::delete::rejection_failure(&Rejection::NoSuchMember(member))),
-            Some(known) if known.tls != info.tls => Err(ApiError::new(
-                FailureKind::Forbidden,
-                "a member's TLS key cannot change: let it join as a new one",
-            )),
-            Some(known) if known == info => Ok(()),
-            Some(known) => {
-                let is_taken = known.address != info.address
-                    && self
-                        .state
-                        .read(|state| state.members().any(|(_, row)| row.info.address == info.address));
-                if is_taken
-                    && !matches!(
-                        self.identify(member, &info.address).await,
-                        crate::discovery::Found::Process(_)
-                    )
-                {
-                    return Err(super::delete::rejection_failure(&Rejection::MemberExists(info.address)));
-                }
-                let command = Command::Announce { member, info: Box::new(info) };
-                self.propose_simple(command).await.map(|_| self.log_domain_warnings())
-            }
-        }
+    /// Discards the join of a closed connection.
+    pub fn forget_join(&self, connection: ConnectionId) {
+        self.joins.pending.lock().remove(&connection);
     }
 }

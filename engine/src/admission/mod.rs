@@ -1,5 +1,5 @@
-//! The admission handshake, in which a new member receives the SMK. It is pure: no IO, and random bytes are
-//! arguments.
+//! The admission handshake, in which a new member receives the SMK. Its steps are pure: no IO, and random
+//! bytes are arguments.
 //!
 //! The joining member and the admitting one share a cloning domain, a named secret. The handshake has four
 //! messages:
@@ -20,16 +20,18 @@
 //!
 //! Each step consumes the previous one, so the compiler rejects a wrong order.
 
+mod announcements; // keeps this member's entry in the member list up to date
 mod delivery; // the secrets that an admitted member receives
 mod domain; // cloning domains
+mod domain_changes; // adds and removes cloning domains
 mod domain_list; // the cloning domains of one member
+mod domain_store; // stores this member's cloning domains
 mod invitation; // the text that an operator copies to the new member
 mod joiner; // the joining member's side
+mod joins; // combines the handshake with the log, the token and the CA
 pub mod key_copy; // two groups prove a common domain
 mod member; // the admitting member's side
 mod message; // the unencrypted messages
-#[path = "../context/domain_overlap.rs"]
-mod overlap; // which members have cloning domains in common
 
 pub use delivery::{GenerationSecrets, Secrets};
 pub use domain::{Domain, DomainKey};
@@ -38,9 +40,18 @@ pub use invitation::{Invitation, InvitationError, invite_proof, verify_invite_pr
 pub use joiner::{ExpectChallenge, ExpectDelivery, JoinerHello};
 pub use member::{ExpectHello, ExpectProof, Proven};
 pub use message::{JoinerIdentity, MemberIdentity, Nonce};
-pub use overlap::DomainTable;
 
+use crate::access::Access;
+use crate::context::Context;
+use crate::discovery::{Discovery, Processes};
+use crate::keyring::Keyring;
+use crate::primary::Primary;
+use crate::quorum::Quorum;
+use crate::reconciler::ObjectIndex;
+use joins::Joins;
 use keyraft_core::codec::CodecError;
+use keyraft_token::Token;
+use std::sync::Arc;
 
 /// Why a handshake failed. No secret was sent, and nothing received from the peer may be used.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -102,3 +113,51 @@ pub enum HandshakeError {
 
 #[cfg(test)]
 mod tests;
+pub use crate::context::DomainTable;
+pub use domain_store::{DomainStore, DomainStoreError};
+
+/// Invites and admits members.
+pub(crate) struct Admission {
+    cx: Arc<Context>,
+    token: Token,
+    index: Arc<ObjectIndex>,
+    discovery: Arc<Discovery>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    processes: Arc<Processes>,
+    primary: Arc<Primary>,
+    access: Arc<Access>,
+    /// This member's cloning domains.
+    domains: DomainStore,
+    joins: Joins,
+}
+
+impl Admission {
+    #[expect(clippy::too_many_arguments, reason = "one for each feature that it uses")]
+    pub fn new(
+        cx: &Arc<Context>,
+        token: &Token,
+        index: &Arc<ObjectIndex>,
+        discovery: &Arc<Discovery>,
+        quorum: &Arc<Quorum>,
+        keyring: &Arc<Keyring>,
+        processes: &Arc<Processes>,
+        primary: &Arc<Primary>,
+        access: &Arc<Access>,
+        domains: DomainStore,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            token: token.clone(),
+            index: index.clone(),
+            discovery: discovery.clone(),
+            quorum: quorum.clone(),
+            keyring: keyring.clone(),
+            processes: processes.clone(),
+            primary: primary.clone(),
+            access: access.clone(),
+            domains,
+            joins: Joins::default(),
+        })
+    }
+}

@@ -1,12 +1,11 @@
 //! The values of keys in an answer of the virtual slot: which of them its caller gets, and which need an audit record.
 //! The member that the caller is connected to applies this to every answer, whichever member has made it. Pure.
 
-use crate::transport::KMIP_PROCESS;
 use crate::virtual_slot::{has_secret_value, key_owner, remove_secret_value};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, ObjectId};
 use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, CreateMethod, InDoubt, KeyRef, SlotAnswer, SlotRequest,
+    Answer, ApiError, CallerKind, ClientRequest, CreateMethod, InDoubt, KeyRef, SlotAnswer, SlotRequest,
 };
 
 /// What a request has to do with the values in its answer.
@@ -36,7 +35,7 @@ impl ValueRequest {
     /// None for a request that is no call to a slot.
     pub fn of(request: &ClientRequest) -> Option<Self> {
         let (request, by_operator, by_kmip) = match request {
-            ClientRequest::Slot(call) => (&call.request, false, call.process == KMIP_PROCESS),
+            ClientRequest::Slot(call) => (&call.request, false, call.caller_kind() == CallerKind::Kmip),
             ClientRequest::Operator(call) => (&call.request, true, false),
             _ => return None,
         };

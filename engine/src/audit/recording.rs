@@ -1,92 +1,35 @@
 //! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
 
-use super::Core;
-use super::authorization::{authorize_local_user, local_user};
 use super::key_values::ValueRequest;
-use crate::audit::{self, Class, HeadFile, Outcome, Queue, Record};
-use crate::telemetry::{LogThrottle, step_ended};
+use super::{AuditLog, Class, Outcome, Record};
+use crate::audit;
+use crate::telemetry::step_ended;
 use crate::transport::ConnectionId;
-use futures::FutureExt;
 use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, AuditHead, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
-    SlotCall, SlotRequest,
+    Answer, ApiError, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef, SlotCall,
+    SlotRequest,
 };
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{Notify, watch};
+use std::sync::atomic::Ordering;
 use tracing::error;
 
-/// What requests share with the task that writes the audit log.
-pub struct AuditLog {
-    pub(super) dir: PathBuf,
-    pub(super) queue: Mutex<Queue>,
-    /// Notified when the queue gets its first record.
-    pub(super) queued: Notify,
-    /// Notified when a request waits for its record.
-    pub(super) awaited: Notify,
-    pub(super) status: watch::Sender<WriteStatus>,
-    /// The head of this log that each other member has stored since this one started.
-    pub(super) published: Mutex<BTreeMap<MemberId, AuditHead>>,
-    /// The heads of the other members' logs.
-    pub(super) held: Arc<tokio::sync::Mutex<HeadFile>>,
-    pub(super) warnings: LogThrottle<Event>,
-    /// The open connections whose login by certificate is recorded.
-    pub(super) certificate_logins: Mutex<BTreeSet<ConnectionId>>,
-    /// The clients and actions whose refusal was recorded recently.
-    forbidden: LogThrottle<(Principal, String)>,
-    requests: AtomicU64,
-    /// The position of the last record whose request did not wait for it yet, or 0.
-    deferred_intent: AtomicU64,
-}
-
-/// How far the audit log is on disk.
-#[derive(Default)]
-pub(super) struct WriteStatus {
-    /// The number of records that were synced since the start.
-    pub synced: u64,
-    /// The last of them.
-    pub head: Option<AuditHead>,
-    /// Why the next ones are not.
-    pub problem: Option<String>,
-    /// True when the member writes its last records.
-    pub is_closed: bool,
+/// What is remembered of a request until its result is there.
+#[must_use]
+pub struct AuditedRequest {
+    description: Option<(Class, Record)>,
+    values: Option<ValueRequest>,
 }
 
 impl AuditLog {
-    /// The audit log in a data directory. Its task opens it.
-    pub fn new(data: &Path) -> Self {
-        Self {
-            dir: audit::directory(data),
-            queue: Mutex::default(),
-            queued: Notify::new(),
-            awaited: Notify::new(),
-            status: watch::Sender::default(),
-            published: Mutex::default(),
-            held: Arc::new(HeadFile::new(data).into()),
-            warnings: LogThrottle::default(),
-            certificate_logins: Mutex::default(),
-            forbidden: LogThrottle::default(),
-            requests: AtomicU64::new(1),
-            deferred_intent: AtomicU64::new(0),
-        }
-    }
-}
-
-impl Core {
-    /// Executes a client's request like [`Core::client`], with its records.
-    pub(super) async fn execute_audited(
+    /// Records that a client requests a change. An error if the request must not be executed.
+    pub async fn begin_request(
         &self,
         who: &Principal,
-        mut request: ClientRequest,
-        by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
-        let mut description = audit::describe_request(&request, self.records_uses());
+        request: &mut ClientRequest,
+    ) -> Result<AuditedRequest, ApiError> {
+        let mut description = audit::describe_request(request, self.records_uses());
         if let Some((class, record)) = &mut description {
             record.who.clone_from(&who.0);
             // An operator can always let the group continue. The records wait in the queue.
@@ -95,24 +38,32 @@ impl Core {
                 self.check_may_record()?;
             }
             if *class == Class::Change {
-                let until = self.clock.now() + request.time_left();
+                let until = self.cx.clock.now() + request.time_left();
                 step_ended("receive");
                 let position = self.enqueue_intent(record);
-                if generates_key(&request) && !self.stops_without_audit() {
-                    self.audit.deferred_intent.fetch_max(position.unwrap_or(0), Ordering::Relaxed);
-                    self.audit.awaited.notify_one();
+                if generates_key(request) && !self.stops_without_audit() {
+                    self.deferred_intent.fetch_max(position.unwrap_or(0), Ordering::Relaxed);
+                    self.awaited.notify_one();
                 } else {
                     self.wait_for_intent(position, record, is_exempt).await?;
                 }
                 step_ended("audit-request");
-                request.set_time_left(until.saturating_duration_since(self.clock.now()));
+                request.set_time_left(until.saturating_duration_since(self.cx.clock.now()));
             }
         }
-        let values = ValueRequest::of(&request);
-        // Boxed, because the type of this future would be too deep for the compiler.
-        let result = self.client(request, by).boxed().await;
+        Ok(AuditedRequest { description, values: ValueRequest::of(request) })
+    }
+
+    /// Records the result that member `by` has given, and returns what the client may have of it.
+    pub async fn finish_request(
+        &self,
+        who: &Principal,
+        AuditedRequest { description, values }: AuditedRequest,
+        by: MemberId,
+        result: Result<Answer, ApiError>,
+    ) -> Result<Answer, ApiError> {
         if let Some((class, record)) = description {
-            let position = self.record_result(class, record, *by, &result);
+            let position = self.record_result(class, record, by, &result);
             if class == Class::Change {
                 // The result is returned in any case, because the change has happened.
                 self.wait_until_synced(position).await;
@@ -121,7 +72,7 @@ impl Core {
         }
         let mut answer = result?;
         if let Some(values) = values {
-            self.release_values(who, values, *by, &mut answer).await?;
+            self.release_values(who, values, by, &mut answer).await?;
         }
         Ok(answer)
     }
@@ -139,11 +90,11 @@ impl Core {
             if let Some(failure) = failure {
                 record.set_failure(failure);
             }
-            record.executed_by = (by != self.me).then(|| by.to_string());
+            record.executed_by = (by != self.cx.me).then(|| by.to_string());
             self.add_label(&mut record);
             self.enqueue_record(class, record)
         };
-        let released = request.withhold(answer, self.certificate_of(who));
+        let released = request.withhold(answer, self.cx.certificate_of(who));
         let keys = released
             .inspect_err(|failure| _ = enqueue(Class::Use, request.key().as_slice(), Some(failure)))?;
         if keys.is_empty() {
@@ -162,51 +113,57 @@ impl Core {
         recorded.or_else(|failure| request.without_record(answer, failure))
     }
 
-    /// Like [`Core::try_slot_call_inline`], with the record of the use.
-    pub(super) fn try_audited_inline(&self, call: &SlotCall) -> Option<Result<Answer, ApiError>> {
+    /// Tries to `execute` a call on this thread, with the record of the use.
+    pub fn try_audited_inline(
+        &self,
+        call: &SlotCall,
+        execute: impl FnOnce() -> Option<Result<Answer, ApiError>>,
+    ) -> Option<Result<Answer, ApiError>> {
         if !self.records_uses() {
-            return self.try_slot_call_inline(call);
+            return execute();
         }
         self.check_may_record().ok()?;
-        let result = self.try_slot_call_inline(call)?;
+        let result = execute()?;
         if let Some((class, record)) = audit::describe_call(call, true) {
-            self.record_result(class, Record { who: call.who.0.clone(), ..record }, self.me, &result);
+            self.record_result(class, Record { who: call.who.0.clone(), ..record }, self.cx.me, &result);
         }
         Some(result)
     }
 
     /// Executes a request for another member, which has recorded it with its caller. A change is recorded here too,
     /// so that it is known without that member's disk.
-    pub(super) async fn execute_forwarded(
+    pub async fn execute_forwarded<F: Future<Output = Result<Answer, ApiError>>>(
         &self,
         from: MemberId,
         request: ClientRequest,
+        execute: impl FnOnce(ClientRequest) -> F,
     ) -> Result<Answer, ApiError> {
         let mut description = audit::describe_request(&request, false);
         if let (Some((_, record)), ClientRequest::Slot(call)) = (&mut description, &request) {
             record.add_detail(format!("for {}", call.who));
         }
-        let result = self.execute_locally(request).boxed().await;
+        let result = execute(request).await;
         if let Some((class, record)) = description {
-            self.record_result(class, Record { who: member_principal(from), ..record }, self.me, &result);
+            self.record_result(class, Record { who: member_principal(from), ..record }, self.cx.me, &result);
         }
         result
     }
 
     /// Checks a local user's permission, and records a change that it may not request.
-    pub(super) fn authorize_local_audited(
+    pub fn authorize_local_audited(
         &self,
         uid: u32,
         request: ClientRequest,
+        authorize: fn(u32, ClientRequest) -> Result<ClientRequest, ApiError>,
     ) -> Result<ClientRequest, ApiError> {
         let description = audit::describe_request(&request, false);
-        authorize_local_user(uid, request).inspect_err(|failure| {
+        authorize(uid, request).inspect_err(|failure| {
             if let Some((_, record)) = description {
                 // Like a use, so that these records cannot displace those of real changes.
                 self.record_result(
                     Class::Use,
-                    Record { who: local_user(uid).0, ..record },
-                    self.me,
+                    Record { who: Principal::of_user(uid).0, ..record },
+                    self.cx.me,
                     &Err(failure.clone()),
                 );
             }
@@ -215,21 +172,26 @@ impl Core {
 
     /// Records an operator's request that an application has sent. No quota limits these requests, so repetitions
     /// are left out, or they could fill the log.
-    pub(super) fn record_forbidden(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
+    pub fn record_forbidden(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
         let description = audit::describe_request(request, true);
         let record = description.map_or_else(|| Record::new("operator request"), |(_, record)| record);
-        if self.audit.forbidden.should_log((who.clone(), record.action.clone()), self.clock.now()) {
-            self.record_result(Class::Use, Record { who: who.0, ..record }, self.me, &Err(failure.clone()));
+        if self.forbidden.should_log((who.clone(), record.action.clone()), self.cx.clock.now()) {
+            self.record_result(
+                Class::Use,
+                Record { who: who.0, ..record },
+                self.cx.me,
+                &Err(failure.clone()),
+            );
         }
     }
 
     /// Records the first call of a connection that is logged in by its certificate. Its ticket proves nothing, so
     /// the client can make one itself and never send a login.
-    pub(super) fn record_certificate_login(&self, connection: ConnectionId, request: &ClientRequest) {
+    pub fn record_certificate_login(&self, connection: ConnectionId, request: &ClientRequest) {
         if let ClientRequest::Slot(call) = request
             && let Some(ticket) = call.ticket.as_ref().filter(|ticket| ticket.pin.is_none())
-            && self.logs_in_by_certificate(&call.who, ticket.role)
-            && self.audit.certificate_logins.lock().insert(connection)
+            && self.cx.logs_in_by_certificate(&call.who, ticket.role)
+            && self.certificate_logins.lock().insert(connection)
         {
             let record =
                 Record::new("login").with_detail(ticket.role).with_detail("by the connection's certificate");
@@ -239,7 +201,7 @@ impl Core {
 
     /// Executes a step of a handshake, and records whether it ended with the delivery of the group's keys. The first
     /// step is not recorded, because anybody can send it.
-    pub(super) async fn admit_audited<F: Future<Output = Result<JoinAnswer, ApiError>>>(
+    pub async fn admit_audited<F: Future<Output = Result<JoinAnswer, ApiError>>>(
         &self,
         action: &str,
         request: JoinRequest,
@@ -252,7 +214,7 @@ impl Core {
         match &result {
             Ok(JoinAnswer::Admitted(delivery) | JoinAnswer::AdmittedWithNotice { delivery, .. }) => {
                 record.who = member_principal(delivery.member);
-                record.add_detail(self.named(delivery.member));
+                record.add_detail(self.cx.named(delivery.member));
             }
             Err(failure) if is_proof && failure.kind == FailureKind::Forbidden => record.set_failure(failure),
             _ => return result,
@@ -267,53 +229,53 @@ impl Core {
     }
 
     pub(super) fn record_own(&self, record: Record) {
-        self.enqueue_record(Class::Change, Record { who: member_principal(self.me), ..record });
-        self.audit.awaited.notify_one();
+        self.enqueue_record(Class::Change, Record { who: member_principal(self.cx.me), ..record });
+        self.awaited.notify_one();
     }
 
     /// Why the audit log is not written and what follows from that, for the operator.
-    pub(super) fn audit_finding(&self) -> Option<String> {
-        let problem = self.audit.status.borrow().problem.clone();
-        let too_slow = || self.audit.queue.lock().is_congested().then(|| "its disk is too slow".into());
+    pub fn audit_finding(&self) -> Option<String> {
+        let problem = self.status.borrow().problem.clone();
+        let too_slow = || self.queue.lock().is_congested().then(|| "its disk is too slow".into());
         let problem = problem.or_else(too_slow)?;
-        let effect = match self.state.read(|state| state.options().audit_full) {
+        let effect = match self.cx.state.read(|state| state.options().audit_full) {
             AuditFull::Continue => "The member continues, and may lose records: free some space there",
             AuditFull::Stop => {
                 "The member refuses what it would have to record: free some space there, or run 'keyraft option set \
                  audit_full continue'"
             }
         };
-        Some(format!("the audit log of {} cannot be written: {problem}. {effect}", self.named(self.me)))
+        Some(format!("the audit log of {} cannot be written: {problem}. {effect}", self.cx.named(self.cx.me)))
     }
 
     /// Why this member refuses uses of keys for the sake of its audit log.
-    pub(super) fn audit_refusal(&self) -> Option<ApiError> {
+    pub fn audit_refusal(&self) -> Option<ApiError> {
         self.check_may_record().err().filter(|_| self.records_uses())
     }
 
     pub(super) fn report_audit_problem(&self, problem: String) {
-        self.audit.status.send_modify(|status| status.problem = Some(problem));
+        self.status.send_modify(|status| status.problem = Some(problem));
         if let Some(finding) = self.audit_finding()
-            && self.audit.warnings.should_log(Event::AuditNotWritten, self.clock.now())
+            && self.warnings.should_log(Event::AuditNotWritten, self.cx.clock.now())
         {
-            error!(code = Event::AuditNotWritten.code(), dir = %self.audit.dir.display(), "{finding}");
+            error!(code = Event::AuditNotWritten.code(), dir = %self.dir.display(), "{finding}");
         }
     }
 
     fn records_uses(&self) -> bool {
-        self.state.read(|state| state.options().audit_uses)
+        self.cx.state.read(|state| state.options().audit_uses)
     }
 
     fn stops_without_audit(&self) -> bool {
-        self.state.read(|state| state.options().audit_full == AuditFull::Stop)
+        self.cx.state.read(|state| state.options().audit_full == AuditFull::Stop)
     }
 
     /// The error sends the caller to another member.
     fn check_may_record(&self) -> Result<(), ApiError> {
-        if self.audit.status.borrow().is_closed {
+        if self.status.borrow().is_closed {
             return Err(ApiError::new(
                 FailureKind::Stopping,
-                format!("{} is shutting down", self.named(self.me)),
+                format!("{} is shutting down", self.cx.named(self.cx.me)),
             ));
         }
         let finding = self.stops_without_audit().then(|| self.audit_finding()).flatten();
@@ -322,16 +284,16 @@ impl Core {
 
     /// A key is generated while the first record of its request is written. This waits for such records, and must be
     /// called before the key is proposed, or the request is passed to the primary.
-    pub(super) async fn wait_for_deferred_intents(&self) {
-        let position = self.audit.deferred_intent.load(Ordering::Relaxed);
-        if position > self.audit.status.borrow().synced {
+    pub async fn wait_for_deferred_intents(&self) {
+        let position = self.deferred_intent.load(Ordering::Relaxed);
+        if position > self.status.borrow().synced {
             self.wait_until_synced(Some(position)).await;
         }
     }
 
     /// Queues the first record of a change. It is written before the change, so that a crash cannot leave one without it.
     fn enqueue_intent(&self, record: &mut Record) -> Option<u64> {
-        record.request = Some(self.audit.requests.fetch_add(1, Ordering::Relaxed));
+        record.request = Some(self.requests.fetch_add(1, Ordering::Relaxed));
         self.add_label(record);
         self.enqueue_record(Class::Change, Record { outcome: Outcome::Requested, ..record.clone() })
     }
@@ -346,13 +308,14 @@ impl Core {
             return Ok(());
         }
         let failure = self.not_written();
-        self.record_result(Class::Change, record.clone(), self.me, &Err(failure.clone()));
+        self.record_result(Class::Change, record.clone(), self.cx.me, &Err(failure.clone()));
         Err(failure)
     }
 
     /// The error for a request whose record is not on disk.
     fn not_written(&self) -> ApiError {
-        let late = || format!("the audit log of {} was not written in time: try again", self.named(self.me));
+        let late =
+            || format!("the audit log of {} was not written in time: try again", self.cx.named(self.cx.me));
         ApiError::new(FailureKind::NotInSync, self.audit_finding().unwrap_or_else(late))
     }
 
@@ -367,23 +330,23 @@ impl Core {
             Ok(answer) => audit::add_answer(&mut record, answer),
             Err(failure) => record.set_failure(failure),
         }
-        record.executed_by = (by != self.me).then(|| by.to_string());
+        record.executed_by = (by != self.cx.me).then(|| by.to_string());
         self.add_label(&mut record);
         self.enqueue_record(class, record)
     }
 
     fn add_label(&self, record: &mut Record) {
-        if let Some(entry) = record.objects.first().and_then(|object| self.local.index.entry(*object)) {
+        if let Some(entry) = record.objects.first().and_then(|object| self.index.entry(*object)) {
             record.set_label(&entry.label);
         }
     }
 
-    /// Returns the record's position for [`Core::wait_until_synced`], or None if it is lost.
+    /// Returns the record's position for [`Self::wait_until_synced`], or None if it is lost.
     fn enqueue_record(&self, class: Class, mut record: Record) -> Option<u64> {
-        (record.time_ms, record.member) = (self.clock.unix().0, self.me.to_string());
-        let mut queue = self.audit.queue.lock();
+        (record.time_ms, record.member) = (self.cx.clock.unix().0, self.cx.me.to_string());
+        let mut queue = self.queue.lock();
         if queue.is_empty() {
-            self.audit.queued.notify_one();
+            self.queued.notify_one();
         }
         queue.push(class, record)
     }
@@ -391,11 +354,15 @@ impl Core {
     /// False if the record is not on disk. Does not wait for a disk that is known to fail.
     async fn wait_until_synced(&self, position: Option<u64>) -> bool {
         let Some(position) = position else { return false };
-        self.audit.awaited.notify_one();
-        let mut status = self.audit.status.subscribe();
+        self.awaited.notify_one();
+        let mut status = self.status.subscribe();
         let ended = status.wait_for(|status| status.synced >= position || status.problem.is_some());
         let ended = tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, ended).await;
         matches!(ended, Ok(Ok(status)) if status.synced >= position)
+    }
+
+    pub fn forget_login(&self, connection: ConnectionId) {
+        self.certificate_logins.lock().remove(&connection);
     }
 }
 

@@ -1,59 +1,21 @@
 //! Writes the audit log in batches, and exchanges its head with the other members.
 
-use super::Core;
-use crate::audit::{self, HeadFile, Record, Writer};
+use super::{AuditLog, HeadFile, Record, Writer};
+use crate::audit;
 use crate::blocking::spawn_blocking;
+use crate::context::{calls, internal};
 use futures::future::join_all;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{
-    Answer, ApiError, AuditHead, AuditHeadRequest, AuditHeadUpdate, FailureKind, HeldAuditHeads,
-    MemberAnswer, MemberRequest,
-};
+use keyraft_protocol::{Answer, ApiError, AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
-
-/// Runs until `stop`, and then writes the remaining records.
-pub async fn write_audit_log(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let disk = Arc::default();
-    let write = async {
-        let mut is_written = true;
-        loop {
-            tokio::select! {
-                () = core.wait_for_batch(is_written) => {}
-                _ = stop.wait_for(|stop| *stop) => break,
-            }
-            is_written = core.write_queue(&disk).await;
-        }
-    };
-    let publish = async {
-        loop {
-            sleep(limits::AUDIT_HEAD_INTERVAL).await;
-            core.publish_head().await;
-        }
-    };
-    tokio::select! {
-        () = write => {}
-        () = publish => {}
-    }
-    core.audit.status.send_modify(|status| status.is_closed = true);
-    core.audit_event("member stop", "");
-    if !core.write_queue(&disk).await {
-        error!(
-            code = Event::AuditRecordsLost.code(),
-            "the member stops with audit records that it could not write"
-        );
-    }
-    if timeout(limits::HEALTH_REPORT_TIMEOUT, core.publish_head()).await.is_err() {
-        debug!("not every member has the last head of the audit log");
-    }
-}
 
 /// What the blocking work keeps between two batches.
 #[derive(Default)]
@@ -64,17 +26,17 @@ struct Disk {
     batch: Vec<Record>,
 }
 
-impl Core {
+impl AuditLog {
     async fn wait_for_batch(&self, is_written: bool) {
         if !is_written {
             return sleep(limits::AUDIT_RETRY_PAUSE).await;
         }
-        while self.audit.queue.lock().is_empty() {
-            self.audit.queued.notified().await;
+        while self.queue.lock().is_empty() {
+            self.queued.notified().await;
         }
         tokio::select! {
             // Requests that were woken together add their records first.
-            () = self.audit.awaited.notified() => tokio::task::yield_now().await,
+            () = self.awaited.notified() => tokio::task::yield_now().await,
             () = sleep(limits::AUDIT_BATCH_DELAY) => {}
         }
     }
@@ -82,8 +44,8 @@ impl Core {
     /// Writes the records that wait. False after an error.
     async fn write_queue(self: &Arc<Self>, disk: &Arc<Mutex<Disk>>) -> bool {
         loop {
-            let (core, disk) = (self.clone(), disk.clone());
-            let mut work = spawn_blocking(move || core.write_batch(&mut disk.lock()));
+            let (audit, disk) = (self.clone(), disk.clone());
+            let mut work = spawn_blocking(move || audit.write_batch(&mut disk.lock()));
             let result = match timeout(limits::AUDIT_SYNC_MAX, &mut work).await {
                 Ok(result) => result,
                 Err(_) => {
@@ -99,7 +61,7 @@ impl Core {
                 }
             };
             let mut has_resumed = false;
-            self.audit.status.send_modify(|status| {
+            self.status.send_modify(|status| {
                 (status.head, status.synced) = (Some(head), status.synced + count as u64);
                 has_resumed = status.problem.take().is_some();
             });
@@ -107,7 +69,7 @@ impl Core {
                 info!(code = Event::AuditResumed.code(), "the audit log is written again");
             }
             // Under load the queue is never empty. What arrived during a short batch waits for the next one.
-            if self.audit.queue.lock().is_empty() || (count < limits::AUDIT_BATCH_MAX && !has_resumed) {
+            if self.queue.lock().is_empty() || (count < limits::AUDIT_BATCH_MAX && !has_resumed) {
                 return true;
             }
         }
@@ -117,28 +79,28 @@ impl Core {
     fn write_batch(&self, disk: &mut Disk) -> io::Result<(AuditHead, usize)> {
         let writer = match &mut disk.writer {
             Some(writer) => writer,
-            closed => closed.insert(Writer::open(&self.audit.dir)?),
+            closed => closed.insert(Writer::open(&self.dir)?),
         };
         if disk.batch.is_empty() {
-            disk.batch = self.audit.queue.lock().take_batch();
+            disk.batch = self.queue.lock().take_batch();
             self.record_lost_records();
         }
         // Until then, the option and the member list may be old, so no file is given up.
-        let is_confirmed = *self.readiness.confirmed.borrow();
+        let is_confirmed = self.quorum.is_confirmed();
         if is_confirmed
             && let Err(error) = writer.delete_before(self.needed_from())
-            && self.audit.warnings.should_log(Event::AuditNotDeleted, self.clock.now())
+            && self.warnings.should_log(Event::AuditNotDeleted, self.cx.clock.now())
         {
             warn!(code = Event::AuditNotDeleted.code(), %error, "an old file of the audit log cannot be deleted");
         }
-        let keep = self.state.read(|state| state.options().audit_keep_mib);
+        let keep = self.cx.state.read(|state| state.options().audit_keep_mib);
         let head = writer.append(&mut disk.batch, if is_confirmed { keep.bytes() } else { u64::MAX })?;
         Ok((head, std::mem::take(&mut disk.batch).len()))
     }
 
     fn record_lost_records(&self) {
-        let Some(record) = self.audit.queue.lock().take_loss() else { return };
-        if self.audit.warnings.should_log(Event::AuditRecordsLost, self.clock.now()) {
+        let Some(record) = self.queue.lock().take_loss() else { return };
+        if self.warnings.should_log(Event::AuditRecordsLost, self.cx.clock.now()) {
             error!(code = Event::AuditRecordsLost.code(), count = record.detail, "audit records were lost");
         }
         self.record_own(record);
@@ -146,19 +108,15 @@ impl Core {
 
     /// The oldest record that another member may still expect in the log.
     fn needed_from(&self) -> u64 {
-        let (holders, published) = (self.head_holders(), self.audit.published.lock());
+        let (holders, published) = (self.cx.other_members(), self.published.lock());
         let expected = holders.iter().map(|member| published.get(member).map_or(0, |head| head.kept_from));
         expected.min().unwrap_or(u64::MAX)
     }
 
-    fn head_holders(&self) -> Vec<MemberId> {
-        self.state.read(|state| state.members().map(|(id, _)| id).filter(|id| *id != self.me).collect())
-    }
-
     /// Sends the head to the members that do not have it.
     async fn publish_head(&self) {
-        let Some(head) = self.audit.status.borrow().head else { return };
-        join_all(self.head_holders().into_iter().map(|member| async move {
+        let Some(head) = self.status.borrow().head else { return };
+        join_all(self.cx.other_members().into_iter().map(|member| async move {
             if let Err(failure) = self.publish_head_to(member, head).await {
                 debug!(%member, %failure, "a member did not store the head of the audit log; trying again");
             }
@@ -167,7 +125,7 @@ impl Core {
     }
 
     async fn publish_head_to(&self, member: MemberId, head: AuditHead) -> Result<(), ApiError> {
-        let previous = self.audit.published.lock().get(&member).copied();
+        let previous = self.published.lock().get(&member).copied();
         if previous == Some(head) {
             return Ok(());
         }
@@ -180,7 +138,7 @@ impl Core {
             held = store(held, self.check_continues(member, held, head).await?).await?.latest;
         }
         if held == Some(head) {
-            self.audit.published.lock().insert(member, head);
+            self.published.lock().insert(member, head);
         }
         Ok(())
     }
@@ -192,10 +150,10 @@ impl Core {
         head: AuditHead,
     ) -> Result<bool, ApiError> {
         let Some(held) = held else { return Ok(true) };
-        let dir = self.audit.dir.clone();
+        let dir = self.dir.clone();
         let checked = spawn_blocking(move || audit::continues(&dir, holder, held, head)).await.flatten();
         let continues = checked.map_err(|error| self.head_failure(&error))?;
-        if !continues && self.audit.warnings.should_log(Event::AuditLogChanged, self.clock.now()) {
+        if !continues && self.warnings.should_log(Event::AuditLogChanged, self.cx.clock.now()) {
             error!(
                 code = Event::AuditLogChanged.code(), %holder, record = held.seq,
                 "the audit log does not match the head that another member holds: run 'keyraft audit verify'"
@@ -209,31 +167,28 @@ impl Core {
         holder: MemberId,
         request: AuditHeadRequest,
     ) -> Result<HeldAuditHeads, ApiError> {
-        if holder == self.me {
-            return self.answer_head_request(self.me, request).await;
+        if holder == self.cx.me {
+            return self.answer_head_request(self.cx.me, request).await;
         }
-        match self.call_member(holder, MemberRequest::AuditHead(request), limits::ATTEMPT).await? {
-            MemberAnswer::AuditHead(held) => Ok(held),
-            _ => Err(ApiError::new(FailureKind::Internal, format!("{holder} sent an unexpected answer"))),
-        }
+        self.cx.call_member(holder, calls::audit_head(request), limits::ATTEMPT).await
     }
 
     /// What all members hold about the audit log of one.
-    pub(super) async fn audit_heads(&self, of: MemberId) -> Answer {
-        let holders = self.head_holders().into_iter().chain([self.me]);
+    pub async fn audit_heads(&self, of: MemberId) -> Answer {
+        let holders = self.cx.other_members().into_iter().chain([self.cx.me]);
         let ask = |holder| async move { (holder, self.call_holder(holder, AuditHeadRequest::Get(of)).await) };
         Answer::AuditHeads(join_all(holders.map(ask)).await)
     }
 
     /// A member can only store its own head.
-    pub(super) async fn answer_head_request(
+    pub async fn answer_head_request(
         &self,
         from: MemberId,
         request: AuditHeadRequest,
     ) -> Result<HeldAuditHeads, ApiError> {
         match request {
-            AuditHeadRequest::Get(of) if of == self.me => {
-                Ok(HeldAuditHeads { latest: self.audit.status.borrow().head, abandoned: Vec::new() })
+            AuditHeadRequest::Get(of) if of == self.cx.me => {
+                Ok(HeldAuditHeads { latest: self.status.borrow().head, abandoned: Vec::new() })
             }
             AuditHeadRequest::Get(of) => self.with_head_file(move |file| file.get(of)).await,
             AuditHeadRequest::Store(update) => {
@@ -246,18 +201,56 @@ impl Core {
         &self,
         work: impl FnOnce(&mut HeadFile) -> Result<HeldAuditHeads, AtomicFileError> + Send + 'static,
     ) -> Result<HeldAuditHeads, ApiError> {
-        let locked = timeout(limits::AUDIT_SYNC_MAX, self.audit.held.clone().lock_owned()).await;
+        let locked = timeout(limits::AUDIT_SYNC_MAX, self.held.clone().lock_owned()).await;
         let mut file = locked.map_err(|_| self.head_failure(&"the disk does not answer"))?;
         let result = spawn_blocking(move || work(&mut file).map_err(io::Error::other)).await;
         result.flatten().map_err(|error| self.head_failure(&error))
     }
 
     fn head_failure(&self, error: &dyn std::fmt::Display) -> ApiError {
-        let text =
-            format!("{} cannot compare or store the head of an audit log: {error}", self.named(self.me));
-        if self.audit.warnings.should_log(Event::AuditHeadNotStored, self.clock.now()) {
+        let text = format!(
+            "{} cannot compare or store the head of an audit log: {error}",
+            self.cx.named(self.cx.me)
+        );
+        if self.warnings.should_log(Event::AuditHeadNotStored, self.cx.clock.now()) {
             warn!(code = Event::AuditHeadNotStored.code(), "{text}");
         }
-        ApiError::new(FailureKind::Internal, text)
+        internal(text)
+    }
+
+    /// Runs until `stop`, and then writes the remaining records.
+    pub async fn write_audit_log(self: Arc<Self>, stop: CancellationToken) {
+        let disk = Arc::default();
+        let write = async {
+            let mut is_written = true;
+            loop {
+                tokio::select! {
+                    () = self.wait_for_batch(is_written) => {}
+                    () = stop.cancelled() => break,
+                }
+                is_written = self.write_queue(&disk).await;
+            }
+        };
+        let publish = async {
+            loop {
+                sleep(limits::AUDIT_HEAD_INTERVAL).await;
+                self.publish_head().await;
+            }
+        };
+        tokio::select! {
+            () = write => {}
+            () = publish => {}
+        }
+        self.status.send_modify(|status| status.is_closed = true);
+        self.audit_event("member stop", "");
+        if !self.write_queue(&disk).await {
+            error!(
+                code = Event::AuditRecordsLost.code(),
+                "the member stops with audit records that it could not write"
+            );
+        }
+        if timeout(limits::HEALTH_REPORT_TIMEOUT, self.publish_head()).await.is_err() {
+            debug!("not every member has the last head of the audit log");
+        }
     }
 }

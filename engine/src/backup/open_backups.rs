@@ -1,9 +1,12 @@
 //! `backup create`: keeps the state of one log index, and sends it in pages while the group continues.
 
-use super::{Core, token_failure};
-use crate::backup::{BackupWriter, Header};
+use super::{BackupWriter, Header};
 use crate::blocking;
+use crate::context::{Context, internal, token_failure};
 use crate::envelope::EnvelopeKey;
+use crate::keyring::Keyring;
+use crate::quorum::Quorum;
+use crate::router::Router;
 use crate::transport::random_bytes;
 use keyraft_core::domain::Generation;
 use keyraft_core::events::Event;
@@ -12,6 +15,7 @@ use keyraft_protocol::{
     Answer, ApiError, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest, FailureKind,
 };
 use keyraft_state::State;
+use keyraft_token::Token;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +24,7 @@ use tracing::{error, info};
 
 /// The backups that operators are reading from this member, oldest first.
 #[derive(Default)]
-pub struct OpenBackups(Mutex<VecDeque<OpenBackup>>);
+struct OpenBackups(Mutex<VecDeque<OpenBackup>>);
 
 struct OpenBackup {
     id: BackupId,
@@ -54,45 +58,73 @@ impl OpenBackups {
     }
 }
 
-impl Core {
-    pub(super) async fn execute_backup(&self, request: BackupRequest) -> Result<Answer, ApiError> {
+/// Sends backups to operators.
+pub(crate) struct Backups {
+    cx: Arc<Context>,
+    token: Token,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    router: Arc<Router>,
+    open: Arc<OpenBackups>,
+}
+
+impl Backups {
+    pub fn new(
+        cx: &Arc<Context>,
+        token: &Token,
+        quorum: &Arc<Quorum>,
+        keyring: &Arc<Keyring>,
+        router: &Arc<Router>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            token: token.clone(),
+            quorum: quorum.clone(),
+            keyring: keyring.clone(),
+            router: router.clone(),
+            open: Arc::default(),
+        })
+    }
+
+    pub async fn execute_backup(&self, request: BackupRequest) -> Result<Answer, ApiError> {
         match request {
             BackupRequest::Begin => self.begin_backup().await.map(Answer::Backup),
-            BackupRequest::Page { id, .. } | BackupRequest::End(id) if id.member != self.me => {
-                self.forward_to(id.member, ClientRequest::Backup(request), limits::OVERALL).await
+            BackupRequest::Page { id, .. } | BackupRequest::End(id) if id.member != self.cx.me => {
+                self.router.forward_to(id.member, ClientRequest::Backup(request), limits::OVERALL).await
             }
             BackupRequest::Page { id, from } => self.backup_page(id, from).await.map(Answer::Backup),
             BackupRequest::End(id) => {
-                self.backups.close(id);
+                self.open.close(id);
                 Ok(Answer::Done)
             }
         }
     }
 
     async fn begin_backup(&self) -> Result<BackupAnswer, ApiError> {
-        self.wait_read_index_with_retry().await?;
-        let checkpoint = self.consensus.pin_applied();
+        self.quorum.wait_read_index_with_retry().await?;
+        let checkpoint = self.cx.consensus.pin_applied();
         let state = &checkpoint.state;
-        let recipient = self.recovery_key()?.ok_or_else(|| {
+        let recipient = self.keyring.recovery_key()?.ok_or_else(|| {
             let text = "this group was created without 'keyraft init --recovery-key', so nothing could decrypt \
                         a backup. Only the tokens of its members have its keys";
             ApiError::new(FailureKind::Refused, text)
         })?;
         let keys = self.envelope_keys_of(state)?;
         let summary = BackupSummary {
-            group: self.group,
-            member: self.me,
-            created: self.clock.unix(),
+            group: self.cx.group,
+            member: self.cx.me,
+            created: self.cx.clock.unix(),
             index: state.applied(),
             objects: state.active_count() as u64,
         };
         let file_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
-        let encrypted = self.local.token.encrypt_to(&recipient, file_key.expose()).await;
-        let header = Header { recipient, file_key: encrypted.map_err(|e| token_failure(self.me, &e))? };
+        let encrypted = self.token.encrypt_to(&recipient, file_key.expose()).await;
+        let header = Header { recipient, file_key: encrypted.map_err(|e| token_failure(self.cx.me, &e))? };
         let encode = move || BackupWriter::new(header, file_key, summary, checkpoint, keys);
         let writer = blocking::spawn_blocking(encode).await.map_err(internal)?.map_err(internal)?;
-        let id = BackupId { member: self.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };
-        self.backups.open(id, writer);
+        let id =
+            BackupId { member: self.cx.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };
+        self.open.open(id, writer);
         info!(
             code = Event::BackupBegun.code(), index = %summary.index, objects = summary.objects,
             "an operator reads a backup"
@@ -101,19 +133,19 @@ impl Core {
     }
 
     fn envelope_keys_of(&self, state: &State) -> Result<BTreeMap<Generation, EnvelopeKey>, ApiError> {
-        state.smks().map(|smk| Ok((smk.generation, self.envelope_key(smk.generation)?))).collect()
+        state.smks().map(|smk| Ok((smk.generation, self.keyring.envelope_key(smk.generation)?))).collect()
     }
 
     async fn backup_page(&self, id: BackupId, from: u64) -> Result<BackupAnswer, ApiError> {
-        let me = self.named(self.me);
-        let writer = self.backups.writer(id).ok_or_else(|| {
+        let me = self.cx.named(self.cx.me);
+        let writer = self.open.writer(id).ok_or_else(|| {
             let text = format!(
                 "{me} no longer has this backup: it was restarted, or the backup took too long. Run 'keyraft \
                  backup create' again"
             );
             ApiError::new(FailureKind::Refused, text)
         })?;
-        let state = self.state.clone();
+        let state = self.cx.state.clone();
         let page = blocking::spawn_blocking(move || writer.page(from, |name| state.content(name))).await;
         page.map_err(internal)?.map(BackupAnswer::Page).map_err(|error| {
             error!(code = Event::BackupFailed.code(), %error, "this member's store gives no complete backup");
@@ -121,8 +153,4 @@ impl Core {
             ApiError::new(FailureKind::Refused, text)
         })
     }
-}
-
-fn internal(error: impl std::fmt::Display) -> ApiError {
-    ApiError::new(FailureKind::Internal, error)
 }

@@ -1,7 +1,11 @@
 //! Which members have cloning domains in common, and what the loss of one of them would mean.
 
+use super::Context;
 use keyraft_core::domain::{DomainId, MemberId};
+use keyraft_core::events::Event;
+use keyraft_state::{State, SyncState};
 use std::collections::BTreeMap;
+use tracing::warn;
 
 /// The cloning domains of some members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +52,31 @@ impl DomainTable {
         vec![format!(
             "if {lost} is lost, no primary has a cloning domain in common with every member: {remedy}"
         )]
+    }
+}
+
+/// The domains of all members.
+pub(crate) fn member_domains(state: &State) -> DomainTable {
+    DomainTable(state.members().map(|(id, row)| (id, row.info.domains.clone())).collect())
+}
+
+/// The domains of the members that can deliver the SMK.
+pub(crate) fn in_sync_domains(state: &State) -> DomainTable {
+    let in_sync = state.members().filter(|(_, row)| row.sync_state == SyncState::InSync);
+    DomainTable(in_sync.map(|(id, row)| (id, row.info.domains.clone())).collect())
+}
+
+impl Context {
+    /// Warnings about the overlap of the members' domains.
+    pub fn domain_warnings(&self) -> Vec<String> {
+        self.state.read(member_domains).warnings()
+    }
+
+    /// Logs these warnings after a change of the members.
+    pub fn log_domain_warnings(&self) {
+        for warning in self.domain_warnings() {
+            warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}");
+        }
     }
 }
 

@@ -1,21 +1,13 @@
 //! Converts errors of Raft and of the token into errors for the caller.
 
-use super::Core;
 use crate::raft::ConsensusError;
 use crate::transport::LinkError;
+use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_PIN_LOCKED, CKR_USER_PIN_NOT_INITIALIZED};
 use keyraft_core::domain::MemberId;
-use keyraft_protocol::{ApiError, FailureKind, TokenHealth};
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_state::{CommandResult, ManagementRejection, Rejection};
 use keyraft_token::{TokenError, TokenErrorCause};
-
-impl Core {
-    /// Fails from a failed health check of this member's token until one passes.
-    pub(super) fn check_token_works(&self) -> Result<(), ApiError> {
-        if self.local.progress.token() == TokenHealth::Healthy {
-            return Ok(());
-        }
-        Err(ApiError::new(FailureKind::TokenFailed, format!("the token of {} failed", self.named(self.me))))
-    }
-}
 
 /// Converts an error of Raft into an error for the caller.
 pub fn consensus_failure(error: &ConsensusError) -> ApiError {
@@ -56,11 +48,55 @@ pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
 }
 
 /// Converts an error of a connection into an error for the caller.
-pub(super) fn link_failure(to: &str, error: &LinkError) -> ApiError {
+pub(crate) fn link_failure(to: &str, error: &LinkError) -> ApiError {
     let kind = match error {
         LinkError::Unreachable(_) | LinkError::Refused(_) => FailureKind::NotPrimary { primary: None },
         LinkError::Lost => FailureKind::MemberLost,
         LinkError::Deadline => FailureKind::Deadline,
     };
     ApiError::new(kind, format!("{to} does not answer: {error}"))
+}
+
+/// Converts a rejection into an error for the caller.
+pub(crate) fn rejection_failure(rejection: &Rejection) -> ApiError {
+    let kind = match rejection {
+        Rejection::Management(
+            ManagementRejection::NoSuchHostConfig(_) | ManagementRejection::NoSuchOperator(_),
+        ) => FailureKind::NotFound,
+        Rejection::NoSuchAddress(_)
+        | Rejection::NoSuchObject(_)
+        | Rejection::NoSuchMember(_)
+        | Rejection::NoSuchClient(_) => FailureKind::NotFound,
+        Rejection::Expired | Rejection::ParametersDiffer => FailureKind::Expired,
+        Rejection::TooManyRequests | Rejection::PinChanged(_) => FailureKind::Busy,
+        Rejection::StaleGeneration(_) | Rejection::RecipientChanged(_) => FailureKind::Busy,
+        Rejection::Quota(_) => FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY },
+        Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },
+        Rejection::PinNotSet(_) => FailureKind::Pkcs11 { code: CKR_USER_PIN_NOT_INITIALIZED },
+        _ => FailureKind::Refused,
+    };
+    ApiError::new(kind, rejection)
+}
+
+/// The command cannot have this result.
+pub(crate) fn unexpected(outcome: &CommandResult) -> ApiError {
+    ApiError::new(FailureKind::Internal, format!("the log answered {outcome:?} to another command"))
+}
+
+pub(crate) fn internal(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(FailureKind::Internal, error)
+}
+
+/// The text, truncated to the limit of the log at a character boundary.
+pub fn truncated(text: &str) -> String {
+    let mut end = text.len().min(limits::TEXT_MAX_BYTES);
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    text[..end].to_string()
+}
+
+/// The error for an answer that does not belong to its request.
+pub(crate) fn unexpected_answer(member: impl std::fmt::Display) -> ApiError {
+    internal(format!("{member} sent an unexpected answer"))
 }

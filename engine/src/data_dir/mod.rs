@@ -2,7 +2,8 @@
 //! envelope keys in it are encrypted to a key in the token, so the data directory is useless without the
 //! token.
 
-use super::old_data_dir;
+pub mod old_data_dir; // recognizes data directories that need a migration
+
 use keyraft_core::atomic_file;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::codec::CodecError;

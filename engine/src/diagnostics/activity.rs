@@ -1,16 +1,14 @@
 //! What the dashboard shows beyond the status: recent activity, and the objects that are not on every member.
 //! Both are answered without a quorum.
 
-use super::Core;
-use super::admin::{MemberFailures, coverage_state};
+use super::Diagnostics;
+use super::status::{MemberFailures, coverage_state};
 use crate::blocking::spawn_blocking;
+use crate::context::{calls, internal, truncated};
 use futures::future::join_all;
 use keyraft_core::domain::{MemberId, ObjectId};
 use keyraft_core::limits;
-use keyraft_protocol::{
-    Answer, ApiError, CoverageCell, CoverageGaps, CoverageRow, CoverageState, FailureKind, MemberActivity,
-    MemberAnswer, MemberRequest,
-};
+use keyraft_protocol::{Answer, ApiError, CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 use keyraft_state::{Object, Phase, State, SyncState};
 
 /// What is known about the objects in a member's token.
@@ -20,36 +18,24 @@ struct MemberProgress {
     reached: Option<u64>,
 }
 
-impl Core {
+impl Diagnostics {
     /// The recent activity of all members.
-    pub(super) async fn activity(&self) -> Answer {
-        let members: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
-        let answers = join_all(members.iter().map(|member| self.activity_of(*member))).await;
-        Answer::Activity(members.into_iter().zip(answers).collect())
-    }
-
-    async fn activity_of(&self, member: MemberId) -> Option<MemberActivity> {
-        if member == self.me {
-            return Some(self.own_activity());
-        }
-        match self.call_member(member, MemberRequest::Activity, limits::HEALTH_REPORT_TIMEOUT).await {
-            Ok(MemberAnswer::Activity(activity)) => Some(*activity),
-            _ => None,
-        }
+    pub async fn activity(&self) -> Answer {
+        Answer::Activity(self.cx.ask_all(calls::activity, || self.operation_log.own_activity()).await)
     }
 
     /// The objects that some member lacks, according to this member's state.
-    pub(super) async fn coverage_gaps(&self) -> Result<Answer, ApiError> {
-        let state = self.state.read(State::clone);
+    pub async fn coverage_gaps(&self) -> Result<Answer, ApiError> {
+        let state = self.cx.state.read(State::clone);
         let members: Vec<(MemberId, bool)> =
             state.members().map(|(id, row)| (id, row.sync_state == SyncState::InSync)).collect();
         let members = join_all(members.into_iter().map(|(id, in_sync)| self.progress_of(id, in_sync))).await;
         // A pass over a million objects would delay the other tasks of this thread.
         let search = spawn_blocking(move || find_gaps(state.objects(), &members));
-        let mut gaps = search.await.map_err(|error| ApiError::new(FailureKind::Internal, error))?;
+        let mut gaps = search.await.map_err(internal)?;
         for row in &mut gaps.rows {
-            if let Some(entry) = self.local.index.entry(row.object) {
-                row.label = super::in_sync_set::truncated(&entry.label);
+            if let Some(entry) = self.index.entry(row.object) {
+                row.label = truncated(&entry.label);
             }
         }
         Ok(Answer::CoverageGaps(gaps))
@@ -57,7 +43,11 @@ impl Core {
 
     async fn progress_of(&self, member: MemberId, in_sync: bool) -> MemberProgress {
         let reached = async {
-            if in_sync { Some(u64::MAX) } else { Some(self.health_report_of(member).await?.reached.0) }
+            if in_sync {
+                Some(u64::MAX)
+            } else {
+                Some(self.cx.ask(member, calls::health_report(), || self.health_report()).await?.reached.0)
+            }
         };
         let failures = self.reconcile_failures_of(member, limits::HEALTH_REPORT_TIMEOUT);
         let (failures, reached) = tokio::join!(biased; failures, reached);

@@ -1,13 +1,12 @@
 //! Updates the member's metrics, and logs changes of the primary.
 
-use super::Core;
+use super::Diagnostics;
+use crate::context::ticks;
 use crate::telemetry::Rate;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use std::sync::Arc;
-use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 /// Checks without a primary before this is logged. An election takes less time.
@@ -55,51 +54,50 @@ impl LeaderMonitor {
     }
 }
 
-/// Runs until `stop`.
-pub async fn monitor_leader(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let mut tick = tokio::time::interval(limits::SELF_CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut leadership = core.consensus.leadership();
-    let (mut monitor, mut rate) = (LeaderMonitor::default(), Rate::default());
-    while !*stop.borrow() {
-        let is_regular_check = tokio::select! {
-            _ = tick.tick() => true,
-            Ok(()) = leadership.changed() => false,
-            _ = stop.changed() => return,
-        };
-        if is_regular_check {
-            let operations = core.telemetry.metrics.operations();
-            *core.telemetry.rate.lock() = rate.add_sample(core.clock.now(), operations);
-            core.update_known_members();
-            core.update_primary_contact();
-        }
-        let leader = leadership.borrow_and_update().leader;
-        core.note_leader();
-        // Without a quorum, nobody is elected, and Raft keeps naming the last leader.
-        let leader = leader.filter(|_| !is_regular_check || core.has_primary_contact());
-        match monitor.update(leader, is_regular_check) {
-            LeaderChange::Same => {}
-            LeaderChange::None => {
-                let code = Event::PrimaryUnknown.code();
-                warn!(
-                    code,
-                    "this member cannot find a primary: keys cannot be created, changed or deleted. They can \
-                     still be used, unless isolated_service is fence"
-                );
-            }
-            LeaderChange::First(primary) => log_leader_change(&core, primary),
-            LeaderChange::Changed(primary) => {
-                core.telemetry.metrics.failed_over();
-                log_leader_change(&core, primary);
-            }
+impl Diagnostics {
+    /// The new primary logs this itself.
+    fn log_leader_change(&self, primary: MemberId) {
+        if primary != self.cx.me {
+            info!(code = Event::PrimaryChanged.code(), %primary, "the primary is now {}", self.cx.named(primary));
         }
     }
-}
 
-/// The new primary logs this itself.
-fn log_leader_change(core: &Core, primary: MemberId) {
-    if primary != core.me {
-        info!(code = Event::PrimaryChanged.code(), %primary, "the primary is now {}", core.named(primary));
+    pub async fn monitor_leader(self: Arc<Self>) {
+        let mut tick = ticks(limits::SELF_CHECK_INTERVAL);
+        let mut leadership = self.cx.consensus.leadership();
+        let (mut monitor, mut rate) = (LeaderMonitor::default(), Rate::default());
+        loop {
+            let is_regular_check = tokio::select! {
+                _ = tick.tick() => true,
+                Ok(()) = leadership.changed() => false,
+            };
+            if is_regular_check {
+                let operations = self.operation_log.metrics().operations();
+                *self.rate.lock() = rate.add_sample(self.cx.clock.now(), operations);
+                self.update_known_members();
+                self.quorum.update_primary_contact();
+            }
+            let leader = leadership.borrow_and_update().leader;
+            self.primary.note_leader();
+            // Without a quorum, nobody is elected, and Raft keeps naming the last leader.
+            let leader = leader.filter(|_| !is_regular_check || self.cx.has_primary_contact());
+            match monitor.update(leader, is_regular_check) {
+                LeaderChange::Same => {}
+                LeaderChange::None => {
+                    let code = Event::PrimaryUnknown.code();
+                    warn!(
+                        code,
+                        "this member cannot find a primary: keys cannot be created, changed or deleted. They can \
+                         still be used, unless isolated_service is fence"
+                    );
+                }
+                LeaderChange::First(primary) => self.log_leader_change(primary),
+                LeaderChange::Changed(primary) => {
+                    self.operation_log.metrics().failed_over();
+                    self.log_leader_change(primary);
+                }
+            }
+        }
     }
 }
 

@@ -1,9 +1,9 @@
 //! Introduces this process to the other members: they learn its address, and it learns theirs and whether it is a
 //! copy. This needs no primary.
 
-use super::Core;
+use super::{Processes, machine_address};
 use crate::blocking::spawn_blocking;
-use crate::discovery::machine_address;
+use crate::context::{internal, rejection_failure};
 use crate::transport::NoContact;
 use futures::future::join_all;
 use keyraft_core::domain::{FeatureLevel, MemberId, Release};
@@ -16,34 +16,14 @@ use keyraft_state::Rejection;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use tokio::sync::watch;
 use tracing::error;
 
 /// Addresses at which other members call members.
-type Addresses = Vec<(MemberId, String)>;
+type HeardAddresses = Vec<(MemberId, String)>;
 
-/// Runs until `stop`. `listed` is this member's address in the member list at its start.
-pub async fn introduce_process(core: Arc<Core>, listed: Option<String>, mut stop: watch::Receiver<bool>) {
-    let introduce = async {
-        core.update_machine_address();
-        let ((), mut heard) = tokio::join!(core.check_own_addresses(listed), core.introduce_to_all(&[]));
-        core.discovery.own.write().note_round_ended();
-        core.discovery.reached.send_replace(());
-        loop {
-            tokio::time::sleep(limits::INTRODUCTION_INTERVAL).await;
-            core.update_machine_address();
-            heard = core.introduce_to_all(&heard).await;
-        }
-    };
-    tokio::select! {
-        () = introduce => {}
-        _ = stop.wait_for(|stop| *stop) => {}
-    }
-}
-
-impl Core {
+impl Processes {
     fn update_machine_address(&self) {
-        let others = self.known_members().into_iter().filter(|member| *member != self.me);
+        let others = self.known_members().into_iter().filter(|member| *member != self.cx.me);
         let peers: Vec<String> = others.filter_map(|member| self.address_of(member)).collect();
         let advertised = self.discovery.own.read().describe().address;
         let address = machine_address(&advertised, self.discovery.listen, &peers);
@@ -56,7 +36,7 @@ impl Core {
         let addresses: BTreeSet<String> = listed.into_iter().chain([own.address.clone()]).collect();
         let own = &own;
         let check = |address: String| async move {
-            if self.identify(self.me, &address).await.is_other_than(own) {
+            if self.identify(self.cx.me, &address).await.is_other_than(own) {
                 self.become_copy(address).await;
             }
         };
@@ -81,14 +61,15 @@ impl Core {
 
     /// One round. Members that have reached this process are left out while it has a primary, which tells it all
     /// addresses. A copy keeps calling, also the original, so that their `status` shows it.
-    async fn introduce_to_all(&self, heard: &[(MemberId, String)]) -> Addresses {
+    async fn introduce_to_all(&self, heard: &[(MemberId, String)]) -> HeardAddresses {
         let original_at = self.discovery.own.read().original_at().map(String::from);
-        let calls_all = original_at.is_some() || !self.has_primary_contact();
+        let calls_all = original_at.is_some() || !self.cx.has_primary_contact();
         let mut members = self.known_members();
-        members.retain(|id| *id != self.me && (calls_all || !self.discovery.own.read().is_reached_by(*id)));
+        members
+            .retain(|id| *id != self.cx.me && (calls_all || !self.discovery.own.read().is_reached_by(*id)));
         let hints = self.discovery.hints.lock().await.clone();
         let mut targets: BTreeSet<(MemberId, String)> =
-            original_at.map(|at| (self.me, at)).into_iter().collect();
+            original_at.map(|at| (self.cx.me, at)).into_iter().collect();
         for member in members {
             let listed = self.discovery.directory.listed(member).map(|(address, _)| address);
             let known = [self.address_of(member), listed, hints.get(&member).cloned()];
@@ -101,11 +82,11 @@ impl Core {
     }
 
     /// Introduces this process to a member at one address.
-    async fn introduce(&self, member: MemberId, address: &str) -> Result<Addresses, NoContact> {
+    async fn introduce(&self, member: MemberId, address: &str) -> Result<HeardAddresses, NoContact> {
         let own = self.discovery.own.read().describe();
         let is_known = || self.address_of(member).as_deref() == Some(address);
         let request = Request::Process(ProcessRequest::Introduce(own.clone()));
-        let answer = self.links.call_at(member, address, request, limits::INTRODUCTION_TIMEOUT).await;
+        let answer = self.cx.links.call_at(member, address, request, limits::INTRODUCTION_TIMEOUT).await;
         let mut report = match answer {
             Ok(Response::Member(MemberAnswer::Process(report))) => *report,
             other => {
@@ -136,14 +117,10 @@ impl Core {
 
     /// `member set-address`: looks for a member at this address too, until it is found. The answer has a warning if
     /// it does not answer there now.
-    pub(super) async fn set_member_address(
-        &self,
-        member: MemberId,
-        address: String,
-    ) -> Result<Answer, ApiError> {
+    pub async fn set_member_address(&self, member: MemberId, address: String) -> Result<Answer, ApiError> {
         let members = self.known_members();
         if !members.contains(&member) {
-            return Err(super::delete::rejection_failure(&Rejection::NoSuchMember(member)));
+            return Err(rejection_failure(&Rejection::NoSuchMember(member)));
         }
         let is_address = address
             .rsplit_once(':')
@@ -155,7 +132,7 @@ impl Core {
             let text = "the address is not of the form host:port: write it like 192.0.2.7:7400";
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }
-        if member == self.me {
+        if member == self.cx.me {
             return self.set_own_address(address).await;
         }
         let mut stored = self.discovery.hints.lock().await;
@@ -164,14 +141,13 @@ impl Core {
         hints.insert(member, address.clone());
         let discovery = self.discovery.clone();
         let save = move || discovery.save_hints(&hints).map(|()| hints).map_err(io::Error::other);
-        *stored =
-            spawn_blocking(save).await.flatten().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        *stored = spawn_blocking(save).await.flatten().map_err(internal)?;
         drop(stored);
         self.discovery.own.write().set_verdict(member, None);
         let warning = self.introduce(member, &address).await.err().map(|why| {
             format!(
                 "{} does not answer at {address} now ({why}): this member keeps trying",
-                self.named(member)
+                self.cx.named(member)
             )
         });
         Ok(Answer::Findings(warning.into_iter().collect()))
@@ -179,17 +155,30 @@ impl Core {
 
     async fn set_own_address(&self, address: String) -> Result<Answer, ApiError> {
         let own = self.discovery.own.read().describe();
-        if address != own.address && !self.identify(self.me, &address).await.is(&own) {
+        if address != own.address && !self.identify(self.cx.me, &address).await.is(&own) {
             let text = format!(
                 "{} does not answer at {address}: change member.listen and member.advertise in its configuration, \
                  and restart it",
-                self.named(self.me)
+                self.cx.named(self.cx.me)
             );
             return Err(ApiError::new(FailureKind::Refused, text));
         }
         let verdict = ProcessVerdict::Accepted { reached_at: Some(address) };
-        self.discovery.own.write().set_verdict(self.me, Some(verdict));
+        self.discovery.own.write().set_verdict(self.cx.me, Some(verdict));
         self.discovery.reached.send_replace(());
         Ok(Answer::Findings(Vec::new()))
+    }
+
+    /// `listed` is this member's address in the member list at its start.
+    pub async fn introduce_process(self: Arc<Self>, listed: Option<String>) {
+        self.update_machine_address();
+        let ((), mut heard) = tokio::join!(self.check_own_addresses(listed), self.introduce_to_all(&[]));
+        self.discovery.own.write().note_round_ended();
+        self.discovery.reached.send_replace(());
+        loop {
+            tokio::time::sleep(limits::INTRODUCTION_INTERVAL).await;
+            self.update_machine_address();
+            heard = self.introduce_to_all(&heard).await;
+        }
     }
 }

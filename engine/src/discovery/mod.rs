@@ -5,9 +5,12 @@
 //! if another process of its member has answered while it was running, and then it stays one.
 
 mod directory; // where members are called
+mod introductions; // introduces this process to the other members
 mod own_process; // what this process knows about itself (pure)
+mod peer_rosters; // recognizes members that joined while this one was away
 mod peers; // names this process in its requests
 mod process_table; // the processes of the other members (pure)
+mod processes; // accepts one process of each member, and refuses copies
 mod source_address; // the address of this machine
 
 pub use directory::{MemberDirectory, SeedAddresses};
@@ -16,10 +19,14 @@ pub use peers::ProcessPeers;
 pub use process_table::{Decision, Found, ProcessTable};
 pub use source_address::machine_address;
 
-use keyraft_core::atomic_file::{self, AtomicFileError};
+use crate::context::Context;
+use keyraft_core::atomic_file;
+use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits::ADDRESS_FILE_MAX_BYTES;
+use keyraft_protocol::Roster;
 use parking_lot::{Mutex, RwLock};
+use peer_rosters::PeerRosters;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -86,5 +93,25 @@ impl Discovery {
     /// Stores the addresses from `member set-address`. Blocks.
     pub fn save_hints(&self, hints: &BTreeMap<MemberId, String>) -> Result<(), AtomicFileError> {
         atomic_file::write(&self.dir.join(ADDRESSES_FILE), hints, ADDRESS_FILE_MAX_BYTES)
+    }
+}
+
+/// Finds the other members, and decides which keys and processes are theirs.
+pub(crate) struct Processes {
+    cx: Arc<Context>,
+    discovery: Arc<Discovery>,
+    /// The members when this one was admitted.
+    admitted_with: Roster,
+    peer_rosters: PeerRosters,
+}
+
+impl Processes {
+    pub fn new(cx: &Arc<Context>, discovery: &Arc<Discovery>, admitted_with: Roster) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            discovery: discovery.clone(),
+            admitted_with,
+            peer_rosters: PeerRosters::default(),
+        })
     }
 }

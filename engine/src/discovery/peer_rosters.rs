@@ -4,17 +4,18 @@
 //! Its certificate is not sufficient, because former members have had access to the CA's key. So this member
 //! asks the members in its own member list, whose TLS keys it knows, for their member lists.
 
-use super::Core;
+use super::Processes;
+use crate::context::calls;
 use crate::transport::pki::MemberSubject;
 use futures::future::join_all;
 use keyraft_core::domain::{Fingerprint, MemberId};
 use keyraft_core::limits;
-use keyraft_protocol::{MemberAnswer, MemberRequest, Roster, RosterRow};
+use keyraft_protocol::Roster;
 use keyraft_state::State;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 /// The member lists received from other members, and the request for new ones.
 #[derive(Default)]
@@ -56,71 +57,48 @@ fn check_tls_key(state: &State, me: MemberId, admitted_with: &Roster, named: &Me
     }
 }
 
-impl Core {
+impl Processes {
     /// True if the TLS key belongs to this member, according to the member list of this member or of another
     /// member in it.
-    pub(super) fn is_member(&self, named: &MemberSubject) -> bool {
-        match self.state.read(|state| check_tls_key(state, self.me, &self.admission.admitted_with, named)) {
+    pub fn is_member(&self, named: &MemberSubject) -> bool {
+        match self.cx.state.read(|state| check_tls_key(state, self.cx.me, &self.admitted_with, named)) {
             TlsKeyStatus::Known => true,
             TlsKeyStatus::Refused => false,
             TlsKeyStatus::Unknown => {
                 let row = (named.member, named.tls);
-                let is_listed =
-                    self.admission.peer_rosters.rosters.lock().values().any(|roster| roster.contains(&row));
+                let is_listed = self.peer_rosters.rosters.lock().values().any(|roster| roster.contains(&row));
                 if !is_listed {
-                    self.admission.peer_rosters.requested.notify_one();
+                    self.peer_rosters.requested.notify_one();
                 }
                 is_listed
             }
         }
     }
 
-    /// The members that this one knows.
-    pub(super) fn roster(&self) -> Roster {
-        self.state.read(roster_of)
-    }
-
     /// Asks every known member for its member list.
     async fn request_rosters(&self) {
-        let is_admitted = self.state.read(|state| is_admitted(state, self.me));
-        let known = if is_admitted { self.roster() } else { self.admission.admitted_with.clone() };
+        let is_admitted = self.cx.state.read(|state| is_admitted(state, self.cx.me));
+        let known = if is_admitted { self.cx.roster() } else { self.admitted_with.clone() };
         let known: BTreeSet<MemberId> = known.0.iter().map(|row| row.member).collect();
         // The answer of a member that was removed since is ignored.
-        self.admission.peer_rosters.rosters.lock().retain(|member, _| known.contains(member));
-        join_all(known.into_iter().filter(|member| *member != self.me).map(async |member| {
-            let answer = self.call_member(member, MemberRequest::Roster, limits::ATTEMPT).await;
-            if let Ok(MemberAnswer::Roster(roster)) = answer {
+        self.peer_rosters.rosters.lock().retain(|member, _| known.contains(member));
+        join_all(known.into_iter().filter(|member| *member != self.cx.me).map(async |member| {
+            if let Ok(roster) = self.cx.call_member(member, calls::roster(), limits::ATTEMPT).await {
                 let rows = roster.0.into_iter().take(limits::MEMBERS_MAX).map(|row| (row.member, row.tls));
-                self.admission.peer_rosters.rosters.lock().insert(member, rows.collect());
+                self.peer_rosters.rosters.lock().insert(member, rows.collect());
             }
         }))
         .await;
     }
-}
 
-/// Asks for member lists whenever an unknown member calls, until `stop`.
-pub async fn update_peer_rosters(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let update = async {
+    /// Asks for member lists whenever an unknown member calls.
+    pub async fn update_peer_rosters(self: Arc<Self>) {
         loop {
-            core.admission.peer_rosters.requested.notified().await;
-            core.request_rosters().await;
+            self.peer_rosters.requested.notified().await;
+            self.request_rosters().await;
             tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
         }
-    };
-    tokio::select! {
-        () = update => {}
-        _ = stop.wait_for(|stop| *stop) => {}
     }
-}
-
-/// The members in the replicated state.
-pub(crate) fn roster_of(state: &State) -> Roster {
-    let rows = state.members().map(|(member, row)| RosterRow {
-        member,
-        address: row.info.address.clone(),
-        tls: row.info.tls,
-    });
-    Roster(rows.collect())
 }
 
 #[cfg(test)]

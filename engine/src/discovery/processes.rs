@@ -1,8 +1,7 @@
 //! Accepts one process of each other member, follows it to its address, and refuses copies.
 
-use super::Core;
-use crate::discovery::{Decision, Found};
-use crate::transport::{ConnectionId, Directory, NoContact};
+use super::{Decision, Found, Processes};
+use crate::transport::{Directory, NoContact};
 use futures::future::join_all;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
@@ -14,49 +13,45 @@ use keyraft_protocol::{
 use std::collections::BTreeSet;
 use tracing::{info, warn};
 
-impl Core {
-    pub(super) async fn handle_process_request(
-        &self,
-        connection: ConnectionId,
-        from: MemberId,
-        request: ProcessRequest,
-    ) -> Result<MemberAnswer, ApiError> {
-        let verdict = match request {
-            ProcessRequest::Call(process, request) => {
-                self.check_not_copy()?;
-                let accepted = self.discovery.directory.processes.lock().verdict(from, &process);
-                let verdict = match accepted {
-                    Some(verdict) => verdict,
-                    None => Box::pin(self.check_process(from, &process, None)).await,
-                };
-                if !matches!(verdict, ProcessVerdict::Accepted { .. }) {
-                    let text = format!("{} does not accept this process as {from}", self.named(self.me));
-                    return Err(ApiError::new(FailureKind::NotPrimary { primary: None }, text));
-                }
-                return self.handle_member_request(connection, from, request).await;
-            }
-            ProcessRequest::Introduce(process) if self.check_not_copy().is_ok() => {
-                Some(Box::pin(self.check_process(from, &process, None)).await)
-            }
-            ProcessRequest::Introduce(_) | ProcessRequest::Identify => None,
+impl Processes {
+    /// Fails unless this process of a member may send requests.
+    pub async fn check_accepted(&self, from: MemberId, process: &MemberProcess) -> Result<(), ApiError> {
+        self.check_not_copy()?;
+        let accepted = self.discovery.directory.processes.lock().verdict(from, process);
+        let verdict = match accepted {
+            Some(verdict) => verdict,
+            None => Box::pin(self.check_process(from, process, None)).await,
+        };
+        if matches!(verdict, ProcessVerdict::Accepted { .. }) {
+            return Ok(());
+        }
+        let text = format!("{} does not accept this process as {from}", self.cx.named(self.cx.me));
+        Err(ApiError::new(FailureKind::NotPrimary { primary: None }, text))
+    }
+
+    /// Describes this process, with its verdict if the sender has introduced its own.
+    pub async fn process_report(&self, from: MemberId, introduced: Option<&MemberProcess>) -> MemberAnswer {
+        let verdict = match introduced.filter(|_| self.check_not_copy().is_ok()) {
+            Some(process) => Some(Box::pin(self.check_process(from, process, None)).await),
+            None => None,
         };
         let process = self.discovery.own.read().describe();
         let members = self.known_members().into_iter();
         let addresses = members.filter_map(|member| Some((member, self.address_of(member)?))).collect();
-        let copies = self.discovery.directory.processes.lock().copies(self.clock.now());
-        Ok(MemberAnswer::Process(Box::new(ProcessReport { process, verdict, addresses, copies })))
+        let copies = self.discovery.directory.processes.lock().copies(self.cx.clock.now());
+        MemberAnswer::Process(Box::new(ProcessReport { process, verdict, addresses, copies }))
     }
 
     /// A member that does not name its process runs an older release, whose address is that in the member list.
-    pub(super) fn note_older_process(&self, member: MemberId) {
+    pub fn note_older_process(&self, member: MemberId) {
         self.discovery.directory.processes.lock().forget(member);
     }
 
     /// The members in the replicated list, or those at this member's admission until the list contains it.
     pub(super) fn known_members(&self) -> Vec<MemberId> {
-        let listed: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
-        let at_admission = || self.admission.admitted_with.0.iter().map(|row| row.member).collect();
-        if listed.contains(&self.me) { listed } else { at_admission() }
+        let listed = self.cx.members();
+        let at_admission = || self.admitted_with.0.iter().map(|row| row.member).collect();
+        if listed.contains(&self.cx.me) { listed } else { at_admission() }
     }
 
     /// Where a member is called now.
@@ -65,9 +60,9 @@ impl Core {
     }
 
     /// Asks which process of a member answers at an address.
-    pub(super) async fn identify(&self, member: MemberId, address: &str) -> Found {
+    pub async fn identify(&self, member: MemberId, address: &str) -> Found {
         let request = Request::Process(ProcessRequest::Identify);
-        match self.links.call_at(member, address, request, limits::CONNECT).await {
+        match self.cx.links.call_at(member, address, request, limits::CONNECT).await {
             Ok(Response::Member(MemberAnswer::Process(report))) => Found::Process(report.process),
             Ok(Response::Member(_)) => Found::OlderRelease,
             Err(NoContact::Absent(_)) => Found::Absent,
@@ -102,9 +97,9 @@ impl Core {
         {
             return verdict;
         }
-        let (known, asked) = (self.address_of(member).unwrap_or_default(), self.clock.now());
+        let (known, asked) = (self.address_of(member).unwrap_or_default(), self.cx.clock.now());
         let found = self.identify(member, &known).await;
-        let decision = table.lock().decide((member, process), (&known, &found), (asked, self.clock.now()));
+        let decision = table.lock().decide((member, process), (&known, &found), (asked, self.cx.clock.now()));
         match decision {
             Decision::Refuse => return ProcessVerdict::Copy { original_at: known },
             Decision::Wait => return ProcessVerdict::Pending,
@@ -118,7 +113,7 @@ impl Core {
         }
         let address = reached_at.as_ref().unwrap_or(&process.address);
         if *address != known {
-            self.links.forget(member);
+            self.cx.links.forget(member);
             info!(code = Event::MemberMoved.code(), %member, from = %known, to = %address, "a member has a new address");
         }
         ProcessVerdict::Accepted { reached_at }
@@ -150,12 +145,16 @@ impl Core {
     fn note_copy(&self, member: MemberId, process: &MemberProcess) {
         let (known, address) =
             (self.address_of(member), process.machine_address.as_ref().unwrap_or(&process.address));
-        if self.discovery.directory.processes.lock().note_copy(member, process.id, address, self.clock.now())
-        {
+        if self.discovery.directory.processes.lock().note_copy(
+            member,
+            process.id,
+            address,
+            self.cx.clock.now(),
+        ) {
             warn!(code = Event::CopyRefused.code(), %member, "{}", self.copy_finding(member, address));
         }
         if self.address_of(member) != known {
-            self.links.forget(member);
+            self.cx.links.forget(member);
         }
     }
 
@@ -171,12 +170,12 @@ impl Core {
         format!(
             "a copy of {} runs {place}, and is refused: stop it, and delete its data directory and its token, which \
              have the group's keys",
-            self.named(member)
+            self.cx.named(member)
         )
     }
 
     /// Fails if this process is a copy.
-    pub(super) fn check_not_copy(&self) -> Result<(), ApiError> {
+    pub fn check_not_copy(&self) -> Result<(), ApiError> {
         let Some(original_at) = self.discovery.own.read().original_at().map(String::from) else {
             return Ok(());
         };
@@ -184,14 +183,14 @@ impl Core {
             "this process is a copy of {}, which was found running at {original_at}, so it serves nothing: stop it. \
              If the other one is gone for good, replace the member. Only if this one has the last data of the group, \
              delete {} and start it again",
-            self.named(self.me),
+            self.cx.named(self.cx.me),
             self.discovery.copy_file().display()
         );
         Err(ApiError::new(FailureKind::NotInSync, text))
     }
 
     /// A copy only answers what `status` and `check` ask.
-    pub(super) fn check_copy_may_answer(&self, request: &ClientRequest) -> Result<(), ApiError> {
+    pub fn check_copy_may_answer(&self, request: &ClientRequest) -> Result<(), ApiError> {
         use ClientRequest::{Addresses, Callers, Check, Copies, HealthReports, Management, Status};
         match request {
             Status | HealthReports | Callers | Addresses | Copies | Check => Ok(()),
@@ -201,7 +200,7 @@ impl Core {
     }
 
     /// The copies that call any member, or else that this process is one.
-    pub(super) async fn copies(&self) -> Answer {
+    pub async fn copies(&self) -> Answer {
         match self.check_not_copy() {
             Ok(()) => Answer::Copies { is_copy: false, findings: self.copy_findings().await },
             Err(failure) => Answer::Copies { is_copy: true, findings: vec![failure.message] },
@@ -209,20 +208,24 @@ impl Core {
     }
 
     /// One line for each copy that calls any member.
-    pub(super) async fn copy_findings(&self) -> Vec<String> {
+    pub async fn copy_findings(&self) -> Vec<String> {
         let ask = |member| {
             let request = Request::Process(ProcessRequest::Identify);
-            self.links.call(member, Channel::Calls, request, limits::HEALTH_REPORT_TIMEOUT)
+            self.cx.links.call(member, Channel::Calls, request, limits::HEALTH_REPORT_TIMEOUT)
         };
         let requests: Vec<_> =
-            self.known_members().into_iter().filter(|id| *id != self.me).map(ask).collect();
+            self.known_members().into_iter().filter(|id| *id != self.cx.me).map(ask).collect();
         let mut copies =
-            BTreeSet::from_iter(self.discovery.directory.processes.lock().copies(self.clock.now()));
+            BTreeSet::from_iter(self.discovery.directory.processes.lock().copies(self.cx.clock.now()));
         for answer in join_all(requests).await {
             if let Ok(Response::Member(MemberAnswer::Process(report))) = answer {
                 copies.extend(report.copies.into_iter().take(limits::COPIES_MAX));
             }
         }
         copies.iter().map(|(member, address)| self.copy_finding(*member, address)).collect()
+    }
+
+    pub fn may_be_copy(&self) -> bool {
+        self.discovery.own.read().awaits_verdict()
     }
 }

@@ -1,12 +1,55 @@
-//! Which member serves which process of an application. Pure: times are arguments.
+//! Which member serves which process of an application.
 
-#[path = "../telemetry/callers.rs"]
-mod callers; // counts the processes that members serve
-#[path = "../telemetry/process_table.rs"]
-mod process_table; // a bounded table of processes
+mod relay; // one attempt of a relayed call
+mod service_mode; // sends uses of keys where the service mode wants them
+mod session_pickup; // copies the source table to the other members
 mod source_table; // the member of each source, and its copies at other members
 #[cfg(test)]
 mod tests;
 
-pub use callers::{CallerTable, count_processes};
 pub use source_table::{PickupCursor, Source, SourceTable, batch_bytes_max};
+
+use crate::context::Context;
+use crate::diagnostics::operation_log::OperationLog;
+use crate::objects::Objects;
+use crate::quorum::Quorum;
+use crate::router::Router;
+use crate::serving::Serving;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+
+/// What a member needs to distribute calls.
+pub(crate) struct Distributor {
+    cx: Arc<Context>,
+    quorum: Arc<Quorum>,
+    serving: Arc<Serving>,
+    router: Arc<Router>,
+    operation_log: Arc<OperationLog>,
+    objects: Arc<Objects>,
+    this: Weak<Self>,
+    pool: Mutex<Option<Arc<service_mode::Pool>>>,
+    sources: Mutex<SourceTable>,
+}
+
+impl Distributor {
+    pub fn new(
+        cx: &Arc<Context>,
+        quorum: &Arc<Quorum>,
+        serving: &Arc<Serving>,
+        router: &Arc<Router>,
+        operation_log: &Arc<OperationLog>,
+        objects: &Arc<Objects>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            cx: cx.clone(),
+            quorum: quorum.clone(),
+            serving: serving.clone(),
+            router: router.clone(),
+            operation_log: operation_log.clone(),
+            objects: objects.clone(),
+            this: this.clone(),
+            pool: Mutex::default(),
+            sources: Mutex::default(),
+        })
+    }
+}

@@ -1,6 +1,7 @@
 //! Relays an application's call to another member: the failover's [`Io`] over the connections between members.
 
-use super::Core;
+use super::Distributor;
+use crate::context::{internal, unexpected_answer};
 use crate::transport::LinkError;
 use futures::FutureExt;
 use keyraft_client::CallError;
@@ -20,19 +21,19 @@ use tokio::task::JoinHandle;
 
 /// Reaches members of the group, including this one.
 pub(super) struct PeerIo {
-    core: Weak<Core>,
+    distributor: Weak<Distributor>,
     members: Vec<MemberId>,
     /// The probes in progress, by the index of their member.
     probes: Mutex<BTreeMap<usize, JoinHandle<Result<(), CallError>>>>,
 }
 
 impl PeerIo {
-    pub fn new(core: Weak<Core>, members: Vec<MemberId>) -> Self {
-        Self { core, members, probes: Mutex::default() }
+    pub fn new(distributor: Weak<Distributor>, members: Vec<MemberId>) -> Self {
+        Self { distributor, members, probes: Mutex::default() }
     }
 
-    fn core(&self) -> Result<Arc<Core>, CallError> {
-        self.core
+    fn distributor(&self) -> Result<Arc<Distributor>, CallError> {
+        self.distributor
             .upgrade()
             .ok_or_else(|| ApiError::new(FailureKind::Stopping, "the member has stopped").into())
     }
@@ -41,12 +42,13 @@ impl PeerIo {
 impl Io for PeerIo {
     async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
         let ClientRequest::Slot(call) = attempt.request else {
-            let failure = ApiError::new(FailureKind::Internal, "only calls to the virtual slot are relayed");
+            let failure = internal("only calls to the virtual slot are relayed");
             return AttemptResult::done(Err(failure.into()));
         };
-        match self.core() {
-            Ok(core) => {
-                core.relay_to(self.members[attempt.member], call, attempt.deadline, attempt.keep_waiting)
+        match self.distributor() {
+            Ok(distributor) => {
+                distributor
+                    .relay_to(self.members[attempt.member], call, attempt.deadline, attempt.keep_waiting)
                     .await
             }
             Err(error) => AttemptResult::done(Err(error)),
@@ -54,12 +56,12 @@ impl Io for PeerIo {
     }
 
     async fn probe(&self, member: usize, limit: Duration, may_wait: bool) -> Result<bool, CallError> {
-        let (core, id) = (self.core()?, self.members[member]);
+        let (distributor, id) = (self.distributor()?, self.members[member]);
         // The result counts for all applications, so it must not depend on the deadline of one.
         let limit = limit.max(limits::PROBE_TIMEOUT_STEP);
         let running = self.probes.lock().remove(&member);
-        let probe =
-            running.unwrap_or_else(|| tokio::spawn(async move { core.ping(id, Channel::Slot, limit).await }));
+        let probe = running
+            .unwrap_or_else(|| tokio::spawn(async move { distributor.ping(id, Channel::Slot, limit).await }));
         if !may_wait && !probe.is_finished() {
             self.probes.lock().insert(member, probe);
             return Ok(false);
@@ -72,7 +74,7 @@ impl Io for PeerIo {
     }
 }
 
-impl Core {
+impl Distributor {
     /// Makes one attempt at a member, which may be this one. As for an application, it lasts while the member
     /// shows signs of life and `keep_waiting` agrees, at most `until` the caller's deadline.
     pub(super) async fn relay_to(
@@ -82,7 +84,7 @@ impl Core {
         until: Instant,
         keep_waiting: &mut (dyn FnMut() -> bool + Send),
     ) -> AttemptResult {
-        let time_left = until.saturating_duration_since(self.clock.now());
+        let time_left = until.saturating_duration_since(self.cx.clock.now());
         // A member that had failed before must not count as another one that this call has crashed.
         if call.members_lost > 0
             && let Err(error) = self.ping(member, Channel::Slot, limits::MEMBER_DEAD.min(time_left)).await
@@ -97,9 +99,9 @@ impl Core {
     }
 
     async fn send_relayed(&self, member: MemberId, mut call: SlotCall, until: Instant) -> AttemptResult {
-        let limit = until.saturating_duration_since(self.clock.now());
+        let limit = until.saturating_duration_since(self.cx.clock.now());
         call.set_time_left(limit);
-        if member == self.me {
+        if member == self.cx.me {
             return AttemptResult::done(self.execute_relayed(call).await.map_err(CallError::Failed));
         }
         // The connection would refuse it too, but that would count against the member.
@@ -113,7 +115,7 @@ impl Core {
         let result = match response {
             Ok(Response::Member(MemberAnswer::Forwarded(answer))) => Ok(*answer),
             Ok(Response::Failed(failure)) => Err(failure.into()),
-            Ok(_) => Err(CallError::Lost(io::Error::other("it sent an unexpected answer"))),
+            Ok(_) => Err(CallError::Lost(io::Error::other(unexpected_answer("it")))),
             Err(error) => Err(call_error(error)),
         };
         AttemptResult { member_lost, ..AttemptResult::done(result) }
@@ -124,9 +126,9 @@ impl Core {
         member: MemberId,
         keep_waiting: &mut (dyn FnMut() -> bool + Send),
     ) -> AttemptResult {
-        let mut silent_at = self.clock.now() + limits::MEMBER_DEAD;
+        let mut silent_at = self.cx.clock.now() + limits::MEMBER_DEAD;
         loop {
-            let time_left = || silent_at.saturating_duration_since(self.clock.now());
+            let time_left = || silent_at.saturating_duration_since(self.cx.clock.now());
             tokio::time::sleep(limits::MEMBER_HEARTBEAT.min(time_left())).await;
             let limit = time_left();
             if limit.is_zero() {
@@ -134,7 +136,7 @@ impl Core {
             }
             // On another connection, because that of the relayed calls may be at its limit.
             if self.ping(member, Channel::Calls, limit).await.is_ok() {
-                silent_at = self.clock.now() + limits::MEMBER_DEAD;
+                silent_at = self.cx.clock.now() + limits::MEMBER_DEAD;
                 if !keep_waiting() {
                     return AttemptResult::abandoned();
                 }
@@ -143,7 +145,7 @@ impl Core {
     }
 
     async fn ping(&self, member: MemberId, channel: Channel, limit: Duration) -> Result<(), CallError> {
-        if member == self.me {
+        if member == self.cx.me {
             return Ok(());
         }
         self.call_within(member, channel, MemberRequest::ServiceState, limit)
@@ -161,24 +163,24 @@ impl Core {
         request: MemberRequest,
         limit: Duration,
     ) -> Result<Response, LinkError> {
-        let until = self.clock.now() + limit;
-        match self.links.call(member, channel, Request::Member(request), limit).await {
-            Err(LinkError::Unreachable(_)) if self.clock.now() >= until => Err(LinkError::Deadline),
+        let until = self.cx.clock.now() + limit;
+        match self.cx.links.call(member, channel, Request::Member(request), limit).await {
+            Err(LinkError::Unreachable(_)) if self.cx.clock.now() >= until => Err(LinkError::Deadline),
             response => response,
         }
     }
 
     /// Executes a call that a member has relayed. It is not distributed again.
-    pub(super) async fn execute_relayed(&self, call: SlotCall) -> Result<Answer, ApiError> {
-        self.check_may_use_keys()?;
-        self.warn_if_repeated_after_loss(&call.who, &call);
-        let mut by = self.me;
-        let result = self.execute_or_forward(call, &mut by).boxed().await;
-        self.wait_for_deletions(result).await.map_err(|failure| {
+    pub async fn execute_relayed(&self, call: SlotCall) -> Result<Answer, ApiError> {
+        self.serving.check_may_use_keys()?;
+        self.operation_log.warn_if_repeated_after_loss(&call.who, &call);
+        let mut by = self.cx.me;
+        let result = self.objects.execute_or_forward(call, &mut by).boxed().await;
+        self.quorum.wait_for_deletions(result).await.map_err(|failure| {
             let is_temporary = failure.retry_advice() != RetryAdvice::Fail && !failure.may_have_happened();
             // The other members were tried too, so the call itself is the cause. If the error counted against
             // this member, one application could eject it for all others.
-            if is_temporary && self.check_may_use_keys().is_ok() {
+            if is_temporary && self.serving.check_may_use_keys().is_ok() {
                 return ApiError::new(FailureKind::Deadline, failure.message);
             }
             failure

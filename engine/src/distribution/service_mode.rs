@@ -1,11 +1,11 @@
 //! Sends an application's use of a key where the service mode wants it: in mode `distributed` to a member that
 //! the failover of `keyraft_client` selects, and in mode `active-passive` to the member that serves.
 
-use super::Core;
-use super::failures::link_failure;
 use super::relay::PeerIo;
-use crate::distribution::{Source, SourceTable};
-use crate::transport::{KMIP_PROCESS, LinkError};
+use super::{Distributor, Source};
+use crate::context::{internal, link_failure};
+use crate::router::Losses;
+use crate::transport::LinkError;
 use futures::FutureExt;
 use keyraft_client::CallError;
 use keyraft_client::balance::Ranking;
@@ -13,29 +13,115 @@ use keyraft_client::failover::{AttemptEnd, ClientOptions, GroupClient};
 use keyraft_client::health::{CallClass, HealthState};
 use keyraft_core::domain::{Distribution, MemberId, ServiceMode, ServingRole};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, FailureKind, RetryAdvice, SlotCall};
+use keyraft_protocol::{Answer, ApiError, CallerKind, FailureKind, RetryAdvice, SlotCall};
 use keyraft_state::{State, SyncState};
-use parking_lot::Mutex;
-use std::sync::{Arc, Weak};
-
-/// What a member needs to distribute calls.
-pub struct Distributor {
-    core: Weak<Core>,
-    pool: Mutex<Option<Arc<Pool>>>,
-    pub(super) sources: Mutex<SourceTable>,
-}
+use std::sync::Arc;
 
 /// The members that get calls, with their health and load.
-struct Pool {
+pub(super) struct Pool {
     algorithm: Distribution,
     weights: Vec<(MemberId, u32)>,
     client: GroupClient<PeerIo>,
 }
 
 impl Distributor {
-    /// The distributor of this member.
-    pub fn new(core: Weak<Core>) -> Self {
-        Self { core, pool: Mutex::default(), sources: Mutex::default() }
+    /// Executes a call that changes nothing. `by` is set to the member that executed it.
+    pub async fn execute_by_service_mode(
+        &self,
+        call: SlotCall,
+        by: &mut MemberId,
+    ) -> Result<Answer, ApiError> {
+        // Trying the members beyond a cut takes seconds. An application on another machine reaches them sooner by its
+        // list, its load balancer or its virtual address.
+        let is_remote_use = call.is_use_by_application() && call.caller_kind() != CallerKind::Local;
+        if is_remote_use
+            && let Err(failure) = self.serving.check_lease()
+            && !self.cx.has_primary_contact()
+        {
+            return Err(failure);
+        }
+        let is_passive =
+            || self.serving.check_may_use_keys().is_err_and(|failure| failure.kind == FailureKind::Standby);
+        // A sender that knows other members is refused once, so that it avoids the detour from then on.
+        let tries_others = call.ranked && call.tries == 1;
+        let is_kmip = call.caller_kind() == CallerKind::Kmip;
+        match self.cx.state.read(|state| state.options().service_mode) {
+            mode if call.is_distributed_in(mode) => self.distribute(call, by).boxed().await,
+            // A KMIP client cannot select members, so this one does it in its place.
+            ServiceMode::Balanced if is_kmip && call.is_distributed_in(ServiceMode::Distributed) => {
+                self.distribute(call, by).boxed().await
+            }
+            ServiceMode::ActivePassive if call.is_use_by_application() && !tries_others && is_passive() => {
+                self.relay_to_serving_member(&call, by).boxed().await
+            }
+            _ => self.objects.execute_or_forward(call, by).await,
+        }
+    }
+
+    async fn distribute(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+        let pool = self.cx.state.read(|state| self.pool(state));
+        let first = match pool.algorithm {
+            // All processes of a KMIP client would be one source.
+            Distribution::Source if call.caller_kind() != CallerKind::Kmip => {
+                self.member_of_source(&pool, &call)
+            }
+            Distribution::Source | Distribution::FewestConnections | Distribution::RoundRobin => None,
+        };
+        // In a task of its own, because a call that is dropped would count as in progress for ever.
+        let relayed = tokio::spawn(async move {
+            // The calls of different applications are not comparable: a slow answer must not eject a member.
+            let (last, result) = pool.client.relay(call, CallClass::Heavy, first).await;
+            (last.map(|index| pool.weights[index].0), result)
+        });
+        let (last, result) = relayed
+            .await
+            .map_err(|error| internal(format!("{} could not distribute the call: {error}", self.cx.me)))?;
+        *by = last.unwrap_or(self.cx.me);
+        Ok(result?)
+    }
+
+    /// The index of the member that the source table names. None while that member is suspected: the call goes to
+    /// another one, but the source keeps its entry until the member has failed.
+    fn member_of_source(&self, pool: &Pool, call: &SlotCall) -> Option<usize> {
+        let health = pool.client.health_states();
+        let if_available = |((member, weight), health): (&(MemberId, u32), &HealthState)| {
+            (
+                *member,
+                if matches!(health, HealthState::Healthy(_) | HealthState::Suspect) { *weight } else { 0 },
+            )
+        };
+        let weights: Vec<_> = pool.weights.iter().zip(&health).map(if_available).collect();
+        let source = Source::new(&call.who, call.process);
+        let assigned = self.sources.lock().assign(source, &weights, self.cx.clock.now())?;
+        let index = weights.iter().position(|(member, _)| *member == assigned)?;
+        (health[index] != HealthState::Suspect).then_some(index)
+    }
+
+    async fn relay_to_serving_member(&self, call: &SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+        let until = self.cx.clock.now() + call.time_left();
+        let send = |member, _| async move {
+            let attempt = self.relay_to(member, call, until, &mut || true).await;
+            match attempt.end {
+                _ if attempt.member_lost => Err(link_failure(&self.cx.named(member), &LinkError::Lost)),
+                AttemptEnd::Done(Ok(answer)) => Ok(Some(answer)),
+                AttemptEnd::Done(Err(CallError::Failed(failure))) => Err(failure),
+                _ => Ok(None),
+            }
+        };
+        let accept = |member, result: Result<Option<Answer>, ApiError>| {
+            *by = member;
+            result.transpose().filter(|result| {
+                !result.as_ref().is_err_and(|failure| failure.retry_advice() == RetryAdvice::RetryElsewhere)
+            })
+        };
+        if let Some(result) =
+            Losses::of_call(call).try_in_turn(self.serving.probably_serving(), send, accept).await?
+        {
+            return result;
+        }
+        // This member may have taken over in the meantime.
+        *by = self.cx.me;
+        self.objects.slot_here(&self.router.next_attempt(call, call.members_lost, until)).await
     }
 
     /// The pool for this state. It is replaced when the in-sync set, a weight or the algorithm changes.
@@ -63,107 +149,7 @@ impl Distributor {
             weights: weights.iter().map(|(_, weight)| *weight).collect(),
             ..ClientOptions::new(weights.len(), limits::CALLER_WAITS_MAX)
         };
-        let io = PeerIo::new(self.core.clone(), weights.iter().map(|(member, _)| *member).collect());
+        let io = PeerIo::new(self.this.clone(), weights.iter().map(|(member, _)| *member).collect());
         current.insert(Arc::new(Pool { algorithm, weights, client: GroupClient::new(io, options) })).clone()
-    }
-}
-
-impl Core {
-    /// Executes a call that changes nothing. `by` is set to the member that executed it.
-    pub(super) async fn execute_by_service_mode(
-        &self,
-        call: SlotCall,
-        by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
-        // Trying the members beyond a cut takes seconds. An application on another machine reaches them sooner by its
-        // list, its load balancer or its virtual address.
-        let is_remote_use = call.is_use_by_application() && call.who.0.starts_with("client:");
-        if is_remote_use
-            && let Err(failure) = self.check_lease()
-            && !self.has_primary_contact()
-        {
-            return Err(failure);
-        }
-        let is_passive =
-            || self.check_may_use_keys().is_err_and(|failure| failure.kind == FailureKind::Standby);
-        // A sender that knows other members is refused once, so that it avoids the detour from then on.
-        let tries_others = call.ranked && call.tries == 1;
-        let is_kmip = call.process == KMIP_PROCESS;
-        match self.state.read(|state| state.options().service_mode) {
-            mode if call.is_distributed_in(mode) => self.distribute(call, by).boxed().await,
-            // A KMIP client cannot select members, so this one does it in its place.
-            ServiceMode::Balanced if is_kmip && call.is_distributed_in(ServiceMode::Distributed) => {
-                self.distribute(call, by).boxed().await
-            }
-            ServiceMode::ActivePassive if call.is_use_by_application() && !tries_others && is_passive() => {
-                self.relay_to_serving_member(call, by).boxed().await
-            }
-            _ => self.execute_or_forward(call, by).await,
-        }
-    }
-
-    async fn distribute(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
-        let pool = self.state.read(|state| self.distributor.pool(state));
-        let first = match pool.algorithm {
-            // All processes of a KMIP client would be one source.
-            Distribution::Source if call.process != KMIP_PROCESS => self.member_of_source(&pool, &call),
-            Distribution::Source | Distribution::FewestConnections | Distribution::RoundRobin => None,
-        };
-        // In a task of its own, because a call that is dropped would count as in progress for ever.
-        let relayed = tokio::spawn(async move {
-            // The calls of different applications are not comparable: a slow answer must not eject a member.
-            let (last, result) = pool.client.relay(call, CallClass::Heavy, first).await;
-            (last.map(|index| pool.weights[index].0), result)
-        });
-        let (last, result) = relayed.await.map_err(|error| {
-            ApiError::new(
-                FailureKind::Internal,
-                format!("{} could not distribute the call: {error}", self.me),
-            )
-        })?;
-        *by = last.unwrap_or(self.me);
-        Ok(result?)
-    }
-
-    /// The index of the member that the source table names. None while that member is suspected: the call goes to
-    /// another one, but the source keeps its entry until the member has failed.
-    fn member_of_source(&self, pool: &Pool, call: &SlotCall) -> Option<usize> {
-        let health = pool.client.health_states();
-        let if_available = |((member, weight), health): (&(MemberId, u32), &HealthState)| {
-            (
-                *member,
-                if matches!(health, HealthState::Healthy(_) | HealthState::Suspect) { *weight } else { 0 },
-            )
-        };
-        let weights: Vec<_> = pool.weights.iter().zip(&health).map(if_available).collect();
-        let source = Source::new(&call.who, call.process);
-        let assigned = self.distributor.sources.lock().assign(source, &weights, self.clock.now())?;
-        let index = weights.iter().position(|(member, _)| *member == assigned)?;
-        (health[index] != HealthState::Suspect).then_some(index)
-    }
-
-    async fn relay_to_serving_member(
-        &self,
-        mut call: SlotCall,
-        by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
-        let until = self.clock.now() + call.time_left();
-        for member in self.probably_serving() {
-            *by = member;
-            let attempt = self.relay_to(member, &call, until, &mut || true).await;
-            match attempt.end {
-                _ if attempt.member_lost => return Err(link_failure(&self.named(member), &LinkError::Lost)),
-                AttemptEnd::Done(Ok(answer)) => return Ok(answer),
-                AttemptEnd::Done(Err(CallError::Failed(failure)))
-                    if failure.retry_advice() != RetryAdvice::RetryElsewhere =>
-                {
-                    return Err(failure);
-                }
-                _ => call.set_time_left(until.saturating_duration_since(self.clock.now())),
-            }
-        }
-        // This member may have taken over in the meantime.
-        *by = self.me;
-        self.slot_here(&call).await
     }
 }

@@ -1,64 +1,25 @@
 //! Sends the entries of this member's source table to the others, one batch with each heartbeat. They never
 //! enter the log: a lost entry only means that a source gets another member.
 
-use super::Core;
-use crate::distribution::{PickupCursor, batch_bytes_max};
+use super::{Distributor, PickupCursor, batch_bytes_max};
+use crate::context::{calls, internal, ticks};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::MemberId;
 use keyraft_core::{codec, limits};
-use keyraft_protocol::{ApiError, FailureKind, MemberAnswer, MemberRequest, SourceBatch};
+use keyraft_protocol::{ApiError, FailureKind, MemberAnswer, SourceBatch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 use tracing::debug;
 
-/// Removes sources and callers that have ended, and sends batches while `session_pickup` is on, until `stop`.
-pub async fn maintain_process_tables(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let mut tick = tokio::time::interval(limits::MEMBER_HEARTBEAT);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // A cursor is None while a batch is on its way, so that a silent member has one request at a time.
-    let mut cursors: BTreeMap<MemberId, Option<PickupCursor>> = BTreeMap::new();
-    let mut sending = FuturesUnordered::new();
-    let core = &*core;
-    while !*stop.borrow() {
-        tokio::select! {
-            _ = tick.tick() => {}
-            Some((member, cursor)) = sending.next() => {
-                cursors.insert(member, Some(cursor));
-                continue;
-            }
-            _ = stop.changed() => return,
-        }
-        core.distributor.sources.lock().expire(core.clock.now());
-        core.telemetry.callers.lock().expire(core.clock.now());
-        let receivers = core.pickup_receivers();
-        cursors.retain(|member, cursor| cursor.is_none() || receivers.contains(member));
-        let bytes_max = batch_bytes_max(receivers.len());
-        for member in receivers {
-            let Some(mut cursor) = cursors.entry(member).or_insert(Some(PickupCursor::default())).take()
-            else {
-                continue;
-            };
-            sending.push(async move {
-                if let Err(failure) = core.send_sources(member, &mut cursor, bytes_max).await {
-                    debug!(%member, %failure, "entries of the source table are sent again with the next heartbeat");
-                }
-                (member, cursor)
-            });
-        }
-    }
-}
-
-impl Core {
+impl Distributor {
     fn pickup_receivers(&self) -> Vec<MemberId> {
-        let has_entries = self.distributor.sources.lock().has_own_entries();
-        self.state.read(|state| {
+        let has_entries = self.sources.lock().has_own_entries();
+        self.cx.state.read(|state| {
             if !has_entries || !state.options().session_pickup {
                 return Vec::new();
             }
-            state.members().map(|(member, _)| member).filter(|member| *member != self.me).collect()
+            state.members().map(|(member, _)| member).filter(|member| *member != self.cx.me).collect()
         })
     }
 
@@ -69,26 +30,56 @@ impl Core {
         cursor: &mut PickupCursor,
         bytes_max: usize,
     ) -> Result<(), ApiError> {
-        let batch = self.distributor.sources.lock().batch(*cursor, bytes_max, self.clock.now());
-        let (batch, next) = batch.map_err(|error| ApiError::new(FailureKind::Internal, error))?;
-        match self.call_member(to, MemberRequest::Sources(batch), limits::ATTEMPT).await? {
-            MemberAnswer::SourcesStored { started } => {
-                cursor.confirm(next, started);
-                Ok(())
-            }
-            _ => Err(ApiError::new(FailureKind::Internal, format!("{to} sent an unexpected answer"))),
-        }
+        let batch = self.sources.lock().batch(*cursor, bytes_max, self.cx.clock.now());
+        let (batch, next) = batch.map_err(internal)?;
+        cursor.confirm(next, self.cx.call_member(to, calls::sources(batch), limits::ATTEMPT).await?);
+        Ok(())
     }
 
     /// Stores the entries that another member has sent.
-    pub(super) fn store_sources(&self, batch: &SourceBatch) -> Result<MemberAnswer, ApiError> {
+    pub fn store_sources(&self, batch: &SourceBatch) -> Result<MemberAnswer, ApiError> {
         // Calls wait while the table is locked.
         let bytes: Result<usize, _> = batch.iter().map(codec::encoded_len).sum();
         if !bytes.is_ok_and(|bytes| bytes <= limits::PICKUP_BATCH_MAX_BYTES) {
             let text = format!("a batch of sources has more than {} bytes", limits::PICKUP_BATCH_MAX_BYTES);
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }
-        self.distributor.sources.lock().merge(batch, self.clock.now());
-        Ok(MemberAnswer::SourcesStored { started: self.telemetry.started })
+        self.sources.lock().merge(batch, self.cx.clock.now());
+        Ok(MemberAnswer::SourcesStored { started: self.operation_log.started() })
+    }
+
+    /// Removes sources and callers that have ended, and sends batches while `session_pickup` is on.
+    pub async fn maintain_process_tables(self: Arc<Self>) {
+        let mut tick = ticks(limits::MEMBER_HEARTBEAT);
+        // A cursor is None while a batch is on its way, so that a silent member has one request at a time.
+        let mut cursors: BTreeMap<MemberId, Option<PickupCursor>> = BTreeMap::new();
+        let mut sending = FuturesUnordered::new();
+        let distributor = &*self;
+        loop {
+            tokio::select! {
+                _ = tick.tick() => {}
+                Some((member, cursor)) = sending.next() => {
+                    cursors.insert(member, Some(cursor));
+                    continue;
+                }
+            }
+            self.sources.lock().expire(self.cx.clock.now());
+            self.operation_log.expire_callers();
+            let receivers = self.pickup_receivers();
+            cursors.retain(|member, cursor| cursor.is_none() || receivers.contains(member));
+            let bytes_max = batch_bytes_max(receivers.len());
+            for member in receivers {
+                let Some(mut cursor) = cursors.entry(member).or_insert(Some(PickupCursor::default())).take()
+                else {
+                    continue;
+                };
+                sending.push(async move {
+                    if let Err(failure) = distributor.send_sources(member, &mut cursor, bytes_max).await {
+                        debug!(%member, %failure, "entries of the source table are sent again with the next heartbeat");
+                    }
+                    (member, cursor)
+                });
+            }
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! For session pickup, the entries that this member uses are numbered in the order of their changes. Each other
 //! member has a cursor in that order, so a slow or restarted member needs no queue of its own.
 
-use super::process_table::ProcessTable;
+use crate::telemetry::process_table::ProcessTable;
 use keyraft_client::balance::WeightedRoundRobin;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, Principal};

@@ -1,4 +1,5 @@
 use super::*;
+use crate::telemetry::{CallerTable, count_processes};
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::codec;
 use keyraft_core::domain::{MemberId, Principal};

@@ -8,7 +8,7 @@ use keyraft_state::{Refusal, State};
 use std::collections::BTreeMap;
 
 /// True if new keys of this type may be replicated by value (decisions 10 and 24).
-pub(super) fn may_pass_by_value(state: &State, algorithm: KeyAlgorithm) -> bool {
+pub(crate) fn may_pass_by_value(state: &State, algorithm: KeyAlgorithm) -> bool {
     state.options().allow_inmemory_import || algorithm.is_post_quantum() && has_only_embedded_tokens(state)
 }
 
@@ -38,7 +38,7 @@ pub(super) fn check_feature_level(state: &State, algorithm: KeyAlgorithm) -> Res
 /// The members whose tokens do not support a key type, or an error if the group's options refuse the key.
 /// Unreachable members count, because they need the key when they are back. Members that may not hold it in FIPS
 /// mode are not listed: the state machine adds them, including those that join later.
-pub(super) fn excluded_members(
+pub(crate) fn excluded_members(
     state: &State,
     algorithm: KeyAlgorithm,
 ) -> Result<BTreeMap<MemberId, Refusal>, ApiError> {
@@ -85,7 +85,7 @@ pub(super) fn excluded_members(
 
 /// Checks a joining token against the post-quantum keys that it would `need`. `needs_option` is true if they were
 /// replicated by value only because all tokens are embedded.
-pub(super) fn check_joining_token(
+pub(crate) fn check_joining_token(
     name: &str,
     token: &TokenCapabilities,
     need: &[KeyAlgorithm],

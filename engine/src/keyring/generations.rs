@@ -1,40 +1,42 @@
 //! The generations that requests use. A member imports a generation shortly after it has applied its installation.
 
-use crate::api::Core;
-use crate::api::delete::rejection_failure;
+use super::Keyring;
+use super::exclusions::may_pass_by_value;
+use crate::context::rejection_failure;
 use crate::envelope::{EnvelopeKey, tags};
 use keyraft_core::domain::{CloneRecipients, Generation, MemberId, Replication};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, GenerationStatus, SmkStatus};
 use keyraft_state::{Rejection, Smk, State};
+use keyraft_token::TransferMode;
+use std::collections::BTreeSet;
 
-impl Core {
+impl Keyring {
     /// The envelope key of a generation, also of one that was retired during the request.
-    pub(in crate::api) fn envelope_key(&self, generation: Generation) -> Result<EnvelopeKey, ApiError> {
-        self.local.keys.get_even_if_retired(generation).ok_or_else(|| {
+    pub fn envelope_key(&self, generation: Generation) -> Result<EnvelopeKey, ApiError> {
+        self.keys.get_even_if_retired(generation).ok_or_else(|| {
             let text = format!(
                 "{} does not have generation {generation} of the SMK: see 'keyraft smk status'",
-                self.named(self.me)
+                self.cx.named(self.cx.me)
             );
             ApiError::new(FailureKind::NotInSync, text)
         })
     }
 
     /// The generation for everything new. Waits briefly if it is just being replaced.
-    pub(in crate::api) async fn writable_generation(&self) -> Result<Generation, ApiError> {
+    pub async fn writable_generation(&self) -> Result<Generation, ApiError> {
         self.wait_for_generation(State::writable_generation).await
     }
 
     /// Waits until `select` finds a generation that this member has imported.
-    pub(super) async fn wait_for_generation(
+    pub async fn wait_for_generation(
         &self,
         select: impl Fn(&State) -> Option<Generation>,
     ) -> Result<Generation, ApiError> {
-        let (mut applied, mut imported) = (self.state.applied(), self.local.keys.changes());
+        let (mut applied, mut imported) = (self.cx.state.applied(), self.keys.changes());
         let deadline = tokio::time::Instant::now() + limits::ATTEMPT;
         loop {
-            if let Some(generation) =
-                self.state.read(&select).filter(|found| *found <= self.local.keys.newest())
+            if let Some(generation) = self.cx.state.read(&select).filter(|found| *found <= self.keys.newest())
             {
                 return Ok(generation);
             }
@@ -46,32 +48,26 @@ impl Core {
         }
         let text = format!(
             "{} waits for a new generation of the SMK: see 'keyraft smk status'",
-            self.named(self.me)
+            self.cx.named(self.cx.me)
         );
         Err(ApiError::new(FailureKind::NotInSync, text))
     }
 
     /// The generations that an admission delivers, each with the SMK wrapped by itself.
-    pub(in crate::api) async fn generations_for(
-        &self,
-        member: MemberId,
-    ) -> Result<Vec<(Generation, Vec<u8>)>, ApiError> {
+    pub async fn generations_for(&self, member: MemberId) -> Result<Vec<(Generation, Vec<u8>)>, ApiError> {
         // Both come from one state: a member that is removed during its admission must not get the next generation.
-        let state = self.state.read(State::clone);
+        let state = self.cx.state.read(State::clone);
         state.member(member).ok_or_else(|| rejection_failure(&Rejection::NoSuchMember(member)))?;
         self.wait_for_generation(|_| state.generation()).await?;
         Ok(state.smks().map(|smk| (smk.generation, smk.self_blob.clone())).collect())
     }
 
     /// The keys that the keys of a generation are cloned for, after their MAC was verified. None with an SMK.
-    pub(in crate::api) fn clone_recipients(
-        &self,
-        generation: Generation,
-    ) -> Result<Option<CloneRecipients>, ApiError> {
-        if self.state.read(State::replication) == Replication::Smk {
+    fn clone_recipients(&self, generation: Generation) -> Result<Option<CloneRecipients>, ApiError> {
+        if self.cx.state.read(State::replication) == Replication::Smk {
             return Ok(None);
         }
-        let live = self.state.read(|state| state.smks().find(|smk| smk.generation == generation).cloned());
+        let live = self.cx.state.read(|state| state.smks().find(|smk| smk.generation == generation).cloned());
         let Some(Smk { cloning: Some(stored), recovery, .. }) = live else {
             return Err(ApiError::new(FailureKind::NotInSync, Rejection::StaleGeneration(generation)));
         };
@@ -84,8 +80,8 @@ impl Core {
     }
 
     /// The group's offline recovery key (SubjectPublicKeyInfo), after its MAC was verified.
-    pub(in crate::api) fn recovery_key(&self) -> Result<Option<Vec<u8>>, ApiError> {
-        let newest = self.state.read(|state| state.smks().last().cloned());
+    pub fn recovery_key(&self) -> Result<Option<Vec<u8>>, ApiError> {
+        let newest = self.cx.state.read(|state| state.smks().last().cloned());
         let Some((generation, Some(copy))) = newest.map(|smk| (smk.generation, smk.recovery)) else {
             return Ok(None);
         };
@@ -94,10 +90,21 @@ impl Core {
         }
         Ok(Some(copy.recipient))
     }
+
+    /// How new keys are exported from this member's token, so that every member that can import them does.
+    pub fn transfer_mode(&self, generation: Generation) -> Result<TransferMode, ApiError> {
+        let in_memory = self.cx.state.read(|state| {
+            let listed =
+                state.members().flat_map(|(_, row)| row.info.profile.supported_in_memory.iter().copied());
+            let listed: BTreeSet<_> = listed.collect();
+            listed.into_iter().filter(|algorithm| may_pass_by_value(state, *algorithm)).collect()
+        });
+        Ok(TransferMode { generation, in_memory, cloning: self.clone_recipients(generation)? })
+    }
 }
 
 /// The generations for `status`.
-pub(in crate::api) fn smk_status(state: &State) -> SmkStatus {
+pub(crate) fn smk_status(state: &State) -> SmkStatus {
     let rotation = state.rotation();
     let objects_of = |generation| match state.smks().count() {
         1 => state.object_count(),

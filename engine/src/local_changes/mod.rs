@@ -14,6 +14,7 @@ use crate::virtual_slot::sealed::Opened;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::{Attributes, ContentKey, GroupId, MemberId, ObjectId};
 use keyraft_core::{atomic_file, limits};
+use keyraft_protocol::{ApiError, FailureKind};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -47,6 +48,7 @@ pub struct LocalChanges {
     keys: Arc<EnvelopeKeys>,
     current: RwLock<Snapshot>,
     write_lock: Mutex<()>,
+    changing: tokio::sync::Mutex<()>,
 }
 
 /// The list as on disk, and decrypted.
@@ -71,7 +73,14 @@ impl LocalChanges {
             .filter(|list| list.is_of(group, member))
             .unwrap_or_else(|| LocalChangeList::new(group, member));
         let current = Snapshot::of(list, group, &keys)?;
-        Ok(Self { path, group, keys, current: RwLock::new(current), write_lock: Mutex::default() })
+        Ok(Self {
+            path,
+            group,
+            keys,
+            current: RwLock::new(current),
+            write_lock: Mutex::default(),
+            changing: Default::default(),
+        })
     }
 
     /// The current list, to be passed to [`LocalChanges::save`] as the base of a change.
@@ -94,6 +103,25 @@ impl LocalChanges {
         atomic_file::write(&self.path, &*next.list, limits::DIRECT_LIST_MAX_BYTES)?;
         *self.current.write() = next;
         Ok(())
+    }
+
+    /// The same on another thread.
+    pub async fn replace(
+        self: &Arc<Self>,
+        before: &Arc<LocalChangeList>,
+        list: LocalChangeList,
+    ) -> Result<(), ApiError> {
+        let (changes, before) = (self.clone(), before.clone());
+        let saved = crate::blocking::spawn_blocking(move || changes.save(&before, list)).await;
+        saved.map_err(|error| ApiError::new(FailureKind::Internal, error))?.map_err(|error| match error {
+            LocalChangesError::Superseded => ApiError::new(FailureKind::Busy, error),
+            error => ApiError::new(FailureKind::Internal, error),
+        })
+    }
+
+    /// Changes are made one at a time.
+    pub async fn lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.changing.lock().await
     }
 
     /// True if this object of the group was deleted on this member.

@@ -2,22 +2,29 @@
 //! one. A member without a quorum checks a limited number of PINs by itself, so that applications at an
 //! isolated site can continue.
 
-use super::super::delete::{rejection_failure, unexpected};
-use super::super::{Core, consensus_failure};
-use super::pins::refused;
+mod pins; // changes PINs
+
 use crate::blocking;
-use crate::virtual_slot::pin::{self, CachedPin, PinKey, PinVerifier};
-use crate::virtual_slot::ticket::{self, TicketError};
+use crate::context::{Context, consensus_failure, internal, rejection_failure, unexpected};
+use crate::envelope::EnvelopeKeys;
+use crate::keyring::Keyring;
+use crate::quorum::Quorum;
+use crate::quotas::Quotas;
+use crate::serving::Serving;
+use crate::virtual_slot::pin::{CachedPin, PinKey, PinVerifier};
+use crate::virtual_slot::ticket::TicketError;
+use crate::virtual_slot::{pin, ticket};
 use cryptoki_sys::{CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN};
-use keyraft_core::domain::{IsolatedService, LoginMethod, Principal, RequestId, Role};
+use keyraft_core::domain::{IsolatedService, Principal, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer,
-    SlotCall, SlotReply, SlotRequest, Ticket,
+    Answer, ApiError, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer, SlotCall,
+    SlotReply, SlotRequest, Ticket,
 };
 use keyraft_state::{Command, CommandResult, Rejection};
 use parking_lot::Mutex;
+use pins::refused;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,7 +53,7 @@ struct CurrentPin {
 }
 
 /// An attempt to log in, with the time until which its caller waits.
-pub(super) struct PinAttempt<'a> {
+struct PinAttempt<'a> {
     pub who: &'a Principal,
     pub role: Role,
     pub pin: &'a SecretBytes,
@@ -55,7 +62,7 @@ pub(super) struct PinAttempt<'a> {
 }
 
 /// The state of logins in progress.
-pub struct Logins {
+struct Attempts {
     locks: Mutex<BTreeMap<Client, LoginLock>>,
     /// Limits parallel hashing, which needs much memory.
     hashing: Semaphore,
@@ -69,7 +76,7 @@ pub struct Logins {
     isolated_attempts: Mutex<BTreeMap<Client, Vec<[u8; 32]>>>,
 }
 
-impl Default for Logins {
+impl Default for Attempts {
     fn default() -> Self {
         Self {
             locks: Mutex::default(),
@@ -82,7 +89,7 @@ impl Default for Logins {
     }
 }
 
-impl Logins {
+impl Attempts {
     fn login_lock(&self, client: &Client) -> LoginLock {
         let mut locks = self.locks.lock();
         locks.retain(|_, login_lock| Arc::strong_count(login_lock) > 1);
@@ -133,7 +140,7 @@ fn wrong_pin() -> ApiError {
 /// The error for an application whose ticket is invalid.
 fn not_logged_in(error: TicketError) -> ApiError {
     match error {
-        TicketError::NoKey => ApiError::new(FailureKind::Internal, error),
+        TicketError::NoKey => internal(error),
         TicketError::Pin(error) => refused(error),
         // The login must not end, because another member may accept it.
         TicketError::UnknownPin => ApiError::new(FailureKind::NotInSync, error),
@@ -141,11 +148,41 @@ fn not_logged_in(error: TicketError) -> ApiError {
     }
 }
 
-impl Core {
-    /// Login, Renew, SetPin, InitPin and InitToken. All that involve a PIN run at the primary.
-    pub(super) async fn slot_login(&self, call: &SlotCall) -> Result<SlotAnswer, ApiError> {
+/// Checks PINs and tickets.
+pub(crate) struct Logins {
+    cx: Arc<Context>,
+    keys: Arc<EnvelopeKeys>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    quotas: Arc<Quotas>,
+    serving: Arc<Serving>,
+    attempts: Attempts,
+}
+
+impl Logins {
+    pub fn new(
+        cx: &Arc<Context>,
+        keys: &Arc<EnvelopeKeys>,
+        quorum: &Arc<Quorum>,
+        keyring: &Arc<Keyring>,
+        quotas: &Arc<Quotas>,
+        serving: &Arc<Serving>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            keys: keys.clone(),
+            quorum: quorum.clone(),
+            keyring: keyring.clone(),
+            quotas: quotas.clone(),
+            serving: serving.clone(),
+            attempts: Attempts::default(),
+        })
+    }
+
+    /// Login, Renew, SetPin and InitPin. All that involve a PIN run at the primary.
+    pub async fn slot_login(&self, call: &SlotCall) -> Result<SlotAnswer, ApiError> {
         match &call.request {
-            SlotRequest::Login { role, attempt, .. } if self.logs_in_by_certificate(&call.who, *role) => {
+            SlotRequest::Login { role, attempt, .. } if self.cx.logs_in_by_certificate(&call.who, *role) => {
                 Ok(SlotAnswer::Ticket(Ticket {
                     client: attempt.client,
                     who: call.who.clone(),
@@ -159,42 +196,43 @@ impl Core {
             SlotRequest::Renew => self.renew(call).await,
             SlotRequest::SetPin { change, old, new } => self.slot_set_pin(call, *change, old, new).await,
             SlotRequest::InitPin { change, pin } => self.slot_init_pin(call, *change, pin).await,
-            SlotRequest::InitToken { change, pin } => self.slot_init_token(call, *change, pin).await,
-            _ => Err(ApiError::new(FailureKind::Internal, "this request is not a login")),
+
+            _ => Err(internal("this request is not a login")),
         }
     }
 
     /// A caller's attempt.
-    pub(super) fn pin_attempt<'a>(
+    fn pin_attempt<'a>(
         &self,
         call: &'a SlotCall,
         role: Role,
         pin: &'a SecretBytes,
         attempt: RequestId,
     ) -> PinAttempt<'a> {
-        PinAttempt { who: &call.who, role, pin, attempt, until: self.clock.now() + call.time_left() }
+        PinAttempt { who: &call.who, role, pin, attempt, until: self.cx.clock.now() + call.time_left() }
     }
 
     /// The role in which the caller is logged in. Without a ticket None, except for operators.
     /// CKR_USER_NOT_LOGGED_IN if the ticket is invalid.
-    pub(super) fn ticket_role(&self, call: &SlotCall) -> Result<Option<Role>, ApiError> {
+    pub fn ticket_role(&self, call: &SlotCall) -> Result<Option<Role>, ApiError> {
         let Some(ticket) = &call.ticket else { return Ok(call.who.is_operator().then_some(Role::User)) };
-        if ticket.pin.is_none() && self.logs_in_by_certificate(&call.who, ticket.role) {
+        if ticket.pin.is_none() && self.cx.logs_in_by_certificate(&call.who, ticket.role) {
             return Ok(Some(ticket.role));
         }
-        let checked = self.state.read(|state| {
+        let checked = self.cx.state.read(|state| {
             let (exposed, current) = (state.rotation().exposed, state.pins().pin(ticket.role));
-            ticket::check(&self.local.keys, exposed, self.epoch, current, ticket, &call.who)
+            ticket::check(&self.keys, exposed, self.cx.epoch, current, ticket, &call.who)
         });
         if let Err(error @ (TicketError::Forged | TicketError::UnknownPin | TicketError::PinRequired)) =
             checked
         {
-            self.warn_about_client(Event::TicketNotVerified, &call.who, &error);
+            self.quotas.warn_about_client(Event::TicketNotVerified, &call.who, &error);
         }
         if matches!(checked, Err(TicketError::OldPin | TicketError::PinRequired))
             && self.may_be_behind(call, ticket)
         {
-            let text = format!("{} is not up to date, and cannot check this login", self.named(self.me));
+            let text =
+                format!("{} is not up to date, and cannot check this login", self.cx.named(self.cx.me));
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
         checked.map(|()| Some(ticket.role)).map_err(not_logged_in)
@@ -204,22 +242,18 @@ impl Core {
     fn may_be_behind(&self, call: &SlotCall, ticket: &Ticket) -> bool {
         // Before its own admission, a new member's state may be as old as the epoch, or empty.
         let (is_admitted, applied) =
-            self.state.read(|state| (state.member(self.me).is_some(), state.applied()));
+            self.cx.state.read(|state| (state.member(self.cx.me).is_some(), state.applied()));
         match &ticket.pin {
             None => !is_admitted || applied < call.seen,
-            Some(proof) => !is_admitted || (proof.mark.epoch > self.epoch && !self.has_primary_contact()),
+            Some(proof) => {
+                !is_admitted || (proof.mark.epoch > self.cx.epoch && !self.cx.has_primary_contact())
+            }
         }
     }
 
-    /// True if the client's connection is sufficient for this role.
-    pub(in crate::api) fn logs_in_by_certificate(&self, who: &Principal, role: Role) -> bool {
-        role == Role::User
-            && self.state.read(|state| state.access().login_method(who)) == LoginMethod::Certificate
-    }
-
     /// The state of the user's PIN and of the security officer's PIN for this client.
-    pub(super) fn pin_states(&self, who: &Principal) -> (PinState, PinState) {
-        self.state.read(|state| {
+    pub fn pin_states(&self, who: &Principal) -> (PinState, PinState) {
+        self.cx.state.read(|state| {
             let pins = state.pins();
             let of = |role| PinState {
                 set: pins.pin(role).hash.is_some(),
@@ -233,14 +267,14 @@ impl Core {
     /// Replaces a ticket by a new one if its PIN is still valid. Applications use this to check whether they
     /// are still logged in. The member first waits for the read index, because the PIN may have been changed.
     async fn renew(&self, call: &SlotCall) -> Result<SlotAnswer, ApiError> {
-        let patience = self.quorum_patience(limits::RENEWAL_WAIT);
+        let patience = self.quorum.quorum_patience(limits::RENEWAL_WAIT);
         // A member that cannot catch up in time answers from its own state, so that a login survives every
         // outage.
-        let _ = tokio::time::timeout(patience, self.wait_read_index_with_retry()).await;
+        let _ = tokio::time::timeout(patience, self.quorum.wait_read_index_with_retry()).await;
         match (&call.ticket, self.ticket_role(call)?) {
             (Some(old), Some(role)) => {
                 let ticket =
-                    self.state.read(|state| ticket::renew(&self.local.keys, state.pins().pin(role), old));
+                    self.cx.state.read(|state| ticket::renew(&self.keys, state.pins().pin(role), old));
                 Ok(SlotAnswer::Ticket(ticket.map_err(not_logged_in)?))
             }
             _ => Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, "nobody is logged in: log in first")),
@@ -256,15 +290,15 @@ impl Core {
     ) -> Result<Ticket, ApiError> {
         let PinAttempt { who, role, attempt, .. } = *pin_attempt;
         let ticket = Ticket { client: attempt.client, who: who.clone(), role, pin: None };
-        let mark = PinMark { epoch: self.epoch, version: current.version };
-        ticket::with_proof(&self.local.keys, ticket, mark, &current.verifier, key).map_err(not_logged_in)
+        let mark = PinMark { epoch: self.cx.epoch, version: current.version };
+        ticket::with_proof(&self.keys, ticket, mark, &current.verifier, key).map_err(not_logged_in)
     }
 
     fn current_pin(&self, role: Role) -> Result<CurrentPin, ApiError> {
-        self.state.read(|state| {
+        self.cx.state.read(|state| {
             let pin = state.pins().pin(role);
             let hash = pin.hash.as_ref().ok_or_else(|| rejection_failure(&Rejection::PinNotSet(role)))?;
-            let verifier = PinVerifier::open(&self.local.keys, role, hash).map_err(refused)?;
+            let verifier = PinVerifier::open(&self.keys, role, hash).map_err(refused)?;
             Ok(CurrentPin { version: pin.version, verifier })
         })
     }
@@ -272,7 +306,7 @@ impl Core {
     /// Counts an attempt, then checks the PIN. A correct one resets the counter. Returns the caller's
     /// ticket. The last correct PIN is recognized immediately: every new process of an application logs in with
     /// it, and this needs neither a hash nor a log entry.
-    pub(super) async fn authenticate(&self, pin_attempt: PinAttempt<'_>) -> Result<Ticket, ApiError> {
+    async fn authenticate(&self, pin_attempt: PinAttempt<'_>) -> Result<Ticket, ApiError> {
         self.run_in_turn(&pin_attempt, self.verify_pin(&pin_attempt)).await
     }
 
@@ -283,16 +317,16 @@ impl Core {
         pin_attempt: &PinAttempt<'_>,
         check: impl Future<Output = Result<Ticket, ApiError>>,
     ) -> Result<Ticket, ApiError> {
-        let login_lock = self.logins.login_lock(&(pin_attempt.who.clone(), pin_attempt.role));
+        let login_lock = self.attempts.login_lock(&(pin_attempt.who.clone(), pin_attempt.role));
         let mut last = login_lock.lock().await;
         let tag =
-            self.envelope_key(self.local.keys.newest())?.mac(b"keyraft pin attempt", &[&pin_attempt.pin.0]);
+            self.keyring.envelope_key(self.keys.newest())?.mac(b"keyraft pin attempt", &[&pin_attempt.pin.0]);
         if let Some(result) =
             last.as_ref().filter(|last| last.attempt == pin_attempt.attempt && last.tag == tag)
         {
             return result.outcome.clone();
         }
-        if self.clock.now() >= pin_attempt.until {
+        if self.cx.clock.now() >= pin_attempt.until {
             return Err(ApiError::new(
                 FailureKind::Deadline,
                 "the login timed out while it waited for other logins of this client",
@@ -310,28 +344,28 @@ impl Core {
     async fn verify_pin(&self, pin_attempt: &PinAttempt<'_>) -> Result<Ticket, ApiError> {
         let PinAttempt { who, role, pin, attempt, .. } = *pin_attempt;
         let client = (who.clone(), role);
-        let index = self.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
-        self.wait_applied(index, limits::ATTEMPT).await?;
+        let index = self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
+        self.cx.wait_applied(index, limits::ATTEMPT).await?;
         // A locked client costs neither a hash nor a log entry.
-        if self.state.read(|state| state.pins().is_locked(who, role, attempt)) {
+        if self.cx.state.read(|state| state.pins().is_locked(who, role, attempt)) {
             return Err(rejection_failure(&Rejection::PinLocked));
         }
         let current = self.current_pin(role)?;
         // A client with counted attempts needs the log to reset them.
-        if self.state.read(|state| state.pins().tries(who, role)) == 0
-            && let Some(key) = self.logins.cached_key(&client, &current.verifier, pin)
+        if self.cx.state.read(|state| state.pins().tries(who, role)) == 0
+            && let Some(key) = self.attempts.cached_key(&client, &current.verifier, pin)
         {
             return self.ticket(pin_attempt, &current, &key);
         }
         let key = self.derive_key(&current, pin).await?;
         let tag = key.attempt_tag(attempt);
         let command = Command::CountPinAttempt { who: who.clone(), role, attempt, tag };
-        let tries = match self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1 {
+        let tries = match self.cx.propose(command).await? {
             CommandResult::PinAttempts(tries) => tries,
             CommandResult::Rejected(rejection) => return Err(rejection_failure(&rejection)),
             other => return Err(unexpected(&other)),
         };
-        self.logins.uncounted.lock().remove(&client);
+        self.attempts.uncounted.lock().remove(&client);
         if !current.verifier.accepts(&key) {
             if tries >= limits::PIN_TRIES_MAX {
                 warn!(
@@ -342,9 +376,9 @@ impl Core {
             tokio::time::sleep(delay(tries)).await;
             return Err(wrong_pin());
         }
-        self.propose_simple(Command::ClearPin { who: who.clone(), role }).await?;
-        self.logins.clear(&client);
-        self.logins.cached_pins.lock().insert(role, CachedPin::new(&current.verifier, &key, pin));
+        self.cx.propose_simple(Command::ClearPin { who: who.clone(), role }).await?;
+        self.attempts.clear(&client);
+        self.attempts.cached_pins.lock().insert(role, CachedPin::new(&current.verifier, &key, pin));
         self.ticket(pin_attempt, &current, &key)
     }
 
@@ -354,31 +388,31 @@ impl Core {
     }
 
     /// Runs argon2id on another thread.
-    pub(super) async fn hashing<T: Send + 'static>(
+    async fn hashing<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, pin::PinError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
-        let _permit = self.logins.hashing.acquire().await.map_err(|e| internal(&e))?;
-        let result = blocking::spawn_blocking(work).await.map_err(|e| internal(&e))?;
+        let _permit = self.attempts.hashing.acquire().await.map_err(internal)?;
+        let result = blocking::spawn_blocking(work).await.map_err(internal)?;
         result.map_err(refused)
     }
 
     /// Logs in at the primary, or without a quorum at this member.
-    pub(in crate::api) async fn login_anywhere(&self, call: Box<SlotCall>) -> Result<Answer, ApiError> {
-        let request = ClientRequest::Slot(call.clone());
+    pub async fn login_with_fallback(
+        &self,
+        call: &SlotCall,
+        at_primary: impl Future<Output = Result<Answer, ApiError>>,
+    ) -> Result<Answer, ApiError> {
         let SlotRequest::Login { role, pin, attempt } = &call.request else {
-            return Err(ApiError::new(FailureKind::Internal, "this request is not a login"));
+            return Err(internal("this request is not a login"));
         };
-        if self.logs_in_by_certificate(&call.who, *role) {
-            return self.slot_here(&call).await;
-        }
-        let pin_attempt = self.pin_attempt(&call, *role, pin, *attempt);
-        let patience = self.quorum_patience(limits::QUORUM_WAIT);
+
+        let pin_attempt = self.pin_attempt(call, *role, pin, *attempt);
+
         // A primary that has lost its quorum would wait for it until the caller has given up.
         let result = tokio::select! {
-            result = self.at_primary_within(request, patience) => result,
-            () = self.wait_until_quorum_is_lost() => {
+            result = at_primary => result,
+            () = self.quorum.wait_until_quorum_is_lost() => {
                 Err(ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable"))
             }
         };
@@ -387,25 +421,25 @@ impl Core {
             Err(failure) if self.is_without_quorum(&failure) => failure,
             result => {
                 if result.is_ok() {
-                    self.logins.clear(&(call.who.clone(), *role));
+                    self.attempts.clear(&(call.who.clone(), *role));
                 }
                 return result;
             }
         };
-        let serves = self.state.read(|state| state.options().isolated_service == IsolatedService::Serve);
-        if !serves || self.check_may_answer().is_err() {
+        let serves = self.cx.state.read(|state| state.options().isolated_service == IsolatedService::Serve);
+        if !serves || self.serving.check_may_answer().is_err() {
             return Err(failure);
         }
         let checked = self.run_in_turn(&pin_attempt, self.verify_pin_isolated(&pin_attempt)).await;
-        let ticket = checked.map_err(|refusal| self.unconfirmed_refusal(&call, refusal))?;
-        let index = self.state.read(|state| state.applied());
+        let ticket = checked.map_err(|refusal| self.unconfirmed_refusal(call, refusal))?;
+        let index = self.cx.state.read(|state| state.applied());
         Ok(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Ticket(ticket)))))
     }
 
     /// A member without a quorum may have missed a new PIN. Its refusal is temporary until the caller has had an
     /// attempt for each member.
     fn unconfirmed_refusal(&self, call: &SlotCall, refusal: ApiError) -> ApiError {
-        let members = self.state.read(|state| state.members().count());
+        let members = self.cx.state.read(|state| state.members().count());
         // Behind a single address there may be a load balancer, or members from the group's list.
         let may_know_others = call.ranked || call.who.application().is_some();
         match refusal.retry_advice() {
@@ -420,10 +454,10 @@ impl Core {
     /// True if an error means that there is no quorum: there is no leader, or this member is the leader and
     /// hears from no quorum.
     fn is_without_quorum(&self, failure: &ApiError) -> bool {
-        let leader = self.consensus.current_leadership().leader;
+        let leader = self.cx.consensus.current_leadership().leader;
         match failure.kind {
             FailureKind::NoQuorum | FailureKind::NotPrimary { .. } => true,
-            FailureKind::Deadline => leader.is_none_or(|leader| leader == self.me),
+            FailureKind::Deadline => leader.is_none_or(|leader| leader == self.cx.me),
             _ => false,
         }
     }
@@ -436,29 +470,30 @@ impl Core {
         let current = self.current_pin(role)?;
         let id = [attempt.client.nonce, attempt.sequence, current.version.into()].map(u64::to_be_bytes);
         let tag = self
-            .envelope_key(self.local.keys.newest())?
+            .keyring
+            .envelope_key(self.keys.newest())?
             .mac(b"keyraft isolated attempt", &[id.as_flattened(), &pin.0]);
-        if self.logins.isolated_attempts.lock().get(&client).is_some_and(|wrong| wrong.contains(&tag)) {
+        if self.attempts.isolated_attempts.lock().get(&client).is_some_and(|wrong| wrong.contains(&tag)) {
             return Err(wrong_pin());
         }
-        let counted = self.state.read(|state| state.pins().tries(who, role));
+        let counted = self.cx.state.read(|state| state.pins().tries(who, role));
         let remaining = limits::PIN_TRIES_MAX.saturating_sub(counted);
         let budget = remaining.min(limits::PIN_TRIES_ISOLATED_MAX);
-        let tries = self.logins.count_attempt(&client, budget).ok_or_else(|| {
+        let tries = self.attempts.count_attempt(&client, budget).ok_or_else(|| {
             let text = format!(
                 "{} accepts no more login attempts of this client, because no quorum is reachable: log in \
                  when there is a quorum again",
-                self.me
+                self.cx.me
             );
             ApiError::pkcs11(CKR_PIN_LOCKED, text)
         })?;
         let key = self.derive_key(&current, pin).await?;
         if !current.verifier.accepts(&key) {
-            self.logins.isolated_attempts.lock().entry(client).or_default().push(tag);
+            self.attempts.isolated_attempts.lock().entry(client).or_default().push(tag);
             tokio::time::sleep(delay(counted.saturating_add(tries))).await;
             return Err(wrong_pin());
         }
-        self.logins.clear(&client);
+        self.attempts.clear(&client);
         self.ticket(pin_attempt, &current, &key)
     }
 }
@@ -476,7 +511,7 @@ mod tests {
     #[test]
     fn cache_answers_one_guess_until_an_attempt_is_counted() {
         let [right, wrong] = ["1234", "1235"].map(|text| SecretBytes(text.as_bytes().to_vec().into()));
-        let (logins, verifier) = (Logins::default(), PinVerifier::new(&right, [7; 16]).expect("hashes"));
+        let (logins, verifier) = (Attempts::default(), PinVerifier::new(&right, [7; 16]).expect("hashes"));
         let key = verifier.derive_key(&right).expect("hashes");
         logins.cached_pins.lock().insert(Role::User, CachedPin::new(&verifier, &key, &right));
         let attempts = [("a", &right), ("a", &wrong), ("a", &right), ("b", &right)];
@@ -488,7 +523,7 @@ mod tests {
 
     #[test]
     fn isolated_member_allows_few_wrong_pins_per_client() {
-        let logins = Logins::default();
+        let logins = Attempts::default();
         let client = |name: &str| (Principal(name.into()), Role::User);
         for tries in 1..=limits::PIN_TRIES_ISOLATED_MAX {
             assert_eq!(logins.count_attempt(&client("uid:1"), limits::PIN_TRIES_ISOLATED_MAX), Some(tries));

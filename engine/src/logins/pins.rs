@@ -1,18 +1,18 @@
 //! C_SetPIN, C_InitPIN and C_InitToken, and the encryption of the hashes after a rotation.
 
-use super::super::Core;
+use super::Logins;
+use crate::context::internal;
 use crate::telemetry::LogThrottle;
+use crate::transport::random_bytes;
 use crate::virtual_slot::pin;
 use crate::virtual_slot::pin::{PinError, PinVerifier};
 use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_USER_NOT_LOGGED_IN};
-use futures::{StreamExt, stream};
-use keyraft_core::domain::{ClientId, Generation, ObjectId, RequestId, Role};
+use keyraft_core::domain::{Generation, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, Change, FailureKind, SecretBytes, SlotAnswer, SlotCall};
-use keyraft_state::{Command, Phase, PinHash};
+use keyraft_state::{Command, PinHash};
 use std::sync::Arc;
-use tokio::sync::watch;
 use tracing::warn;
 
 /// The error for a text that is not allowed as a PIN, or cannot be checked here.
@@ -21,35 +21,11 @@ pub(super) fn refused(error: PinError) -> ApiError {
         PinError::Length => ApiError::pkcs11(CKR_PIN_LEN_RANGE, error),
         PinError::Text => ApiError::pkcs11(CKR_PIN_INVALID, error),
         PinError::NoKey(_) => ApiError::new(FailureKind::NotInSync, error),
-        PinError::Hash => ApiError::new(FailureKind::Internal, error),
+        PinError::Hash => internal(error),
     }
 }
 
-/// While this member is the primary, moves the hashes of the PINs to the current generation, until `stop`.
-pub(in crate::api) async fn reencrypt_pins_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let warnings = LogThrottle::default();
-    let work = async {
-        loop {
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
-            for role in [Role::User, Role::SecurityOfficer] {
-                // Other errors come from elections and concurrent changes, and end by themselves.
-                if core.leads()
-                    && let Err(error @ ApiError { kind: FailureKind::Internal, .. }) =
-                        core.reencrypt_pin(role).await
-                    && warnings.should_log(role, core.clock.now())
-                {
-                    warn!(code = Event::PinNotReencrypted.code(), %role, %error, "a PIN delays the rotation");
-                }
-            }
-        }
-    };
-    tokio::select! {
-        () = work => {}
-        _ = stop.wait_for(|stop| *stop) => {}
-    }
-}
-
-impl Core {
+impl Logins {
     /// C_SetPIN: for the role that is logged in, or for the user.
     pub(super) async fn slot_set_pin(
         &self,
@@ -62,7 +38,7 @@ impl Core {
         let role = call.ticket.as_ref().map_or(Role::User, |ticket| ticket.role);
         if !self.was_set_by(role, change) {
             self.ticket_role(call)?;
-            let version = self.state.read(|state| state.pins().pin(role).version);
+            let version = self.cx.state.read(|state| state.pins().pin(role).version);
             self.authenticate(self.pin_attempt(call, role, old, change.request)).await?;
             let hash = self.hash_pin(role, new).await?;
             self.put_pin(role, Some(hash), version, Some(change.request)).await?;
@@ -78,7 +54,7 @@ impl Core {
 
     /// True if this change was already made.
     fn was_set_by(&self, role: Role, change: Change) -> bool {
-        self.state.read(|state| state.pins().pin(role).by == Some(change.request))
+        self.cx.state.read(|state| state.pins().pin(role).by == Some(change.request))
     }
 
     /// C_InitPIN: the security officer sets the user's PIN, which resets all counters of wrong PINs.
@@ -93,16 +69,16 @@ impl Core {
             return Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text));
         }
         if !self.was_set_by(Role::User, change) {
-            let version = self.state.read(|state| state.pins().pin(Role::User).version);
-            let until = self.clock.now() + call.time_left();
-            let hash = self.run_until(until, Box::pin(self.hash_pin(Role::User, new))).await?;
+            let version = self.cx.state.read(|state| state.pins().pin(Role::User).version);
+            let until = self.cx.clock.now() + call.time_left();
+            let hash = self.cx.run_until(until, Box::pin(self.hash_pin(Role::User, new))).await?;
             self.put_pin(Role::User, Some(hash), version, Some(change.request)).await?;
         }
         Ok(SlotAnswer::Done)
     }
 
     async fn reencrypt_pin(&self, role: Role) -> Result<(), ApiError> {
-        let (pin, target) = self.state.read(|state| {
+        let (pin, target) = self.cx.state.read(|state| {
             // A member without the new envelope key could not check any login.
             let target = state.writable_generation().filter(|_| state.is_generation_distributed());
             (state.pins().pin(role).clone(), target)
@@ -111,16 +87,16 @@ impl Core {
         if old.generation == target {
             return Ok(());
         }
-        let verifier = PinVerifier::open(&self.local.keys, role, &old).map_err(refused)?;
+        let verifier = PinVerifier::open(&self.keys, role, &old).map_err(refused)?;
         let hash = self.seal_pin(role, &verifier, target)?;
-        self.propose_simple(Command::ReencryptPin { role, version: pin.version, hash }).await.map(|_| ())
+        self.cx.propose_simple(Command::ReencryptPin { role, version: pin.version, hash }).await.map(|_| ())
     }
 
     async fn hash_pin(&self, role: Role, pin: &SecretBytes) -> Result<PinHash, ApiError> {
-        let salt = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        let salt = random_bytes().map_err(internal)?;
         let pin = pin.clone();
         let verifier = self.hashing(move || PinVerifier::new(&pin, salt)).await?;
-        self.seal_pin(role, &verifier, self.writable_generation().await?)
+        self.seal_pin(role, &verifier, self.keyring.writable_generation().await?)
     }
 
     fn seal_pin(
@@ -129,8 +105,8 @@ impl Core {
         verifier: &PinVerifier,
         generation: Generation,
     ) -> Result<PinHash, ApiError> {
-        let key = self.envelope_key(generation)?;
-        let nonce = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        let key = self.keyring.envelope_key(generation)?;
+        let nonce = random_bytes().map_err(internal)?;
         verifier.seal((generation, &key), role, nonce).map_err(refused)
     }
 
@@ -141,59 +117,54 @@ impl Core {
         follows: u32,
         by: Option<RequestId>,
     ) -> Result<(), ApiError> {
-        self.propose_simple(Command::SetPin { role, hash, follows, by }).await.map(|_| ())
+        self.cx.propose_simple(Command::SetPin { role, hash, follows, by }).await.map(|_| ())
     }
 
     /// An operator sets a PIN. Runs at the primary.
-    pub(in crate::api) async fn set_pin(&self, role: Role, new: &SecretBytes) -> Result<Answer, ApiError> {
-        let version = self.state.read(|state| state.pins().pin(role).version);
+    pub async fn set_pin(&self, role: Role, new: &SecretBytes) -> Result<Answer, ApiError> {
+        let version = self.cx.state.read(|state| state.pins().pin(role).version);
         let hash = self.hash_pin(role, new).await?;
         self.put_pin(role, Some(hash), version, None).await?;
         Ok(Answer::Done)
     }
 
     /// C_InitToken: deletes all objects and the user's PIN.
-    pub(super) async fn slot_init_token(
+    pub async fn slot_init_token(
         &self,
         call: &SlotCall,
         change: Change,
         so_pin: &SecretBytes,
+        delete_objects: impl Future<Output = Result<(), ApiError>>,
     ) -> Result<SlotAnswer, ApiError> {
-        if !self.state.read(|state| state.options().allow_init_token) {
+        if !self.cx.state.read(|state| state.options().allow_init_token) {
             let text = "C_InitToken deletes every key of the group, which the option allow_init_token \
                         forbids: an operator allows it with 'keyraft option set allow_init_token true'";
             return Err(ApiError::pkcs11(CKR_FUNCTION_REJECTED, text));
         }
         self.authenticate(self.pin_attempt(call, Role::SecurityOfficer, so_pin, change.request)).await?;
         if !self.was_set_by(Role::User, change) {
-            self.delete_everything().await?;
-            let version = self.state.read(|state| state.pins().pin(Role::User).version);
+            delete_objects.await?;
+            let version = self.cx.state.read(|state| state.pins().pin(Role::User).version);
             self.put_pin(Role::User, None, version, Some(change.request)).await?;
         }
         Ok(SlotAnswer::Done)
     }
 
-    /// Deletes all finalized objects. Repeating it continues with the remaining ones.
-    async fn delete_everything(&self) -> Result<(), ApiError> {
-        let nonce = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
-        let (objects, client) = self.state.read(|state| {
-            let active = state.objects().filter(|(_, row)| row.phase == Phase::Active);
-            let objects: Vec<ObjectId> = active.map(|(id, _)| id).collect();
-            (objects, ClientId { born: state.applied(), nonce: u64::from_be_bytes(nonce) })
-        });
-        let deletions = objects.into_iter().zip(1u64..).map(|(object, sequence)| {
-            // `buffered` yields the results in order, so when a deletion starts, the one that lies a full
-            // window before it is complete.
-            let watermark = sequence.saturating_sub(limits::CLEARING_DELETIONS_MAX as u64);
-            self.delete(Change { request: RequestId { client, sequence }, watermark }, object)
-        });
-        let mut ends = stream::iter(deletions).buffered(limits::CLEARING_DELETIONS_MAX);
-        while let Some(end) = ends.next().await {
-            match end {
-                Err(failure) if failure.kind != FailureKind::NotFound => return Err(failure),
-                _ => {}
+    /// While this member is the primary, moves the hashes of the PINs to the current generation.
+    pub async fn reencrypt_pins_loop(self: Arc<Self>) {
+        let warnings = LogThrottle::default();
+        loop {
+            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            for role in [Role::User, Role::SecurityOfficer] {
+                // Other errors come from elections and concurrent changes, and end by themselves.
+                if self.cx.leads()
+                    && let Err(error @ ApiError { kind: FailureKind::Internal, .. }) =
+                        self.reencrypt_pin(role).await
+                    && warnings.should_log(role, self.cx.clock.now())
+                {
+                    warn!(code = Event::PinNotReencrypted.code(), %role, %error, "a PIN delays the rotation");
+                }
             }
         }
-        Ok(())
     }
 }

@@ -1,23 +1,21 @@
 //! A running member.
 
-use super::data_dir::{self, Identity};
+use super::assembly::{Parts, assemble};
+use super::feature_level::unsupported_level;
 use super::{
-    MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, member_info,
-    open_token, setup_attempt, token_reopening,
+    MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, data_dir,
+    member_info, open_token, setup_attempt, token_reopening,
 };
 use crate::addresses::NoAddressHost;
-use crate::api::{
-    Addresses, Admission, ClientLimiter, Core, Distributor, DomainStore, Joins, LocalObjects, Logins,
-    NodeHealth, OperationLog, PeerRosters, PrimaryState, Readiness, Service, evict_rolled_back_members,
-    hold_addresses, maintain_process_tables, monitor_leader, run_primary, run_rotation, run_standby,
-    store_feature_level, update_peer_rosters,
-};
-use crate::api::{AuditLog, introduce_process, write_audit_log};
+use crate::admission::DomainStore;
+use crate::context::{Context, Tasks, consensus_failure, unexpected_answer};
+use crate::data_dir::Identity;
 use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
 use crate::raft::{Consensus, LinkFailure, RaftTransport};
-use crate::reconciler::{Reconciler, Replica, watch_token};
+use crate::reconciler::Progress;
+use crate::requests::Service;
 use crate::transport;
 use crate::transport::{
     Directory, Handler, KmipListener, LinkError, Links, Peers, TcpListeners, VirtualListeners, pki,
@@ -29,28 +27,24 @@ use keyraft_core::domain::{MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, Comparison, Hello, MemberAnswer, MemberRequest, RaftCall,
-    Request, Response,
+    Answer, ApiError, Channel, ClientRequest, Hello, MemberAnswer, MemberRequest, RaftCall, Request, Response,
 };
 use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_token::{SmkPresence, Token};
 use openraft::storage::RaftLogStorage;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixListener;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 /// A member that runs in this process. Dropping it has the same effect as killing its process.
 /// [`Engine::stop`] shuts it down properly.
 pub struct Engine {
     service: Service,
-    stop: watch::Sender<bool>,
-    tasks: JoinSet<()>,
+    progress: Arc<Progress>,
+    tasks: Tasks,
     config: MemberConfig,
 }
 
@@ -101,15 +95,14 @@ impl Listeners {
 
     fn serve(
         self,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut Tasks,
         identity: &Identity,
         tls: transport::Identity,
         handler: Arc<dyn Handler>,
-        stopped: &watch::Receiver<bool>,
     ) -> VirtualListeners {
         let hello = transport_hello(identity);
-        tasks.spawn(transport::serve_tcp(self.listener, tls, hello, handler.clone(), stopped.clone()));
-        tasks.spawn(transport::serve_unix(self.socket, handler, self.users, stopped.clone()));
+        tasks.spawn_graceful(|stop| transport::serve_tcp(self.listener, tls, hello, handler.clone(), stop));
+        tasks.spawn_graceful(|stop| transport::serve_unix(self.socket, handler, self.users, stop));
         self.virtual_listeners
     }
 }
@@ -141,7 +134,7 @@ impl RaftTransport for PeerRaftTransport {
             match self.0.call(to, channel, request, deadline).await {
                 Ok(Response::Member(MemberAnswer::Raft(body))) => Ok(body),
                 Ok(Response::Failed(failure)) => Err(LinkFailure::Unreachable(failure.message)),
-                Ok(_) => Err(LinkFailure::Unreachable("it sent an unexpected answer".into())),
+                Ok(_) => Err(LinkFailure::Unreachable(unexpected_answer("it").message)),
                 Err(LinkError::Deadline) => Err(LinkFailure::Deadline),
                 Err(error) => Err(LinkFailure::Unreachable(error.to_string())),
             }
@@ -226,82 +219,28 @@ impl Engine {
             return Err(error);
         }
         discovery.directory.follow(state.clone());
-        let listed = discovery.directory.listed(identity.member).map(|(address, _)| address);
-
-        let (stop, stopped) = watch::channel(false);
-        let (comparisons, comparison_requests) = mpsc::channel(limits::COMPARISONS_MAX);
-        let local = LocalObjects {
+        let own_info = own_member_info(&config, &identity, &token).await?;
+        let (me, group, epoch) = (identity.member, identity.group, identity.epoch);
+        let (mut tasks, progress) = (Tasks::default(), Arc::new(Progress::default()));
+        let parts = Parts {
+            cx: Arc::new(Context { me, group, epoch, clock, consensus, state, links }),
             token,
             keys,
-            index: Arc::default(),
-            progress: Arc::default(),
-            comparisons,
-            latest_report: watch::Sender::new(None),
-            session_objects: Mutex::default(),
-            altered_records: Default::default(),
-        };
-        let admission = Admission {
-            domains,
-            joins: Joins::default(),
-            admitted_with: identity.roster.clone(),
-            peer_rosters: PeerRosters::default(),
-        };
-        let (dir, interfaces) = (config.dir.clone(), config.monitored_interfaces.clone());
-        let core = Arc::new_cyclic(|core| Core {
-            me: identity.member,
-            group: identity.group,
-            epoch: identity.epoch,
-            consensus,
-            state,
-            links,
-            discovery,
-            certificate,
-            clock,
-            local,
-            readiness: Readiness::new(clock.now()),
-            primary: PrimaryState::default(),
-            distributor: Distributor::new(core.clone()),
-            admission,
+            progress: progress.clone(),
             local_changes: Arc::new(local_changes),
-            local_changes_lock: tokio::sync::Mutex::new(()),
-            backups: Arc::default(),
-            addresses: Addresses::default(),
-            logins: Logins::default(),
-            client_limiter: ClientLimiter::default(),
-            node_health: NodeHealth::new(dir, interfaces, clock.now()),
-            telemetry: OperationLog::new(clock.unix()),
-            audit: AuditLog::new(&config.dir),
-            shared_socket: (!config.socket_users.is_empty()).then(|| config.socket.clone()),
-        });
-        core.audit_event("member start", format!("group {}, epoch {}", core.group, core.epoch));
-        let service = Service(core.clone());
-        let own_info = own_member_info(&config, &identity, &core.local.token).await?;
-        let mut tasks = JoinSet::new();
-        let virtual_listeners = listeners.map(|listeners| {
-            listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone()), &stopped)
-        });
-        let address_host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
-        tasks.spawn(hold_addresses(core.clone(), address_host, virtual_listeners, stopped.clone()));
-        tasks.spawn(reconciler(&core, state_at_start, comparison_requests).run(stopped.clone()));
-        tasks.spawn(watch_token(
-            core.local.token.clone(),
-            core.local.progress.clone(),
-            core.local.comparisons.clone(),
-            clock,
-            stopped.clone(),
-        ));
-        tasks.spawn(run_primary(core.clone(), stopped.clone()));
-        tasks.spawn(run_rotation(core.clone(), config.dir.clone(), stopped.clone()));
-        tasks.spawn(store_feature_level(
-            core.clone(),
-            config.dir.clone(),
-            identity.feature_level,
-            stopped.clone(),
-        ));
-        spawn_group_tasks(&mut tasks, &core, listed, &stopped);
-        tasks.spawn(announce(core, own_info, stopped));
+            discovery,
+            domains,
+            certificate,
+            state_at_start,
+        };
+        let service = assemble(parts, &config, &identity, &mut tasks);
+        let listeners =
+            listeners.map(|listeners| listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone())));
+        let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
+        tasks.spawn_graceful(|stop| service.0.addresses.clone().hold_addresses(host, listeners, stop));
+        tasks.spawn(service.0.admission.clone().announce_loop(own_info));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
-        Ok(Self { service, stop, tasks, config })
+        Ok(Self { service, progress, tasks, config })
     }
 
     /// The request handler of this member, for callers that do not use its listeners.
@@ -313,18 +252,18 @@ impl Engine {
     /// Takes a snapshot now and removes the log entries before it.
     #[cfg(feature = "test-hooks")]
     pub async fn compact(&self) -> Result<(), ApiError> {
-        let done = self.service.0.consensus.compact().await;
-        done.map_err(|error| crate::api::consensus_failure(&error))
+        let done = self.service.0.cx.consensus.compact().await;
+        done.map_err(|error| consensus_failure(&error))
     }
 
     /// This member's id.
     pub fn member(&self) -> MemberId {
-        self.service.0.me
+        self.service.0.cx.me
     }
 
     /// Its token.
     pub fn token(&self) -> Token {
-        self.service.0.local.token.clone()
+        self.service.0.token.clone()
     }
 
     /// Status and metrics of this member, for monitoring.
@@ -349,15 +288,15 @@ impl Engine {
 
     /// Like [`Engine::failed`], and also if only a new process can use the failed token.
     pub async fn failed_with_probe(&self, probe: &TokenProbe) -> FatalError {
-        let mut fatal = self.service.0.consensus.fatal();
-        let mut given_up = self.service.0.local.progress.given_up();
+        let mut fatal = self.service.0.cx.consensus.fatal();
+        let mut given_up = self.progress.given_up();
         let reason = tokio::select! {
             fatal = fatal.wait_for(Option::is_some) => match fatal {
                 Ok(reason) => reason.clone().unwrap_or_default(),
                 Err(_) => "Raft has stopped".to_string(),
             },
-            unsupported = self.service.0.unsupported_level() => unsupported.to_string(),
-            reason = token_reopening::wait_until_needed(&self.service.0.local.progress, &self.config, probe) => {
+            unsupported = unsupported_level(&self.service.0.cx) => unsupported.to_string(),
+            reason = token_reopening::wait_until_needed(&self.progress, &self.config, probe) => {
                 return FatalError { reason, restart_helps: true };
             }
             Ok(reason) = given_up.wait_for(Option::is_some) => {
@@ -370,21 +309,17 @@ impl Engine {
     /// Shuts the member down: it transfers leadership, stops accepting requests, leaves Raft and closes the
     /// token last. Acknowledged writes are already on disk.
     pub async fn stop(mut self) {
-        self.service.0.step_down_before_stop().await;
-        self.stop.send_replace(true);
-        let core = self.service.0;
-        let mut stopped = tokio::time::timeout(limits::ATTEMPT, wait_for_tasks(&mut self.tasks)).await;
+        self.service.0.primary.step_down_before_stop().await;
+        let cx = &self.service.0.cx;
+        self.tasks.stop(limits::ATTEMPT).await;
         // A proposal that waits for a quorum ends only when Raft is stopped.
-        core.consensus.shutdown().await;
-        if stopped.is_err() {
-            stopped = tokio::time::timeout(limits::ATTEMPT, wait_for_tasks(&mut self.tasks)).await;
-        }
-        if stopped.is_err() {
+        cx.consensus.shutdown().await;
+        if !self.tasks.stop(limits::ATTEMPT).await {
             warn!(code = Event::TaskNotStopped.code(), "a background task did not stop in time");
         }
-        core.links.close();
-        core.local.token.clone().close().await;
-        info!(code = Event::MemberStopped.code(), member = %core.me, "the member has stopped");
+        cx.links.close();
+        self.token().close().await;
+        info!(code = Event::MemberStopped.code(), member = %cx.me, "the member has stopped");
     }
 }
 
@@ -406,22 +341,6 @@ fn connect(
     Ok((ProcessPeers { links, discovery }, clock))
 }
 
-/// Starts the tasks that follow the other members. `listed` is this member's address in the member list.
-fn spawn_group_tasks(
-    tasks: &mut JoinSet<()>,
-    core: &Arc<Core>,
-    listed: Option<String>,
-    stopped: &watch::Receiver<bool>,
-) {
-    tasks.spawn(evict_rolled_back_members(core.clone(), stopped.clone()));
-    tasks.spawn(maintain_process_tables(core.clone(), stopped.clone()));
-    tasks.spawn(write_audit_log(core.clone(), stopped.clone()));
-    tasks.spawn(run_standby(core.clone(), stopped.clone()));
-    tasks.spawn(update_peer_rosters(core.clone(), stopped.clone()));
-    tasks.spawn(monitor_leader(core.clone(), stopped.clone()));
-    tasks.spawn(introduce_process(core.clone(), listed, stopped.clone()));
-}
-
 /// Logs once that this member's cluster was started by `force-quorum`.
 fn log_forced_recovery(config: &MemberConfig, identity: &Identity) -> Result<(), StartError> {
     if let Some(notice) = data_dir::force_notice(&config.dir)? {
@@ -433,40 +352,6 @@ fn log_forced_recovery(config: &MemberConfig, identity: &Identity) -> Result<(),
         data_dir::clear_force_notice(&config.dir)?;
     }
     Ok(())
-}
-
-async fn wait_for_tasks(tasks: &mut JoinSet<()>) {
-    while let Some(result) = tasks.join_next().await {
-        if let Err(error) = result {
-            debug!(%error, "a background task failed while the member was stopping");
-        }
-    }
-}
-
-fn reconciler(
-    core: &Arc<Core>,
-    state_at_start: State,
-    comparisons: mpsc::Receiver<oneshot::Sender<Comparison>>,
-) -> Reconciler {
-    let replica = Replica {
-        me: core.me,
-        group: core.group,
-        state: core.state.clone(),
-        token: core.local.token.clone(),
-        keys: core.local.keys.clone(),
-        local_changes: core.local_changes.clone(),
-        index: core.local.index.clone(),
-    };
-    Reconciler {
-        replica: Arc::new(replica),
-        state_at_start: Some(state_at_start),
-        progress: core.local.progress.clone(),
-        confirmed: core.readiness.confirmed.subscribe(),
-        comparisons,
-        metrics: core.telemetry.metrics.clone(),
-        reporter: core.clone(),
-        clock: core.clock,
-    }
 }
 
 /// Decrypts the envelope keys, and checks that the token holds the SMKs that belong to them.
@@ -522,43 +407,4 @@ pub(super) async fn own_member_info(
 ) -> Result<keyraft_core::domain::MemberInfo, StartError> {
     let keys = token.get_or_create_member_keys().await?;
     Ok(member_info(config, pki::fingerprint(&identity.certificate)?, &keys, token, identity.feature_level))
-}
-
-/// Reports this member's current data to the primary: its address or its token's capabilities may have changed
-/// since its last start, and its cloning domains and the group's level can change at any time.
-async fn announce(
-    core: Arc<Core>,
-    mut info: keyraft_core::domain::MemberInfo,
-    mut stop: watch::Receiver<bool>,
-) {
-    let mut domains = core.admission.domains.subscribe();
-    let (advertised, mut reached) = (info.address.clone(), core.discovery.reached.subscribe());
-    let mut warned_of = None;
-    while !*stop.borrow() {
-        reached.mark_unchanged();
-        let listed =
-            core.discovery.directory.listed(core.me).map_or(advertised.clone(), |(address, _)| address);
-        info.address = core.discovery.own.read().address_to_announce(&listed).into();
-        if info.address != advertised && info.address != listed && warned_of.as_ref() != Some(&info.address) {
-            warned_of = Some(info.address.clone());
-            warn!(
-                code = Event::AdvertisedAddressUnused.code(), %advertised, address = %info.address,
-                "the others reach this member only at another address: correct member.advertise"
-            );
-        }
-        info.domains = domains.borrow_and_update().ids();
-        // While the log is applied after a start, the state has a lower level than the identity file.
-        let level = core.feature_level().max(info.profile.feature_level());
-        info.profile = core.local.token.profile().at_level(level);
-        // A state that no quorum has confirmed may lack the entry of a `recover`, which has replaced the data.
-        let is_confirmed = *core.readiness.confirmed.borrow();
-        let is_announced = core.announce_self(&info).await && is_confirmed;
-        tokio::select! {
-            () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if !is_announced => {}
-            Ok(()) = domains.changed() => {}
-            Ok(()) = reached.changed() => {}
-            _ = core.level_above(level) => {}
-            _ = stop.changed() => {}
-        }
-    }
 }

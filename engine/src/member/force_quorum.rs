@@ -4,7 +4,7 @@
 use super::data_dir::{self, Identity};
 use super::engine::{transport_hello, transport_identity, unlock};
 use super::{MemberConfig, StartError, open_token};
-use crate::api::roster_of;
+use crate::context::roster_of;
 use crate::discovery::SeedAddresses;
 use crate::raft;
 use crate::raft::SurvivingLog;

@@ -2,7 +2,7 @@
 
 use super::data_dir::{self, Identity, LockedGeneration};
 use super::{FIRST_MEMBER, MemberConfig, StartError, member_info, open_token, random};
-use crate::api::authority_context;
+use crate::access::authority_context;
 use crate::envelope::{EnvelopeKey, seal_bytes, tags};
 use crate::raft::{Consensus, ConsensusError, LinkFailure, RaftTransport};
 use crate::transport::pki;

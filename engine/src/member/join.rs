@@ -7,7 +7,7 @@ use super::{MemberConfig, StartError, member_info, open_token, random, setup_att
 use crate::admission::{
     ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
 };
-use crate::api::roster_of;
+use crate::context::roster_of;
 use crate::discovery::SeedAddresses;
 use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};

@@ -1,16 +1,14 @@
 //! A complete member: how it is created, recovered, checked and run.
 
+mod assembly; // connects the features
 mod check; // checks a member before it serves
-#[path = "../data_dir/mod.rs"]
-pub mod data_dir; // the member's identity
 mod engine; // a running member
+mod feature_level; // follows the group's feature level
 mod force_quorum; // a new cluster epoch after a majority is lost
 mod init; // creates a group
 mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
-#[path = "../data_dir/old_data_dir.rs"]
-pub mod old_data_dir; // recognizes data directories that need a migration
 mod restart_backoff; // the pauses between restarts
 mod restore; // restores a group that lost all of its tokens
 mod restore_backup; // creates a group from a backup file
@@ -18,6 +16,7 @@ pub mod setup_attempt; // remembers unfinished commands
 mod token_login; // opens and unlocks the token, and remembers refused PINs
 mod token_reopening; // decides when a failed token is opened anew
 
+pub use crate::data_dir::{self, old_data_dir};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
     unlock_stopped,
@@ -36,11 +35,11 @@ use token_login::open_token;
 pub use token_login::{try_token, unlock_token};
 pub use token_reopening::TokenProbe;
 
-pub use crate::api::Service;
+pub use crate::requests::Service;
 
 use crate::addresses::AddressHost;
 use crate::admission::Domain;
-use crate::api::DomainStoreError;
+use crate::admission::DomainStoreError;
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};
 use keyraft_core::domain::{FeatureLevel, Generation, MemberId, MemberInfo, Release, UnsupportedLevel};

@@ -1,14 +1,14 @@
 //! Status of a running member for monitoring. It does not keep the member alive, and reports when the member
 //! has stopped.
 
-use crate::api::Core;
+use crate::requests::Dispatcher;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::FailureKind;
 use std::sync::{Arc, Weak};
 
 /// A handle on a member's status and metrics. It does not keep the member alive.
 #[derive(Clone)]
-pub struct Monitor(Weak<Core>);
+pub struct Monitor(Weak<Dispatcher>);
 
 /// Status of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,18 +24,21 @@ pub struct Health {
 }
 
 impl Monitor {
-    pub(super) fn new(core: &Arc<Core>) -> Self {
-        Self(Arc::downgrade(core))
+    pub(super) fn new(member: &Arc<Dispatcher>) -> Self {
+        Self(Arc::downgrade(member))
     }
 
     /// The current status.
     pub fn health(&self) -> Health {
         match self.0.upgrade() {
-            Some(core) => Health {
-                member: Some(core.me),
-                primary: core.consensus.current_leadership().leader,
-                standby: core.check_may_use_keys().is_err_and(|failure| failure.kind == FailureKind::Standby),
-                refuses: core.refusal_reason(),
+            Some(member) => Health {
+                member: Some(member.cx.me),
+                primary: member.cx.consensus.current_leadership().leader,
+                standby: member
+                    .serving
+                    .check_may_use_keys()
+                    .is_err_and(|failure| failure.kind == FailureKind::Standby),
+                refuses: member.diagnostics.refusal_reason(),
             },
             None => {
                 let refuses = Some("the member has stopped".to_string());
@@ -46,7 +49,7 @@ impl Monitor {
 
     /// The metrics in Prometheus' text format. None once the member has stopped.
     pub fn metrics(&self) -> Option<Result<String, std::fmt::Error>> {
-        let core = self.0.upgrade()?;
-        Some(core.telemetry.metrics.text(&core.gauge_values()))
+        let member = self.0.upgrade()?;
+        Some(member.operation_log.metrics().text(&member.diagnostics.gauge_values()))
     }
 }

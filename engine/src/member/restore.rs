@@ -5,9 +5,9 @@
 use super::data_dir::{self, Identity, LockedGeneration};
 use super::force_quorum::{RecoveryPlan, check_recovery};
 use super::{MemberConfig, StartError, member_info, open_token};
-use crate::api::authority_context;
-use crate::api::exclusions::passes_by_value_implicitly;
+use crate::access::authority_context;
 use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
+use crate::keyring::passes_by_value_implicitly;
 use crate::raft;
 use crate::transport::{JoinConnector, Pinned, pki};
 use futures::future::join_all;

@@ -1,14 +1,13 @@
-//! C_SetAttributeValue and C_DestroyObject.
+//! C_SetAttributeValue, and compare-and-set.
 
-use super::super::delete::{rejection_failure, unexpected};
-use super::super::{Core, consensus_failure};
-use super::{SlotError, SlotResult};
+use super::{Objects, SlotError, SlotResult};
+use crate::context::{rejection_failure, unexpected};
 use crate::virtual_slot::policy::{CallerContext, may_touch};
 use crate::virtual_slot::{ObjectFlags, key_owner, template, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_core::domain::{
-    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, LogIndex,
-    ObjectId, Principal, Version,
+    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, ObjectId,
+    Principal, Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -41,7 +40,7 @@ fn unexpected_state(state: &RequestState) -> ApiError {
     }
 }
 
-impl Core {
+impl Objects {
     pub(super) async fn slot_set_attributes(
         &self,
         change: Change,
@@ -62,8 +61,8 @@ impl Core {
                 let record = template::change(record, attributes, caller.role)?;
                 let content = EnvelopeContent { record, wrapped: old.content.wrapped.clone() };
                 let record = Some(visible(&content.record));
-                let generation = self.writable_generation().await?;
-                let content = self.rewrap_content(content, old.generation, generation).await?;
+                let generation = self.keyring.writable_generation().await?;
+                let content = self.rotation.rewrap_content(content, old.generation, generation).await?;
                 // A token finds a session object by its name, so a changed object needs a new name.
                 let key = self.seal_session(self.new_session_name()?, generation, content)?;
                 Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
@@ -81,29 +80,27 @@ impl Core {
         owner: Option<&Principal>,
         until: Instant,
     ) -> SlotResult {
-        let request = self.context(change.request, change.watermark, &(object, attributes))?;
+        let request =
+            self.keyring.request_context(change.request, change.watermark, &(object, attributes))?;
         // Only operators have no quotas. For everybody else, CKA_KEYRAFT_OWNER is read-only.
         let release_to = key_owner::released_to(attributes).filter(|_| owner.is_none());
         let swap = Swap { request, object, attributes, expected: None, owner, release_to, until };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
-                self.wait_until_applied(object).await?;
+                self.primary.wait_until_applied(object).await?;
                 // It was changed, but may have been deleted since.
-                let Some(name) = self.active_content(object) else { return Ok(SlotAnswer::Done) };
-                Ok(SlotAnswer::Record(Box::new(visible(&self.record(name)?))))
+                let Some(name) = self.cx.active_content(object) else { return Ok(SlotAnswer::Done) };
+                Ok(SlotAnswer::Record(Box::new(visible(&self.keyring.record(name)?))))
             }
             other => Err(unexpected_state(&other)),
         }
     }
 
     /// Sets an attribute if it has the expected value. Runs at the primary.
-    pub(in crate::api) async fn compare_and_set(
-        &self,
-        compare: CompareAndSet,
-        until: Instant,
-    ) -> Result<Answer, ApiError> {
+    pub async fn compare_and_set(&self, compare: CompareAndSet, until: Instant) -> Result<Answer, ApiError> {
         let CompareAndSet { request, watermark, object, attribute, expected, value, .. } = compare;
-        let request = self.context(request, watermark, &(object, attribute, &expected, &value))?;
+        let request =
+            self.keyring.request_context(request, watermark, &(object, attribute, &expected, &value))?;
         let attributes = &Attributes::from([(attribute, value)]);
         let swap = Swap {
             request,
@@ -118,7 +115,7 @@ impl Core {
         let caller = CallerContext { role: Some(Role::User), delegated: false, certificate: None };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
-                self.wait_until_applied(object).await?;
+                self.primary.wait_until_applied(object).await?;
                 Ok(Answer::ComparedAndSet(true))
             }
             RequestState::Differs(_) => Ok(Answer::ComparedAndSet(false)),
@@ -128,7 +125,7 @@ impl Core {
 
     /// The result of a change, now or from an earlier attempt.
     async fn swap(&self, swap: &Swap<'_>, caller: CallerContext) -> Result<RequestState, ApiError> {
-        if let Some(known) = self.repeated(&swap.request)? {
+        if let Some(known) = self.cx.repeated(&swap.request)? {
             return Ok(known);
         }
         for _ in 0..limits::SUPERSEDED_TRIES {
@@ -149,13 +146,13 @@ impl Core {
     ) -> Result<Option<RequestState>, ApiError> {
         let Swap { request, object, .. } = *swap;
         let found = Box::pin(self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID));
-        let name = self.run_until(swap.until, found).await?;
-        let old = self.content(name)?;
+        let name = self.cx.run_until(swap.until, found).await?;
+        let old = self.keyring.content(name)?;
         // A caller that may destroy a key may also revoke it, regardless of CKA_MODIFIABLE and of quotas.
         let is_state_only = swap.attributes.keys().eq([&A::STATE]);
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
         let (content, grows) = if let Some(client) = &swap.release_to {
-            (self.run_until(swap.until, Box::pin(self.release_key(name, old, client))).await?, false)
+            (self.cx.run_until(swap.until, Box::pin(self.release_key(name, old, client))).await?, false)
         } else {
             let permission =
                 if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };
@@ -171,16 +168,17 @@ impl Core {
         let command = if differs {
             Command::CompareFailed { request, object, version: name.version }
         } else {
-            let generation = self.run_until(swap.until, Box::pin(self.writable_generation())).await?;
+            let generation =
+                self.cx.run_until(swap.until, Box::pin(self.keyring.writable_generation())).await?;
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
-            let rewrapped = Box::pin(self.rewrap_content(content, name.generation, generation));
-            let content = self.run_until(swap.until, rewrapped).await?;
+            let rewrapped = Box::pin(self.rotation.rewrap_content(content, name.generation, generation));
+            let content = self.cx.run_until(swap.until, rewrapped).await?;
             let mut object = self.seal(next, &content, &BTreeMap::new())?;
             // Otherwise a client could store its data in the objects of others.
-            self.assign_owner(std::slice::from_mut(&mut object), swap.owner.filter(|_| grows))?;
+            self.quotas.assign_owner(std::slice::from_mut(&mut object), swap.owner.filter(|_| grows))?;
             Command::Replace { request, object }
         };
-        match self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1 {
+        match self.cx.propose(command).await? {
             CommandResult::Request(state) => Ok(Some(state)),
             CommandResult::Rejected(Rejection::Superseded(_) | Rejection::StaleGeneration(_)) => Ok(None),
             CommandResult::Rejected(Rejection::NoSuchObject(_)) => {
@@ -188,66 +186,6 @@ impl Core {
             }
             CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
             other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Waits until every in-sync member has applied an object's last change, so that the old version is not
-    /// used any more. Returns immediately if the object was deleted.
-    async fn wait_until_applied(&self, object: ObjectId) -> Result<(), ApiError> {
-        let Some(index) = self.state.read(|s| s.object(object).map(|row| row.index)) else {
-            return Ok(());
-        };
-        let applied = async {
-            while !self.reached_by_all(index) {
-                tokio::time::sleep(limits::REPLACED_PAUSE).await;
-            }
-        };
-        tokio::time::timeout(limits::OVERALL, applied).await.map_err(|_| {
-            let text = "the change is committed, but not every member in sync has applied it: repeat it";
-            ApiError::new(FailureKind::Deadline, text)
-        })?;
-        tokio::time::timeout(limits::OVERALL, self.wait_until_leases_expire()).await.map_err(|_| {
-            let text = "the change is committed, but an isolated member may not have applied it: repeat it";
-            ApiError::new(FailureKind::Deadline, text)
-        })?
-    }
-
-    /// True if every in-sync member has applied everything up to an index.
-    fn reached_by_all(&self, index: LogIndex) -> bool {
-        let members = self.state.read(|state| match state.fence() {
-            // A member that is about to be in sync may have a lease.
-            Some(_) => state.required(),
-            None => state.in_sync(),
-        });
-        let reports = self.primary.reports.lock();
-        members.into_iter().all(|member| {
-            if member == self.me {
-                return self.local.progress.reached() >= index;
-            }
-            reports.latest.get(&member).is_some_and(|report| report.reached >= index)
-        })
-    }
-
-    /// Deletes an object. Runs at the primary.
-    pub(super) async fn slot_destroy(
-        &self,
-        change: Change,
-        object: ObjectId,
-        caller: CallerContext,
-        until: Instant,
-    ) -> SlotResult {
-        if self.state.read(|state| state.request(change.request)).is_none() {
-            let found = Box::pin(self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID));
-            let name = self.run_until(until, found).await?;
-            let (traits, _) = self.known_key(object, name)?;
-            may_touch(&traits, A::DESTROYABLE, caller.role)?;
-        }
-        match self.delete(change, object).await {
-            Ok(()) => Ok(SlotAnswer::Done),
-            Err(failure) if failure.kind == FailureKind::NotFound => {
-                Err(ApiError::pkcs11(CKR_OBJECT_HANDLE_INVALID, failure.message))
-            }
-            Err(failure) => Err(failure),
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Creates objects by all functions of PKCS#11. Objects of the group are replicated through the log. Session
 //! objects are encrypted and returned to the module, which keeps them.
 
-use super::super::{Core, token_failure};
-use super::{OpenedObject, SlotError};
+use super::{Objects, OpenedObject, SlotError};
+use crate::context::{internal, token_failure};
+use crate::transport::random_bytes;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
 use crate::virtual_slot::{ObjectFlags, check_usable, inputs, key_owner, template, visible_to_creator};
@@ -24,7 +25,7 @@ use std::time::Instant;
 use zeroize::Zeroizing;
 
 /// How objects are created, after their templates were checked.
-pub(in crate::api) enum ObjectSource {
+pub(crate) enum ObjectSource {
     /// The token generates a secret key.
     Key { plan: KeyPlan, mechanism: u64 },
     /// The token generates a key pair.
@@ -47,7 +48,7 @@ pub(in crate::api) enum ObjectSource {
 
 impl ObjectSource {
     /// The key type that tokens must support, if it is known in advance.
-    pub(in crate::api) fn key_algorithm(&self) -> Option<KeyAlgorithm> {
+    pub(crate) fn key_algorithm(&self) -> Option<KeyAlgorithm> {
         match self {
             Self::Key { plan, .. } | Self::Value { plan, .. } => Some(plan.algorithm),
             Self::Pair { plan, .. } => Some(plan.algorithm),
@@ -61,7 +62,7 @@ impl ObjectSource {
     }
 
     /// The number of created objects.
-    pub(in crate::api) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         match self {
             Self::Pair { .. } => 2,
             Self::Delegated(contents) => contents.len() as u64,
@@ -70,7 +71,7 @@ impl ObjectSource {
     }
 
     /// False for objects without a wrapped key, such as certificates, and for those of another member's token.
-    pub(in crate::api) fn needs_token(&self) -> bool {
+    pub(crate) fn needs_token(&self) -> bool {
         match self {
             Self::Record { content, .. } => content.wrapped.is_some(),
             Self::Delegated(_) => false,
@@ -97,12 +98,12 @@ impl ObjectSource {
 }
 
 /// Adds the attributes that depend on where the object is stored.
-pub(in crate::api) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
+pub(crate) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
     record.attributes.insert(A::TOKEN, V::Bool(token));
     record.attributes.insert(A::UNIQUE_ID, V::Bytes(unique.into_bytes()));
 }
 
-impl Core {
+impl Objects {
     pub(super) async fn slot_create(
         &self,
         call: &SlotCall,
@@ -116,12 +117,13 @@ impl Core {
             return Ok(SlotAnswer::Created(self.slot_create_in_session(by, caller).await?));
         }
         // The template may contain a secret, whose MAC a former member must not be able to test.
-        self.writable_generation().await?;
-        let context = self.context(change.request, change.watermark, &without_sealed_objects(by))?;
-        let ids = match self.repeated(&context)? {
+        self.keyring.writable_generation().await?;
+        let context =
+            self.keyring.request_context(change.request, change.watermark, &without_sealed_objects(by))?;
+        let ids = match self.cx.repeated(&context)? {
             Some(state) => self.created(self.wait_finished(change.request, state).await?)?,
             None => {
-                let source = self.run_until(until, Box::pin(self.plan_create(by, caller))).await?;
+                let source = self.cx.run_until(until, Box::pin(self.plan_create(by, caller))).await?;
                 let created = self.create_and_replicate(context, &source, call.owner(), until).await;
                 match created.map_err(|failure| self.explain_missing_key(&call.request, failure)) {
                     Err(refusal) if refusal.kind == FailureKind::Unsupported => {
@@ -145,7 +147,7 @@ impl Core {
         self.check_may_serve(caller)?;
         let source = self.plan_create(by, caller).await?;
         let created = self.create_session_objects(&source).await?;
-        self.check_lease()?;
+        self.serving.check_lease()?;
         self.check_source_exists(by)?;
         Ok(created)
     }
@@ -154,7 +156,7 @@ impl Core {
     /// that of the deletion.
     fn check_source_exists(&self, by: &CreateMethod) -> Result<(), ApiError> {
         match by.used_key() {
-            Some(KeyRef::Object(object)) if self.active_content(*object).is_none() => {
+            Some(KeyRef::Object(object)) if self.cx.active_content(*object).is_none() => {
                 Err(ApiError::pkcs11(by.bad_handle(), format!("there is no object {object} any more")))
             }
             _ => Ok(()),
@@ -164,7 +166,7 @@ impl Core {
     /// A created object, even if it was deleted since: the caller receives its handle, and using it will
     /// report the deletion.
     fn created_object(&self, object: ObjectId) -> Result<CreatedObject, ApiError> {
-        let record = self.active_content(object).map(|name| self.record(name)).transpose()?;
+        let record = self.cx.active_content(object).map(|name| self.keyring.record(name)).transpose()?;
         Ok(CreatedObject {
             key: KeyRef::Object(object),
             record: record.as_ref().map(visible_to_creator),
@@ -173,14 +175,14 @@ impl Core {
     }
 
     /// Creates objects that are not replicated. Returns the generation of the keys that wrapped them.
-    pub(super) async fn create_local_objects(
+    pub async fn create_local_objects(
         &self,
         source: &ObjectSource,
     ) -> Result<(Generation, Vec<EnvelopeContent>), ApiError> {
-        let generation = self.writable_generation().await?;
+        let generation = self.keyring.writable_generation().await?;
         let creation =
             tokio::time::timeout(limits::GENERATE_ATTEMPT, self.create_on_token(source, generation));
-        let text = format!("the token of {} did not answer in time", self.me);
+        let text = format!("the token of {} did not answer in time", self.cx.me);
         Ok((generation, creation.await.map_err(|_| ApiError::new(FailureKind::TokenFailed, text))??))
     }
 
@@ -206,12 +208,12 @@ impl Core {
     }
 
     pub(super) fn new_session_name(&self) -> Result<SessionObjectId, ApiError> {
-        let bytes = crate::transport::random_bytes().map_err(|e| ApiError::new(FailureKind::Internal, e))?;
+        let bytes = random_bytes().map_err(internal)?;
         Ok(SessionObjectId(bytes))
     }
 
     /// Checks a request and its templates, and refuses what is not allowed.
-    pub(super) async fn plan_create(
+    pub async fn plan_create(
         &self,
         by: &CreateMethod,
         caller: CallerContext,
@@ -242,7 +244,7 @@ impl Core {
             CreateMethod::Create { template } => match template::create(template)? {
                 ImportedObject::Key(plan, value) => ObjectSource::Value { plan, value },
                 ImportedObject::Plain(record) => {
-                    self.state.read(|state| {
+                    self.cx.state.read(|state| {
                         let mechanisms = state.members().map(|(_, row)| &row.info.profile.mechanisms[..]);
                         check_usable(&record, mechanisms)
                     })?;
@@ -321,13 +323,13 @@ impl Core {
     }
 
     /// Creates the objects on the token, without names. The public key comes before the private key.
-    pub(in crate::api) async fn create_on_token(
+    pub(super) async fn create_on_token(
         &self,
         source: &ObjectSource,
         generation: Generation,
     ) -> Result<Vec<EnvelopeContent>, ApiError> {
-        let token_error = |error| token_failure(self.me, &error);
-        let transfer_mode = self.transfer_mode(generation)?;
+        let token_error = |error| token_failure(self.cx.me, &error);
+        let transfer_mode = self.keyring.transfer_mode(generation)?;
         let key_content = |plan: KeyPlan, created: WrappedNewKey, provenance| EnvelopeContent {
             record: template::key_record(plan, &created.public_attributes, provenance),
             wrapped: created.wrapped,
@@ -335,7 +337,7 @@ impl Core {
         match source {
             ObjectSource::Key { plan, mechanism } => {
                 let created =
-                    self.local.token.generate_and_wrap(transfer_mode, plan.algorithm, &plan.attributes).await;
+                    self.token.generate_and_wrap(transfer_mode, plan.algorithm, &plan.attributes).await;
                 Ok(vec![key_content(
                     plan.clone(),
                     created.map_err(token_error)?,
@@ -345,7 +347,6 @@ impl Core {
             ObjectSource::Pair { plan, mechanism } => {
                 let PairPlan { algorithm, public, private } = plan.clone();
                 let created = self
-                    .local
                     .token
                     .generate_and_wrap(transfer_mode, algorithm, &private)
                     .await
@@ -357,21 +358,20 @@ impl Core {
                 Ok(vec![EnvelopeContent { record: public, wrapped: None }, private])
             }
             ObjectSource::Value { plan, value } => {
-                let created = self
-                    .local
-                    .token
-                    .create_and_wrap(transfer_mode, plan.algorithm, &plan.attributes, value)
-                    .await;
+                let created =
+                    self.token.create_and_wrap(transfer_mode, plan.algorithm, &plan.attributes, value).await;
                 Ok(vec![key_content(plan.clone(), created.map_err(token_error)?, Provenance::Imported)])
             }
             ObjectSource::Record { generation: wrapped_under, content } => {
                 let from = wrapped_under.unwrap_or(generation);
-                Ok(vec![self.rewrap_content(EnvelopeContent::clone(content), from, generation).await?])
+                Ok(vec![
+                    self.rotation.rewrap_content(EnvelopeContent::clone(content), from, generation).await?,
+                ])
             }
             ObjectSource::Delegated(contents) => of_generation(contents, generation),
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {
                 let ImportPlan { class, key_type, attributes, .. } = plan;
-                let created = self.local.token.unwrap_and_rewrap(
+                let created = self.token.unwrap_and_rewrap(
                     transfer_mode,
                     mechanism,
                     unwrapping.clone(),
@@ -386,7 +386,7 @@ impl Core {
             }
             ObjectSource::Derived { plan, mechanism, base, provenance } => {
                 let ImportPlan { key_type, value_len, attributes, .. } = plan;
-                let created = self.local.token.derive_and_wrap(
+                let created = self.token.derive_and_wrap(
                     transfer_mode,
                     mechanism,
                     base.clone(),
@@ -400,7 +400,7 @@ impl Core {
             }
             ObjectSource::Encapsulated { plan, mechanism, key, ciphertext } => {
                 let ImportPlan { key_type, attributes, .. } = plan;
-                let created = self.local.token.encapsulate_or_decapsulate(
+                let created = self.token.encapsulate_or_decapsulate(
                     transfer_mode,
                     mechanism,
                     key.clone(),
@@ -413,12 +413,8 @@ impl Core {
                 Ok(vec![key_content(plan, created, Provenance::Imported)])
             }
             ObjectSource::DerivedData { record, length, mechanism, base } => {
-                let value = self
-                    .local
-                    .token
-                    .derive_data(mechanism, base.clone(), *length)
-                    .await
-                    .map_err(token_error)?;
+                let value =
+                    self.token.derive_data(mechanism, base.clone(), *length).await.map_err(token_error)?;
                 let mut record = record.clone();
                 record.attributes.insert(A::VALUE, V::Bytes(value.to_vec()));
                 Ok(vec![EnvelopeContent { record, wrapped: None }])

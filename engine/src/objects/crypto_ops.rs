@@ -1,7 +1,7 @@
 //! Operations with keys. They do not use the log.
 
-use super::super::{Core, token_failure};
-use super::{ObjectRef, OpenedObject, SlotError, SlotResult, to_slot_result, use_limit};
+use super::{ObjectRef, Objects, OpenedObject, SlotError, SlotResult, to_slot_result, use_limit};
+use crate::context::token_failure;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use, may_wrap};
 use crate::virtual_slot::{ObjectFlags, inputs};
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-impl Core {
+impl Objects {
     pub(super) async fn slot_use(
         &self,
         key: &KeyRef,
@@ -31,7 +31,7 @@ impl Core {
         let used = self.permitted_key(key, kind, mechanism, data, caller)?;
         let before = self.version_of(key);
         let output = self
-            .with_timeout(use_limit(kind, mechanism), self.local.token.operate(used, kind, mechanism, data))
+            .with_timeout(use_limit(kind, mechanism), self.token.operate(used, kind, mechanism, data))
             .await?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
         Ok(SlotAnswer::Output(SecretBytes(output)))
@@ -39,22 +39,22 @@ impl Core {
 
     /// The same on the calling thread. None if something has to be waited for, or if another member has to be
     /// asked.
-    pub(in super::super) fn try_slot_call_inline(&self, call: &SlotCall) -> Option<Result<Answer, ApiError>> {
+    pub fn try_slot_call_inline(&self, call: &SlotCall) -> Option<Result<Answer, ApiError>> {
         let SlotRequest::Use { key, kind, mechanism, data } = &call.request else { return None };
         if call.to_member_slot
             || is_slow_signature(kind, mechanism)
-            || call.is_distributed_in(self.state.read(|state| state.options().service_mode))
+            || call.is_distributed_in(self.cx.state.read(|state| state.options().service_mode))
         {
             return None;
         }
-        let index = self.state.read(|state| state.applied());
+        let index = self.cx.state.read(|state| state.applied());
         if index < call.seen {
             return None;
         }
         match to_slot_result(self.try_use_key_inline(call, key, kind, mechanism, &data.0)) {
             Ok(answer) => Some(Ok(Answer::Slot(Box::new(self.slot_reply(index, answer))))),
             // This may require waiting.
-            Err(failure) if failure.is_not_found() && self.needs_lease() => None,
+            Err(failure) if failure.is_not_found() && self.cx.needs_lease() => None,
             Err(failure) if failure.kind == FailureKind::Unsupported => None,
             Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.is_doubtful() => {
                 Some(Err(failure))
@@ -74,17 +74,17 @@ impl Core {
         let usage = KeyUsage::from(kind);
         let caller = self.check_call(call)?;
         if let KeyRef::Object(object) = key
-            && self.active_content(*object).is_none()
+            && self.cx.active_content(*object).is_none()
         {
-            let text = format!("{} does not know object {object} yet", self.me);
+            let text = format!("{} does not know object {object} yet", self.cx.me);
             return Err(ApiError::new(FailureKind::NotInSync, text).into());
         }
         let used = self.permitted_key(key, kind, mechanism, data, caller)?;
         let before = self.version_of(key);
-        let output = self.local.token.operate_blocking(&used, kind, mechanism, data);
-        let output = output.map_err(|error| token_failure(self.me, &error))?;
+        let output = self.token.operate_blocking(&used, kind, mechanism, data);
+        let output = output.map_err(|error| token_failure(self.cx.me, &error))?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
-        self.record_caller(call);
+        self.operation_log.record_caller(call);
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
 
@@ -105,7 +105,7 @@ impl Core {
         };
         match key {
             KeyRef::Object(object) => {
-                let name = self.active_content(*object).ok_or_else(|| usage.unknown())?;
+                let name = self.cx.active_content(*object).ok_or_else(|| usage.unknown())?;
                 let (traits, used) = self.known_key(*object, name)?;
                 check(&traits)?;
                 Ok(used)
@@ -126,16 +126,12 @@ impl Core {
 
     /// The properties of an object that an operation needs. Its envelope is only decrypted if the index of
     /// objects is not up to date.
-    pub(super) fn known_key(
-        &self,
-        object: ObjectId,
-        name: ContentKey,
-    ) -> Result<(ObjectFlags, UsedKey), ApiError> {
-        let entry = self.local.index.entry(object).filter(|entry| entry.version == name.version);
+    pub fn known_key(&self, object: ObjectId, name: ContentKey) -> Result<(ObjectFlags, UsedKey), ApiError> {
+        let entry = self.index.entry(object).filter(|entry| entry.version == name.version);
         let (traits, public) = match entry {
             Some(entry) => (entry.traits.clone(), entry.public_key().map(Arc::new)),
             None => {
-                let record = self.record(name)?;
+                let record = self.keyring.record(name)?;
                 let traits = ObjectFlags::of(&record);
                 (traits, (record.class == ObjectClass::PublicKey).then(|| Arc::new(record)))
             }
@@ -156,10 +152,10 @@ impl Core {
         let target = self.open_object(key, CKR_KEY_HANDLE_INVALID).await?;
         may_wrap(&by.content.record, &target.content.record, mechanism.number, caller)?;
         let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
-        inputs::check_wrap(wrapping_type, mechanism, key_type, self.local.token.profile())?;
-        let wrap = self.local.token.wrap_key(mechanism, by.used_key(), target.used_key());
+        inputs::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
+        let wrap = self.token.wrap_key(mechanism, by.used_key(), target.used_key());
         let wrapped = self.with_timeout(limits::ATTEMPT, wrap).await?;
-        self.check_lease()?;
+        self.serving.check_lease()?;
         self.check_still_exists(wrapping, KeyUsage::Wrap)?;
         self.check_still_exists(key, KeyUsage::Sign)?;
         if before != (self.version_of(wrapping), self.version_of(key)) {
@@ -176,8 +172,8 @@ impl Core {
             let text = format!("more than {} random bytes in one call", limits::RANDOM_MAX_BYTES);
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }
-        self.check_may_answer()?;
-        let random = self.with_timeout(limits::ATTEMPT, self.local.token.random(bytes)).await;
+        self.serving.check_may_answer()?;
+        let random = self.with_timeout(limits::ATTEMPT, self.token.random(bytes)).await;
         let output = random.map_err(|failure| match failure.kind {
             // The request is valid: another member's token can execute what this one cannot.
             FailureKind::Refused => ApiError::new(FailureKind::TokenFailed, failure.message),
@@ -188,19 +184,19 @@ impl Core {
 
     /// Limits the time of a token's operation. A token that exceeds it counts as failed only if no other
     /// operation completes either.
-    pub(super) async fn with_timeout<T>(
+    async fn with_timeout<T>(
         &self,
         limit: Duration,
         work: impl Future<Output = Result<T, TokenError>>,
     ) -> Result<T, ApiError> {
         let result = tokio::time::timeout(limit, work).await.map_err(|_| self.timeout_error(limit))?;
-        result.map_err(|error| token_failure(self.me, &error))
+        result.map_err(|error| token_failure(self.cx.me, &error))
     }
 
     /// The token did not complete the operation in time.
     fn timeout_error(&self, limit: Duration) -> ApiError {
-        let me = self.named(self.me);
-        if self.local.token.is_hung() {
+        let me = self.cx.named(self.cx.me);
+        if self.token.is_hung() {
             return ApiError::new(FailureKind::TokenFailed, format!("the token of {me} does not answer"));
         }
         let seconds = limit.as_secs();
@@ -211,7 +207,7 @@ impl Core {
     /// The current version of a finalized key.
     fn version_of(&self, key: &KeyRef) -> Option<ContentKey> {
         match key {
-            KeyRef::Object(object) => self.active_content(*object),
+            KeyRef::Object(object) => self.cx.active_content(*object),
             KeyRef::Session { .. } => None,
         }
     }
@@ -225,7 +221,7 @@ impl Core {
         mechanism: &Mechanism,
         caller: CallerContext,
     ) -> Result<(), ApiError> {
-        self.check_lease()?;
+        self.serving.check_lease()?;
         self.check_still_exists(key, usage)?;
         match (key, self.version_of(key)) {
             (KeyRef::Object(object), Some(now)) if Some(now) != before => {
@@ -240,7 +236,7 @@ impl Core {
     /// answer of the deletion.
     fn check_still_exists(&self, key: &KeyRef, usage: KeyUsage) -> Result<(), ApiError> {
         match key {
-            KeyRef::Object(object) if self.active_content(*object).is_none() => Err(usage.unknown()),
+            KeyRef::Object(object) if self.cx.active_content(*object).is_none() => Err(usage.unknown()),
             KeyRef::Object(_) | KeyRef::Session { .. } => Ok(()),
         }
     }

@@ -1,31 +1,32 @@
 //! Delegates a call that this member's token may not or cannot execute to a member whose token can: the use of
 //! a key or mechanism that is not approved in FIPS mode, or the creation of a key of an unsupported type.
 
-use super::super::Core;
-use super::super::fallback::count_loss;
-use super::{ObjectSource, SlotError, attempt_limit, to_slot_result};
+use super::create::ObjectSource;
+use super::{Objects, SlotError, attempt_limit, to_slot_result};
+use crate::context::{calls, internal, unexpected_answer};
+use crate::router::Losses;
 use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::sealed;
-use keyraft_client::health::LostMembers;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, CreateMethod, FailureKind, KeyRef, MemberAnswer, MemberRequest, Persistence,
-    RetryAdvice, SlotAnswer, SlotCall, SlotReply, SlotRequest,
+    Answer, ApiError, CreateMethod, FailureKind, KeyRef, Persistence, RetryAdvice, SlotAnswer, SlotCall,
+    SlotReply, SlotRequest,
 };
 use keyraft_state::SyncState;
 use std::time::Instant;
 
-impl Core {
+impl Objects {
     /// The error of a call, as [`FailureKind::Unsupported`] if this member is excluded from one of its keys.
     pub(super) fn explain_missing_key(&self, request: &SlotRequest, failure: ApiError) -> ApiError {
-        if failure.kind != FailureKind::NotInSync || self.check_may_answer().is_err() {
+        if failure.kind != FailureKind::NotInSync || self.serving.check_may_answer().is_err() {
             return failure;
         }
         let exclusion = used_keys(request).into_iter().find_map(|key| {
             let KeyRef::Object(object) = key else { return None };
-            let refusal = self.state.read(|state| state.object(*object)?.excluded.get(&self.me).cloned())?;
-            Some(format!("{} does not have object {object}: {}", self.named(self.me), refusal.reason))
+            let refusal =
+                self.cx.state.read(|state| state.object(*object)?.excluded.get(&self.cx.me).cloned())?;
+            Some(format!("{} does not have object {object}: {}", self.cx.named(self.cx.me), refusal.reason))
         });
         exclusion.map_or(failure, |text| ApiError::new(FailureKind::Unsupported, text))
     }
@@ -34,34 +35,29 @@ impl Core {
     /// unsupported. `by` is set to the member that executed it.
     pub(super) async fn delegate(
         &self,
-        mut call: SlotCall,
+        call: &SlotCall,
+        mut losses: Losses,
         refusal: ApiError,
         until: Instant,
         by: &mut MemberId,
     ) -> Result<Answer, ApiError> {
-        let refused_by = *by;
-        let mut lost = LostMembers::default();
-        let mut unavailable = self.state.read(|state| {
+        let members = self.serving.in_serving_order(*by);
+        let mut unavailable = self.cx.state.read(|state| {
             let mut away = state.members().filter(|(_, row)| row.sync_state != SyncState::InSync);
             away.find(|(_, row)| !row.info.profile.fips).map(|(member, _)| format!("{member} is not in sync"))
         });
-        for member in self.in_serving_order().into_iter().filter(|member| *member != refused_by) {
-            call.set_time_left(until.saturating_duration_since(self.clock.now()));
-            match self.delegate_to(member, &call).await {
-                Err(failure) if failure.kind == FailureKind::Unsupported => {}
-                Err(failure) if failure.kind == FailureKind::MemberLost && !call.who.is_operator() => {
-                    return Err(failure);
-                }
-                Err(failure) if failure.retry_advice() != RetryAdvice::Fail => {
-                    count_loss(&mut lost, &failure)?;
-                    call.members_lost = call.members_lost.max(lost.count());
-                    unavailable = Some(failure.message);
-                }
-                result => {
-                    *by = member;
-                    return result;
-                }
+        let send = |member, lost| self.delegate_to(member, self.router.next_attempt(call, lost, until));
+        let accept = |member, result: Result<Answer, ApiError>| match result {
+            Err(failure) if failure.kind == FailureKind::Unsupported => None,
+            Err(failure) if failure.retry_advice() != RetryAdvice::Fail => {
+                unavailable = Some(failure.message);
+                None
             }
+            result => Some((member, result)),
+        };
+        if let Some((member, result)) = losses.try_in_turn(members, send, accept).await? {
+            *by = member;
+            return result;
         }
         Err(match unavailable {
             // Callers repeat the call after this kind, and do not count it against this member.
@@ -73,21 +69,18 @@ impl Core {
         })
     }
 
-    async fn delegate_to(&self, member: MemberId, call: &SlotCall) -> Result<Answer, ApiError> {
-        if member == self.me {
-            return Box::pin(self.execute_delegated(call)).await;
+    async fn delegate_to(&self, member: MemberId, call: SlotCall) -> Result<Answer, ApiError> {
+        if member == self.cx.me {
+            return Box::pin(self.execute_delegated(&call)).await;
         }
-        if !self.may_repeat_at(member, call.members_lost > 0).await {
+        if !self.router.may_repeat_at(member, call.members_lost > 0).await {
             return Err(ApiError::new(
                 FailureKind::Deadline,
-                format!("{} does not answer", self.named(member)),
+                format!("{} does not answer", self.cx.named(member)),
             ));
         }
         let limit = attempt_limit(&call.request).min(call.time_left());
-        match self.call_member(member, MemberRequest::Delegate(Box::new(call.clone())), limit).await? {
-            MemberAnswer::Forwarded(answer) => Ok(*answer),
-            _ => Err(unexpected_answer(member)),
-        }
+        self.cx.call_member(member, calls::delegate(call), limit).await
     }
 
     /// Lets another member's token create the objects of a call, for this primary to replicate. They arrive
@@ -99,9 +92,11 @@ impl Core {
         until: Instant,
     ) -> Result<ObjectSource, SlotError> {
         // The other member has to know the current generation, options and members.
-        let call = SlotCall { seen: self.state.read(|state| state.applied()), ..call.clone() };
-        let mut by = self.me;
-        let Answer::Slot(reply) = self.delegate(call, refusal, until, &mut by).await? else {
+        let call = SlotCall { seen: self.cx.state.read(|state| state.applied()), ..call.clone() };
+        let mut by = self.cx.me;
+        let Answer::Slot(reply) =
+            self.delegate(&call, Losses::of_call(&call), refusal, until, &mut by).await?
+        else {
             return Err(unexpected_answer(by).into());
         };
         let created = match reply.answer {
@@ -117,28 +112,24 @@ impl Core {
             let KeyRef::Session { name, sealed: Some(sealed) } = object.key else {
                 return Err(unexpected_answer(by));
             };
-            let content = sealed::open(&self.local.keys, self.group, name, &sealed).map_err(|error| {
-                ApiError::new(
-                    FailureKind::Internal,
-                    format!("the key that {by} created is unreadable: {error}"),
-                )
-            })?;
+            let content = sealed::open(&self.keys, self.cx.group, name, &sealed)
+                .map_err(|error| internal(format!("the key that {by} created is unreadable: {error}")))?;
             Ok((sealed.generation, content))
         });
         Ok(ObjectSource::Delegated(opened.collect::<Result<_, ApiError>>()?))
     }
 
     /// Executes a delegated call with all checks of an ordinary one. It is not passed on again.
-    pub(in crate::api) async fn execute_delegated(&self, call: &SlotCall) -> Result<Answer, ApiError> {
-        let until = self.clock.now() + call.time_left();
+    pub async fn execute_delegated(&self, call: &SlotCall) -> Result<Answer, ApiError> {
+        let until = self.cx.clock.now() + call.time_left();
         let answer = Box::pin(async { to_slot_result(self.delegated_answer(call).await) });
-        let result = match self.run_until(until, answer).await {
+        let result = match self.cx.run_until(until, answer).await {
             Ok(answer) => {
-                Ok(Answer::Slot(Box::new(SlotReply::new(self.state.read(|s| s.applied()), answer))))
+                Ok(Answer::Slot(Box::new(SlotReply::new(self.cx.state.read(|s| s.applied()), answer))))
             }
             Err(failure) => Err(self.explain_missing_key(&call.request, failure)),
         };
-        self.wait_for_deletions(result).await
+        self.quorum.wait_for_deletions(result).await
     }
 
     async fn delegated_answer(&self, call: &SlotCall) -> Result<SlotAnswer, SlotError> {
@@ -156,7 +147,7 @@ impl Core {
                 // A copy under the temporary name would outlive the deletion of the key.
                 for object in created.iter().filter(|_| *keep == Persistence::Replicated) {
                     if let KeyRef::Session { name, .. } = object.key {
-                        self.local.session_objects.lock().forget(name);
+                        self.session_objects.lock().forget(name);
                     }
                 }
                 Ok(SlotAnswer::Created(created))
@@ -171,7 +162,7 @@ impl Core {
     /// Checks whether this member may use keys for a caller. A standby member executes delegated calls, because
     /// no active member could.
     pub(super) fn check_may_serve(&self, caller: CallerContext) -> Result<(), ApiError> {
-        if caller.delegated { self.check_may_answer() } else { self.check_may_use_keys() }
+        if caller.delegated { self.serving.check_may_answer() } else { self.serving.check_may_use_keys() }
     }
 }
 
@@ -191,8 +182,4 @@ fn used_keys(request: &SlotRequest) -> Vec<&KeyRef> {
         },
         _ => Vec::new(),
     }
-}
-
-fn unexpected_answer(member: MemberId) -> ApiError {
-    ApiError::new(FailureKind::Internal, format!("{member} sent an unexpected answer"))
 }

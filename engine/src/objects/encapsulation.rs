@@ -1,7 +1,7 @@
 //! Checks requests for C_EncapsulateKey and C_DecapsulateKey (PKCS#11 v3.2).
 
-use super::super::Core;
-use super::{ObjectSource, SlotError};
+use super::create::ObjectSource;
+use super::{Objects, SlotError};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use};
 use crate::virtual_slot::{ObjectFlags, template};
 use cryptoki_sys::{
@@ -10,7 +10,7 @@ use cryptoki_sys::{
 use keyraft_core::domain::{AttributeType as A, Attributes, KeyAlgorithm, Mechanism, MlKem, ObjectClass};
 use keyraft_protocol::{ApiError, KeyRef};
 
-impl Core {
+impl Objects {
     /// Plans a decapsulation of `ciphertext`, or an encapsulation if there is none.
     pub(super) async fn plan_encapsulation(
         &self,

@@ -1,7 +1,5 @@
 //! Decides the result of a request that failed here and is tried at other members. Pure.
 
-use keyraft_client::health::LostMembers;
-use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, FailureKind, RetryAdvice};
 
 /// This member's error, until another member has a better answer.
@@ -30,6 +28,8 @@ impl FallbackOutcome {
                 }
                 None
             }
+            // After a doubtful error, this member's own answer stands unless another token can execute the call.
+            Err(refusal) if refusal.kind == FailureKind::Unsupported && self.doubtful => None,
             final_result => Some(final_result),
         }
     }
@@ -39,34 +39,19 @@ impl FallbackOutcome {
         self.doubtful
     }
 
+    pub fn is_standby(&self) -> bool {
+        self.failure.kind == FailureKind::Standby
+    }
+
     /// No other member had a better answer.
     pub fn end(self) -> ApiError {
         self.failure
     }
 }
 
-/// Counts a lost member if that is why the request failed. An error once the limit is reached and the request
-/// must not be sent to another member.
-pub(super) fn count_loss(lost: &mut LostMembers, failure: &ApiError) -> Result<(), ApiError> {
-    if failure.kind != FailureKind::MemberLost {
-        return Ok(());
-    }
-    lost.record();
-    if !lost.is_exhausted() {
-        return Ok(());
-    }
-    let text = format!(
-        "{} members were lost while they processed this request. It may have caused this, so it is not sent \
-         to another member. The last error: {failure}",
-        limits::MEMBERS_LOST_PER_REQUEST
-    );
-    Err(ApiError::new(FailureKind::Suspect, text))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_protocol::FailureKind;
 
     fn failed(kind: FailureKind) -> ApiError {
         ApiError::new(kind, "it failed")

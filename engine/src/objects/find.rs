@@ -1,18 +1,18 @@
 //! C_GetSlotInfo, C_FindObjects and C_GetAttributeValue.
 
-use super::super::Core;
-use super::SlotResult;
-use crate::transport::KMIP_PROCESS;
+use super::{Objects, SlotResult};
 use crate::virtual_slot::policy::{CallerContext, may_see};
 use crate::virtual_slot::{ObjectFlags, mechanisms, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, Attributes, ContentKey, IsolatedService, LogIndex, ObjectId, WeakKeys,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, Role, SlotAnswer, SlotCall, SlotInfo,
+    Answer, ApiError, CallerKind, ClientRequest, FailureKind, RetryAdvice, Role, SlotAnswer, SlotCall,
+    SlotInfo,
 };
 use keyraft_state::Phase;
 
@@ -23,10 +23,10 @@ fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
     reply.may_be_stale.then_some((reply.index, objects.is_empty()))
 }
 
-impl Core {
-    pub(super) fn slot_info(&self, call: &SlotCall) -> SlotResult {
-        let (user_pin, so_pin) = self.pin_states(&call.who);
-        let info = self.state.read(|state| {
+impl Objects {
+    pub fn slot_info(&self, call: &SlotCall) -> Result<Box<SlotInfo>, ApiError> {
+        let (user_pin, so_pin) = self.logins.pin_states(&call.who);
+        let info = self.cx.state.read(|state| {
             let group = state.group()?;
             let shared =
                 mechanisms::offered(state.members().map(|(_, row)| &row.info.profile), state.feature_level());
@@ -43,10 +43,9 @@ impl Core {
                 member: None,
             })
         });
-        let info = info.ok_or_else(|| {
-            ApiError::new(FailureKind::NotInSync, format!("{} does not know its group yet", self.me))
-        })?;
-        Ok(SlotAnswer::Info(Box::new(info)))
+        info.map(Box::new).ok_or_else(|| {
+            ApiError::new(FailureKind::NotInSync, format!("{} does not know its group yet", self.cx.me))
+        })
     }
 
     /// Searches at the read index, so that everything that was acknowledged before is found. If there is no
@@ -61,37 +60,41 @@ impl Core {
         caller: CallerContext,
     ) -> Result<(SlotAnswer, bool), ApiError> {
         let no_quorum = || ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable");
-        let patience = self.quorum_patience(limits::FIND_WAIT);
-        let is_confirmed = match tokio::time::timeout(patience, self.wait_read_index_with_retry()).await {
+        let patience = self.quorum.quorum_patience(limits::FIND_WAIT);
+        let is_confirmed = match tokio::time::timeout(patience, self.quorum.wait_read_index_with_retry())
+            .await
+        {
             Ok(Ok(_)) => true,
             Ok(Err(failure)) if failure.retry_advice() == RetryAdvice::Fail => return Err(failure),
             Ok(Err(_)) | Err(_) => {
-                self.check_may_answer()?;
-                if self.state.read(|state| state.options().isolated_service) == IsolatedService::Fence {
+                self.serving.check_may_answer()?;
+                if self.cx.state.read(|state| state.options().isolated_service) == IsolatedService::Fence {
                     return Err(no_quorum());
                 }
                 false
             }
         };
         let private = caller.role == Some(Role::User);
-        let page = self.state.read(|state| {
+        let page = self.cx.state.read(|state| {
             let active = |id| state.object(id).is_some_and(|row| row.phase == Phase::Active);
-            self.local.index.search(template, private, after, limits::FOUND_MAX, active)
+            self.index.search(template, private, after, limits::FOUND_MAX, active)
         });
-        let needs_confirmation = if call.who.is_operator() {
-            template.is_empty() || page.objects.is_empty()
-        } else if call.process == KMIP_PROCESS {
-            // GetAttributes finds the Link within a pair by its public key, which must work without a quorum.
-            let names = [AttributeType::LABEL, AttributeType::PUBLIC_KEY_INFO];
-            !names.iter().any(|name| template.contains_key(name)) || page.objects.is_empty()
-        } else {
+        let needs_confirmation = match call.caller_kind() {
+            CallerKind::Operator => template.is_empty() || page.objects.is_empty(),
+            CallerKind::Kmip => {
+                // GetAttributes finds the Link within a pair by its public key, which must work without a quorum.
+                let names = [AttributeType::LABEL, AttributeType::PUBLIC_KEY_INFO];
+                !names.iter().any(|name| template.contains_key(name)) || page.objects.is_empty()
+            }
             // Modules of level 2 ask other members only after an error.
-            page.objects.is_empty() && call.ranked && call.tries == 1
+            CallerKind::Application | CallerKind::Local => {
+                page.objects.is_empty() && call.ranked && call.tries == 1
+            }
         };
         if needs_confirmation && !is_confirmed {
             return Err(no_quorum());
         }
-        self.wait_deletions_finished().await?;
+        self.quorum.wait_deletions_finished().await?;
         Ok((SlotAnswer::Found { objects: page.objects, more: page.more }, is_confirmed))
     }
 
@@ -105,13 +108,12 @@ impl Core {
         let Some((mut newest, true)) = unconfirmed_search(&own).filter(|_| !call.ranked) else {
             return Ok(own);
         };
-        let others: Vec<_> =
-            self.state.read(|state| state.members().map(|(id, _)| id).filter(|id| *id != self.me).collect());
+        let others = self.cx.other_members();
         // A member without a primary first waits for one.
         let limit = (limits::FIND_WAIT + limits::MEMBER_DEAD).min(call.time_left() / 2);
         let mut answers = FuturesUnordered::new();
         for member in others {
-            answers.push(self.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
+            answers.push(self.router.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
         }
         let (mut best, mut is_empty, mut busy) = (own, true, None);
         while let Some(answer) = answers.next().await {
@@ -129,11 +131,11 @@ impl Core {
         busy.filter(|_| is_empty).map_or(Ok(best), Err)
     }
 
-    pub(super) async fn slot_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {
-        self.wait_read_index_if_fenced().await?;
+    pub async fn slot_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {
+        self.serving.wait_read_index_if_fenced().await?;
         let name = self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID).await?;
-        let record = self.record(name)?;
-        self.check_lease()?;
+        let record = self.keyring.record(name)?;
+        self.serving.check_lease()?;
         may_see(&ObjectFlags::of(&record), caller.role)?;
         Ok(SlotAnswer::Record(Box::new(visible(&record))))
     }
@@ -146,13 +148,13 @@ impl Core {
         caller: CallerContext,
     ) -> SlotResult {
         let first = self.slot_read(object, caller).await?;
-        Ok(self.with_next((object, first), next, |id| self.read_along(self.active_content(id)?, caller)))
+        Ok(self.with_next((object, first), next, |id| self.read_along(self.cx.active_content(id)?, caller)))
     }
 
     /// The attributes of an object that the caller may read but has not requested yet. None in case of any
     /// error.
-    pub(super) fn read_along(&self, name: ContentKey, caller: CallerContext) -> Option<AttributeRecord> {
-        let record = self.record(name).ok()?;
+    pub fn read_along(&self, name: ContentKey, caller: CallerContext) -> Option<AttributeRecord> {
+        let record = self.keyring.record(name).ok()?;
         may_see(&ObjectFlags::of(&record), caller.role).ok()?;
         Some(visible(&record))
     }
@@ -160,14 +162,14 @@ impl Core {
     /// Adds the attributes of the next objects to those of the requested object, as far as they are readable
     /// and fit. In a group with fencing every read is a separate call, so that reads are linearizable, and
     /// nothing is added.
-    pub(super) fn with_next(
+    pub fn with_next(
         &self,
         (object, first): (ObjectId, SlotAnswer),
         next: &[ObjectId],
         read: impl Fn(ObjectId) -> Option<AttributeRecord>,
     ) -> SlotAnswer {
         match first {
-            SlotAnswer::Record(record) if !self.needs_lease() => {
+            SlotAnswer::Record(record) if !self.cx.needs_lease() => {
                 let next = next.iter().take(limits::READ_AHEAD_MAX - 1);
                 let next = next.filter_map(|id| Some((*id, read(*id)?)));
                 SlotAnswer::Records(fitting((object, *record), next))

@@ -1,32 +1,27 @@
 //! Gives a key its owner: when a client registers it, and when an operator releases it.
 
-use super::super::{Core, token_failure};
-use super::ObjectSource;
-use crate::virtual_slot::key_owner;
+use super::Objects;
+use super::create::ObjectSource;
+use crate::context::token_failure;
 use crate::virtual_slot::policy::CallerContext;
-use crate::virtual_slot::template::{self, ImportedObject};
+use crate::virtual_slot::template::ImportedObject;
+use crate::virtual_slot::{key_owner, template};
 use cryptoki_sys::CKR_ATTRIBUTE_READ_ONLY;
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    Fingerprint, Principal, WrapAlgorithm,
+    WrapAlgorithm,
 };
 use keyraft_protocol::{ApiError, FailureKind};
 
-impl Core {
-    /// The key of a client's certificate. None for users of the socket and for operators.
-    pub(in crate::api) fn certificate_of(&self, who: &Principal) -> Option<Fingerprint> {
-        let name = who.application()?;
-        self.state.read(|state| state.applications().key_of(&name))
-    }
-
+impl Objects {
     /// Checks a C_CreateObject whose caller becomes the owner of the key.
     pub(super) fn plan_owned_key(
         &self,
         template: &Attributes,
         caller: CallerContext,
     ) -> Result<ObjectSource, ApiError> {
-        key_owner::check_feature_level(self.feature_level())?;
-        let owner = self.state.read(|state| {
+        key_owner::check_feature_level(self.cx.feature_level())?;
+        let owner = self.cx.state.read(|state| {
             let (name, tls) = state.applications().all().find(|(_, tls)| Some(*tls) == caller.certificate)?;
             Some(key_owner::value(name, tls))
         });
@@ -49,11 +44,12 @@ impl Core {
         old: EnvelopeContent,
         client: &ApplicationName,
     ) -> Result<EnvelopeContent, ApiError> {
-        key_owner::check_feature_level(self.feature_level())?;
-        let certificate = self.state.read(|state| state.applications().key_of(client)).ok_or_else(|| {
-            let text = format!("there is no client '{client}': see 'keyraft client list'");
-            ApiError::new(FailureKind::Refused, text)
-        })?;
+        key_owner::check_feature_level(self.cx.feature_level())?;
+        let certificate =
+            self.cx.state.read(|state| state.applications().key_of(client)).ok_or_else(|| {
+                let text = format!("there is no client '{client}': see 'keyraft client list'");
+                ApiError::new(FailureKind::Refused, text)
+            })?;
         let mut record = key_owner::release(name.object, &old.record, key_owner::value(client, certificate))?;
         let Some(key) = old.wrapped.as_ref().filter(|_| !record.flag(A::SENSITIVE)) else {
             return Ok(EnvelopeContent { record, wrapped: old.wrapped });
@@ -62,11 +58,11 @@ impl Core {
         let value = if key.algorithm == WrapAlgorithm::InEnvelope {
             key.bytes.clone()
         } else {
-            self.check_token_works()?;
+            self.serving.check_token_works()?;
             // The token would report a missing SMK as its own failure.
-            self.envelope_key(name.generation)?;
-            let value = self.local.token.read_wrapped_key(name.generation, &old.record, key).await;
-            value.map_err(|error| token_failure(self.me, &error))?.to_vec()
+            self.keyring.envelope_key(name.generation)?;
+            let value = self.token.read_wrapped_key(name.generation, &old.record, key).await;
+            value.map_err(|error| token_failure(self.cx.me, &error))?.to_vec()
         };
         record.attributes.insert(A::VALUE, V::Bytes(value));
         Ok(EnvelopeContent { record, wrapped: None })

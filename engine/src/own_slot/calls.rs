@@ -4,11 +4,10 @@
 //! An object that exists on this member only is used like a session object. Its name refers to the entry in
 //! the list.
 
-use super::super::Core;
-use super::create::set_storage_attributes;
-use super::{SlotError, SlotResult, is_change, to_slot_result};
-use crate::envelope;
+use super::OwnSlot;
+use crate::context::internal;
 use crate::local_changes::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
+use crate::objects::{SlotError, SlotResult, is_change, set_storage_attributes, to_slot_result};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see, may_touch};
 use crate::virtual_slot::{mechanisms, template, visible, visible_to_creator};
 use cryptoki_sys::{
@@ -16,7 +15,7 @@ use cryptoki_sys::{
     CKR_OBJECT_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{
-    AttributeType as A, Attributes, ContentKey, EnvelopeContent, Generation, ObjectId, RequestId, Version,
+    AttributeType as A, Attributes, ContentKey, EnvelopeContent, ObjectId, RequestId, Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -50,23 +49,20 @@ fn check_not_adopted(object: &MemberObject) -> Result<&MemberObject, ApiError> {
     Err(ApiError::new(FailureKind::Busy, text))
 }
 
-impl Core {
+impl OwnSlot {
     /// Executes a call to this member's own slot.
-    pub(in crate::api) async fn execute_on_member_slot(
-        &self,
-        mut call: SlotCall,
-    ) -> Result<Answer, ApiError> {
+    pub async fn execute_on_member_slot(&self, mut call: SlotCall) -> Result<Answer, ApiError> {
         if matches!(call.request, SlotRequest::Login { .. }) {
             call.to_member_slot = false;
-            return self.login_anywhere(Box::new(call)).await;
+            return self.objects.login_anywhere(Box::new(call)).await;
         }
-        let until = self.clock.now() + call.time_left();
+        let until = self.cx.clock.now() + call.time_left();
         let answer = Box::pin(self.direct_answer(&call, until));
         let answer =
-            if is_change(&call.request) { answer.await } else { self.run_until(until, answer).await };
+            if is_change(&call.request) { answer.await } else { self.cx.run_until(until, answer).await };
         let answer = answer.map_err(|failure| self.without_retry(failure))?;
-        let index = self.state.read(|state| state.applied());
-        Ok(Answer::Slot(Box::new(self.slot_reply(index, answer))))
+        let index = self.cx.state.read(|state| state.applied());
+        Ok(Answer::Slot(Box::new(self.objects.slot_reply(index, answer))))
     }
 
     /// No other member can execute this, so an error that suggests another member would only lead to retries
@@ -75,11 +71,11 @@ impl Core {
         if failure.kind != FailureKind::Standby {
             return failure;
         }
-        let me = self.named(self.me);
+        let me = self.cx.named(self.cx.me);
         let text = format!(
             "the own slot of {me} cannot be used, because it is a standby and active members serve: use the \
              group's slot, or run 'keyraft member activate {}'",
-            self.me
+            self.cx.me
         );
         ApiError::pkcs11(CKR_FUNCTION_REJECTED, text)
     }
@@ -87,16 +83,16 @@ impl Core {
     async fn direct_answer(&self, call: &SlotCall, until: Instant) -> SlotResult {
         match &call.request {
             SlotRequest::Info => return self.direct_info(call),
-            SlotRequest::Login { .. } | SlotRequest::Renew => return self.slot_login(call).await,
+            SlotRequest::Login { .. } | SlotRequest::Renew => return self.logins.slot_login(call).await,
             SlotRequest::SetPin { .. } | SlotRequest::InitPin { .. } => {
                 return Err(not_on_own_slot("the PINs belong to the group: change them"));
             }
             SlotRequest::InitToken { .. } => {
                 return Err(not_on_own_slot("C_InitToken deletes every key of the group: call it"));
             }
-            _ => self.check_may_use_keys()?,
+            _ => self.serving.check_may_use_keys()?,
         }
-        let caller = self.check_call(call)?;
+        let caller = self.objects.check_call(call)?;
         match &call.request {
             SlotRequest::Find { template, after } => self.direct_find(template, *after, caller).await,
             SlotRequest::Read(object) => self.direct_read(*object, caller).await,
@@ -112,7 +108,7 @@ impl Core {
             }
             request => {
                 let local = SlotCall { request: self.with_local_keys(request)?, ..call.clone() };
-                let answer = self.slot_answer(&local, until).await?;
+                let answer = self.objects.slot_answer(&local, until).await?;
                 // If the key was deleted while the token was working, the result must not be returned after
                 // the deletion.
                 self.with_local_keys(request)?;
@@ -122,13 +118,11 @@ impl Core {
     }
 
     fn direct_info(&self, call: &SlotCall) -> SlotResult {
-        let SlotAnswer::Info(mut info) = self.slot_info(call)? else {
-            return Err(ApiError::new(FailureKind::Internal, "unexpected answer"));
-        };
-        self.state.read(|state| {
-            if let Some(row) = state.member(self.me) {
+        let mut info = self.objects.slot_info(call)?;
+        self.cx.state.read(|state| {
+            if let Some(row) = state.member(self.cx.me) {
                 info.mechanisms = mechanisms::offered([&row.info.profile].into_iter(), state.feature_level());
-                info.member = Some((self.me, row.info.name.clone()));
+                info.member = Some((self.cx.me, row.info.name.clone()));
             }
         });
         Ok(SlotAnswer::Info(info))
@@ -137,19 +131,20 @@ impl Core {
     /// The content of a finalized object of the group that this member has.
     fn local_content(&self, state: &State, object: ObjectId) -> Option<ContentKey> {
         let row = state.object(object).filter(|row| row.phase == Phase::Active)?;
-        let is_present = !row.class.is_resident() || self.local.token.imported_version(object).is_some();
+        let is_present = !row.class.is_resident() || self.token.imported_version(object).is_some();
         (is_present && !self.local_changes.is_deleted(object)).then_some(row.content)
     }
 
     /// The same. The error has the given code.
     fn find_local_content(&self, object: ObjectId, code: u64) -> Result<ContentKey, ApiError> {
-        let name = self.state.read(|state| self.local_content(state, object));
+        let name = self.cx.state.read(|state| self.local_content(state, object));
         name.ok_or_else(|| {
-            if self.is_starting() {
-                let text = format!("{} has just started and is still reading its token", self.named(self.me));
+            if self.serving.is_starting() {
+                let text =
+                    format!("{} has just started and is still reading its token", self.cx.named(self.cx.me));
                 return ApiError::new(FailureKind::NotInSync, text);
             }
-            ApiError::pkcs11(code, format!("{} holds no object {object}", self.me))
+            ApiError::pkcs11(code, format!("{} holds no object {object}", self.cx.me))
         })
     }
 
@@ -180,10 +175,10 @@ impl Core {
         match key {
             KeyRef::Object(object) if is_direct(*object) => {
                 let not_found =
-                    || ApiError::pkcs11(code, format!("{} has no object {object} of its own", self.me));
+                    || ApiError::pkcs11(code, format!("{} has no object {object} of its own", self.cx.me));
                 let (content, opened) = self.local_changes.get(*object).ok_or_else(not_found)?;
                 let name = session_name(content);
-                self.local.session_objects.lock().admit(name, opened);
+                self.objects.admit_member_object(name, opened);
                 *key = KeyRef::Session { name, sealed: None };
                 Ok(())
             }
@@ -200,13 +195,13 @@ impl Core {
     ) -> SlotResult {
         // Waits for what the group acknowledged before, if the group can be reached. This member answers in
         // any case.
-        let _ = tokio::time::timeout(limits::FIND_WAIT, self.wait_read_index()).await;
+        let _ = tokio::time::timeout(limits::FIND_WAIT, self.quorum.wait_read_index()).await;
         let private = caller.role == Some(Role::User);
         let mut objects = Vec::new();
         if !after.is_some_and(is_direct) {
-            let page = self.state.read(|state| {
+            let page = self.cx.state.read(|state| {
                 let is_here = |id| self.local_content(state, id).is_some();
-                self.local.index.search(template, private, after, limits::FOUND_MAX, is_here)
+                self.index.search(template, private, after, limits::FOUND_MAX, is_here)
             });
             if page.more {
                 return Ok(SlotAnswer::Found { objects: page.objects, more: true });
@@ -225,7 +220,7 @@ impl Core {
             return Ok(SlotAnswer::Record(Box::new(visible(&opened.content.record))));
         }
         self.find_local_content(object, CKR_OBJECT_HANDLE_INVALID)?;
-        self.slot_read(object, caller).await
+        self.objects.slot_read(object, caller).await
     }
 
     async fn direct_read_ahead(
@@ -240,21 +235,23 @@ impl Core {
                 may_see(&opened.traits, caller.role).ok()?;
                 Some(visible(&opened.content.record))
             }
-            None => self.read_along(self.find_local_content(id, CKR_OBJECT_HANDLE_INVALID).ok()?, caller),
+            None => {
+                self.objects.read_along(self.find_local_content(id, CKR_OBJECT_HANDLE_INVALID).ok()?, caller)
+            }
         };
-        Ok(self.with_next((object, first), next, read))
+        Ok(self.objects.with_next((object, first), next, read))
     }
 
     /// Waits until no other change of this member's own objects is in progress, but not for the end of a long
     /// one.
     async fn lock_changes(&self, until: Instant) -> Result<tokio::sync::MutexGuard<'_, ()>, ApiError> {
         let lock = Box::pin(async {
-            tokio::time::timeout(limits::ATTEMPT, self.local_changes_lock.lock()).await.map_err(|_| {
-                let text = format!("another local change on {} is in progress: try again", self.me);
+            tokio::time::timeout(limits::ATTEMPT, self.local_changes.lock()).await.map_err(|_| {
+                let text = format!("another local change on {} is in progress: try again", self.cx.me);
                 ApiError::new(FailureKind::Busy, text)
             })
         });
-        self.run_until(until, lock).await
+        self.cx.run_until(until, lock).await
     }
 
     /// Creates objects on this member only.
@@ -271,13 +268,13 @@ impl Core {
         let mut ids = list.created_by(change.request);
         if ids.is_empty() {
             let SlotRequest::Create { by, .. } = self.with_local_keys(request)? else {
-                return Err(ApiError::new(FailureKind::Internal, "a call became another one").into());
+                return Err(internal("a call became another one").into());
             };
-            let source = self.run_until(until, Box::pin(self.plan_create(&by, caller))).await?;
+            let source = self.cx.run_until(until, Box::pin(self.objects.plan_create(&by, caller))).await?;
             let (generation, contents) =
-                self.run_until(until, Box::pin(self.create_local_objects(&source))).await?;
+                self.cx.run_until(until, Box::pin(self.objects.create_local_objects(&source))).await?;
             // A source key may have been deleted, or this member isolated, while the token was working.
-            self.check_lease()?;
+            self.serving.check_lease()?;
             self.with_local_keys(request)?;
             ids = list.next_ids(contents.len() as u64).map_err(ApiError::from)?;
             let mut new_objects = Vec::new();
@@ -287,7 +284,7 @@ impl Core {
                 new_objects.push(self.seal_direct(content_key, &content, change.request)?);
             }
             list.put(new_objects).map_err(ApiError::from)?;
-            self.save_local_changes(&before, list).await?;
+            self.local_changes.replace(&before, list).await?;
         }
         let created = ids.into_iter().map(|object| {
             let deleted = || {
@@ -303,19 +300,19 @@ impl Core {
         Ok(SlotAnswer::Created(created.collect::<Result<_, ApiError>>()?))
     }
 
-    pub(in crate::api) fn seal_direct(
+    pub(super) fn seal_direct(
         &self,
         content: ContentKey,
         body: &EnvelopeContent,
         request: RequestId,
     ) -> Result<MemberObject, ApiError> {
-        let internal = |e: &dyn std::fmt::Display| ApiError::new(FailureKind::Internal, e);
-        self.check_decodable(body)?;
-        let generation: Generation = content.generation;
-        let key = self.envelope_key(generation)?;
-        let nonce = crate::transport::random_bytes().map_err(|e| internal(&e))?;
-        let envelope = envelope::seal(&key, self.group, content, body, nonce).map_err(|e| internal(&e))?;
-        Ok(MemberObject { content, envelope, request, adoption: None })
+        self.keyring.check_decodable(body)?;
+        Ok(MemberObject {
+            content,
+            envelope: self.keyring.seal_content(content, body)?,
+            request,
+            adoption: None,
+        })
     }
 
     /// C_SetAttributeValue for an object of this member only.
@@ -343,8 +340,8 @@ impl Core {
         let next = ContentKey { version: Version(old.version.0 + 1), ..old };
         let request = check_not_adopted(list.object(object).ok_or_else(not_found)?)?.request;
         list.put(vec![self.seal_direct(next, &body, request)?])?;
-        self.save_local_changes(&before, list).await?;
-        self.forget_member_object(old).await;
+        self.local_changes.replace(&before, list).await?;
+        self.objects.forget_member_object(old).await;
         Ok(SlotAnswer::Record(Box::new(visible(&body.record))))
     }
 
@@ -365,15 +362,15 @@ impl Core {
         if let Some((content, opened)) = self.local_changes.get(object) {
             may_touch(&opened.traits, A::DESTROYABLE, caller.role)?;
             list.remove(object, change.request);
-            self.save_local_changes(&before, list).await?;
-            self.forget_member_object(content).await;
+            self.local_changes.replace(&before, list).await?;
+            self.objects.forget_member_object(content).await;
             return Ok(SlotAnswer::Done);
         }
         let name = self.find_local_content(object, CKR_OBJECT_HANDLE_INVALID)?;
-        let (traits, _) = self.known_key(object, name)?;
+        let (traits, _) = self.objects.known_key(object, name)?;
         may_touch(&traits, A::DESTROYABLE, caller.role)?;
         list.delete(object, change.request)?;
-        self.save_local_changes(&before, list).await?;
+        self.local_changes.replace(&before, list).await?;
         self.drop_directly(object).await?;
         Ok(SlotAnswer::Done)
     }

@@ -1,11 +1,12 @@
 //! `key adopt`: copies the foreign objects of this member's token into the group. A key that cannot be copied
 //! gets a reference in the member's own slot.
 
-use super::slot::set_storage_attributes;
-use super::{Core, token_failure};
+use super::OwnSlot;
+use crate::context::token_failure;
 use crate::local_changes::LocalChangeList;
-use crate::virtual_slot::adoption;
-use crate::virtual_slot::template::{self, Provenance};
+use crate::objects::set_storage_attributes;
+use crate::virtual_slot::template::Provenance;
+use crate::virtual_slot::{adoption, template};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, ContentKey, EnvelopeContent, Fingerprint, ForeignObject, Generation,
     ObjectClass, ObjectId,
@@ -21,10 +22,10 @@ use keyraft_token::ForeignRecord;
 use std::collections::BTreeSet;
 use tracing::info;
 
-impl Core {
-    pub(super) async fn execute_key_adoption(&self, request: KeyAdoptionRequest) -> Result<Answer, ApiError> {
+impl OwnSlot {
+    pub async fn execute_key_adoption(&self, request: KeyAdoptionRequest) -> Result<Answer, ApiError> {
         // A repeated request waits for the first one, and then finds its object in the group.
-        let _turn = self.local_changes_lock.lock().await;
+        let _turn = self.local_changes.lock().await;
         Ok(Answer::KeyAdoption(match request {
             KeyAdoptionRequest::List { label } => KeyAdoptionAnswer::Listed(self.list_foreign(label).await?),
             KeyAdoptionRequest::Adopt(object) => {
@@ -35,7 +36,7 @@ impl Core {
 
     /// Lists foreign objects, and removes the references to those that are gone.
     async fn list_foreign(&self, label: Option<String>) -> Result<Vec<ForeignObject>, ApiError> {
-        let mut found = self.local.token.list_foreign().await.map_err(|e| token_failure(self.me, &e))?;
+        let mut found = self.token.list_foreign().await.map_err(|e| token_failure(self.cx.me, &e))?;
         let names: BTreeSet<Fingerprint> = found.iter().map(|(object, _)| object.name).collect();
         self.remove_references(|name| !names.contains(&name)).await?;
         found.retain(|(_, other)| label.as_ref().is_none_or(|label| label.as_bytes() == other));
@@ -48,10 +49,10 @@ impl Core {
     }
 
     async fn adopt_foreign(&self, object: ForeignObject) -> Result<AdoptionRow, ApiError> {
-        self.wait_read_index_with_retry().await?;
-        let generation = self.writable_generation().await?;
-        let foreign = self.local.token.read_foreign(object, generation).await;
-        let foreign = foreign.map_err(|e| token_failure(self.me, &e))?;
+        self.quorum.wait_read_index_with_retry().await?;
+        let generation = self.keyring.writable_generation().await?;
+        let foreign = self.token.read_foreign(object, generation).await;
+        let foreign = foreign.map_err(|e| token_failure(self.cx.me, &e))?;
         let record = &foreign.record;
         let outcome = match split_refusal(self.copy_to_group(object, &foreign, generation).await)? {
             Ok(outcome) => {
@@ -79,12 +80,12 @@ impl Core {
         if let Some(present) = self.find_adopted(&content, generation).await? {
             return Ok(AdoptionOutcome::Present(present));
         }
-        let request = self.own_request()?;
+        let request = self.cx.own_request()?;
         // The primary assigns the id. No object has the one that is used until then.
         let name = ContentKey { object: ObjectId(0), version: FIRST_VERSION, generation };
         let envelope = self.seal_direct(name, &content, request)?.envelope;
         let adoption = Box::new(Adoption { request, content: name, envelope });
-        self.at_primary(ClientRequest::Adopt(adoption)).await?;
+        self.objects.change_at_primary(ClientRequest::Adopt(adoption), limits::OVERALL).await?;
         Ok(AdoptionOutcome::Adopted)
     }
 
@@ -100,10 +101,9 @@ impl Core {
         let Some(plan) = plan else {
             return Ok(EnvelopeContent { record: adoption::plain_record(&foreign.record)?, wrapped: None });
         };
-        let transfer = self.transfer_mode(generation)?;
-        let key =
-            self.local.token.wrap_foreign(object, transfer, plan.algorithm, plan.attributes.clone()).await;
-        let key = key.map_err(|e| token_failure(self.me, &e))?;
+        let transfer = self.keyring.transfer_mode(generation)?;
+        let key = self.token.wrap_foreign(object, transfer, plan.algorithm, plan.attributes.clone()).await;
+        let key = key.map_err(|e| token_failure(self.cx.me, &e))?;
         let record = template::key_record(plan, &key.public_attributes, Provenance::Imported);
         Ok(EnvelopeContent { record, wrapped: key.wrapped })
     }
@@ -117,10 +117,9 @@ impl Core {
     ) -> Result<Option<ObjectId>, ApiError> {
         let record = &content.record;
         let template = adoption::search_template(record);
-        let candidates =
-            self.local.index.search(&template, true, None, limits::OBJECTS_MAX, |_| true).objects;
+        let candidates = self.index.search(&template, true, None, limits::OBJECTS_MAX, |_| true).objects;
         for &object in &candidates {
-            let name = self.active_content(object).ok_or_else(|| {
+            let name = self.cx.active_content(object).ok_or_else(|| {
                 ApiError::new(FailureKind::Busy, format!("object {object} is being created or deleted"))
             })?;
             if self.has_value_of(name, content, generation).await? {
@@ -145,7 +144,7 @@ impl Core {
         content: &EnvelopeContent,
         generation: Generation,
     ) -> Result<bool, ApiError> {
-        let present = self.content(name)?;
+        let present = self.keyring.content(name)?;
         let is_equal = |attribute| present.record.bytes(attribute) == content.record.bytes(attribute);
         match content.record.class {
             ObjectClass::Certificate | ObjectClass::Data => Ok(is_equal(A::VALUE)),
@@ -154,7 +153,7 @@ impl Core {
             ObjectClass::SecretKey if !is_equal(A::CHECK_VALUE) => Ok(false),
             ObjectClass::SecretKey => {
                 let keys = [(name.generation, present), (generation, content.clone())];
-                self.local.token.is_same_secret(keys).await.map_err(|e| token_failure(self.me, &e))
+                self.token.is_same_secret(keys).await.map_err(|e| token_failure(self.cx.me, &e))
             }
         }
     }
@@ -167,8 +166,8 @@ impl Core {
         generation: Generation,
     ) -> Result<(), ApiError> {
         let mut content = adoption::reference(record, key.name)?;
-        let is_unique = self.local.token.check_foreign_name(key, record.clone()).await;
-        is_unique.map_err(|e| token_failure(self.me, &e))?;
+        let is_unique = self.token.check_foreign_name(key, record.clone()).await;
+        is_unique.map_err(|e| token_failure(self.cx.me, &e))?;
         let before = self.local_changes.list();
         if before.references().any(|(name, _)| name == key.name) {
             return Ok(());
@@ -181,9 +180,9 @@ impl Core {
         let object = list.next_ids(1).map_err(is_full)?[0];
         set_storage_attributes(&mut content.record, true, format!("{:016x}", object.0));
         let name = ContentKey { object, version: FIRST_VERSION, generation };
-        list.put_reference(key.name, self.seal_direct(name, &content, self.own_request()?)?)
+        list.put_reference(key.name, self.seal_direct(name, &content, self.cx.own_request()?)?)
             .map_err(is_full)?;
-        self.save_local_changes(&before, list).await
+        self.local_changes.replace(&before, list).await
     }
 
     async fn remove_references(&self, is_obsolete: impl Fn(Fingerprint) -> bool) -> Result<(), ApiError> {
@@ -195,9 +194,9 @@ impl Core {
         }
         let mut list = LocalChangeList::clone(&before);
         obsolete.iter().for_each(|content| list.discard(content.object));
-        self.save_local_changes(&before, list).await?;
+        self.local_changes.replace(&before, list).await?;
         for content in obsolete {
-            self.forget_member_object(content).await;
+            self.objects.forget_member_object(content).await;
         }
         Ok(())
     }

@@ -1,20 +1,20 @@
 //! `synchronize`: every member compares the replicated state with its token, and reports for each object what
 //! it did, or why it failed. A failure at one object or member does not stop the others.
 
-use super::{Core, in_sync_set};
+use super::OwnSlot;
+use crate::context::{calls, truncated};
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Compared, Comparison, ComparisonRow, ComparisonTotals, FailureKind, MemberAnswer,
-    MemberRequest,
+    Answer, ApiError, Compared, Comparison, ComparisonRow, ComparisonTotals, FailureKind,
 };
 use tokio::sync::oneshot;
 use tracing::info;
 
-impl Core {
-    pub(super) async fn synchronize(&self) -> Result<Answer, ApiError> {
-        let barrier = tokio::time::timeout(limits::ATTEMPT, self.wait_read_index_with_retry()).await;
+impl OwnSlot {
+    pub async fn synchronize(&self) -> Result<Answer, ApiError> {
+        let barrier = tokio::time::timeout(limits::ATTEMPT, self.quorum.wait_read_index_with_retry()).await;
         // Without a quorum, each member compares with the state that it has.
         let (index, read_error) = match barrier {
             Ok(Ok(index)) => (index, None),
@@ -24,7 +24,7 @@ impl Core {
         // Changes to members' own slots are undone or applied first, so that the comparison only sees the
         // group's objects.
         let unresolved_changes = self.resolve_local_changes_everywhere().await;
-        let members: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
+        let members = self.cx.members();
         let requests = members.iter().map(|member| self.comparison_of(*member, index));
         let answers = futures::future::join_all(requests).await;
         let mut all = Vec::new();
@@ -32,7 +32,7 @@ impl Core {
         let mut more = false;
         if let Some(error) = read_error {
             let reason = format!("the group's latest changes could not be read: {error}");
-            all.push(member_row(self.me, reason));
+            all.push(member_row(self.cx.me, reason));
         }
         all.extend(unresolved_changes.into_iter().map(|(member, reason)| member_row(member, reason)));
         for (member, answer) in members.into_iter().zip(answers) {
@@ -42,12 +42,7 @@ impl Core {
                     let row = |(object, action)| ComparisonRow {
                         member,
                         object: Some(object),
-                        label: self
-                            .local
-                            .index
-                            .entry(object)
-                            .map(|e| in_sync_set::truncated(&e.label))
-                            .unwrap_or_default(),
+                        label: self.index.entry(object).map(|e| truncated(&e.label)).unwrap_or_default(),
                         action,
                     };
                     totals.push((member, comparison.totals));
@@ -75,37 +70,33 @@ impl Core {
     }
 
     async fn comparison_of(&self, member: MemberId, index: LogIndex) -> Result<Comparison, ApiError> {
-        if member == self.me {
+        if member == self.cx.me {
             return self.compare_here(index).await;
         }
-        match self.call_member(member, MemberRequest::Compare(index), limits::COMPARISON).await? {
-            MemberAnswer::Compared(comparison) => Ok(comparison),
-            _ => {
-                let text = format!("{} sent an unexpected answer", self.named(member));
-                Err(ApiError::new(FailureKind::Internal, text))
-            }
-        }
+        self.cx.call_member(member, calls::compare(index), limits::COMPARISON).await
     }
 
     /// Requests a full comparison without waiting for the result. A comparison that is already requested and
     /// has not started has the same effect.
     pub(super) fn compare_soon(&self) {
-        let _ = self.local.comparisons.try_send(oneshot::channel().0);
+        let _ = self.comparisons.try_send(oneshot::channel().0);
     }
 
     /// Compares everything at this member, with a state of at least this index.
-    pub(super) async fn compare_here(&self, index: LogIndex) -> Result<Comparison, ApiError> {
-        self.wait_applied(index, limits::ATTEMPT).await?;
+    pub async fn compare_here(&self, index: LogIndex) -> Result<Comparison, ApiError> {
+        self.cx.wait_applied(index, limits::ATTEMPT).await?;
         let (sender, answer) = oneshot::channel();
-        self.local.comparisons.try_send(sender).map_err(|_| {
-            let text = format!("{} already runs comparisons for others: try again", self.named(self.me));
+        self.comparisons.try_send(sender).map_err(|_| {
+            let text =
+                format!("{} already runs comparisons for others: try again", self.cx.named(self.cx.me));
             ApiError::new(FailureKind::Busy, text)
         })?;
         match tokio::time::timeout(limits::COMPARISON, answer).await {
             Ok(Ok(comparison)) => Ok(comparison),
             Ok(Err(_)) => Err(ApiError::new(FailureKind::Stopping, "the member is stopping")),
             Err(_) => {
-                let text = format!("{} is still importing keys: see 'keyraft coverage'", self.named(self.me));
+                let text =
+                    format!("{} is still importing keys: see 'keyraft coverage'", self.cx.named(self.cx.me));
                 Err(ApiError::new(FailureKind::Deadline, text))
             }
         }
@@ -114,7 +105,7 @@ impl Core {
 
 /// A row that is about the whole member, and not about one object.
 fn member_row(member: MemberId, reason: String) -> ComparisonRow {
-    let action = Compared::Cannot { why: in_sync_set::truncated(&reason) };
+    let action = Compared::Cannot { why: truncated(&reason) };
     ComparisonRow { member, object: None, label: String::new(), action }
 }
 

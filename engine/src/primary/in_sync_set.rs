@@ -4,6 +4,7 @@
 use super::lease;
 use super::member_reports::MemberReports;
 use super::rejoin::readmit_to_in_sync_set;
+use crate::context::truncated;
 use keyraft_core::domain::{LeaveReason, MemberId, ObjectId, PartialKeys, Release, RequestId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
@@ -164,15 +165,5 @@ fn member_result(reports: &MemberReports, member: MemberId, rows: &[(ObjectId, &
     MemberResult::Done
 }
 
-/// The text, truncated to the limit of the log at a character boundary.
-pub fn truncated(text: &str) -> String {
-    let mut end = text.len().min(limits::TEXT_MAX_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_string()
-}
-
 #[cfg(test)]
-#[path = "in_sync_set/tests.rs"]
 pub(super) mod tests;

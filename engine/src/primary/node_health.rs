@@ -1,9 +1,10 @@
 //! This member's fitness to lead: its uptime, its disk, its monitored interfaces, and the decisions of
 //! operators.
 
-use super::Core;
+use super::Primary;
 use crate::blocking;
 use crate::blocking::BlockingTask;
+use crate::context::ticks;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Fitness, TokenHealth};
@@ -11,8 +12,6 @@ use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 use tracing::warn;
 
 /// What this member observes to determine its fitness.
@@ -98,15 +97,58 @@ impl NodeHealth {
     }
 }
 
-impl Core {
+impl Primary {
     /// The configured interfaces and those of all virtual addresses. The order of an address does not matter, or its
     /// members would be preferred as the primary.
     fn monitored_interfaces(&self) -> Vec<String> {
         let mut names = self.node_health.interfaces.clone();
-        self.state.read(|state| names.extend(state.access().addresses().iter().map(|a| a.interface.clone())));
+        self.cx
+            .state
+            .read(|state| names.extend(state.access().addresses().iter().map(|a| a.interface.clone())));
         names.sort_unstable();
         names.dedup();
         names
+    }
+
+    /// Keeps this member's fitness up to date.
+    pub(super) async fn node_health_loop(self: Arc<Self>) {
+        let mut tick = ticks(limits::MEMBER_HEARTBEAT);
+        let (mut was_healthy, mut stall) = (true, ApplyStall::default());
+        let mut running_check: Option<BlockingTask<MachineStatus>> = None;
+        loop {
+            tick.tick().await;
+            // A check that hangs blocks its thread, so there is only one at a time.
+            let check = running_check.get_or_insert_with(|| {
+                let (dir, interfaces) = (self.node_health.dir.clone(), self.monitored_interfaces());
+                blocking::spawn_blocking(move || check_machine(&dir, &interfaces))
+            });
+            let result = tokio::time::timeout(limits::ATTEMPT, check).await;
+            if result.is_ok() {
+                running_check = None;
+            }
+            let is_stalled = stall.update(self.cx.consensus.apply_lag(), self.cx.clock.now());
+            let status = match result {
+                Ok(Ok(status)) => {
+                    MachineStatus { disk_healthy: status.disk_healthy && !is_stalled, ..status }
+                }
+                // The disk hangs.
+                Ok(Err(_)) | Err(_) => MachineStatus {
+                    disk_healthy: false,
+                    ports: 0,
+                    monitored: self.monitored_interfaces().len(),
+                },
+            };
+            if was_healthy && !status.disk_healthy {
+                let dir = self.node_health.dir.display();
+                warn!(
+                    code = Event::DiskUnhealthy.code(), %dir,
+                    "the data directory's disk is full, read-only or hangs: another member should be primary"
+                );
+            }
+            was_healthy = status.disk_healthy;
+            let token_works = self.progress.token() == TokenHealth::Healthy;
+            self.node_health.update(status, token_works, self.cx.clock.now());
+        }
     }
 }
 
@@ -151,47 +193,6 @@ impl ApplyStall {
         };
         self.lagging_index = lagging_index.map(|index| (index, since));
         now.saturating_duration_since(since) >= limits::ATTEMPT
-    }
-}
-
-/// Keeps this member's fitness up to date, until `stop`.
-pub(super) async fn node_health_loop(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let mut tick = tokio::time::interval(limits::MEMBER_HEARTBEAT);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut was_healthy, mut stall) = (true, ApplyStall::default());
-    let mut running_check: Option<BlockingTask<MachineStatus>> = None;
-    while !*stop.borrow() {
-        tokio::select! {
-            _ = tick.tick() => {}
-            _ = stop.changed() => return,
-        }
-        // A check that hangs blocks its thread, so there is only one at a time.
-        let check = running_check.get_or_insert_with(|| {
-            let (dir, interfaces) = (core.node_health.dir.clone(), core.monitored_interfaces());
-            blocking::spawn_blocking(move || check_machine(&dir, &interfaces))
-        });
-        let result = tokio::time::timeout(limits::ATTEMPT, check).await;
-        if result.is_ok() {
-            running_check = None;
-        }
-        let is_stalled = stall.update(core.consensus.apply_lag(), core.clock.now());
-        let status = match result {
-            Ok(Ok(status)) => MachineStatus { disk_healthy: status.disk_healthy && !is_stalled, ..status },
-            // The disk hangs.
-            Ok(Err(_)) | Err(_) => {
-                MachineStatus { disk_healthy: false, ports: 0, monitored: core.monitored_interfaces().len() }
-            }
-        };
-        if was_healthy && !status.disk_healthy {
-            let dir = core.node_health.dir.display();
-            warn!(
-                code = Event::DiskUnhealthy.code(), %dir,
-                "the data directory's disk is full, read-only or hangs: another member should be primary"
-            );
-        }
-        was_healthy = status.disk_healthy;
-        let token_works = core.local.progress.token() == TokenHealth::Healthy;
-        core.node_health.update(status, token_works, core.clock.now());
     }
 }
 

@@ -2,12 +2,13 @@
 //! to. Objects and bytes are counted in the replicated state, and checked here first, so that a refused request
 //! writes nothing to the log.
 
-use super::Core;
-use super::authorization::local_user;
-use super::call_rates::CallRates;
-use super::delete::rejection_failure;
+mod call_rates; // the calls per second of each client (pure)
+
+use crate::context::{Context, rejection_failure};
+use crate::quorum::Quorum;
 use crate::telemetry::LogThrottle;
 use crate::transport::{Caller, is_operator};
+use call_rates::CallRates;
 use keyraft_core::domain::{Principal, QuotaUsage, Resource, UNLIMITED};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -15,43 +16,50 @@ use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, QuotaRow, R
 use keyraft_state::{NewObject, Rejection};
 use parking_lot::Mutex;
 use std::fmt::Display;
+use std::sync::Arc;
 use tracing::warn;
-
-/// What a member remembers to limit its clients.
-#[derive(Default)]
-pub struct ClientLimiter {
-    rates: Mutex<CallRates>,
-    warnings: LogThrottle<(Event, Principal)>,
-}
 
 /// The name under which a caller's quotas are kept. None for callers that have none.
 fn client_of(caller: &Caller) -> Option<Principal> {
     match caller {
         Caller::Application(name) => Some(Principal::of_application(name)),
-        Caller::Local { uid, .. } => Some(local_user(*uid)),
+        Caller::Local { uid, .. } => Some(Principal::of_user(*uid)),
         _ => None,
     }
 }
 
-impl Core {
+/// What a member remembers to limit its clients.
+pub(crate) struct Quotas {
+    cx: Arc<Context>,
+    quorum: Arc<Quorum>,
+    rates: Mutex<CallRates>,
+    warnings: LogThrottle<(Event, Principal)>,
+}
+
+impl Quotas {
+    pub fn new(cx: &Arc<Context>, quorum: &Arc<Quorum>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            quorum: quorum.clone(),
+            rates: Mutex::default(),
+            warnings: LogThrottle::default(),
+        })
+    }
+
     /// The number of connections that a caller may have as an application.
-    pub(super) fn connection_quota(&self, caller: &Caller) -> Option<usize> {
+    pub fn connection_quota(&self, caller: &Caller) -> Option<usize> {
         let client = client_of(caller)?;
-        self.state.read(|state| state.quotas().quota(&client, Resource::Connections)).try_into().ok()
+        self.cx.state.read(|state| state.quotas().quota(&client, Resource::Connections)).try_into().ok()
     }
 
     /// A client's calls per second, if they are limited.
-    pub(super) fn call_quota(&self, client: &Principal) -> Option<u64> {
-        Some(self.state.read(|state| state.quotas().quota(client, Resource::Calls)))
+    pub fn call_quota(&self, client: &Principal) -> Option<u64> {
+        Some(self.cx.state.read(|state| state.quotas().quota(client, Resource::Calls)))
             .filter(|quota| *quota != UNLIMITED)
     }
 
     /// Delays a request until it fits into its client's quota of calls, or refuses it if that takes too long.
-    pub(super) async fn limit_call_rate(
-        &self,
-        caller: &Caller,
-        request: &mut Request,
-    ) -> Result<(), ApiError> {
+    pub async fn limit_call_rate(&self, caller: &Caller, request: &mut Request) -> Result<(), ApiError> {
         let (Some(client), Request::Client(request)) = (client_of(caller), request) else { return Ok(()) };
         let Some(quota) = self.call_quota(&client) else { return Ok(()) };
         // A program that an operator runs on the virtual slot counts as an application. Commands do not.
@@ -61,8 +69,7 @@ impl Core {
             return Ok(());
         }
         let delay_max = limits::QUOTA_DELAY_MAX.min(request.time_left());
-        let delay =
-            self.client_limiter.rates.lock().schedule_call(&client, quota, self.clock.now(), delay_max);
+        let delay = self.rates.lock().schedule_call(&client, quota, self.cx.clock.now(), delay_max);
         if delay.is_some_and(|delay| delay.is_zero()) {
             return Ok(());
         }
@@ -79,22 +86,18 @@ impl Core {
     }
 
     /// Refuses new objects over the owner's quota before a token generates them.
-    pub(super) fn check_object_quota(&self, owner: Option<&Principal>, objects: u64) -> Result<(), ApiError> {
+    pub fn check_object_quota(&self, owner: Option<&Principal>, objects: u64) -> Result<(), ApiError> {
         let Some(owner) = owner else { return Ok(()) };
         let checked =
-            self.state.read(|state| state.quotas().check_growth(owner, QuotaUsage { objects, bytes: 0 }));
+            self.cx.state.read(|state| state.quotas().check_growth(owner, QuotaUsage { objects, bytes: 0 }));
         checked.map_err(|rejection| self.refuse_over_quota(owner, &rejection))
     }
 
     /// Makes a client the owner of new objects or versions, if they fit into its quotas.
-    pub(super) fn assign_owner(
-        &self,
-        objects: &mut [NewObject],
-        owner: Option<&Principal>,
-    ) -> Result<(), ApiError> {
+    pub fn assign_owner(&self, objects: &mut [NewObject], owner: Option<&Principal>) -> Result<(), ApiError> {
         let Some(owner) = owner else { return Ok(()) };
         objects.iter_mut().for_each(|object| object.owner = Some(owner.clone()));
-        let checked = self.state.read(|state| state.quotas().check_objects(objects));
+        let checked = self.cx.state.read(|state| state.quotas().check_objects(objects));
         checked.map_err(|rejection| self.refuse_over_quota(owner, &rejection))
     }
 
@@ -104,16 +107,16 @@ impl Core {
     }
 
     /// Logs an event that a client can cause at will, at most once in a while.
-    pub(super) fn warn_about_client(&self, event: Event, client: &Principal, text: &dyn Display) {
-        if self.client_limiter.warnings.should_log((event, client.clone()), self.clock.now()) {
+    pub fn warn_about_client(&self, event: Event, client: &Principal, text: &dyn Display) {
+        if self.warnings.should_log((event, client.clone()), self.cx.clock.now()) {
             warn!(code = event.code(), %client, "{text}");
         }
     }
 
     /// The defaults, and every client that has a certificate, objects, or quotas of its own.
-    pub(super) async fn list_quotas(&self) -> Result<Answer, ApiError> {
-        self.wait_read_index_with_retry().await?;
-        Ok(Answer::Quotas(self.state.read(|state| {
+    pub async fn list_quotas(&self) -> Result<Answer, ApiError> {
+        self.quorum.wait_read_index_with_retry().await?;
+        Ok(Answer::Quotas(self.cx.state.read(|state| {
             let all = state.quotas();
             let mut clients = all.clients();
             clients.extend(state.applications().all().map(|(name, _)| Principal::of_application(name)));

@@ -23,7 +23,7 @@ mod settings; // openraft's configuration
 mod snapshot_store; // checkpoints and envelopes on disk
 mod state_machine; // openraft's state machine
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod uncommitted; // objects whose entries are being committed
 
 pub use applied_state::{AppliedState, ChangeSet};

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// Sends reports to the primary. A lost report is harmless, because the next one contains everything again.
@@ -69,7 +70,7 @@ struct Backlog {
 
 impl Reconciler {
     /// Runs until `stop`.
-    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, stop: CancellationToken) {
         let Replica { group, state, token, keys, .. } = &*self.replica.clone();
         token.import_on_demand_from(Arc::new(StoredKeys {
             group: *group,
@@ -89,7 +90,7 @@ impl Reconciler {
         let mut new_generations = keys.changes();
         // The caller that requested the comparison of the next round.
         let mut requester: Option<oneshot::Sender<Comparison>> = None;
-        while !*stop.borrow() {
+        while !stop.is_cancelled() {
             let differences = self.round(&mut backlog).await;
             let (report, awaited) = (self.progress.report(), *last_non_routine.borrow());
             if reported.as_ref().is_none_or(|before| is_awaited(before, &report, awaited)) {
@@ -113,7 +114,7 @@ impl Reconciler {
                     requester = Some(sender);
                 }
                 Ok(()) = self.confirmed.changed() => backlog.scope.objects.append(&mut backlog.unconfirmed),
-                _ = stop.changed() => {}
+                () = stop.cancelled() => {}
             }
         }
     }

@@ -9,8 +9,9 @@ use keyraft_protocol::{Comparison, TokenHealth};
 use keyraft_token::{Token, TokenError};
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 /// What was last observed about a token.
@@ -31,7 +32,7 @@ pub async fn watch_token(
     progress: Arc<Progress>,
     comparisons: mpsc::Sender<oneshot::Sender<Comparison>>,
     clock: MemberClock,
-    mut stop: watch::Receiver<bool>,
+    stop: CancellationToken,
 ) {
     let mut tick = tokio::time::interval(limits::TOKEN_HANG_CHECK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -45,7 +46,7 @@ pub async fn watch_token(
                 None
             }
             health = wait_for_health_check(&mut running_check) => Some(health),
-            _ = stop.changed() => return,
+            () = stop.cancelled() => return,
         };
         if health.is_some() {
             running_check = None;

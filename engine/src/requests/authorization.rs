@@ -4,11 +4,6 @@ use crate::transport::is_operator;
 use keyraft_core::domain::{ApplicationName, Principal};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
 
-/// The name of a local process's user for logins.
-pub(super) fn local_user(uid: u32) -> Principal {
-    Principal(format!("uid:{uid}"))
-}
-
 /// An answer without the information that only operators may see: which keys the offline recovery key can
 /// decrypt, and the cloning domains.
 pub(super) fn without_operator_data(answer: Answer) -> Answer {
@@ -27,7 +22,7 @@ pub(super) fn without_operator_data(answer: Answer) -> Answer {
 pub(super) fn authorize_local_user(uid: u32, request: ClientRequest) -> Result<ClientRequest, ApiError> {
     match request {
         ClientRequest::Slot(mut call) => {
-            call.who = local_user(uid);
+            call.who = Principal::of_user(uid);
             Ok(ClientRequest::Slot(call))
         }
         ClientRequest::Status => Ok(ClientRequest::Status),

@@ -1,18 +1,13 @@
 //! Calls to the virtual slot by operators. They are executed like those of applications, but an operator can
 //! name the member, and learns which one executed the call.
 
-use super::{Core, slot};
-use keyraft_core::domain::{MemberId, Principal};
+use super::Dispatcher;
+use crate::context::unexpected_answer;
+use crate::objects::{attempt_limit, by_operator, is_change};
+use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
-use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, FailureKind, OperatorCall, RetryAdvice, SlotCall, SlotRequest,
-};
-
-/// A call with the permissions of an operator.
-pub(super) fn by_operator(request: SlotRequest) -> SlotCall {
-    SlotCall { who: Principal::operator(), ..SlotCall::new(request) }
-}
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, OperatorCall, RetryAdvice, SlotCall};
 
 fn slot_call(call: OperatorCall) -> SlotCall {
     SlotCall { seen: call.seen, time_left_ms: call.time_left_ms, ..by_operator(call.request) }
@@ -21,11 +16,11 @@ fn slot_call(call: OperatorCall) -> SlotCall {
 fn with_member(by: MemberId, answer: Answer) -> Result<Answer, ApiError> {
     match answer {
         Answer::Slot(reply) => Ok(Answer::Operator { by, reply }),
-        _ => Err(ApiError::new(FailureKind::Internal, "the virtual slot sent an unexpected answer")),
+        _ => Err(unexpected_answer(by)),
     }
 }
 
-impl Core {
+impl Dispatcher {
     /// Executes an operator's call at the given member. Without one, a change is executed by the primary, an
     /// operation with a key by any member that can, and everything else by this member. `by` is set to the
     /// member that executed it.
@@ -34,18 +29,18 @@ impl Core {
         call: OperatorCall,
         by: &mut MemberId,
     ) -> Result<Answer, ApiError> {
-        let is_change = slot::is_change(&call.request);
+        let is_change = is_change(&call.request);
         match call.at {
             Some(_) if is_change => {
                 let text =
                     "changes are always made by the whole group, and cannot be sent to a single member";
                 Err(ApiError::new(FailureKind::BadRequest, text))
             }
-            Some(member) if member != self.me => {
+            Some(member) if member != self.cx.me => {
                 self.check_known(member).await?;
                 *by = member;
-                let limit = slot::attempt_limit(&call.request);
-                self.forward_to(member, ClientRequest::Operator(Box::new(call)), limit).await
+                let limit = attempt_limit(&call.request);
+                self.router.forward_to(member, ClientRequest::Operator(Box::new(call)), limit).await
             }
             None if is_change || call.request.key_use().is_some() => {
                 self.operator_call_anywhere(slot_call(call), by).await
@@ -56,8 +51,8 @@ impl Core {
 
     async fn operator_call_anywhere(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
         loop {
-            *by = self.me;
-            let may_wait = !slot::is_change(&call.request) && self.awaiting_quorum();
+            *by = self.cx.me;
+            let may_wait = !is_change(&call.request) && self.serving.awaiting_quorum();
             match self.slot_anywhere(call.clone(), by).await {
                 // No other member could execute it. This one can once a quorum has confirmed its state, or
                 // after the grace period.
@@ -73,25 +68,26 @@ impl Core {
     /// counts after it was checked. This is waited for briefly before the key is reported as missing.
     pub(super) async fn operator_call_here(&self, call: OperatorCall) -> Result<Answer, ApiError> {
         let call = slot_call(call);
-        let end = self.clock.now() + limits::WARM_UP_WAIT;
+        let end = self.cx.clock.now() + limits::WARM_UP_WAIT;
         loop {
-            let may_wait = self.is_starting() && self.clock.now() < end && !mutant::is_on(Mutant::SkipWarmUp);
-            match self.slot_here(&call).await {
+            let may_wait =
+                self.serving.is_starting() && self.cx.clock.now() < end && !mutant::is_on(Mutant::SkipWarmUp);
+            match self.objects.slot_here(&call).await {
                 Err(failure) if may_wait && failure.kind == FailureKind::NotInSync => {
                     tokio::time::sleep(limits::RETRY_PAUSE).await;
                 }
-                result => return with_member(self.me, result?),
+                result => return with_member(self.cx.me, result?),
             }
         }
     }
 
     /// Refuses a member that is not in the roster.
     async fn check_known(&self, member: MemberId) -> Result<(), ApiError> {
-        let known = || self.state.read(|state| state.member(member).is_some());
+        let known = || self.cx.state.read(|state| state.member(member).is_some());
         if known() {
             return Ok(());
         }
-        self.wait_read_index_with_retry().await?;
+        self.quorum.wait_read_index_with_retry().await?;
         if known() {
             return Ok(());
         }

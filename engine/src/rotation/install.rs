@@ -1,8 +1,7 @@
 //! The primary generates the next generation, and encrypts it to the members' tokens and to the recovery key.
 
-use super::internal;
-use crate::api::delete::rejection_failure;
-use crate::api::{Core, failpoints, token_failure};
+use super::Rotation;
+use crate::context::{failpoints, internal, rejection_failure, token_failure};
 use crate::envelope::{EnvelopeKey, tags};
 use crate::transport::random_bytes;
 use keyraft_core::domain::{Generation, MemberId, Recipient, RecoveryCopy, Replication, RotationReason};
@@ -21,10 +20,10 @@ struct VerifiedRecipient<'a> {
     shared_key: EnvelopeKey,
 }
 
-impl Core {
+impl Rotation {
     /// `smk rotate`. Runs at the primary.
-    pub(in crate::api) async fn rotate_smk(&self, after: Generation) -> Result<Answer, ApiError> {
-        let state = self.state.read(State::clone);
+    pub async fn rotate_smk(&self, after: Generation) -> Result<Answer, ApiError> {
+        let state = self.cx.state.read(State::clone);
         if state.generation() < Some(after) {
             return Err(rejection_failure(&Rejection::StaleGeneration(after)));
         }
@@ -36,13 +35,14 @@ impl Core {
 
     /// Starts a rotation if a removal, a new token or the schedule requires one.
     pub(super) async fn rotate_if_due(&self) -> Result<(), ApiError> {
-        let now = self.clock.unix();
+        let now = self.cx.clock.unix();
         if let Some((reason, state)) =
-            self.state.read(|state| Some((state.rotation_due(now)?, state.clone())))
+            self.cx.state.read(|state| Some((state.rotation_due(now)?, state.clone())))
         {
             return self.install_generation(&state, reason).await;
         }
         if self
+            .cx
             .state
             .read(|state| state.options().smk_rotation.millis().is_some() && state.next_rotation().is_none())
         {
@@ -53,16 +53,16 @@ impl Core {
 
     /// Delivers a generation to a member whose keys were unknown at its installation.
     pub(super) async fn deliver_missing_copy(&self) -> Result<(), ApiError> {
-        let missing = self.state.read(|state| {
+        let missing = self.cx.state.read(|state| {
             let (member, generation) = state.undelivered_generations().next()?;
             Some((member, state.smks().find(|smk| smk.generation == generation)?.clone(), state.clone()))
         });
         let Some((member, smk, state)) = missing else { return Ok(()) };
         let (generation, recipient) = (smk.generation, self.verify_recipient(&state, member)?);
-        let envelope_key = self.envelope_key(generation)?;
+        let envelope_key = self.keyring.envelope_key(generation)?;
         let wrapped =
-            self.local.token.wrap_smk_for(generation, &smk.self_blob, &recipient.keys.transport_key).await;
-        let wrapped = wrapped.map_err(|error| token_failure(self.me, &error))?;
+            self.token.wrap_smk_for(generation, &smk.self_blob, &recipient.keys.transport_key).await;
+        let wrapped = wrapped.map_err(|error| token_failure(self.cx.me, &error))?;
         let copy = Box::new(self.copy_for(&recipient, &smk, wrapped, &envelope_key).await?);
         self.propose_rotation(RotationChange::Deliver { member, generation, copy }).await
     }
@@ -71,16 +71,16 @@ impl Core {
     async fn install_generation(&self, state: &State, reason: RotationReason) -> Result<(), ApiError> {
         let generation = state.next_generation().map_err(|rejection| rejection_failure(&rejection))?;
         // After a restore, the token may have an SMK that the state does not know. Its number must not be reused.
-        let stored = self.local.token.stored_smks().into_iter().max().unwrap_or_default();
+        let stored = self.token.stored_smks().into_iter().max().unwrap_or_default();
         let generation = generation.max(Generation(stored.0.saturating_add(1)));
-        self.wait_for_generation(|_| state.generation()).await?;
+        self.keyring.wait_for_generation(|_| state.generation()).await?;
         let mut members = state.required();
         members.extend(state.rotation().recipients.keys());
         let recipients = members
             .into_iter()
             .map(|member| self.verify_recipient(state, member))
             .collect::<Result<Vec<_>, _>>()?;
-        let recovery_key = self.recovery_key()?;
+        let recovery_key = self.keyring.recovery_key()?;
 
         let public_keys = recipients
             .iter()
@@ -109,10 +109,10 @@ impl Core {
         }
 
         failpoints::point("rotation.generated").await;
-        let installation = Installation { smk, copies, at: self.clock.unix(), reason };
+        let installation = Installation { smk, copies, at: self.cx.clock.unix(), reason };
         self.propose_rotation(RotationChange::Install(Box::new(installation))).await?;
         info!(code = Event::GenerationInstalled.code(), %generation, %reason, "the SMK was rotated");
-        self.audit_event("smk install", format!("{generation}: {reason}"));
+        self.audit.audit_event("smk install", format!("{generation}: {reason}"));
         Ok(())
     }
 
@@ -122,12 +122,9 @@ impl Core {
         recipients: Vec<Vec<u8>>,
     ) -> Result<GeneratedSmk, ApiError> {
         match replication {
-            Replication::Smk => self
-                .local
-                .token
-                .generate_smk(recipients)
-                .await
-                .map_err(|error| token_failure(self.me, &error)),
+            Replication::Smk => {
+                self.token.generate_smk(recipients).await.map_err(|error| token_failure(self.cx.me, &error))
+            }
             Replication::Cloning => {
                 Ok(GeneratedSmk { self_blob: Vec::new(), wrapped: vec![Vec::new(); recipients.len()] })
             }
@@ -143,11 +140,11 @@ impl Core {
             state.rotation().recipients.get(&member).zip(state.rotation().confirmed.get(&member));
         let (keys, confirmed) =
             registered.ok_or_else(|| rejection_failure(&Rejection::RecipientChanged(member)))?;
-        let shared_key = self.envelope_key(*confirmed)?;
+        let shared_key = self.keyring.envelope_key(*confirmed)?;
         let expected =
             tags::recipient_tag(&shared_key, member, &keys.transport_key, &keys.unlock_key, keys.cloning_key);
         if !tags::is_equal(&keys.tag, &expected) {
-            return Err(self.altered_record(&format!("the record with the token keys of {member}")));
+            return Err(self.keyring.altered_record(&format!("the record with the token keys of {member}")));
         }
         Ok(VerifiedRecipient { member, keys, shared_key })
     }
@@ -165,6 +162,6 @@ impl Core {
     }
 
     async fn encrypt_envelope_key(&self, key: &EnvelopeKey, to: &[u8]) -> Result<Vec<u8>, ApiError> {
-        self.local.token.encrypt_to(to, key.expose()).await.map_err(|error| token_failure(self.me, &error))
+        self.token.encrypt_to(to, key.expose()).await.map_err(|error| token_failure(self.cx.me, &error))
     }
 }

@@ -1,9 +1,7 @@
 //! Moves objects to the current generation, and retires the generations that nothing needs afterwards.
 
-use super::{internal, unexpected_answer};
-use crate::api::{Core, failpoints, token_failure};
-use crate::envelope;
-use crate::transport::random_bytes;
+use super::Rotation;
+use crate::context::{failpoints, token_failure, unexpected_answer};
 use keyraft_core::domain::{
     AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, WrapAlgorithm, WrappedKey,
 };
@@ -21,9 +19,9 @@ pub(super) fn smk_wrapped_key(content: &EnvelopeContent) -> Option<&WrappedKey> 
         .filter(|key| !matches!(key.algorithm, WrapAlgorithm::InEnvelope | WrapAlgorithm::InToken))
 }
 
-impl Core {
+impl Rotation {
     /// The same content with its key wrapped under generation `to`, by any member whose token can do that.
-    pub(in crate::api) async fn rewrap_content(
+    pub async fn rewrap_content(
         &self,
         content: EnvelopeContent,
         from: Generation,
@@ -33,11 +31,11 @@ impl Core {
         let request = RotationRequest::Rewrap { from, to, record: content.record.clone(), key };
         match Box::pin(self.ask_any_member(request)).await? {
             RotationAnswer::Rewrapped(key) => Ok(EnvelopeContent { wrapped: Some(key), ..content }),
-            _ => Err(unexpected_answer()),
+            _ => Err(unexpected_answer("a member")),
         }
     }
 
-    pub(in crate::api) async fn rewrap_here(
+    pub async fn rewrap_here(
         &self,
         from: Generation,
         to: Generation,
@@ -51,10 +49,10 @@ impl Core {
             ));
         }
         // The token would report a missing SMK as its own failure.
-        self.wait_for_generation(|_| Some(to)).await?;
-        self.envelope_key(from)?;
-        let rewrapped = self.local.token.rewrap(from, self.transfer_mode(to)?, record, key).await;
-        rewrapped.map_err(|error| token_failure(self.me, &error))
+        self.keyring.wait_for_generation(|_| Some(to)).await?;
+        self.keyring.envelope_key(from)?;
+        let rewrapped = self.token.rewrap(from, self.keyring.transfer_mode(to)?, record, key).await;
+        rewrapped.map_err(|error| token_failure(self.cx.me, &error))
     }
 
     /// The envelope of the same version of an object under another generation.
@@ -65,22 +63,22 @@ impl Core {
         generation: Generation,
     ) -> Result<Envelope, ApiError> {
         let content = self.rewrap_content(content, old.generation, generation).await?;
-        let (key, nonce) = (self.envelope_key(generation)?, random_bytes().map_err(internal)?);
-        envelope::seal(&key, self.group, ContentKey { generation, ..old }, &content, nonce).map_err(internal)
+        self.keyring.seal_content(ContentKey { generation, ..old }, &content)
     }
 
     /// Rewraps all objects of older generations. An object that fails does not delay the others.
     pub(super) async fn rewrap_objects(&self) -> Result<(), ApiError> {
-        let Some((generation, mut remaining)) = self.state.read(objects_to_rewrap) else { return Ok(()) };
+        let Some((generation, mut remaining)) = self.cx.state.read(objects_to_rewrap) else { return Ok(()) };
         let mut result = Ok(());
-        while !remaining.is_empty() && self.leads() {
+        while !remaining.is_empty() && self.cx.leads() {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             for _ in 0..limits::REWRAP_BATCH {
                 let Some(old) = remaining.pop_if(|_| bytes < limits::REWRAP_BATCH_BYTES) else { break };
-                if !self.state.read(|state| state.has_content(old)) {
+                if !self.cx.state.read(|state| state.has_content(old)) {
                     continue;
                 }
-                match async { self.rewrap_envelope(old, self.content(old)?, generation).await }.await {
+                match async { self.rewrap_envelope(old, self.keyring.content(old)?, generation).await }.await
+                {
                     Ok(envelope) => {
                         bytes += envelope.sealed.len();
                         batch.push((ContentKey { generation, ..old }, envelope));
@@ -103,14 +101,14 @@ impl Core {
 
     /// Retires the oldest generation that nothing needs.
     pub(super) async fn retire_generation(&self) -> Result<(), ApiError> {
-        let unused = self.state.read(|state| {
+        let unused = self.cx.state.read(|state| {
             state.smks().map(|smk| smk.generation).find(|generation| state.can_retire(*generation))
         });
         let Some(generation) = unused else { return Ok(()) };
         failpoints::point("rotation.unused").await;
         self.propose_rotation(RotationChange::Retire(generation)).await?;
         info!(code = Event::GenerationRetired.code(), %generation, "a generation of the SMK was retired");
-        self.audit_event("smk retire", generation);
+        self.audit.audit_event("smk retire", generation);
         Ok(())
     }
 }

@@ -3,7 +3,8 @@
 //! quorum. With the option `service_mode = active-passive`, all members except for the primary are on standby,
 //! and [`Takeover`] decides which of them serves.
 
-use super::Core;
+use super::Serving;
+use crate::context::ticks;
 use crate::leadership::{OwnPause, Takeover};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -19,8 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
-use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 /// The answers of one member.
@@ -100,82 +99,12 @@ struct OtherMembers {
     actives: BTreeSet<MemberId>,
 }
 
-/// Keeps `Readiness::standby_serves` up to date while this member is on standby, until `stop`.
-pub async fn run_standby(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
-    let mut tick = tokio::time::interval(limits::STANDBY_CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut tracker = ActiveMemberTracker::default();
-    let mut answers = FuturesUnordered::new();
-    let mut takeover: Option<Takeover> = None;
-    let mut was_primary = false;
-    let mut applied = core.state.last_non_routine();
-    while !*stop.borrow() {
-        tokio::select! {
-            _ = tick.tick() => {}
-            Some((member, answer)) = answers.next() => {
-                let (answer, now): (Option<ServiceState>, _) = (answer, core.clock.now());
-                tracker.note(member, answer.map(|state| state == ServiceState::Active), now);
-                if let Some((takeover, state)) = takeover.as_mut().zip(answer) {
-                    takeover.note(member, state, now);
-                }
-            }
-            _ = stop.changed() => return,
-        }
-        let is_active_passive =
-            core.state.read(|state| state.options().service_mode == ServiceMode::ActivePassive);
-        let Some(mut others) = core.if_standby() else {
-            was_primary = is_active_passive && core.consensus.current_leadership().leader == Some(core.me);
-            core.readiness.standby_serves.store(was_primary, Ordering::Relaxed);
-            (tracker, takeover) = (ActiveMemberTracker::default(), None);
-            answers.clear();
-            // Only an entry of the log can make this member a standby.
-            if !is_active_passive {
-                tokio::select! {
-                    _ = applied.changed() => {}
-                    _ = stop.changed() => return,
-                }
-            }
-            continue;
-        };
-        let now = core.clock.now();
-        tracker.skip_own_pause(now);
-        for member in tracker.due(&others.all, now) {
-            let core = core.clone();
-            answers.push(async move { (member, core.service_state_of(member).await) });
-        }
-        let serves = if is_active_passive {
-            takeover.get_or_insert_with(|| Takeover::new(was_primary, now)).decide(core.election_rank(), now)
-        } else {
-            (takeover, was_primary) = (None, false);
-            // If a machine reports that no process listens, there is nothing to wait for.
-            others.actives.retain(|member| !core.links.is_absent(*member));
-            tracker.is_alone(&others.actives, now)
-        };
-        *core.readiness.serving_member.lock() = takeover.as_ref().and_then(Takeover::serving_member);
-        match (core.readiness.standby_serves.swap(serves, Ordering::Relaxed), serves) {
-            (false, true) => {
-                warn!(
-                    code = Event::StandbyActivated.code(), member = %core.me,
-                    "no active member serves: this standby takes over"
-                )
-            }
-            (true, false) => {
-                info!(
-                    code = Event::StandbyDeactivated.code(), member = %core.me,
-                    "an active member serves again: this standby stops serving"
-                )
-            }
-            _ => {}
-        }
-    }
-}
-
-impl Core {
+impl Serving {
     /// The role of a member now. In active-passive mode it depends on who is the primary.
-    pub(super) fn current_role(&self, state: &State, member: MemberId, row: &Member) -> ServingRole {
+    pub fn current_role(&self, state: &State, member: MemberId, row: &Member) -> ServingRole {
         match state.options().service_mode {
             ServiceMode::Balanced | ServiceMode::Distributed => row.serving_role,
-            ServiceMode::ActivePassive if self.consensus.current_leadership().leader == Some(member) => {
+            ServiceMode::ActivePassive if self.cx.consensus.current_leadership().leader == Some(member) => {
                 ServingRole::Active
             }
             ServiceMode::ActivePassive => ServingRole::Standby,
@@ -183,25 +112,25 @@ impl Core {
     }
 
     /// The in-sync members in the order in which they are asked to use a key: those that are active now first.
-    pub(super) fn in_serving_order(&self) -> Vec<MemberId> {
-        let serving = *self.readiness.serving_member.lock();
-        self.state.read(|state| {
+    pub fn in_serving_order(&self, except: MemberId) -> Vec<MemberId> {
+        let serving = *self.serving_member.lock();
+        self.cx.state.read(|state| {
             let is_in_sync = |(_, row): &(MemberId, &Member)| row.sync_state == SyncState::InSync;
             let mut members: Vec<_> = state.members().filter(is_in_sync).collect();
             let roles = |id, row: &Member| [self.current_role(state, id, row), row.serving_role];
             members.sort_by_key(|(id, row)| {
                 (Some(*id) != serving, roles(*id, row).map(|role| role == ServingRole::Standby))
             });
-            members.into_iter().map(|(id, _)| id).collect()
+            members.into_iter().map(|(id, _)| id).filter(|id| *id != except).collect()
         })
     }
 
     /// None if this member is not a standby member.
     fn if_standby(&self) -> Option<OtherMembers> {
-        self.state.read(|state| {
+        self.cx.state.read(|state| {
             let role = |member: MemberId, row: &Member| self.current_role(state, member, row);
-            state.member(self.me).filter(|row| role(self.me, row) == ServingRole::Standby)?;
-            let others = || state.members().filter(|(id, _)| *id != self.me);
+            state.member(self.cx.me).filter(|row| role(self.cx.me, row) == ServingRole::Standby)?;
+            let others = || state.members().filter(|(id, _)| *id != self.cx.me);
             let is_active = |(id, row): &(MemberId, &Member)| {
                 row.sync_state == SyncState::InSync && role(*id, row) == ServingRole::Active
             };
@@ -213,17 +142,17 @@ impl Core {
     }
 
     /// In active-passive mode: the other members that may serve now. Raft knows a new primary first.
-    pub(super) fn probably_serving(&self) -> Vec<MemberId> {
-        let leader = self.consensus.current_leadership().leader;
-        let primary = leader.filter(|leader| *leader != self.me && self.has_primary_contact());
-        let heard = self.readiness.serving_member.lock().filter(|member| Some(*member) != primary);
+    pub fn probably_serving(&self) -> Vec<MemberId> {
+        let leader = self.cx.consensus.current_leadership().leader;
+        let primary = leader.filter(|leader| *leader != self.cx.me && self.cx.has_primary_contact());
+        let heard = self.serving_member.lock().filter(|member| Some(*member) != primary);
         primary.into_iter().chain(heard).collect()
     }
 
     /// Asks a member whether it serves. None if it does not answer.
     async fn service_state_of(&self, member: MemberId) -> Option<ServiceState> {
         let request = Request::Member(MemberRequest::ServiceState);
-        match self.links.call(member, Channel::Heartbeat, request, limits::MEMBER_DEAD).await {
+        match self.cx.links.call(member, Channel::Heartbeat, request, limits::MEMBER_DEAD).await {
             Ok(Response::Member(MemberAnswer::ServiceState(state))) => Some(state),
             Ok(Response::Failed(_)) => Some(ServiceState::Unable),
             Ok(_) | Err(_) => None,
@@ -231,10 +160,10 @@ impl Core {
     }
 
     /// Whether this member serves.
-    pub(super) fn service_state(&self) -> ServiceState {
-        let is_active = self.state.read(|state| {
-            let row = state.member(self.me);
-            row.is_some_and(|row| self.current_role(state, self.me, row) == ServingRole::Active)
+    pub fn service_state(&self) -> ServiceState {
+        let is_active = self.cx.state.read(|state| {
+            let row = state.member(self.cx.me);
+            row.is_some_and(|row| self.current_role(state, self.cx.me, row) == ServingRole::Active)
         });
         match self.check_may_use_keys() {
             Ok(()) if is_active => ServiceState::Active,
@@ -247,31 +176,94 @@ impl Core {
     }
 
     fn election_rank(&self) -> ElectionRank {
-        let position = self.primary.ranking.lock().iter().position(|member| *member == self.me);
-        let row = self.state.read(|state| state.member(self.me).map(|row| (row.serving_role, row.priority)));
+        let position = self.primary.ranking().iter().position(|member| *member == self.cx.me);
+        let row =
+            self.cx.state.read(|state| state.member(self.cx.me).map(|row| (row.serving_role, row.priority)));
         let (role, priority) = row.unwrap_or((ServingRole::Standby, u8::MAX));
         ElectionRank {
             standby: role == ServingRole::Standby,
             position: position.and_then(|position| u8::try_from(position).ok()).unwrap_or(u8::MAX),
             priority,
-            member: self.me,
+            member: self.cx.me,
         }
     }
 
     /// Refuses to use keys at a standby member while an active one serves.
     pub(super) fn check_standby(&self, serving_role: ServingRole) -> Result<(), ApiError> {
-        if serving_role == ServingRole::Active || self.readiness.standby_serves.load(Ordering::Relaxed) {
+        if serving_role == ServingRole::Active || self.standby_serves.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let text = format!("{} is a standby, and active members serve", self.named(self.me));
+        let text = format!("{} is a standby, and active members serve", self.cx.named(self.cx.me));
         Err(ApiError::new(FailureKind::Standby, text))
     }
 
-    /// Checks whether this member may answer requests that need no key of the group. Standby members may too.
-    pub(super) fn check_may_answer(&self) -> Result<(), ApiError> {
-        match self.check_may_use_keys() {
-            Err(failure) if failure.kind == FailureKind::Standby => Ok(()),
-            other => other,
+    /// Keeps `standby_serves` up to date while this member is on standby.
+    pub(super) async fn run_standby(self: Arc<Self>) {
+        let mut tick = ticks(limits::STANDBY_CHECK_INTERVAL);
+        let mut tracker = ActiveMemberTracker::default();
+        let mut answers = FuturesUnordered::new();
+        let mut takeover: Option<Takeover> = None;
+        let mut was_primary = false;
+        let mut applied = self.cx.state.last_non_routine();
+        loop {
+            tokio::select! {
+                _ = tick.tick() => {}
+                Some((member, answer)) = answers.next() => {
+                    let (answer, now): (Option<ServiceState>, _) = (answer, self.cx.clock.now());
+                    tracker.note(member, answer.map(|state| state == ServiceState::Active), now);
+                    if let Some((takeover, state)) = takeover.as_mut().zip(answer) {
+                        takeover.note(member, state, now);
+                    }
+                }
+            }
+            let is_active_passive =
+                self.cx.state.read(|state| state.options().service_mode == ServiceMode::ActivePassive);
+            let Some(mut others) = self.if_standby() else {
+                was_primary =
+                    is_active_passive && self.cx.consensus.current_leadership().leader == Some(self.cx.me);
+                self.standby_serves.store(was_primary, Ordering::Relaxed);
+                (tracker, takeover) = (ActiveMemberTracker::default(), None);
+                answers.clear();
+                // Only an entry of the log can make this member a standby.
+                if !is_active_passive {
+                    if applied.changed().await.is_err() {
+                        return;
+                    }
+                }
+                continue;
+            };
+            let now = self.cx.clock.now();
+            tracker.skip_own_pause(now);
+            for member in tracker.due(&others.all, now) {
+                let serving = &self;
+                answers.push(async move { (member, serving.service_state_of(member).await) });
+            }
+            let serves = if is_active_passive {
+                takeover
+                    .get_or_insert_with(|| Takeover::new(was_primary, now))
+                    .decide(self.election_rank(), now)
+            } else {
+                (takeover, was_primary) = (None, false);
+                // If a machine reports that no process listens, there is nothing to wait for.
+                others.actives.retain(|member| !self.cx.links.is_absent(*member));
+                tracker.is_alone(&others.actives, now)
+            };
+            *self.serving_member.lock() = takeover.as_ref().and_then(Takeover::serving_member);
+            match (self.standby_serves.swap(serves, Ordering::Relaxed), serves) {
+                (false, true) => {
+                    warn!(
+                        code = Event::StandbyActivated.code(), member = %self.cx.me,
+                        "no active member serves: this standby takes over"
+                    )
+                }
+                (true, false) => {
+                    info!(
+                        code = Event::StandbyDeactivated.code(), member = %self.cx.me,
+                        "an active member serves again: this standby stops serving"
+                    )
+                }
+                _ => {}
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// A value for each process `P` of each client `C`, with the time of its last use.
-pub(super) struct ProcessTable<C, P, V> {
+pub(crate) struct ProcessTable<C, P, V> {
     clients: BTreeMap<C, Processes<P, V>>,
     len: usize,
     capacity: usize,

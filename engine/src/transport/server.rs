@@ -33,15 +33,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 
-/// Serves all callers on the network until `shutdown` becomes true or its sender is dropped. Then closes all
+/// Serves all callers on the network until `shutdown` is cancelled or its sender is dropped. Then closes all
 /// connections and waits for their tasks. If the identity is invalid ([`Identity::check`]), logs this and
 /// returns immediately.
 pub async fn serve_tcp(
@@ -49,7 +50,7 @@ pub async fn serve_tcp(
     identity: Identity,
     hello: Hello,
     handler: Arc<dyn Handler>,
-    shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     let config = match tls::server(&identity) {
         Ok(config) => config,
@@ -69,14 +70,14 @@ pub async fn serve_tcp(
     tokio::join!(own_port, kmip_port);
 }
 
-/// Serves local clients of this process's user, root and the `allowed` users until `shutdown` becomes true or
+/// Serves local clients of this process's user, root and the `allowed` users until `shutdown` is cancelled or
 /// its sender is dropped. Then closes all connections and waits for their tasks. Clients are identified by
 /// the kernel.
 pub async fn serve_unix(
     listener: UnixListener,
     handler: Arc<dyn Handler>,
     allowed: Vec<u32>,
-    shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     let server = Arc::new(Server::new(handler, Hello::anonymous(), None, shutdown));
     let allowed: Arc<[u32]> = allowed.into();
@@ -93,7 +94,7 @@ struct Server {
     handler: Arc<dyn Handler>,
     hello: Hello,
     envelope_keys: Option<Arc<EnvelopeKeys>>,
-    shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
     caller_limits: CallerLimits,
     refusals: Refusals,
     /// The connections of the applications on this machine.
@@ -125,12 +126,12 @@ async fn accept_all<L: Listener>(
     serve: impl Fn(Arc<Server>, L::Stream, Origin, ConnectionSlot) -> BoxFuture<'static, ()>,
 ) {
     let mut connections = JoinSet::new();
-    let mut shutdown = server.shutdown.clone();
+    let shutdown = server.shutdown.child_token();
     loop {
         let accepted = tokio::select! {
             accepted = listener.next() => accepted,
             Some(_) = connections.join_next() => continue,
-            _ = shutdown.wait_for(|stop| *stop) => break,
+            () = shutdown.cancelled() => break,
         };
         match accepted {
             Ok((stream, origin)) => {
@@ -168,7 +169,7 @@ impl Server {
         handler: Arc<dyn Handler>,
         hello: Hello,
         envelope_keys: Option<Arc<EnvelopeKeys>>,
-        shutdown: watch::Receiver<bool>,
+        shutdown: CancellationToken,
     ) -> Self {
         let (caller_limits, refusals, connection_table) =
             (CallerLimits::new(), Refusals::default(), ConnectionTable::default());
@@ -191,11 +192,11 @@ impl Server {
         origin: Origin,
         unidentified: ConnectionSlot,
     ) {
-        let mut shutdown = self.shutdown.clone();
+        let shutdown = self.shutdown.child_token();
         let opened = tokio::select! {
             opened = timeout(limits::CONNECT, self.open_tls(config, stream, &origin)) => opened,
             () = unidentified.evicted() => return,
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
         };
         drop(unidentified);
         match opened {
@@ -266,7 +267,7 @@ impl Server {
         origin: Origin,
         unidentified: ConnectionSlot,
     ) {
-        let mut shutdown = self.shutdown.clone();
+        let shutdown = self.shutdown.child_token();
         let opened = async {
             let credentials = stream.peer_cred();
             let (mut reader, mut writer) = tokio::io::split(stream);
@@ -294,7 +295,7 @@ impl Server {
         let opened = tokio::select! {
             opened = timeout(limits::CONNECT, opened) => opened.ok().flatten(),
             () = unidentified.evicted() => return,
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
         };
         drop(unidentified);
         let Some((reader, writer, channel, peer)) = opened else { return };
@@ -407,13 +408,13 @@ impl Server {
         let (queue, frames) = mpsc::channel(limits::FRAME_QUEUE_MAX);
         let mut writing = Box::pin(monitored_stream::write(writer, frames));
         let mut calls = JoinSet::new();
-        let mut shutdown = self.shutdown.clone();
+        let shutdown = self.shutdown.child_token();
         let end = tokio::select! {
             why = self.read_requests(&mut reader, connection, &peer, &mut calls, &queue) => End::Disconnected(why),
             ended = &mut writing => End::Disconnected(ended.map_or_else(|e| e.to_string(), |()| "closed".into())),
             why = self.watch_peer(&peer, activity, &queue) => End::Disconnected(why),
             () = peer.slot.evicted() => End::Disconnected("it was closed for a newer connection".into()),
-            _ = shutdown.wait_for(|stop| *stop) => End::Stopping,
+            () = shutdown.cancelled() => End::Stopping,
         };
         drop(queue);
         match end {
@@ -428,7 +429,7 @@ impl Server {
                 drop(reader);
                 tokio::select! {
                     _ = timeout(limits::OVERALL, finish(&mut calls)) => {}
-                    _ = shutdown.wait_for(|stop| *stop) => {}
+                    () = shutdown.cancelled() => {}
                 }
             }
         }

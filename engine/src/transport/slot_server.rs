@@ -18,20 +18,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use tokio::net::UnixStream;
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 /// Stack size of a connection's thread. Token libraries run on it.
 const STACK_BYTES: usize = 1024 * 1024;
 
-/// Serves one application until it disconnects or `shutdown` becomes true.
+/// Serves one application until it disconnects or `shutdown` is cancelled.
 pub(super) async fn serve(
     stream: UnixStream,
     connection: ConnectionId,
     (caller, level): (Caller, FeatureLevel),
     handler: Arc<dyn Handler>,
     connections: &ConnectionTable,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     let blocking = || -> io::Result<_> {
         let stream = stream.into_std()?;
@@ -74,7 +75,7 @@ pub(super) async fn serve(
     }
     let is_stopping = tokio::select! {
         _ = &mut ended => false,
-        _ = shutdown.wait_for(|stop| *stop) => true,
+        () = shutdown.cancelled() => true,
     };
     if is_stopping {
         // Ends the thread's read. The answer of a call in progress is discarded.

@@ -6,7 +6,7 @@ use keyraft_client::{CallError, Connection, Credentials};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_core::{atomic_file, codec, limits};
-use keyraft_engine::api::authority_context;
+use keyraft_engine::access::authority_context;
 use keyraft_engine::envelope::{EnvelopeKey, open_bytes};
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::raft::read_surviving_log;
@@ -33,7 +33,6 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 /// A process of a client that has no host configuration. Returns a function that signs once.
@@ -124,8 +123,8 @@ async fn check_is_no_server(group: &Group, identity: Identity) {
     let hello = Hello { group: Some(identity.group), member: Some(identity.member), ..Hello::anonymous() };
     let Identity { certificate, tls_key: key, roster, .. } = identity;
     let tls = transport::Identity { certificate, renewed: Renewed::default(), key, envelope_keys: None };
-    let (impostor, (_stop, stopped)) = (Arc::new(Impostor::default()), watch::channel(false));
-    tokio::spawn(transport::serve_tcp(listener.into(), tls, hello, impostor.clone(), stopped));
+    let impostor = Arc::new(Impostor::default());
+    tokio::spawn(transport::serve_tcp(listener.into(), tls, hello, impostor.clone(), Default::default()));
 
     let (dir, log) = (group.path("web"), group.path("web/log"));
     set_members(&dir.join("client.toml"), &[&address]);

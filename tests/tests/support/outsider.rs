@@ -3,7 +3,7 @@
 use super::Group;
 use keyraft_core::domain::{Fingerprint, Generation, MemberId, Release};
 use keyraft_core::limits::ATTEMPT;
-use keyraft_engine::api::authority_context;
+use keyraft_engine::access::authority_context;
 use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::raft::read_surviving_log;

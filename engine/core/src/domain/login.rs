@@ -25,13 +25,28 @@ impl Principal {
 
     /// The application, if this is the name of one with a certificate.
     pub fn application(&self) -> Option<ApplicationName> {
-        self.0.strip_prefix("client:")?.parse().ok()
+        self.application_name()?.parse().ok()
+    }
+
+    /// The same as a text.
+    pub fn application_name(&self) -> Option<&str> {
+        self.0.strip_prefix("client:")
+    }
+
+    /// The name of a user of the member's socket.
+    pub fn of_user(uid: u32) -> Self {
+        Self(format!("uid:{uid}"))
+    }
+
+    /// The name under which the requests of an operator with a certificate are recorded.
+    pub fn of_operator(name: &impl fmt::Display) -> Self {
+        Self(format!("operator:{name}"))
     }
 
     /// Reads a client's name as an operator writes it: `uid:N`, `client:NAME` or `NAME`.
     pub fn parse_client(text: &str) -> Option<Self> {
         match text.strip_prefix("uid:") {
-            Some(uid) => Some(Self(format!("uid:{}", uid.parse::<u32>().ok()?))),
+            Some(uid) => uid.parse().ok().map(Self::of_user),
             None => Some(Self::of_application(&text.strip_prefix("client:").unwrap_or(text).parse().ok()?)),
         }
     }

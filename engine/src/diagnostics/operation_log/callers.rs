@@ -1,34 +1,30 @@
 //! Which member serves how many processes of each client, for `status`.
 
-use super::Core;
-use crate::distribution::count_processes;
-use keyraft_core::domain::MemberId;
-use keyraft_core::limits;
-use keyraft_protocol::{
-    Answer, Callers, ClientProcesses, MemberAnswer, MemberRequest, SeenProcesses, SlotCall,
-};
+use super::OperationLog;
+use crate::context::calls;
+use crate::telemetry::count_processes;
+use keyraft_protocol::{Answer, Callers, ClientProcesses, SeenProcesses, SlotCall};
 use std::collections::BTreeMap;
 
-impl Core {
+impl OperationLog {
     /// Records that this member has executed a call.
-    pub(super) fn record_caller(&self, call: &SlotCall) {
+    pub fn record_caller(&self, call: &SlotCall) {
         if call.is_use_by_application() {
-            let now = self.clock.now();
-            self.telemetry.callers.lock().record(&call.who, call.process, now);
+            let now = self.cx.clock.now();
+            self.callers.lock().record(&call.who, call.process, now);
         }
     }
 
     /// The processes that this member has served recently.
-    pub(super) fn own_callers(&self) -> Vec<SeenProcesses> {
-        self.telemetry.callers.lock().report(self.clock.now())
+    pub fn own_callers(&self) -> Vec<SeenProcesses> {
+        self.callers.lock().report(self.cx.clock.now())
     }
 
     /// Asks all members, and adds up their answers.
-    pub(super) async fn callers(&self) -> Answer {
-        let members: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
-        let reports = futures::future::join_all(members.iter().map(|member| self.callers_of(*member))).await;
-        let counts = count_processes(members.into_iter().zip(reports));
-        let access = self.state.read(|state| state.access().clone());
+    pub async fn callers(&self) -> Answer {
+        let reports = self.cx.ask_all(calls::callers, || self.own_callers()).await;
+        let counts = count_processes(reports.into_iter().filter_map(|(member, seen)| Some((member, seen?))));
+        let access = self.cx.state.read(|state| state.access().clone());
         let (mut clients, mut host_configs) = (Vec::new(), BTreeMap::new());
         for (client, processes) in counts {
             let application = client.application();
@@ -43,14 +39,7 @@ impl Core {
         Answer::Callers(Callers { clients, host_configs: host_configs.into_iter().collect() })
     }
 
-    /// Empty if the member does not answer, which `status` shows by its health report.
-    async fn callers_of(&self, member: MemberId) -> Vec<SeenProcesses> {
-        if member == self.me {
-            return self.own_callers();
-        }
-        match self.call_member(member, MemberRequest::Callers, limits::HEALTH_REPORT_TIMEOUT).await {
-            Ok(MemberAnswer::Callers(seen)) => seen,
-            _ => Vec::new(),
-        }
+    pub fn expire_callers(&self) {
+        self.callers.lock().expire(self.cx.clock.now());
     }
 }

@@ -1,13 +1,10 @@
 //! The connected applications that could use no other member, for `status`.
 
-use super::Core;
-use super::authorization::local_user;
+use super::OperationLog;
+use crate::context::calls;
 use crate::transport::{Caller, ConnectionId};
-use keyraft_core::domain::{FeatureLevel, MemberId, Principal};
-use keyraft_core::limits;
-use keyraft_protocol::{
-    Answer, ClientRequest, Dependence, DependentApplication, MemberAnswer, MemberRequest, Request,
-};
+use keyraft_core::domain::{FeatureLevel, Principal};
+use keyraft_protocol::{Answer, ClientRequest, Dependence, DependentApplication, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry ends with its connection.
@@ -30,7 +27,9 @@ fn dependence(caller: &Caller, level: FeatureLevel, request: &Request) -> Option
     let Request::Client(request) = request else { return None };
     let has_no_choice = matches!(request, ClientRequest::Slot(call) if !call.ranked && !call.to_member_slot);
     match (caller, request) {
-        (Caller::Local { uid, .. }, _) if has_no_choice => Some((local_user(*uid), Dependence::OneSocket)),
+        (Caller::Local { uid, .. }, _) if has_no_choice => {
+            Some((Principal::of_user(*uid), Dependence::OneSocket))
+        }
         (Caller::Application(name), ClientRequest::FixedMember) => {
             Some((Principal::of_application(name), Dependence::FixedList))
         }
@@ -41,8 +40,8 @@ fn dependence(caller: &Caller, level: FeatureLevel, request: &Request) -> Option
     }
 }
 
-impl Core {
-    pub(super) fn record_dependence(
+impl OperationLog {
+    pub fn record_dependence(
         &self,
         connection: ConnectionId,
         caller: &Caller,
@@ -50,15 +49,15 @@ impl Core {
         request: &Request,
     ) {
         if let Some((client, why)) = dependence(caller, level, request) {
-            let application = DependentApplication { client, member: self.me, why };
-            self.telemetry.dependent_applications.lock().configured.insert(connection, application);
+            let application = DependentApplication { client, member: self.cx.me, why };
+            self.dependent_applications.lock().configured.insert(connection, application);
         } else if let (Caller::Application(name), Request::Client(ClientRequest::Slot(call))) =
             (caller, request)
             && !call.ranked
             && !call.to_member_slot
         {
             let is_alone = self.is_only_member();
-            let idle = &mut self.telemetry.dependent_applications.lock().idle;
+            let idle = &mut self.dependent_applications.lock().idle;
             if is_alone {
                 idle.entry(connection).or_insert_with(|| (call.process, Principal::of_application(name)));
             } else {
@@ -68,24 +67,27 @@ impl Core {
     }
 
     fn is_only_member(&self) -> bool {
-        self.state.read(|state| state.members().nth(1).is_none())
+        self.cx.state.read(|state| state.members().nth(1).is_none())
     }
 
     /// Those that are connected to this member.
-    pub(super) fn dependents(&self) -> Vec<DependentApplication> {
+    pub fn dependents(&self) -> Vec<DependentApplication> {
         let has_grown = !self.is_only_member();
         let mut all: BTreeSet<_> = {
-            let connections = self.telemetry.dependent_applications.lock();
-            let idle = connections.idle.values().filter(|_| has_grown).map(|(_, client)| {
-                DependentApplication { client: client.clone(), member: self.me, why: Dependence::FixedList }
-            });
+            let connections = self.dependent_applications.lock();
+            let idle =
+                connections.idle.values().filter(|_| has_grown).map(|(_, client)| DependentApplication {
+                    client: client.clone(),
+                    member: self.cx.me,
+                    why: Dependence::FixedList,
+                });
             connections.configured.values().cloned().chain(idle).collect()
         };
         // Older releases follow host configurations too.
         let is_bound = |client: &Principal| {
             client
                 .application()
-                .is_some_and(|name| self.state.read(|state| state.access().binding(&name).is_some()))
+                .is_some_and(|name| self.cx.state.read(|state| state.access().binding(&name).is_some()))
         };
         all.retain(|application| {
             application.why != Dependence::OlderRelease || !is_bound(&application.client)
@@ -94,20 +96,18 @@ impl Core {
     }
 
     /// A member that does not answer is left out: `status` shows it by its health report.
-    pub(super) async fn dependents_of_all_members(&self) -> Answer {
-        let mut others: Vec<MemberId> = self.state.read(|state| state.members().map(|(id, _)| id).collect());
-        others.retain(|member| *member != self.me && self.feature_level() >= FeatureLevel::THIRD);
-        let ask = |member| {
-            self.call_member(member, MemberRequest::DependentApplications, limits::HEALTH_REPORT_TIMEOUT)
-        };
-        let mut all = self.dependents();
-        for answer in futures::future::join_all(others.into_iter().map(ask)).await {
-            if let Ok(MemberAnswer::DependentApplications(applications)) = answer {
-                all.extend(applications);
-            }
+    pub async fn dependents_of_all_members(&self) -> Answer {
+        if self.cx.feature_level() < FeatureLevel::THIRD {
+            return Answer::DependentApplications(self.dependents());
         }
+        let answers = self.cx.ask_all(calls::dependents, || self.dependents()).await;
+        let mut all: Vec<_> = answers.into_iter().filter_map(|(_, rows)| rows).flatten().collect();
         all.sort();
         Answer::DependentApplications(all)
+    }
+
+    pub fn forget_dependence(&self, connection: ConnectionId) {
+        self.dependent_applications.lock().remove(connection);
     }
 }
 

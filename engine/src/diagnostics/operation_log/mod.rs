@@ -1,19 +1,21 @@
 //! Records the requests of clients and their results, for the metrics and for `explain`.
 
-use super::Core;
-use super::in_sync_set::truncated;
-use crate::distribution::CallerTable;
+mod callers; // counts the processes that members serve
+mod dependent_applications; // applications that could use no other member
+
+use crate::context::{Context, truncated};
 use crate::telemetry::metrics::Pending;
 use crate::telemetry::{
-    ClientTable, Kind, LogThrottle, Metrics, OperationResult, Ring, percentiles, recent_events,
+    CallerTable, ClientTable, Kind, LogThrottle, Metrics, OperationResult, Ring, percentiles, recent_events,
 };
+use dependent_applications::DependentConnections;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, ObjectId, Principal, UseKind};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ClientRequest, CreateMethod, FailureKind, KeyRef, MemberActivity, Operation,
-    Persistence, RemovedMember, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
+    Persistence, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -21,63 +23,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
-/// Metrics and history of a member.
-pub struct OperationLog {
-    /// Its metrics.
-    pub metrics: Arc<Metrics>,
-    /// When its process started.
-    pub started: UnixMillis,
-    /// The latest operations of clients.
-    pub(super) recent_operations: Ring<LoggedOperation>,
-    /// The operations and last errors of each client.
-    clients: Mutex<ClientTable>,
-    /// The processes that it has served recently.
-    pub(super) callers: Mutex<CallerTable>,
-    /// The connections of applications that could use no other member.
-    pub(super) dependent_applications: Mutex<super::dependent_applications::DependentConnections>,
-    /// Operations per second over the last few seconds.
-    pub(super) rate: Mutex<f64>,
-    /// Whether each member is in sync, and since when this member has observed that.
-    pub(super) known_members: Mutex<BTreeMap<MemberId, KnownMember>>,
-    /// The members that were removed last.
-    pub(super) removed: Ring<RemovedMember>,
-    /// Requests under which members were lost that were logged recently.
-    loss_warnings: LogThrottle<WarningKey>,
-}
-
 /// The client, the operation and the mechanism: a warning about them is not repeated soon.
 type WarningKey = (Principal, &'static str, Option<u64>);
 
-/// The last known state of a member in the member list.
-#[derive(Clone)]
-pub(super) struct KnownMember {
-    pub name: String,
-    pub in_sync: bool,
-    /// Since when it has been in sync, or not in sync.
-    pub since: UnixMillis,
-}
-
-impl OperationLog {
-    /// An empty history.
-    pub fn new(started: UnixMillis) -> Self {
-        Self {
-            metrics: Arc::default(),
-            started,
-            recent_operations: Ring::new(limits::EXPLAIN_MAX),
-            clients: Mutex::default(),
-            callers: Mutex::default(),
-            dependent_applications: Mutex::default(),
-            rate: Mutex::default(),
-            known_members: Mutex::default(),
-            removed: Ring::new(limits::REMOVED_MEMBERS_MAX),
-            loss_warnings: LogThrottle::default(),
-        }
-    }
-}
-
 /// The recorded properties of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct OperationInfo {
+pub(crate) struct OperationInfo {
     kind: Kind,
     name: &'static str,
     mechanism: Option<u64>,
@@ -97,14 +48,14 @@ pub(super) struct LoggedOperation {
 }
 
 /// An operation in progress.
-pub(super) struct RunningOperation<'a> {
+pub(crate) struct RunningOperation<'a> {
     info: OperationInfo,
     at: Instant,
     _pending: Pending<'a>,
 }
 
 /// The recorded properties of a request. None for requests that only read the status.
-pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
+pub(crate) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
     let info =
         |kind: Kind, object| OperationInfo { kind, name: kind.label(), mechanism: None, object, tries: 1 };
     Some(match request {
@@ -117,7 +68,7 @@ pub(super) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
 }
 
 /// The recorded properties of a call to the virtual slot by an application.
-pub(super) fn slot_call_info(call: &SlotCall) -> OperationInfo {
+pub(crate) fn slot_call_info(call: &SlotCall) -> OperationInfo {
     OperationInfo { tries: call.tries.max(1), ..slot_request_info(&call.request) }
 }
 
@@ -206,35 +157,38 @@ fn is_incomplete(result: &Result<Answer, ApiError>) -> bool {
     matches!(result, Ok(Answer::Slot(reply)) if matches!(reply.answer, SlotAnswer::SendSealed(_)))
 }
 
-impl Core {
-    /// Executes a client's request and records it.
-    pub(super) async fn execute_and_record(
-        &self,
-        client: Principal,
-        request: ClientRequest,
-    ) -> Result<Answer, ApiError> {
-        let mut by = self.me;
-        if let ClientRequest::Slot(call) = &request {
-            self.warn_if_repeated_after_loss(&client, call);
-        }
-        let Some(info) = operation_info(&request) else {
-            return self.execute_audited(&client, request, &mut by).await;
-        };
-        let running = self.start_operation(info);
-        let result = self.execute_audited(&client, request, &mut by).await;
-        if result.as_ref().is_err_and(|failure| failure.kind == FailureKind::Suspect) {
-            self.warn_of_loss(
-                &client,
-                info,
-                "members were lost while they handled this request, which is given up",
-            );
-        }
-        self.finish_operation(running, client, by, &result);
-        result
+/// Metrics and history of a member.
+pub(crate) struct OperationLog {
+    cx: Arc<Context>,
+    metrics: Arc<Metrics>,
+    /// When its process started.
+    started: UnixMillis,
+    recent_operations: Ring<LoggedOperation>,
+    /// The operations and last errors of each client.
+    clients: Mutex<ClientTable>,
+    /// The processes that it has served recently.
+    callers: Mutex<CallerTable>,
+    dependent_applications: Mutex<DependentConnections>,
+    /// Requests under which members were lost that were logged recently.
+    loss_warnings: LogThrottle<WarningKey>,
+}
+
+impl OperationLog {
+    pub fn new(cx: &Arc<Context>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            metrics: Arc::default(),
+            started: cx.clock.unix(),
+            recent_operations: Ring::new(limits::EXPLAIN_MAX),
+            clients: Mutex::default(),
+            callers: Mutex::default(),
+            dependent_applications: Mutex::default(),
+            loss_warnings: LogThrottle::default(),
+        })
     }
 
     /// Logs a call under which a member was lost. If this member crashes too, its log shows the cause.
-    pub(super) fn warn_if_repeated_after_loss(&self, client: &Principal, call: &SlotCall) {
+    pub fn warn_if_repeated_after_loss(&self, client: &Principal, call: &SlotCall) {
         if call.members_lost > 0 {
             let text = "a member was lost while it handled this request, which is now retried here";
             self.warn_of_loss(client, slot_call_info(call), text);
@@ -245,7 +199,7 @@ impl Core {
     /// client's claim.
     fn warn_of_loss(&self, client: &Principal, info: OperationInfo, text: &str) {
         let OperationInfo { name, mechanism, object, .. } = info;
-        if !self.telemetry.loss_warnings.should_log((client.clone(), name, mechanism), self.clock.now()) {
+        if !self.loss_warnings.should_log((client.clone(), name, mechanism), self.cx.clock.now()) {
             return;
         }
         let mechanism = mechanism.map(|number| format!("{number:#x}"));
@@ -254,12 +208,12 @@ impl Core {
     }
 
     /// Starts to record an operation.
-    pub(super) fn start_operation(&self, info: OperationInfo) -> RunningOperation<'_> {
-        RunningOperation { info, at: self.clock.now(), _pending: self.telemetry.metrics.begin() }
+    pub fn start_operation(&self, info: OperationInfo) -> RunningOperation<'_> {
+        RunningOperation { info, at: self.cx.clock.now(), _pending: self.metrics.begin() }
     }
 
     /// Records the end of an operation.
-    pub(super) fn finish_operation(
+    pub fn finish_operation(
         &self,
         running: RunningOperation<'_>,
         client: Principal,
@@ -269,38 +223,42 @@ impl Core {
         if is_incomplete(result) {
             return;
         }
-        let duration = self.clock.now().saturating_duration_since(running.at);
+        if result.as_ref().is_err_and(|failure| failure.kind == FailureKind::Suspect) {
+            let text = "members were lost while they handled this request, which is given up";
+            self.warn_of_loss(&client, running.info, text);
+        }
+        let duration = self.cx.clock.now().saturating_duration_since(running.at);
         let mut info = running.info;
-        let metrics = &self.telemetry.metrics;
+        let metrics = &self.metrics;
         metrics.ended(info.kind, operation_result(result), duration);
         if info.tries > 1 {
             metrics.count_retry();
         }
         info.object = info.object.or_else(|| result.as_ref().ok().and_then(created_object));
         let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let at = UnixMillis(self.clock.unix().0.saturating_sub(millis));
+        let at = UnixMillis(self.cx.clock.unix().0.saturating_sub(millis));
         let failure = result.as_ref().err().map(|failure| (failure.ckr(), truncated(&failure.message)));
         let operation = LoggedOperation { at, client, info, by, duration, failure };
         // It is normal that a standby member sends a client to another member.
         let is_error = result.as_ref().is_err_and(|failure| failure.kind != FailureKind::Standby);
-        let error = is_error.then(|| operation.clone().into_row(self.me));
-        self.telemetry.clients.lock().record(&operation.client.0, at, error);
-        self.telemetry.recent_operations.push(operation);
+        let error = is_error.then(|| operation.clone().into_row(self.cx.me));
+        self.clients.lock().record(&operation.client.0, at, error);
+        self.recent_operations.push(operation);
     }
 
     /// The latest operations of this member, oldest first.
-    pub(super) fn operations(&self, client: Option<&str>, last: u32) -> Vec<Operation> {
+    pub fn operations(&self, client: Option<&str>, last: u32) -> Vec<Operation> {
         let last = usize::try_from(last.min(limits::EXPLAIN_ROWS_MAX)).unwrap_or(usize::MAX);
         let is_selected =
             |operation: &LoggedOperation| client.is_none_or(|name| is_called(&operation.client, name));
-        let rows = self.telemetry.recent_operations.last(last, is_selected).into_iter();
-        rows.map(|operation| operation.into_row(self.me)).collect()
+        let rows = self.recent_operations.last(last, is_selected).into_iter();
+        rows.map(|operation| operation.into_row(self.cx.me)).collect()
     }
 
     /// This member's recent activity.
-    pub(super) fn own_activity(&self) -> MemberActivity {
-        let now = self.clock.unix();
-        let recent = self.telemetry.recent_operations.select(|operation| {
+    pub fn own_activity(&self) -> MemberActivity {
+        let now = self.cx.clock.unix();
+        let recent = self.recent_operations.select(|operation| {
             let age = Duration::from_millis(now.0.saturating_sub(operation.at.0));
             let is_counted = age <= limits::LATENCY_WINDOW && operation.failure.is_none();
             is_counted.then_some((operation.info.kind, operation.duration, operation.by, age))
@@ -312,7 +270,7 @@ impl Core {
         for (_, _, by, _) in recent.iter().filter(|(.., age)| *age <= limits::LOAD_WINDOW) {
             *executed_by.entry(*by).or_default() += 1;
         }
-        let clients = self.telemetry.clients.lock().rows();
+        let clients = self.clients.lock().rows();
         MemberActivity {
             uses: latency(&[Kind::Sign, Kind::Verify, Kind::Encrypt, Kind::Decrypt, Kind::Wrap]),
             changes: latency(&[Kind::Create, Kind::Import, Kind::Change, Kind::Delete]),
@@ -320,6 +278,14 @@ impl Core {
             clients,
             events: recent_events(),
         }
+    }
+
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    pub fn started(&self) -> UnixMillis {
+        self.started
     }
 }
 
@@ -344,7 +310,7 @@ impl LoggedOperation {
 
 /// True if `name`, as an operator writes it, refers to this client.
 fn is_called(client: &Principal, name: &str) -> bool {
-    client.0 == name || client.0.strip_prefix("client:") == Some(name)
+    client.0 == name || client.application_name() == Some(name)
 }
 
 #[cfg(test)]

@@ -34,10 +34,6 @@ use tokio_rustls::server::TlsStream;
 use tracing::{debug, error};
 use zeroize::Zeroizing;
 
-/// The `process` of all calls of KMIP clients. Many of them open a connection for each request, and nothing shows
-/// which connections belong together.
-pub const KMIP_PROCESS: u64 = u64::MAX;
-
 /// The settings of the KMIP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KmipConfig {
@@ -140,7 +136,7 @@ impl Connection {
         let client = Arc::new(GroupClient::new(self.clone(), ClientOptions::new(1, limits::OVERALL)));
         Slot::new(move |mut request| {
             if let ClientRequest::Slot(call) = &mut request {
-                call.process = KMIP_PROCESS;
+                call.mark_as_kmip();
             }
             let client = client.clone();
             async move { client.send_within(limits::OVERALL, request).await }.boxed()
@@ -162,16 +158,16 @@ impl Server {
         origin: Origin,
         unidentified: ConnectionSlot,
     ) {
-        let mut shutdown = self.shutdown.clone();
+        let shutdown = self.shutdown.child_token();
         let opened = tokio::select! {
             opened = timeout(limits::CONNECT, self.open_kmip(acceptor, stream, &origin)) => opened.ok().flatten(),
             () = unidentified.evicted() => return,
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
         };
         drop(unidentified);
         let Some((mut stream, connection, slot)) = opened else { return };
         let stopped = async {
-            let _ = shutdown.wait_for(|stop| *stop).await;
+            shutdown.cancelled().await;
             sleep(limits::CLOSE_GRACE).await;
         };
         let answering = AssertUnwindSafe(self.answer_kmip(&mut stream, &connection, &origin)).catch_unwind();

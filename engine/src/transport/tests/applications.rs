@@ -158,7 +158,8 @@ async fn long_call_is_distinguished_from_a_dead_member_over_unix() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().join("sock");
     let listener = bind_unix(&path, false).expect("binds");
-    let (stop, stopped) = watch::channel(false);
+    let stop = CancellationToken::new();
+    let stopped = stop.clone();
     let echo = Arc::new(Echo::default());
     let serving = tokio::spawn(serve_unix(listener, Arc::new(echo.clone()), Vec::new(), stopped));
     run_blocking(move || {
@@ -166,7 +167,7 @@ async fn long_call_is_distinguished_from_a_dead_member_over_unix() {
         check_keepalives(connection, &echo.gate);
     })
     .await;
-    stop.send_replace(true);
+    stop.cancel();
     timeout(TIMEOUT, serving).await.expect("stops in time").expect("no panic");
 }
 

@@ -55,7 +55,8 @@ async fn unauthenticated_caller_needs_an_open_invitation() {
 async fn applications_do_not_use_up_operator_connections() {
     let dir = tempfile::tempdir().expect("folder");
     let path = dir.path().join("keyraft.sock");
-    let (stop, stopped) = watch::channel(false);
+    let stop = CancellationToken::new();
+    let stopped = stop.clone();
     let listener = bind_unix(&path, false).expect("binds");
     let echo = Arc::new(Arc::new(Echo::default()));
     let task = tokio::spawn(serve_unix(listener, echo, Vec::new(), stopped));
@@ -79,6 +80,6 @@ async fn applications_do_not_use_up_operator_connections() {
     assert!(matches!(ask_status(&operator).await, Ok(Response::Client(Answer::Done))));
     wait_until(|| !idle[0].is_open()).await;
     assert!(applications.iter().all(Connection::is_open), "no application lost its connection");
-    stop.send_replace(true);
+    stop.cancel();
     timeout(TIMEOUT, task).await.expect("stops in time").expect("no panic");
 }

@@ -29,11 +29,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::sync::CancellationToken;
 
 const GROUP: GroupId = GroupId([7; 8]);
 const SERVER: MemberId = MemberId(1);
@@ -147,7 +148,7 @@ struct Member {
     address: String,
     identity: Identity,
     echo: Arc<Echo>,
-    stop: watch::Sender<bool>,
+    stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
@@ -159,7 +160,8 @@ async fn serve(group: &Group) -> Member {
 fn serve_at(listener: TcpListener, identity: Identity) -> Member {
     let address = listener.local_addr().expect("address").to_string();
     let echo = Arc::new(Echo::default());
-    let (stop, stopped) = watch::channel(false);
+    let stop = CancellationToken::new();
+    let stopped = stop.clone();
     let handler = Arc::new(echo.clone());
     let task = tokio::spawn(serve_tcp(listener.into(), identity.clone(), hello(SERVER), handler, stopped));
     Member { address, identity, echo, stop, task }
@@ -167,7 +169,7 @@ fn serve_at(listener: TcpListener, identity: Identity) -> Member {
 
 impl Member {
     async fn stop(self) {
-        self.stop.send_replace(true);
+        self.stop.cancel();
         timeout(TIMEOUT, self.task).await.expect("stops in time").expect("no panic");
     }
 
@@ -395,7 +397,8 @@ async fn local_clients_are_identified_by_the_kernel() {
     let dir = tempfile::tempdir().expect("folder");
     let path = dir.path().join("run/keyraft.sock");
     let echo = Arc::new(Echo::default());
-    let (stop, stopped) = watch::channel(false);
+    let stop = CancellationToken::new();
+    let stopped = stop.clone();
     let listener = bind_unix(&path, false).expect("binds");
     let task = tokio::spawn(serve_unix(listener, Arc::new(echo.clone()), Vec::new(), stopped));
     let connection = connect_operator(&path).await;
@@ -405,7 +408,7 @@ async fn local_clients_are_identified_by_the_kernel() {
     assert_eq!(echo.callers.lock().as_slice(), [Caller::Local { uid, pid }]);
     let answer = connection.call(&raft(b"x"), Instant::now() + TIMEOUT).await;
     assert!(matches!(answer, Ok(Response::Failed(failure)) if failure.kind == FailureKind::Forbidden));
-    stop.send_replace(true);
+    stop.cancel();
     timeout(TIMEOUT, task).await.expect("stops in time").expect("no panic");
     assert!(ask_status(&connection).await.is_err());
     assert!(tokio::net::UnixStream::connect(&path).await.is_err());

@@ -1,0 +1,50 @@
+//! Who may connect to the group and where: certificates, applications, operators and host configurations.
+
+mod certificates; // rotates the CA, and renews certificates
+mod management; // host configurations, applications and operators
+mod topology; // what applications fetch
+
+pub use certificates::authority_context;
+
+use crate::audit::AuditLog;
+use crate::context::Context;
+use crate::discovery::Processes;
+use crate::keyring::Keyring;
+use crate::quorum::Quorum;
+use crate::quotas::Quotas;
+use keyraft_client::tls::OwnCertificate;
+use std::sync::Arc;
+
+/// The group's CA, and those that it has certified.
+pub(crate) struct Access {
+    cx: Arc<Context>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    processes: Arc<Processes>,
+    audit: Arc<AuditLog>,
+    quotas: Arc<Quotas>,
+    /// This member's TLS key and certificate.
+    certificate: Arc<OwnCertificate>,
+}
+
+impl Access {
+    pub fn new(
+        cx: &Arc<Context>,
+        quorum: &Arc<Quorum>,
+        keyring: &Arc<Keyring>,
+        processes: &Arc<Processes>,
+        audit: &Arc<AuditLog>,
+        quotas: &Arc<Quotas>,
+        certificate: Arc<OwnCertificate>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            quorum: quorum.clone(),
+            keyring: keyring.clone(),
+            processes: processes.clone(),
+            audit: audit.clone(),
+            quotas: quotas.clone(),
+            certificate,
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! Requests to other members, each with the type of its answer.
+
+use super::Context;
+use super::failures::{link_failure, unexpected_answer};
+use crate::transport::LinkError;
+use futures::future::join_all;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, AuditHeadRequest, Channel, ClientRequest, Comparison, DependentApplication,
+    FailureKind, HeldAuditHeads, MemberActivity, MemberAnswer, MemberHealthReport, MemberRequest, Operation,
+    ProvenJoin, Request, Response, Roster, RotationAnswer, RotationRequest, SeenProcesses, SlotCall,
+    SourceBatch,
+};
+use std::time::Duration;
+
+/// A request whose answer is a `T`.
+pub struct Call<T> {
+    request: MemberRequest,
+    read: fn(MemberAnswer) -> Option<T>,
+}
+
+macro_rules! calls {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty: $request:expr, $answer:pat => $value:expr;)*) => {$(
+        pub fn $name($($argument: $type),*) -> Call<$result> {
+            use {MemberAnswer as Got, MemberRequest as Ask};
+            Call { request: $request, read: |answer| if let $answer = answer { Some($value) } else { None } }
+        }
+    )*};
+}
+
+calls! {
+    activity() -> MemberActivity: Ask::Activity, Got::Activity(activity) => *activity;
+    announce(info: MemberInfo) -> (): Ask::Announce(Box::new(info)), Got::Acknowledged => ();
+    audit_head(what: AuditHeadRequest) -> HeldAuditHeads: Ask::AuditHead(what), Got::AuditHead(held) => held;
+    callers() -> Vec<SeenProcesses>: Ask::Callers, Got::Callers(seen) => seen;
+    commit_join(join: ProvenJoin) -> MemberId: Ask::CommitJoin(join), Got::JoinCommitted(member) => member;
+    compare(index: LogIndex) -> Comparison: Ask::Compare(index), Got::Compared(comparison) => comparison;
+    delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;
+    dependents() -> Vec<DependentApplication>: Ask::DependentApplications, Got::DependentApplications(all) => all;
+    failures() -> Vec<(ObjectId, String, u32)>: Ask::Failures, Got::Failures(rows) => rows;
+    forward(what: ClientRequest) -> Answer: Ask::Forward(Box::new(what)), Got::Forwarded(answer) => *answer;
+    health_report() -> MemberHealthReport: Ask::HealthReport, Got::HealthReport(report) => *report;
+    operations(client: Option<String>, last: u32) -> Vec<Operation>:
+        Ask::Operations { client, last }, Got::Operations(rows) => rows;
+    read_index() -> LogIndex: Ask::ReadIndex, Got::ReadIndex(index) => index;
+    resolve_local_changes() -> Vec<String>: Ask::ResolveLocalChanges, Got::LocalChangesResolved(left) => left;
+    roster() -> Roster: Ask::Roster, Got::Roster(roster) => roster;
+    rotation(what: RotationRequest) -> RotationAnswer: Ask::Rotation(Box::new(what)), Got::Rotation(done) => done;
+    selected_as_primary(term: u64) -> (): Ask::SelectedAsPrimary(term), Got::Acknowledged => ();
+    sources(batch: SourceBatch) -> UnixMillis: Ask::Sources(batch), Got::SourcesStored { started } => started;
+}
+
+impl Context {
+    pub async fn call_member<T>(&self, to: MemberId, call: Call<T>, limit: Duration) -> Result<T, ApiError> {
+        let response = self.links.call(to, Channel::Calls, Request::Member(call.request), limit).await;
+        self.read_answer(to, call.read, response)
+    }
+
+    /// If the primary cannot be reached, there is no quorum until another one is elected.
+    pub async fn call_primary<T>(
+        &self,
+        primary: MemberId,
+        call: Call<T>,
+        limit: Duration,
+    ) -> Result<T, ApiError> {
+        match self.links.call(primary, Channel::Calls, Request::Member(call.request), limit).await {
+            Err(LinkError::Unreachable(reason)) => {
+                let text =
+                    format!("the primary {primary} does not answer, and no other was elected yet: {reason}");
+                Err(ApiError::new(FailureKind::NoQuorum, text))
+            }
+            response => self.read_answer(primary, call.read, response),
+        }
+    }
+
+    /// Asks a member for diagnostics. `own` answers for this one. None if it does not answer soon.
+    pub async fn ask<T>(&self, member: MemberId, call: Call<T>, own: impl Fn() -> T) -> Option<T> {
+        if member == self.me {
+            return Some(own());
+        }
+        self.call_member(member, call, limits::HEALTH_REPORT_TIMEOUT).await.ok()
+    }
+
+    /// The same for all members at once.
+    pub async fn ask_all<T>(
+        &self,
+        call: impl Fn() -> Call<T>,
+        own: impl Fn() -> T,
+    ) -> Vec<(MemberId, Option<T>)> {
+        let members = self.members();
+        let answers = join_all(members.iter().map(|member| self.ask(*member, call(), &own))).await;
+        members.into_iter().zip(answers).collect()
+    }
+
+    fn read_answer<T>(
+        &self,
+        from: MemberId,
+        read: fn(MemberAnswer) -> Option<T>,
+        response: Result<Response, LinkError>,
+    ) -> Result<T, ApiError> {
+        let answer = match response.map_err(|error| link_failure(&self.named(from), &error))? {
+            Response::Member(answer) => read(answer),
+            Response::Failed(failure) => return Err(failure),
+            _ => None,
+        };
+        answer.ok_or_else(|| unexpected_answer(self.named(from)))
+    }
+}

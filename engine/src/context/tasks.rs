@@ -1,0 +1,61 @@
+//! The background tasks of a member.
+
+use futures::FutureExt;
+use keyraft_core::events::Event;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::error;
+
+/// Dropping it ends all tasks at once, like the end of the process.
+#[derive(Default)]
+pub(crate) struct Tasks {
+    running: JoinSet<()>,
+    stop: CancellationToken,
+}
+
+impl Tasks {
+    /// Starts a task that may be interrupted at any point, as by a crash.
+    pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_graceful(|stop| stop.run_until_cancelled_owned(task.boxed()).map(drop));
+    }
+
+    /// Starts a task that ends by itself after its token was cancelled.
+    pub fn spawn_graceful<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        task: impl FnOnce(CancellationToken) -> F,
+    ) {
+        let task = AssertUnwindSafe(task(self.stop.child_token()).boxed()).catch_unwind();
+        self.running.spawn(async {
+            if task.await.is_err() {
+                error!(
+                    code = Event::BackgroundTaskFailed.code(),
+                    "a background loop of the member failed: restart the member"
+                );
+            }
+        });
+    }
+
+    /// Cancels the tasks. False if some still run after `limit`.
+    pub async fn stop(&mut self, limit: Duration) -> bool {
+        self.stop.cancel();
+        timeout(limit, async { while self.running.join_next().await.is_some() {} }).await.is_ok()
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.running.abort_all();
+        // For the connections that these tasks have started.
+        self.stop.cancel();
+    }
+}
+
+/// An interval that does not make up for the ticks that a pause of the process has missed.
+pub(crate) fn ticks(period: Duration) -> tokio::time::Interval {
+    let mut interval = tokio::time::interval(period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    interval
+}

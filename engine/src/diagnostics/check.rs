@@ -1,0 +1,106 @@
+//! `check` and `recover`: what a running member finds wrong.
+
+use super::Diagnostics;
+use crate::blocking::spawn_blocking;
+use crate::context::internal;
+use crate::reconciler::open_stored;
+use crate::transport::find_inaccessible_directory;
+use crate::virtual_slot::certificate;
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, TokenHealth};
+use keyraft_state::SyncState;
+
+impl Diagnostics {
+    /// The checks that a running member can perform on itself.
+    pub async fn check(&self) -> Result<Answer, ApiError> {
+        if let Err(failure) = self.processes.check_not_copy() {
+            return Ok(Answer::Findings(vec![failure.message]));
+        }
+        let mut findings = self.processes.copy_findings().await;
+        if let TokenHealth::Failed(why) = self.progress.token() {
+            findings.push(format!("the token failed: {why}"));
+        } else if let Err(error) = self.token.check_health().await {
+            findings.push(format!("the token's health check failed: {error}"));
+        }
+        // An election is no finding.
+        if let Err(failure) = self.quorum.retry_read_index(self.quorum.quorum_patience(limits::ATTEMPT)).await
+        {
+            findings.push(format!("no quorum has confirmed this member's state: {failure}"));
+        }
+        if let Err(failure) = self.serving.check_may_answer() {
+            findings.push(failure.message);
+        }
+        findings.extend(self.primary.disk_finding());
+        findings.extend(self.audit.audit_finding());
+        findings.extend(self.addresses.address_findings());
+        findings.extend(self.cx.domain_warnings());
+        findings.extend(self.wrong_clocks().await);
+        findings.extend(self.shared_socket.as_deref().and_then(find_inaccessible_directory));
+        let unconfirmed =
+            self.cx.state.read(|s| s.fence().map(|f| f.unconfirmed.clone()).unwrap_or_default());
+        if !unconfirmed.is_empty() {
+            findings.push(self.primary.unconfirmed_text(&unconfirmed));
+        }
+        if let Some(changes) = self.local_changes.list().summary() {
+            findings.push(format!(
+                "{changes}: 'keyraft synchronize' undoes or adopts them, depending on the option \
+                 direct_changes"
+            ));
+        }
+        let rolled_back = self.cx.consensus.rolled_back_members().borrow().clone();
+        for member in rolled_back.iter().filter(|m| self.cx.state.read(|state| state.member(**m).is_some())) {
+            findings.push(format!(
+                "the data directory of {} is older than what it has acknowledged, as after restoring a \
+                 backup or a snapshot: its vote no longer counts, and the primary removes it. If there is no \
+                 quorum for that, as in a group of two, restart this member, which has all data",
+                self.cx.named(*member)
+            ));
+        }
+        for (id, failure) in self.progress.reconcile_failures() {
+            findings.push(format!("object {id}: {} (tried {} times)", failure.reason, failure.tries));
+        }
+        findings.extend(self.certificate_findings().await?);
+        Ok(Answer::Findings(findings))
+    }
+
+    /// The certificate objects that are no certificates. The reconciler reports those that cannot be read.
+    async fn certificate_findings(&self) -> Result<Vec<String>, ApiError> {
+        let (state, keys, group) = (self.cx.state.clone(), self.keys.clone(), self.cx.group);
+        let search = spawn_blocking(move || {
+            let open = |name| open_stored(&state, &keys, group, name).ok().map(|content| content.record);
+            certificate::findings(&state.read(certificate::contents), open)
+        });
+        search.await.map_err(internal)
+    }
+
+    /// True if this member has left the in-sync set although its token works, or if that cannot be determined
+    /// now: an operator may ask the group to readmit it. A member that was unreachable learns only by a read
+    /// index request that it was removed from the set.
+    pub async fn has_left_in_sync_set(&self) -> bool {
+        if self.progress.token() != TokenHealth::Healthy {
+            return false;
+        }
+        let read_index =
+            tokio::time::timeout(limits::ATTEMPT, self.quorum.wait_read_index_with_retry()).await;
+        let has_left = self.cx.state.read(|state| {
+            state
+                .member(self.cx.me)
+                .is_some_and(|row| matches!(row.sync_state, SyncState::OutOfSync(Some(_))))
+        });
+        has_left || !matches!(read_index, Ok(Ok(_)))
+    }
+
+    pub fn recover(&self) -> Result<Answer, ApiError> {
+        match self.progress.token() {
+            TokenHealth::Healthy => Ok(Answer::Findings(Vec::new())),
+            TokenHealth::Failed(why) => {
+                let text = format!(
+                    "the token of {} failed: {why}. Stop this member, repair or replace its token, run \
+                     'keyraft recover' with its configuration, and start it again",
+                    self.cx.named(self.cx.me)
+                );
+                Ok(Answer::Findings(vec![text]))
+            }
+        }
+    }
+}

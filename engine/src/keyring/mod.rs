@@ -1,0 +1,144 @@
+//! The generations of the SMK that a member has, and what it encrypts and decrypts with their envelope keys.
+
+mod exclusions; // the members that do not get a new key (pure)
+mod generations; // the generations that requests use
+
+pub(crate) use exclusions::passes_by_value_implicitly;
+pub(crate) use exclusions::{check_joining_token, excluded_members, may_pass_by_value};
+pub(crate) use generations::smk_status;
+
+use crate::context::{Context, internal};
+use crate::envelope;
+use crate::envelope::EnvelopeKeys;
+use crate::telemetry::LogThrottle;
+use crate::transport::random_bytes;
+use crate::virtual_slot::{key_owner, sealed};
+use exclusions::check_feature_level;
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType, ContentKey, Envelope, EnvelopeContent, Generation, SessionObjectId,
+};
+use keyraft_core::events::Event;
+use keyraft_protocol::{ApiError, FailureKind, Sealed};
+use keyraft_state::command::RequestContext;
+use std::sync::Arc;
+
+/// A member's envelope keys, as requests use them.
+pub(crate) struct Keyring {
+    cx: Arc<Context>,
+    keys: Arc<EnvelopeKeys>,
+    /// Limits the log lines about records that may be forged.
+    altered_records: LogThrottle<String>,
+}
+
+impl Keyring {
+    pub fn new(cx: &Arc<Context>, keys: &Arc<EnvelopeKeys>) -> Arc<Self> {
+        Arc::new(Self { cx: cx.clone(), keys: keys.clone(), altered_records: LogThrottle::default() })
+    }
+
+    /// The context of a request, by which a repeated id with other parameters is detected.
+    pub fn request_context(
+        &self,
+        id: keyraft_core::domain::RequestId,
+        watermark: u64,
+        parameters: &impl serde::Serialize,
+    ) -> Result<RequestContext, ApiError> {
+        let bytes = keyraft_core::codec::encode_secret(parameters)
+            .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
+        // The MAC is in the log, and the parameters may contain a short secret, so a plain hash would not do.
+        let generation = self.keys.newest();
+        let mac = self.envelope_key(generation)?.mac(b"keyraft request parameters", &[&bytes]);
+        Ok(RequestContext { id, watermark, parameters: std::array::from_fn(|at| mac[at]), generation })
+    }
+
+    /// Decrypts an object's record.
+    pub fn record(&self, name: ContentKey) -> Result<AttributeRecord, ApiError> {
+        Ok(self.content(name)?.record)
+    }
+
+    /// Decrypts an object's content.
+    pub fn content(&self, name: ContentKey) -> Result<EnvelopeContent, ApiError> {
+        let envelope = self
+            .cx
+            .state
+            .content(name)
+            .map_err(|e| internal(format!("the store cannot read object {name}: {e}")))?
+            .ok_or_else(|| internal(format!("the store lacks the content of object {name}")))?;
+        let key = self.envelope_key(name.generation)?;
+        envelope::open(&key, self.cx.group, name, &envelope).map_err(internal)
+    }
+
+    /// Refuses content that a member of an older release could not decode or protect, such as a public key of a
+    /// newer type.
+    pub fn check_decodable(&self, content: &EnvelopeContent) -> Result<(), ApiError> {
+        if content.record.attributes.contains_key(&AttributeType::OWNER) {
+            key_owner::check_feature_level(self.cx.feature_level())?;
+        }
+        let check = |algorithm| self.cx.state.read(|state| check_feature_level(state, algorithm));
+        content.record.algorithm.map_or(Ok(()), check)
+    }
+
+    /// Decrypts a session object. An invalid one is reported with `code`.
+    pub fn open_sealed(
+        &self,
+        name: SessionObjectId,
+        sealed: &Sealed,
+        code: u64,
+    ) -> Result<EnvelopeContent, ApiError> {
+        match self.envelope_key(sealed.generation) {
+            Ok(_) => {}
+            // Another member may have imported it already.
+            Err(failure) if sealed.generation > self.keys.newest() => return Err(failure),
+            Err(_) => {
+                return Err(ApiError::pkcs11(code, "the session object's SMK was retired: create it again"));
+            }
+        }
+        let content = sealed::open(&self.keys, self.cx.group, name, sealed).map_err(|error| {
+            ApiError::pkcs11(code, format!("the session object is not one of this group's: {error}"))
+        })?;
+        self.check_not_forged(&content, sealed.generation, code)?;
+        Ok(content)
+    }
+
+    /// Refuses a trusted object from outside the group if a former member knows its generation. That member can
+    /// forge one, and would export newer keys with it.
+    pub fn check_not_forged(
+        &self,
+        content: &EnvelopeContent,
+        generation: Generation,
+        code: u64,
+    ) -> Result<(), ApiError> {
+        if !content.record.flag(AttributeType::TRUSTED)
+            || Some(generation) > self.cx.state.read(|state| state.rotation().exposed)
+        {
+            return Ok(());
+        }
+        if self.altered_records.should_log("a trusted object".into(), self.cx.clock.now()) {
+            tracing::warn!(
+                code = Event::TrustedSessionObjectRefused.code(), %generation,
+                "refused a trusted object of a generation that a removed member knows"
+            );
+        }
+        Err(ApiError::pkcs11(
+            code,
+            "the trusted object is older than the removal of a member: create it again",
+        ))
+    }
+
+    /// Logs that a record has a wrong MAC, and returns the error.
+    pub fn altered_record(&self, what: &str) -> ApiError {
+        let text = format!(
+            "the store of {} was altered: {what} has a wrong MAC, and is not used. Remove this member",
+            self.cx.named(self.cx.me)
+        );
+        if self.altered_records.should_log(what.to_string(), self.cx.clock.now()) {
+            tracing::error!(code = Event::RotationRecordAltered.code(), "{text}");
+        }
+        ApiError::new(FailureKind::Refused, text)
+    }
+
+    /// Encrypts an object's content.
+    pub fn seal_content(&self, name: ContentKey, content: &EnvelopeContent) -> Result<Envelope, ApiError> {
+        let (key, nonce) = (self.envelope_key(name.generation)?, random_bytes().map_err(internal)?);
+        envelope::seal(&key, self.cx.group, name, content, nonce).map_err(internal)
+    }
+}

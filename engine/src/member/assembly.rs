@@ -1,0 +1,194 @@
+//! Connects the features of a member, and starts their tasks. A feature can only use those that are created before it.
+
+use super::MemberConfig;
+use super::feature_level::store_feature_level;
+use crate::access::Access;
+use crate::addresses::Addresses;
+use crate::admission::{Admission, DomainStore};
+use crate::audit::AuditLog;
+use crate::backup::Backups;
+use crate::context::{Context, Tasks};
+use crate::data_dir::Identity;
+use crate::diagnostics::Diagnostics;
+use crate::diagnostics::operation_log::OperationLog;
+use crate::discovery::{Discovery, Processes};
+use crate::distribution::Distributor;
+use crate::envelope::EnvelopeKeys;
+use crate::key_copy::KeyCopies;
+use crate::keyring::Keyring;
+use crate::local_changes::LocalChanges;
+use crate::logins::Logins;
+use crate::objects::Objects;
+use crate::own_slot::OwnSlot;
+use crate::primary::{NodeHealth, Primary};
+use crate::quorum::Quorum;
+use crate::quotas::Quotas;
+use crate::reconciler::{Progress, Reconciler, Replica, watch_token};
+use crate::requests::{Dispatcher, Service};
+use crate::rotation::Rotation;
+use crate::router::Router;
+use crate::serving::Serving;
+use keyraft_client::tls::OwnCertificate;
+use keyraft_core::limits;
+use keyraft_state::State;
+use keyraft_token::Token;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// What a member has opened and checked before it runs.
+pub(super) struct Parts {
+    pub cx: Arc<Context>,
+    pub token: Token,
+    pub keys: Arc<EnvelopeKeys>,
+    pub progress: Arc<Progress>,
+    pub local_changes: Arc<LocalChanges>,
+    pub discovery: Arc<Discovery>,
+    pub domains: DomainStore,
+    pub certificate: Arc<OwnCertificate>,
+    pub state_at_start: State,
+}
+
+pub(super) fn assemble(
+    parts: Parts,
+    config: &MemberConfig,
+    identity: &Identity,
+    tasks: &mut Tasks,
+) -> Service {
+    let Parts { cx, token, keys, progress, local_changes, discovery, domains, certificate, state_at_start } =
+        parts;
+    let index = Arc::default();
+    let (comparisons, comparison_requests) = mpsc::channel(limits::COMPARISONS_MAX);
+    let node_health =
+        NodeHealth::new(config.dir.clone(), config.monitored_interfaces.clone(), cx.clock.now());
+    let shared_socket = (!config.socket_users.is_empty()).then(|| config.socket.clone());
+
+    let quorum = Quorum::new(&cx, &progress);
+    let keyring = Keyring::new(&cx, &keys);
+    let processes = Processes::new(&cx, &discovery, identity.roster.clone());
+    let audit = AuditLog::new(&cx, &index, &quorum, &config.dir);
+    let quotas = Quotas::new(&cx, &quorum);
+    let primary = Primary::new(&cx, &progress, &quorum, &audit, node_health);
+    let serving = Serving::new(&cx, &progress, &quorum, &processes, &primary);
+    let router = Router::new(&cx, &audit);
+    let access = Access::new(&cx, &quorum, &keyring, &processes, &audit, &quotas, certificate);
+    let rotation = Rotation::new(
+        &cx,
+        &token,
+        &keys,
+        &local_changes,
+        &quorum,
+        &keyring,
+        &audit,
+        &serving,
+        config.dir.clone(),
+    );
+    let logins = Logins::new(&cx, &keys, &quorum, &keyring, &quotas, &serving);
+    let addresses = Addresses::new(&cx, &primary, &serving);
+    let admission = Admission::new(
+        &cx, &token, &index, &discovery, &quorum, &keyring, &processes, &primary, &access, domains,
+    );
+    let backups = Backups::new(&cx, &token, &quorum, &keyring, &router);
+    let operation_log = OperationLog::new(&cx);
+    let diagnostics = Diagnostics::new(
+        &cx,
+        &token,
+        &keys,
+        &index,
+        &progress,
+        &local_changes,
+        &quorum,
+        &processes,
+        &audit,
+        &primary,
+        &serving,
+        &addresses,
+        &operation_log,
+        shared_socket,
+    );
+    let objects = Objects::new(
+        &cx,
+        &token,
+        &keys,
+        &index,
+        &quorum,
+        &keyring,
+        &audit,
+        &quotas,
+        &primary,
+        &serving,
+        &router,
+        &rotation,
+        &logins,
+        &operation_log,
+    );
+    let distributor = Distributor::new(&cx, &quorum, &serving, &router, &operation_log, &objects);
+    let own_slot = OwnSlot::new(
+        &cx,
+        &token,
+        &index,
+        &local_changes,
+        &quorum,
+        &keyring,
+        &serving,
+        &logins,
+        &objects,
+        comparisons.clone(),
+    );
+    let key_copies = KeyCopies::new(&cx, &token, &quorum, &keyring, &rotation, &admission, &objects);
+
+    audit.audit_event("member start", format!("group {}, epoch {}", cx.group, cx.epoch));
+    let (me, group, state) = (cx.me, cx.group, cx.state.clone());
+    let reconciler = Reconciler {
+        replica: Arc::new(Replica { me, group, state, token: token.clone(), keys, local_changes, index }),
+        state_at_start: Some(state_at_start),
+        progress: progress.clone(),
+        confirmed: quorum.confirmation(),
+        comparisons: comparison_requests,
+        metrics: operation_log.metrics().clone(),
+        reporter: primary.clone(),
+        clock: cx.clock,
+    };
+    tasks.spawn_graceful(|stop| reconciler.run(stop));
+    tasks.spawn_graceful(|stop| watch_token(token.clone(), progress, comparisons, cx.clock, stop));
+    tasks.spawn_graceful(|stop| audit.clone().write_audit_log(stop));
+    tasks.spawn_graceful(|stop| {
+        store_feature_level(cx.clone(), config.dir.clone(), identity.feature_level, stop)
+    });
+    tasks.spawn(quorum.clone().confirm_loop(discovery.has_checked_own_address.subscribe()));
+    tasks.spawn(
+        processes.clone().introduce_process(discovery.directory.listed(me).map(|(address, _)| address)),
+    );
+    tasks.spawn(processes.clone().update_peer_rosters());
+    tasks.spawn(access.clone().certificate_loop());
+    tasks.spawn(logins.clone().reencrypt_pins_loop());
+    tasks.spawn(distributor.clone().maintain_process_tables());
+    tasks.spawn(diagnostics.clone().monitor_leader());
+    primary.spawn_tasks(tasks);
+    serving.spawn_tasks(tasks);
+    rotation.spawn_tasks(tasks);
+
+    let dispatcher = Dispatcher {
+        cx,
+        token,
+        quorum,
+        processes,
+        audit,
+        quotas,
+        primary,
+        serving,
+        router,
+        access,
+        rotation,
+        logins,
+        addresses,
+        admission,
+        backups,
+        operation_log,
+        diagnostics,
+        objects,
+        distributor,
+        own_slot,
+        key_copies,
+    };
+    Service(Arc::new(dispatcher))
+}

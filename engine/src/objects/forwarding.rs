@@ -1,0 +1,127 @@
+//! Decides which other members get a call that this one cannot execute.
+
+use super::fallback::FallbackOutcome;
+use super::{Objects, attempt_limit, is_change};
+use crate::context::internal;
+use crate::router::Losses;
+use futures::FutureExt;
+use keyraft_core::domain::MemberId;
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, SlotCall, SlotRequest};
+use std::time::{Duration, Instant};
+
+impl Objects {
+    /// Executes a call here, or at another in-sync member if this one cannot. On the first attempt of a call
+    /// that any member can execute, a member that does not serve returns an error instead. `by` is set to the
+    /// member that executed the call or returned the last error.
+    pub async fn execute_or_forward(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+        let until = self.cx.clock.now() + call.time_left();
+        let repeatable = matches!(&call.request, SlotRequest::Use { .. } | SlotRequest::Wrap { .. });
+        let failure = match self.slot_here(&call).await {
+            // The caller may reach members that this one is cut off from.
+            Err(failure) if call.ranked && failure.kind == FailureKind::NoQuorum => return Err(failure),
+            Err(failure) if failure.retry_advice() != RetryAdvice::Fail => failure,
+            Err(refusal) if refusal.kind == FailureKind::Unsupported => {
+                *by = self.cx.me;
+                return Box::pin(self.delegate(&call, Losses::of_call(&call), refusal, until, by)).await;
+            }
+            Err(failure) if repeatable && failure.is_doubtful() => failure,
+            Ok(answer) if matches!(call.request, SlotRequest::Find { .. }) => {
+                return Box::pin(self.confirm_empty_search(&call, answer)).await;
+            }
+            final_result => return final_result,
+        };
+        let not_serving = self.serving.does_not_serve(&failure);
+        // Forwarding would be a detour for all further calls. The module selects another member, and comes
+        // back if no other one serves.
+        if not_serving && call.tries == 1 && !is_change(&call.request) {
+            return Err(failure);
+        }
+        // The members with a lease are probably beyond the same cut as the primary. The caller may reach them.
+        let is_fenced_off = !self.cx.has_primary_contact() && self.serving.check_lease().is_err();
+        if is_fenced_off && call.ranked {
+            return Err(failure);
+        }
+        Box::pin(self.forward_in_turn(
+            &call,
+            FallbackOutcome::begin(failure, not_serving),
+            is_fenced_off,
+            until,
+            by,
+        ))
+        .await
+    }
+
+    async fn forward_in_turn(
+        &self,
+        call: &SlotCall,
+        mut outcome: FallbackOutcome,
+        is_fenced_off: bool,
+        until: Instant,
+        by: &mut MemberId,
+    ) -> Result<Answer, ApiError> {
+        let is_standby = outcome.is_standby();
+        let send = |member, lost| async move {
+            // A connection that the cut ends must not count as a member that this call has crashed.
+            if self.cx.clock.now() >= until || !self.router.may_repeat_at(member, is_fenced_off).await {
+                return Ok(None);
+            }
+            let call = self.router.next_attempt(call, lost, until);
+            let limit = attempt_limit(&call.request).min(call.time_left());
+            self.router.forward_to(member, ClientRequest::Slot(Box::new(call)), limit).await.map(Some)
+        };
+        let accept = |member, result: Result<Option<Answer>, ApiError>| {
+            let result = result.transpose()?;
+            *by = member;
+            outcome.add(result)
+        };
+        let mut losses = Losses::of_call(call);
+        match losses.try_in_turn(self.serving.in_serving_order(self.cx.me), send, accept).await? {
+            Some(Ok(answer)) => {
+                if outcome.is_doubtful() {
+                    self.token.report_suspected_failure();
+                }
+                self.confirm_empty_search(call, answer).await
+            }
+            Some(Err(refusal)) if refusal.kind == FailureKind::Unsupported => {
+                self.delegate(call, losses, refusal, until, by).await
+            }
+            Some(Err(failure)) => Err(failure),
+            // After the timeout of the active members, this standby member may serve itself.
+            None if is_standby => {
+                *by = self.cx.me;
+                self.slot_here(&self.router.next_attempt(call, call.members_lost, until)).await
+            }
+            None => Err(outcome.end()),
+        }
+    }
+
+    /// Lets the primary execute a call to the virtual slot, or an adoption.
+    pub async fn change_at_primary(
+        &self,
+        request: ClientRequest,
+        patience: Duration,
+    ) -> Result<Answer, ApiError> {
+        let here = |request: ClientRequest| async move {
+            let until = self.cx.clock.now() + request.time_left();
+            match request {
+                ClientRequest::Slot(call) => self.slot_here(&call).await,
+                ClientRequest::Adopt(adoption) => self.adopt(*adoption, until).await,
+                _ => Err(internal("this request changes no object")),
+            }
+        };
+        self.router.at_primary(request, patience, here).boxed().await
+    }
+
+    /// Logs in at the primary, unless the caller's certificate is sufficient or there is no quorum.
+    pub async fn login_anywhere(&self, call: Box<SlotCall>) -> Result<Answer, ApiError> {
+        if matches!(call.request, SlotRequest::Login { role, .. } if self.cx.logs_in_by_certificate(&call.who, role))
+        {
+            return self.slot_here(&call).await;
+        }
+        let patience = self.quorum.quorum_patience(limits::QUORUM_WAIT);
+        self.logins
+            .login_with_fallback(&call, self.change_at_primary(ClientRequest::Slot(call.clone()), patience))
+            .await
+    }
+}

@@ -1,0 +1,136 @@
+//! Removes members, and adapts Raft's membership to the member list.
+
+use super::Primary;
+use crate::context::{consensus_failure, ticks};
+use crate::leadership::{ClusterView, Step, next_step};
+use crate::raft::ConsensusError;
+use keyraft_core::domain::MemberId;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, FailureKind};
+use keyraft_state::Command;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{debug, info, warn};
+
+impl Primary {
+    pub async fn remove_member(&self, member: MemberId) -> Result<Answer, ApiError> {
+        // A member that has not yet learned of a transfer forwards the request to the former leader.
+        self.cx.consensus.check_leader().map_err(|e| consensus_failure(&e))?;
+        if member == self.cx.me {
+            let text = format!(
+                "{} is the primary: transfer leadership with 'keyraft step-down' before you remove it",
+                self.cx.named(member)
+            );
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
+        let _voter_change = self.voter_change.lock().await;
+        // Members that were removed a moment ago may still be voters. Together with this one, they could leave the
+        // others without a quorum.
+        let (voters, removed): (Vec<_>, Vec<_>) = self
+            .cx
+            .consensus
+            .voters()
+            .into_iter()
+            .partition(|id| self.cx.state.read(|state| state.member(*id).is_some()));
+        for removed in removed {
+            self.cx.consensus.demote(removed).await.map_err(|e| consensus_failure(&e))?;
+        }
+        // One of two voters can only lose its vote with its own acknowledgement, which is no longer accepted once
+        // it has left the member list. If the removal fails after this, it gets its vote back.
+        if voters.len() == 2 {
+            self.cx.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
+        }
+        self.cx
+            .propose_simple(Command::RemoveMember { member })
+            .await
+            .inspect(|_| self.cx.log_domain_warnings())
+    }
+
+    /// Adapts voters and learners to the member list, and finishes changes that an earlier primary started.
+    pub(super) async fn membership_loop(self: Arc<Self>) {
+        let mut tick = ticks(limits::MEMBER_HEARTBEAT);
+        loop {
+            tick.tick().await;
+            while self.cx.leads() {
+                match self.membership_step().await {
+                    // A member may have been waiting for its vote before it can be in sync.
+                    Ok(true) => self.work_available.notify_one(),
+                    Ok(false) => break,
+                    Err(error) => {
+                        debug!(%error, "the membership could not be changed now; it will be tried again");
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Makes one change. Returns false if there is nothing to change.
+    async fn membership_step(&self) -> Result<bool, ConsensusError> {
+        let _voter_change = self.voter_change.lock().await;
+        let Some(step) = next_step(&self.cluster_view()) else { return Ok(false) };
+        match step {
+            Step::Finish => {
+                info!(
+                    code = Event::VoterChangeFinished.code(),
+                    "finishing a change of the voters that an earlier primary began"
+                );
+                self.cx.consensus.resume_change().await?;
+            }
+            Step::Remove(removed) => {
+                warn!(
+                    code = Event::LogMemberRemoved.code(), member = %removed,
+                    "removing a member from the Raft group"
+                );
+                self.cx.links.forget(removed);
+                self.cx.consensus.remove(removed).await?;
+            }
+            Step::AddLearner(added) => {
+                info!(code = Event::LogMemberAdded.code(), member = %added, "adding a member to the Raft group");
+                self.cx.consensus.add_learner(added).await?;
+            }
+            Step::Promote(learner) => {
+                self.cx.consensus.promote(learner).await?;
+                info!(code = Event::VoterPromoted.code(), member = %learner, "a member is now a voter");
+            }
+            Step::Demote(lost) => {
+                warn!(
+                    code = Event::VoterDemoted.code(), member = %lost,
+                    "a voter has been unreachable for long: another member becomes a voter in its place"
+                );
+                self.cx.consensus.demote(lost).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// The voters and learners as the primary sees them.
+    fn cluster_view(&self) -> ClusterView {
+        let now = self.cx.clock.now();
+        let learners = self.cx.consensus.learners();
+        let behind =
+            learners.iter().filter_map(|m| Some((*m, self.cx.consensus.replication_lag(*m)?))).collect();
+        let roster: BTreeSet<MemberId> =
+            self.cx.state.read(|state| state.members().map(|(id, _)| id).collect());
+        let reports = self.reports.lock();
+        let silence = |member: MemberId| {
+            let last_report = reports.latest.get(&member).map(|report| report.at);
+            // Silence before this member became primary does not count.
+            let last = last_report.into_iter().chain(reports.since).max();
+            let silence = last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
+            let is_silent = last_report.is_none() || self.cx.links.is_absent(member);
+            (member, if is_silent { silence.max(limits::MEMBER_DEAD) } else { silence })
+        };
+        ClusterView {
+            me: self.cx.me,
+            silence: roster.iter().map(|member| silence(*member)).collect(),
+            roster,
+            voters: self.cx.consensus.voters(),
+            learners,
+            unfinished: self.cx.consensus.is_change_unfinished(),
+            behind,
+        }
+    }
+}

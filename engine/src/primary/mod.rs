@@ -1,0 +1,156 @@
+//! What the primary does for the group, and how the members select it. The tasks run on every member. Most of them act
+//! only while it is the leader.
+
+mod evict; // removes members whose data was rolled back
+mod fencing; // grants leases, and waits until they expire
+pub(crate) mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
+mod leader_transfer; // transfers the leadership to the best candidate
+mod lease; // the rules for leases (pure)
+mod member_reports; // what the primary knows about the members
+mod membership; // removes members, and adapts the voters
+mod node_health; // this member's fitness to lead
+mod rejoin; // decides when members are readmitted to the in-sync set (pure)
+mod reporting; // sends and receives reports
+mod task; // proposes what `in_sync_set` decides
+
+pub(crate) use lease::Lease;
+pub(crate) use node_health::NodeHealth;
+
+use crate::audit::AuditLog;
+use crate::context::{Context, Tasks, unexpected};
+use crate::leadership::{CandidateTable, LeaderHistory};
+use crate::quorum::Quorum;
+use crate::reconciler::Progress;
+use keyraft_core::clock::BootTime;
+use keyraft_core::domain::{GroupOption, LogIndex, MemberId, ObjectId};
+use keyraft_core::mutant::Mutant;
+use keyraft_core::{limits, mutant};
+use keyraft_protocol::{Answer, ApiError, Report};
+use keyraft_state::{Command, CommandResult};
+use member_reports::MemberReports;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::{Notify, watch};
+
+/// What a member needs while it is the primary, and to select the next one.
+pub(crate) struct Primary {
+    cx: Arc<Context>,
+    progress: Arc<Progress>,
+    quorum: Arc<Quorum>,
+    audit: Arc<AuditLog>,
+    /// The reports of the members.
+    reports: Mutex<MemberReports>,
+    /// The members' reports about their fitness to lead.
+    candidates: Mutex<CandidateTable>,
+    /// The candidates for primary, best first, as last published by the primary.
+    ranking: Mutex<Vec<MemberId>>,
+    /// The history of leaders that this member has seen.
+    leaders: Mutex<LeaderHistory>,
+    /// Notified when the primary's task may have something to do.
+    work_available: Notify,
+    /// Held while a change of the voters is chosen and made, so that a member that is being removed gets no vote.
+    voter_change: tokio::sync::Mutex<()>,
+    /// The unused ids of this primary's block.
+    ids: tokio::sync::Mutex<std::ops::Range<u64>>,
+    /// The start of the last confirmation of this member's leadership by a quorum, and its term. Simultaneous
+    /// lease requests share one confirmation.
+    confirmed: tokio::sync::Mutex<Option<(BootTime, u64)>>,
+    /// The latest report of the reconciler, to be sent to the primary.
+    latest_report: watch::Sender<Option<Report>>,
+    node_health: NodeHealth,
+}
+
+impl Primary {
+    pub fn new(
+        cx: &Arc<Context>,
+        progress: &Arc<Progress>,
+        quorum: &Arc<Quorum>,
+        audit: &Arc<AuditLog>,
+        node_health: NodeHealth,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cx: cx.clone(),
+            progress: progress.clone(),
+            quorum: quorum.clone(),
+            audit: audit.clone(),
+            reports: Mutex::default(),
+            candidates: Mutex::default(),
+            ranking: Mutex::default(),
+            leaders: Mutex::default(),
+            work_available: Notify::default(),
+            voter_change: tokio::sync::Mutex::default(),
+            ids: tokio::sync::Mutex::default(),
+            confirmed: tokio::sync::Mutex::default(),
+            latest_report: watch::Sender::default(),
+            node_health,
+        })
+    }
+
+    pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
+        tasks.spawn(self.clone().finalize_loop());
+        tasks.spawn(self.clone().membership_loop());
+        tasks.spawn(self.clone().node_health_loop());
+        tasks.spawn(self.clone().leader_transfer_loop());
+        tasks.spawn(self.clone().fast_election_loop());
+        tasks.spawn(self.clone().report_loop());
+        tasks.spawn(self.clone().evict_rolled_back_members());
+    }
+
+    /// Returns object ids from this primary's block, and reserves a new block if necessary. Gaps are
+    /// harmless.
+    pub async fn take_ids(&self, count: u64) -> Result<Vec<ObjectId>, ApiError> {
+        let mut block = self.ids.lock().await;
+        if block.is_empty() && mutant::is_on(Mutant::ReuseAReservedBlock) {
+            let newest = self.cx.state.read(|s| s.objects().last().map_or(0, |(id, _)| id.0));
+            *block = newest..newest.next_multiple_of(limits::ID_BLOCK_COUNT);
+        }
+        if block.end.saturating_sub(block.start) < count {
+            let reserve = Command::ReserveIds { member: self.cx.me, count: limits::ID_BLOCK_COUNT };
+            match self.cx.propose(reserve).await? {
+                CommandResult::Reserved { first, count } => *block = first.0..first.0 + count,
+                other => return Err(unexpected(&other)),
+            }
+        }
+        let first = block.start;
+        block.start += count;
+        Ok((first..first + count).map(ObjectId).collect())
+    }
+
+    /// Sets an option.
+    pub async fn set_option(&self, option: GroupOption) -> Result<Answer, ApiError> {
+        match option {
+            GroupOption::IsolatedService(value) => self.set_isolated_service(value).await,
+            _ => self.cx.propose_simple(Command::SetOption(option)).await,
+        }
+    }
+
+    /// There may be a request to finalize.
+    pub fn wake(&self) {
+        self.work_available.notify_one();
+    }
+
+    /// When the last report of each member arrived, and the log index that its reconciler had reached.
+    pub fn last_reports(&self) -> BTreeMap<MemberId, (Instant, LogIndex)> {
+        self.reports
+            .lock()
+            .latest
+            .iter()
+            .map(|(member, report)| (*member, (report.at, report.reached)))
+            .collect()
+    }
+
+    pub fn ranking(&self) -> Vec<MemberId> {
+        self.ranking.lock().clone()
+    }
+
+    /// How often the leader has changed recently.
+    pub fn leader_changes(&self) -> u32 {
+        self.leaders.lock().changes(self.cx.clock.now()).try_into().unwrap_or(u32::MAX)
+    }
+
+    pub fn disk_finding(&self) -> Option<String> {
+        self.node_health.disk_finding()
+    }
+}

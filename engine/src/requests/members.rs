@@ -1,0 +1,125 @@
+//! Hands the requests of other members to their features.
+
+use super::Dispatcher;
+use crate::context::consensus_failure;
+use crate::transport::ConnectionId;
+use futures::FutureExt;
+use keyraft_core::domain::MemberId;
+use keyraft_protocol::{ApiError, FailureKind, MemberAnswer, MemberRequest, ProcessRequest};
+
+impl Dispatcher {
+    pub(super) async fn handle_process_request(
+        &self,
+        connection: ConnectionId,
+        from: MemberId,
+        request: ProcessRequest,
+    ) -> Result<MemberAnswer, ApiError> {
+        match request {
+            ProcessRequest::Call(process, request) => {
+                self.processes.check_accepted(from, &process).await?;
+                self.handle_member_request(connection, from, request).await
+            }
+            ProcessRequest::Introduce(process) => {
+                Ok(self.processes.process_report(from, Some(&process)).await)
+            }
+            ProcessRequest::Identify => Ok(self.processes.process_report(from, None).await),
+        }
+    }
+
+    pub(super) async fn handle_member_request(
+        &self,
+        connection: ConnectionId,
+        from: MemberId,
+        request: MemberRequest,
+    ) -> Result<MemberAnswer, ApiError> {
+        // This member may not have applied the sender's join yet. Until it has, it only accepts Raft messages
+        // from the sender, which could also have been removed.
+        let is_unknown = self.cx.state.read(|state| state.group().is_some() && state.member(from).is_none());
+        if is_unknown && !matches!(request, MemberRequest::Raft { .. }) {
+            let text = format!("{} does not know {from} yet", self.cx.named(self.cx.me));
+            return Err(ApiError::new(FailureKind::NotInSync, text));
+        }
+        match request {
+            MemberRequest::Raft { call, body } => {
+                let body =
+                    self.cx.consensus.handle(from, call, body).await.map_err(|e| consensus_failure(&e))?;
+                Ok(MemberAnswer::Raft(body))
+            }
+            MemberRequest::Report(report) => {
+                self.primary.record_report(from, report);
+                Ok(MemberAnswer::Ranked(self.primary.ranking()))
+            }
+            MemberRequest::SelectedAsPrimary(term) => {
+                self.primary.note_selected(term);
+                Ok(MemberAnswer::Acknowledged)
+            }
+            MemberRequest::ReadIndex => {
+                let index = self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
+                Ok(MemberAnswer::ReadIndex(index))
+            }
+            MemberRequest::Forward(request) => {
+                let execute = |request| self.execute_locally(request).boxed();
+                let result = self.audit.execute_forwarded(from, *request, execute).await;
+                let answer = self.quorum.wait_for_deletions(result).await?;
+                Ok(MemberAnswer::Forwarded(Box::new(answer)))
+            }
+            MemberRequest::Announce(info) => {
+                self.admission.announce(from, *info).await.map(|()| MemberAnswer::Acknowledged)
+            }
+            MemberRequest::RejoinWithNewToken(request) => {
+                let step = |request| self.admission.rejoin_with_new_token(connection, from, request);
+                let answer = self.audit.admit_audited("member new-token", *request, step).await?;
+                Ok(MemberAnswer::RejoinWithNewToken(Box::new(answer)))
+            }
+            MemberRequest::CommitJoin(join) => {
+                self.admission.commit_join(join).await.map(MemberAnswer::JoinCommitted)
+            }
+            MemberRequest::Lease { applied, fenced_since } => {
+                self.primary.grant(from, applied, fenced_since).await.map(|()| MemberAnswer::Acknowledged)
+            }
+            MemberRequest::AddressLeases(request) => {
+                self.addresses.grant_addresses(from, request).await.map(MemberAnswer::AddressLeases)
+            }
+            MemberRequest::Rotation(request) => {
+                self.rotation.answer_rotation_request(from, *request).await.map(MemberAnswer::Rotation)
+            }
+            MemberRequest::Failures => {
+                let reconcile_failures = self.diagnostics.own_reconcile_failures().into_iter();
+                Ok(MemberAnswer::Failures(
+                    reconcile_failures.map(|(id, (why, tries))| (id, why, tries)).collect(),
+                ))
+            }
+            MemberRequest::ServiceState => Ok(MemberAnswer::ServiceState(self.serving.service_state())),
+            MemberRequest::Relay(call) => {
+                Ok(MemberAnswer::Forwarded(Box::new(self.distributor.execute_relayed(*call).await?)))
+            }
+            MemberRequest::Delegate(call) => {
+                Ok(MemberAnswer::Forwarded(Box::new(self.objects.execute_delegated(&call).await?)))
+            }
+            MemberRequest::Sources(batch) => self.distributor.store_sources(&batch),
+            MemberRequest::AuditHead(request) => {
+                self.audit.answer_head_request(from, request).await.map(MemberAnswer::AuditHead)
+            }
+            MemberRequest::Activity => {
+                Ok(MemberAnswer::Activity(Box::new(self.operation_log.own_activity())))
+            }
+            MemberRequest::DependentApplications => {
+                Ok(MemberAnswer::DependentApplications(self.operation_log.dependents()))
+            }
+            MemberRequest::Callers => Ok(MemberAnswer::Callers(self.operation_log.own_callers())),
+            MemberRequest::Compare(index) => {
+                Ok(MemberAnswer::Compared(self.own_slot.compare_here(index).await?))
+            }
+            MemberRequest::ResolveLocalChanges => {
+                Ok(MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().await))
+            }
+            MemberRequest::Roster => Ok(MemberAnswer::Roster(self.cx.roster())),
+            MemberRequest::HealthReport => {
+                Ok(MemberAnswer::HealthReport(Box::new(self.diagnostics.health_report())))
+            }
+            MemberRequest::Operations { client, last } => {
+                Ok(MemberAnswer::Operations(self.operation_log.operations(client.as_deref(), last)))
+            }
+        }
+    }
+}

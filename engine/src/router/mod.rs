@@ -1,0 +1,218 @@
+//! Passes a request on to other members: to a given one, to several in turn, or to whichever is the primary.
+
+mod losses; // a request costs at most two members
+
+pub(crate) use losses::Losses;
+
+use crate::audit::AuditLog;
+use crate::context::{Context, calls};
+use crate::raft::Leadership;
+use keyraft_core::domain::{AddressChange, MemberId};
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, SlotCall};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// Sends the requests of clients to other members.
+pub(crate) struct Router {
+    cx: Arc<Context>,
+    audit: Arc<AuditLog>,
+}
+
+impl Router {
+    pub fn new(cx: &Arc<Context>, audit: &Arc<AuditLog>) -> Arc<Self> {
+        Arc::new(Self { cx: cx.clone(), audit: audit.clone() })
+    }
+
+    /// Lets another member execute a client's request.
+    pub async fn forward_to(
+        &self,
+        member: MemberId,
+        request: ClientRequest,
+        limit: Duration,
+    ) -> Result<Answer, ApiError> {
+        if !self.may_repeat_at(member, Losses::of_request(&request).is_any()).await {
+            let text = format!("{} does not answer", self.cx.named(member));
+            return Err(ApiError::new(FailureKind::NotPrimary { primary: None }, text));
+        }
+        self.cx.call_member(member, calls::forward(request), limit).await
+    }
+
+    /// Lets the primary execute a change, even if it is replaced meanwhile. `here` executes it if that is this member.
+    /// After an error, it is only repeated within `patience` and while the caller waits.
+    pub async fn at_primary<F: Future<Output = Result<Answer, ApiError>>>(
+        &self,
+        request: ClientRequest,
+        patience: Duration,
+        here: impl Fn(ClientRequest) -> F,
+    ) -> Result<Answer, ApiError> {
+        let started = self.cx.clock.now();
+        let deadline = started + limits::OVERALL;
+        let waits_until = started + request.time_left();
+        let last_try = waits_until.min(started + patience);
+
+        let bytes = keyraft_core::codec::encode_secret(&request)
+            .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
+        let mut losses = Losses::of_request(&request);
+        let is_removal = matches!(
+            request,
+            ClientRequest::RemoveClient(_)
+                | ClientRequest::RemoveMember(_)
+                | ClientRequest::ChangeAddress(AddressChange::Remove(_))
+        );
+        let in_doubt = request.in_doubt();
+        // This request replaces the primary itself.
+        let replaces_primary = matches!(request, ClientRequest::StepDown { .. });
+        drop(request);
+        let mut uncertain = false;
+        let mut leadership = self.cx.consensus.leadership();
+        loop {
+            leadership.mark_unchanged();
+            let mut request: ClientRequest = keyraft_core::codec::decode(&bytes, limits::FRAME_MAX_BYTES)
+                .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
+            let remaining = deadline.saturating_duration_since(self.cx.clock.now());
+            request.set_time_left(waits_until.saturating_duration_since(self.cx.clock.now()));
+            let attempt = self.try_at_primary(request, remaining, losses.is_any(), &here);
+            tokio::pin!(attempt);
+            let result = tokio::select! {
+                result = &mut attempt => result,
+                () = self.wait_for_another_leader(self.cx.consensus.leadership()), if !replaces_primary => {
+                    // A former primary still answers requests that it has started. A hanging one does not.
+                    let answer = tokio::time::timeout(limits::MEMBER_HEARTBEAT, &mut attempt).await;
+                    answer.unwrap_or_else(|_| {
+                        let text = "the primary was replaced before it answered";
+                        Err(ApiError::new(FailureKind::Deadline, text))
+                    })
+                }
+            };
+            let failure = match result {
+                Ok(answer) => return Ok(answer),
+                // The object was deleted by an earlier attempt whose answer was lost.
+                Err(failure) if is_removal && uncertain && failure.kind == FailureKind::NotFound => {
+                    return Ok(Answer::Done);
+                }
+                Err(failure) => failure,
+            };
+            losses.count(&failure)?;
+            if failure.retry_advice() == RetryAdvice::Fail
+                || last_try.saturating_duration_since(self.cx.clock.now()) <= limits::RETRY_PAUSE
+            {
+                return Err(if uncertain { failure.or_indeterminate(in_doubt) } else { failure });
+            }
+            uncertain |= failure.may_have_happened();
+            // If there is a new primary, there is no reason to wait longer.
+            tokio::select! {
+                () = tokio::time::sleep(limits::RETRY_PAUSE) => {}
+                Ok(()) = leadership.changed() => {}
+            }
+        }
+    }
+
+    async fn try_at_primary<F: Future<Output = Result<Answer, ApiError>>>(
+        &self,
+        request: ClientRequest,
+        remaining: Duration,
+        after_loss: bool,
+        here: impl Fn(ClientRequest) -> F,
+    ) -> Result<Answer, ApiError> {
+        let leadership = self.cx.consensus.current_leadership();
+        let Some(primary) = leadership.leader else {
+            return Err(ApiError::new(
+                FailureKind::NoQuorum,
+                "the group has no primary now: no quorum of members is reachable",
+            ));
+        };
+        let timeout_error = || {
+            ApiError::new(
+                FailureKind::Deadline,
+                "the group did not answer in time. The change may still happen",
+            )
+        };
+        if primary == self.cx.me {
+            if !leadership.ready {
+                return Err(ApiError::new(FailureKind::NoQuorum, "the new primary is not ready yet"));
+            }
+            return tokio::time::timeout(remaining, here(request)).await.map_err(|_| timeout_error())?;
+        }
+        if !self.may_repeat_at(primary, after_loss).await {
+            let text = format!("the primary {primary} does not answer, and no other was elected yet");
+            return Err(ApiError::new(FailureKind::NoQuorum, text));
+        }
+        self.audit.wait_for_deferred_intents().await;
+        self.cx.call_primary(primary, calls::forward(request), remaining).await
+    }
+
+    pub fn primary_or_me(&self) -> MemberId {
+        self.cx.consensus.current_leadership().leader.unwrap_or(self.cx.me)
+    }
+
+    /// Waits until another member becomes the leader. Never returns while this member is the leader, which it
+    /// would know.
+    async fn wait_for_another_leader(&self, mut leadership: watch::Receiver<Leadership>) {
+        let current = leadership.borrow_and_update().leader.filter(|leader| *leader != self.cx.me);
+        let is_other = |now: &Leadership| now.leader.is_some_and(|leader| Some(leader) != current);
+        if current.is_none() || leadership.wait_for(is_other).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// False if a request under which members were lost must not be sent to this member, because it does not
+    /// respond now. It would be counted as another loss, although it had failed before.
+    pub async fn may_repeat_at(&self, member: MemberId, after_loss: bool) -> bool {
+        !after_loss
+            || self
+                .cx
+                .call_member(member, calls::health_report(), limits::HEALTH_REPORT_TIMEOUT)
+                .await
+                .is_ok()
+    }
+
+    /// A call as the next member gets it.
+    pub fn next_attempt(&self, call: &SlotCall, members_lost: u8, until: Instant) -> SlotCall {
+        let mut call = SlotCall { members_lost, ..call.clone() };
+        call.set_time_left(until.saturating_duration_since(self.cx.clock.now()));
+        call
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quorum::Quorum;
+    use FailureKind::{Busy, MemberLost, NotFound, NotPrimary, Suspect};
+    use keyraft_protocol::SlotRequest;
+
+    async fn router() -> Arc<Router> {
+        let cx = Context::of_single_primary().await;
+        let quorum = Quorum::new(&cx, &Arc::default());
+        Router::new(&cx, &AuditLog::new(&cx, &Arc::default(), &quorum, "unused".as_ref()))
+    }
+
+    #[tokio::test]
+    async fn removal_is_repeated_until_it_is_certain_or_has_cost_two_members() {
+        let router = router().await;
+        for (attempts, expected) in [
+            ([Busy, NotFound], Some(NotFound)),
+            ([MemberLost, NotFound], None),
+            ([MemberLost, MemberLost], Some(Suspect)),
+        ] {
+            let attempts = parking_lot::Mutex::new(attempts.into_iter());
+            let here =
+                |_| async { Err(ApiError::new(attempts.lock().next().expect("two attempts"), "it failed")) };
+            let result =
+                router.at_primary(ClientRequest::RemoveMember(MemberId(2)), limits::OVERALL, here).await;
+            assert_eq!(result.err().map(|failure| failure.kind), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn member_that_had_failed_before_is_no_second_loss() {
+        let router = router().await;
+        for (members_lost, expected) in [(0, MemberLost), (1, NotPrimary { primary: None })] {
+            let call = Box::new(SlotCall { members_lost, ..SlotCall::new(SlotRequest::Info) });
+            let result = router.forward_to(MemberId(2), ClientRequest::Slot(call), limits::ATTEMPT).await;
+            assert_eq!(result.err().map(|failure| failure.kind), Some(expected));
+        }
+    }
+}
