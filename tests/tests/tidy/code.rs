@@ -96,3 +96,26 @@ fn warnings_have_a_code() {
     assert!(count > 20, "only {count} warnings were found");
     assert_none(&problems, "warnings and errors begin with a code from engine/core/src/events.rs:");
 }
+
+#[test]
+fn engine_modules_use_only_those_below_them_in_the_architecture() {
+    let page = text("docs/ARCHITECTURE.md");
+    let table = page.lines().skip_while(|line| !line.starts_with("| module |"));
+    let rows: Vec<&str> = table.map_while(|line| line.split('|').nth(1)).collect();
+    let row = |path: &str| {
+        let module: String = path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+        let row = rows.iter().position(|row| row.contains(&format!("`{module}`")));
+        (row.unwrap_or_else(|| panic!("the architecture does not list {module}")), module)
+    };
+    let mut problems = Vec::new();
+    for (path, code) in production(&["engine/src/"]).iter().filter(|(path, _)| !path.ends_with("fuzz_api.rs"))
+    {
+        for used in code.lines().flat_map(|line| line.split("crate::").skip(1)) {
+            let names = used.strip_prefix('{').map_or(vec![used], |list| list.split(", ").collect());
+            let own = row(&path["engine/src/".len()..]);
+            let upwards = names.into_iter().map(row).filter(|used| used.0 <= own.0 && *used != own);
+            problems.extend(upwards.map(|(_, module)| format!("{path} uses {module}")));
+        }
+    }
+    assert_none(&problems, "these could form a circle:");
+}
