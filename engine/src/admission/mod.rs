@@ -1,5 +1,5 @@
-//! The admission handshake, in which a new member receives the SMK. Its steps are pure: no IO, and random
-//! bytes are arguments.
+//! Invites and admits members. In a handshake, a new member receives the SMK. Its steps are pure: no IO, and
+//! random bytes are arguments.
 //!
 //! The joining member and the admitting one share a cloning domain, a named secret. The handshake has four
 //! messages:

@@ -29,10 +29,11 @@ impl Tasks {
     ) {
         let task = AssertUnwindSafe(task(self.stop.child_token()).boxed()).catch_unwind();
         self.running.spawn(async {
-            if task.await.is_err() {
+            if let Err(panic) = task.await {
+                let error = panic.downcast_ref().map(String::as_str).or(panic.downcast_ref().copied());
                 error!(
                     code = Event::BackgroundTaskFailed.code(),
-                    "a background loop of the member failed: restart the member"
+                    error, "a background loop of the member failed: restart the member"
                 );
             }
         });

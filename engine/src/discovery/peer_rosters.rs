@@ -105,6 +105,7 @@ impl Processes {
 mod tests {
     use super::*;
     use keyraft_core::domain::GroupId;
+    use keyraft_protocol::RosterRow;
 
     #[test]
     fn admission_member_list_applies_until_a_state_exists() {

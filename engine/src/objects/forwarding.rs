@@ -63,7 +63,7 @@ impl Objects {
         let is_standby = outcome.is_standby();
         let send = |member, lost| async move {
             // A connection that the cut ends must not count as a member that this call has crashed.
-            if self.cx.clock.now() >= until || !self.router.may_repeat_at(member, is_fenced_off).await {
+            if !self.router.may_repeat_at(member, is_fenced_off).await || self.cx.clock.now() >= until {
                 return Ok(None);
             }
             let call = self.router.next_attempt(call, lost, until);
@@ -81,7 +81,8 @@ impl Objects {
                 if outcome.is_doubtful() {
                     self.token.report_suspected_failure();
                 }
-                self.confirm_empty_search(call, answer).await
+                self.confirm_empty_search(&self.router.next_attempt(call, losses.total(), until), answer)
+                    .await
             }
             Some(Err(refusal)) if refusal.kind == FailureKind::Unsupported => {
                 self.delegate(call, losses, refusal, until, by).await

@@ -8,6 +8,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_state::Command;
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
 impl Primary {
@@ -42,7 +43,7 @@ impl Primary {
         }
     }
 
-    pub(super) async fn evict_rolled_back_members(self: Arc<Self>) {
+    pub(super) async fn evict_rolled_back_members(self: Arc<Self>, stop: CancellationToken) {
         let mut rolled_back = self.cx.consensus.rolled_back_members();
         loop {
             let members: Vec<MemberId> = rolled_back.borrow_and_update().iter().copied().collect();
@@ -53,7 +54,7 @@ impl Primary {
             tokio::select! {
                 Ok(()) = rolled_back.changed() => {}
                 () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if is_unfinished => {}
-                else => return,
+                () = stop.cancelled() => return,
             }
         }
     }

@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn only_members_that_deletions_wait_for_get_a_lease() {
-        let info = crate::api::in_sync_set::tests::info("a");
+        let info = crate::primary::in_sync_set::tests::info("a");
         let row = |sync_state| Member::new(info.clone(), sync_state, ServingRole::Active, LogIndex(1));
         assert!(!may_grant(None, LogIndex(9)));
         assert!(!may_grant(Some(&row(SyncState::OutOfSync(None))), LogIndex(9)));

@@ -3,7 +3,7 @@
 
 mod evict; // removes members whose data was rolled back
 mod fencing; // grants leases, and waits until they expire
-pub(crate) mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
+mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
 mod leader_transfer; // transfers the leadership to the best candidate
 mod lease; // the rules for leases (pure)
 mod member_reports; // what the primary knows about the members
@@ -95,7 +95,7 @@ impl Primary {
         tasks.spawn(self.clone().leader_transfer_loop());
         tasks.spawn(self.clone().fast_election_loop());
         tasks.spawn(self.clone().report_loop());
-        tasks.spawn(self.clone().evict_rolled_back_members());
+        tasks.spawn_graceful(|stop| self.clone().evict_rolled_back_members(stop));
     }
 
     /// Returns object ids from this primary's block, and reserves a new block if necessary. Gaps are

@@ -96,7 +96,8 @@ impl Rotation {
         self.cx.call_member(to, calls::rotation(request), limits::ATTEMPT).await
     }
 
-    /// The first successful answer of this member or another in-sync member. Otherwise this member's error.
+    /// The first successful answer of this member or another in-sync member. Otherwise this member's error,
+    /// unless the request has cost two members.
     async fn ask_any_member(&self, request: RotationRequest) -> Result<RotationAnswer, ApiError> {
         let own = self.answer_rotation_request(self.cx.me, request.clone()).await;
         if own.is_ok() {
@@ -112,7 +113,7 @@ impl Rotation {
         };
         let answer =
             Losses::default().try_in_turn(self.serving.in_serving_order(self.cx.me), send, accept).await;
-        answer.ok().flatten().map_or(own, Ok)
+        answer?.map_or(own, Ok)
     }
 
     async fn propose_rotation(&self, change: RotationChange) -> Result<(), ApiError> {

@@ -25,8 +25,8 @@ impl Losses {
         if let ClientRequest::Slot(call) = request { Self::of_call(call) } else { Self::default() }
     }
 
-    pub(super) fn is_any(&self) -> bool {
-        self.lost.is_any()
+    pub fn total(&self) -> u8 {
+        self.lost.count()
     }
 
     /// Counts a lost member if that is why an attempt has failed. An error if no other member may get the request.

@@ -32,7 +32,7 @@ impl Router {
         request: ClientRequest,
         limit: Duration,
     ) -> Result<Answer, ApiError> {
-        if !self.may_repeat_at(member, Losses::of_request(&request).is_any()).await {
+        if !self.may_repeat_at(member, Losses::of_request(&request).total() > 0).await {
             let text = format!("{} does not answer", self.cx.named(member));
             return Err(ApiError::new(FailureKind::NotPrimary { primary: None }, text));
         }
@@ -73,7 +73,7 @@ impl Router {
                 .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
             let remaining = deadline.saturating_duration_since(self.cx.clock.now());
             request.set_time_left(waits_until.saturating_duration_since(self.cx.clock.now()));
-            let attempt = self.try_at_primary(request, remaining, losses.is_any(), &here);
+            let attempt = self.try_at_primary(request, remaining, losses.total() > 0, &here);
             tokio::pin!(attempt);
             let result = tokio::select! {
                 result = &mut attempt => result,

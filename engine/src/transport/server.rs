@@ -42,7 +42,7 @@ use tracing::{debug, error, warn};
 
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 
-/// Serves all callers on the network until `shutdown` is cancelled or its sender is dropped. Then closes all
+/// Serves all callers on the network until `shutdown` is cancelled. Then closes all
 /// connections and waits for their tasks. If the identity is invalid ([`Identity::check`]), logs this and
 /// returns immediately.
 pub async fn serve_tcp(
@@ -70,8 +70,7 @@ pub async fn serve_tcp(
     tokio::join!(own_port, kmip_port);
 }
 
-/// Serves local clients of this process's user, root and the `allowed` users until `shutdown` is cancelled or
-/// its sender is dropped. Then closes all connections and waits for their tasks. Clients are identified by
+/// Serves local clients of this process's user, root and the `allowed` users until `shutdown` is cancelled. Then closes all connections and waits for their tasks. Clients are identified by
 /// the kernel.
 pub async fn serve_unix(
     listener: UnixListener,

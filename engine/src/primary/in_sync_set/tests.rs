@@ -18,7 +18,7 @@ struct TestGroup {
     now: Instant,
 }
 
-pub(in crate::api) fn info(name: &str) -> MemberInfo {
+pub(in crate::primary) fn info(name: &str) -> MemberInfo {
     MemberInfo {
         release: Release::BUILT,
         name: name.into(),
