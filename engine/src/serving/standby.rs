@@ -225,10 +225,8 @@ impl Serving {
                 (tracker, takeover) = (ActiveMemberTracker::default(), None);
                 answers.clear();
                 // Only an entry of the log can make this member a standby.
-                if !is_active_passive {
-                    if applied.changed().await.is_err() {
-                        return;
-                    }
+                if !is_active_passive && applied.changed().await.is_err() {
+                    return;
                 }
                 continue;
             };
