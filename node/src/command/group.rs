@@ -79,19 +79,21 @@ pub(crate) async fn risks(
     limit: Duration,
     group: &GroupStatus,
 ) -> Result<Risks, CommandError> {
-    let (is_copy, copies) =
-        request_if_allowed(client, limit, group, typed::copies()).await?.unwrap_or_default();
-    // A copy refuses most other requests, which would be repeated until their deadline.
-    if is_copy {
-        return Ok(Risks { is_copy, copies, ..Risks::default() });
-    }
-    let (dependents, places) = tokio::join!(
-        request_if_allowed(client, limit, group, typed::dependent_applications()),
-        places(client, limit, group)
-    );
+    let copies = async {
+        let (is_copy, copies) =
+            request_if_allowed(client, limit, group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
+        // A copy refuses the other requests, which would be repeated until their deadline.
+        if is_copy { Err(Ok(Risks { is_copy, copies, ..Risks::default() })) } else { Ok(copies) }
+    };
+    let dependents = request_if_allowed(client, limit, group, typed::dependent_applications());
+    let others = async { Ok(tokio::join!(dependents, places(client, limit, group))) };
+    let (copies, (dependents, places)) = match tokio::try_join!(copies, others) {
+        Ok(all) => all,
+        Err(result) => return result,
+    };
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
-    Ok(Risks { places: places?, dependents, copies, is_copy })
+    Ok(Risks { places: places?, dependents, copies, is_copy: false })
 }
 
 /// The problems that a member found: an error if there are any.

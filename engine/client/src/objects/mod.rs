@@ -49,6 +49,10 @@ impl<I: Io> GroupClient<I> {
     /// The group refuses the request, or does not answer in time.
     pub async fn send_within(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
         let (class, in_doubt) = (CallClass::of(&request), request.in_doubt());
+        // The old ticket remains valid, and the caller's own answer is waiting.
+        let is_renewal =
+            matches!(&request, ClientRequest::Slot(call) if matches!(call.request, SlotRequest::Renew));
+        let limit = if is_renewal { limit.min(limits::RENEWAL_WAIT * 2) } else { limit };
         let result = self.call_within(limit, request, class).await;
         result.answer.map_err(|error| match error {
             // Nothing was changed, so it can be repeated.

@@ -13,7 +13,9 @@ use cryptoki_sys::CKR_USER_NOT_LOGGED_IN;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ClientId, LogIndex, RequestId};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, Change, FailureKind, Role, SecretBytes, SlotCall, SlotRequest, Ticket};
+use keyraft_protocol::{
+    ApiError, Change, FailureKind, Role, SecretBytes, SlotAnswer, SlotCall, SlotRequest, Ticket,
+};
 use login::{KeptPin, Login, PinLogin};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -241,8 +243,11 @@ impl Session {
         let used = self.complete_login(group).await?;
         let rejected = match call(used.clone()).await {
             Ok(reply) => {
-                // After an answer, so that a call during an outage does not wait twice.
-                if let Some(old) = self.take_due_renewal() {
+                // After an answer, so that a call during an outage does not wait twice. A new ticket has made the
+                // old one invalid.
+                if !matches!(reply.body.answer, SlotAnswer::Ticket(_))
+                    && let Some(old) = self.take_due_renewal()
+                {
                     // Tickets do not expire, so the old one remains valid if this fails.
                     let _ = Box::pin(self.renew(group, &old)).await;
                 }
