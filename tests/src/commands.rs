@@ -1,8 +1,7 @@
 //! An operator's commands that change a group.
 
 use crate::TokenKind::Embedded;
-use crate::{Group, STEP_LIMIT, eventually_within};
-use keyraft_core::limits::LOST_LEAD_PAUSE;
+use crate::{Group, eventually};
 use keyraft_node::exit::Exit;
 
 /// Runs a command whose arguments are separated by spaces, checks its exit code, and returns its output.
@@ -12,11 +11,10 @@ pub async fn run(group: &Group, at: usize, line: &str, exit: Exit) -> String {
     output.text()
 }
 
-/// Waits until the group makes this member the primary by itself. An election on a busy machine can take the
-/// leadership from it. Then no transfer to it is made during a pause, which doubles after a second loss.
+/// Waits until the group makes this member the primary by itself.
 pub async fn wait_until_selected(group: &Group, index: usize) {
     let id = group.members[index].id;
-    eventually_within(LOST_LEAD_PAUSE * 2 + STEP_LIMIT, async || match group.status(0).await.primary {
+    eventually(async || match group.status(0).await.primary {
         primary if primary == Some(id) => Ok(()),
         primary => Err(format!("{primary:?} is the primary instead of {id}")),
     })

@@ -1,17 +1,13 @@
 //! Inspects and alters the stores of members.
 
-use crate::{Group, eventually};
+use crate::Group;
 use keyraft_state::store::{Checkpoint, Store};
 use keyraft_storage::Storage;
 
 /// Lets every member write a checkpoint, as it does to confirm fencing.
 pub async fn write_checkpoints(group: &Group) {
     for value in ["fence", "serve"] {
-        eventually(async || {
-            let output = group.run(0, &["option", "set", "isolated_service", value]).await;
-            (output.code == 0).then_some(()).ok_or(output.text())
-        })
-        .await;
+        group.json(0, &["option", "set", "isolated_service", value]).await;
     }
 }
 

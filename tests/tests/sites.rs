@@ -6,9 +6,12 @@ mod installation; // the members, their network and their applications
 #[path = "sites/table.rs"]
 mod table; // reads the table
 
-use installation::{ADDRESS_WITHOUT_PREEMPTION, Installation, SITE_ADDRESSES, WEB};
+use installation::{
+    ADDRESS_WITHOUT_PREEMPTION, BEHIND_LOAD_BALANCER, Installation, LIST, SITE_ADDRESSES, WEB,
+};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::limits;
 use keyraft_tests::keys::{create, objects};
 use keyraft_tests::{STEP_LIMIT, eventually, root};
 use std::time::Duration;
@@ -25,12 +28,13 @@ async fn follow_table(service_mode: &str, isolated_service: &str) {
     }
     let _permit = ONE_AT_A_TIME.lock().await;
     let mut sites = Installation::start(service_mode, isolated_service).await;
-
+    let mut previous = None;
     for row in table::read(service_mode, isolated_service) {
         println!("{service_mode}, {isolated_service}: {}", row.state);
         sites.enter(&row.lost, row.links).await;
         check_row(&mut sites, &row).await;
-        println!("  longest pauses: {:.1?}", sites.longest_pauses());
+        check_pauses(&mut sites, previous.as_ref().unwrap_or(&row), &row);
+        previous = Some(row);
     }
     sites.finish();
 }
@@ -39,6 +43,26 @@ async fn check_row(sites: &mut Installation, row: &Row) {
     check_uses(sites, row).await;
     tokio::join!(check_changes(sites, row, 0), check_changes(sites, row, 1));
     check_addresses(sites, row).await;
+}
+
+/// An application that is served in two successive states must not notice the change with the default deadline.
+fn check_pauses(sites: &mut Installation, previous: &Row, row: &Row) {
+    let pauses = sites.longest_pauses();
+    println!("  longest pauses: {pauses:.1?}");
+    for (application, pause) in pauses {
+        if is_served(application, previous) && is_served(application, row) {
+            assert!(pause < limits::OVERALL, "{}: {application} paused for {pause:?}", row.state);
+        }
+    }
+}
+
+fn is_served(application: &str, row: &Row) -> bool {
+    let (serves_web, has_holder) = (row.serving != Serving::Nobody, row.holders != [None, None]);
+    match application {
+        WEB => serves_web,
+        LIST | BEHIND_LOAD_BALANCER => serves_web || has_holder,
+        _ => has_holder,
+    }
 }
 
 async fn check_uses(sites: &mut Installation, row: &Row) {
@@ -123,7 +147,6 @@ async fn distributed_sites_follow_the_table() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "part of make soak"]
 async fn distributed_sites_follow_the_table_with_fencing() {
     follow_table("distributed", "fence").await;
 }

@@ -24,6 +24,7 @@ fn killed_primary_is_replaced_when_its_lease_ends() {
         );
         let time = wait_for_successor(group, 0);
         let split_votes = (group.status(1).term - term - 1) as u32;
+        assert!(split_votes <= 1, "{split_votes} votes were split");
         assert_within(time, ..=2 * COMMIT + split_votes * ELECTION_MAX);
     });
 }

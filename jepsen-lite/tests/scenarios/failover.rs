@@ -45,6 +45,7 @@ fn killed_member_does_not_delay_uses() {
 
 #[test]
 fn stopped_member_delays_uses_until_they_are_hedged() {
+    assert_eq!(HEDGE_DELAY_MIN.as_millis(), 200, "as documented");
     check_delays(HEDGE_DELAY_MIN, ELECTION + MEMBER_DEAD, |group, member, is_set| {
         group.machine(member).pause(is_set);
     });

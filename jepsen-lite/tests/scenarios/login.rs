@@ -43,6 +43,7 @@ fn login_attempts_and_logins_survive_the_loss_of_the_primary() {
         let answer = group.slot(1, SlotCall { who: Principal("a wrong name".into()), ..login_call(PIN, 1) });
         let Ok(SlotAnswer::Ticket(ticket)) = answer else { panic!("{answer:?}") };
         assert_eq!(ticket.who.0, "uid:0");
+        assert_eq!((PIN_TRIES_MAX, PIN_TRIES_ISOLATED_MAX), (10, 3), "as documented");
         for earlier in 0..PIN_TRIES_MAX {
             let (answer, time) = group.timed(|group| login(group, 1, "wrong", 2 + earlier));
             let delay = (PIN_DELAY_MIN * (1 << earlier)).min(PIN_DELAY_MAX);

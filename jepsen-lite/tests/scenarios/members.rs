@@ -62,8 +62,8 @@ fn quorum_shrinks_with_each_removed_member() {
         let refused = group.spawn(group.socket(3).create("refused".into()));
         group.advance(ISOLATION_GRACE + MEMBER_DEAD);
         keys.push(group.create(2, "undisturbed"));
-        group.kill(3);
         group.finish(refused).expect_err("is refused");
+        group.kill(3);
         assert_eq!(group.status(1).term, term);
         group.assert_usable(&keys);
         group.assert_keys(&keys);

@@ -11,7 +11,7 @@ use keyraft_tests::keys::{
 };
 use keyraft_tests::replication::{expected_smks, replication};
 use keyraft_tests::token::{embedded_objects, softhsm_objects};
-use keyraft_tests::{Group, Rng, STEP_LIMIT, TokenKind, acquire_group_permit};
+use keyraft_tests::{Group, Rng, STEP_LIMIT, TokenKind, acquire_group_permit, eventually};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -255,4 +255,43 @@ async fn check_token_contents(group: &mut Group, live: &BTreeMap<ObjectId, Creat
         assert_eq!(found["errors"].as_array().map(Vec::len), Some(0), "{found}");
         assert!(!found.to_string().contains("the token also has"), "{found}");
     }
+}
+
+/// The scenarios do this with a secret key, because the simulated token has no pairs.
+#[tokio::test]
+async fn pair_is_created_once_wherever_the_primary_is_killed() {
+    let _permit = acquire_group_permit().await;
+    let mut group = Group::prepare(&[Embedded; MEMBERS]);
+    let pauses = group.path("pauses");
+    std::fs::create_dir(&pauses).expect("is created");
+    group.environment.push(("KEYRAFT_PAUSE_DIR".into(), pauses.display().to_string()));
+    group.create_group().await;
+    let mut keys = Vec::new();
+    for point in [
+        "create.checked",
+        "create.generated",
+        "create.committed",
+        "finalize.before",
+        "finalize.after",
+        "create.finalized",
+    ] {
+        let primary = group.primary(0).await;
+        let socket = group.members[(primary + 1) % MEMBERS].socket.clone();
+        let client = objects(&socket, STEP_LIMIT);
+        std::fs::write(pauses.join(point), "").expect("requests the pause");
+        let kill = async {
+            let reached = pauses.join(format!("{point}.reached"));
+            eventually(async || reached.exists().then_some(()).ok_or(format!("{point} is not reached")))
+                .await;
+            group.kill(primary);
+            std::fs::remove_file(pauses.join(point)).expect("ends the pause");
+        };
+        let (key, ()) = tokio::join!(create(&client, point, KeyAlgorithm::Ec(Curve::P256)), kill);
+        keys.push(key.expect(point));
+        group.start(primary).await;
+        group.wait_in_sync().await;
+        let status = group.status(group.primary(0).await).await;
+        assert_eq!((status.objects, status.pending), (2 * keys.len() as u64, 0), "{point}");
+    }
+    keyraft_tests::keys::check_keys(&group, &keys).await;
 }

@@ -374,11 +374,13 @@ async fn sequential_token_does_not_count_as_failed() {
     let (group, config) = group_with(&[Shim]).await;
     let mut application = Signers::start(Command::new(program()), &config, 8);
     group.members[0].set_token_faults("C_Sign serve 300");
+    let (start, before) = (tokio::time::Instant::now(), application.signatures().iter().sum::<u64>());
     // The device needs ten seconds for these signatures, which is twice the timeout of a health check.
     for _ in 0..2 {
         application.wait_for_signatures().await;
     }
-    application.finish();
+    let (count, possible) = (application.finish() - before, start.elapsed().as_millis() as u64 / 300);
+    assert!(count >= possible / 2, "repeated calls waste the device: {count} signatures of {possible}");
     let log = group.members[0].log();
     assert!(!log.contains("the token failed"), "{log}");
 }

@@ -150,8 +150,7 @@ const STEPS: [&str; 9] = [
     "forgotten",
 ];
 
-/// Runs with cloning, which the simulated token lacks. With an SMK it is a scenario.
-#[tokio::main]
+#[tokio::test(flavor = "multi_thread")]
 pub async fn rotation_continues_after_a_kill_at_every_step() {
     let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded, SoftHsm, Embedded, Embedded]);
@@ -180,6 +179,10 @@ pub async fn rotation_continues_after_a_kill_at_every_step() {
     let id = group.status(0).await.group;
     for member in 0..3 {
         wait_for_single_generation(&group, member).await;
+        // Without an SMK, a member that was killed at the last step has nothing left to destroy.
+        for smk in expected_smks(first) {
+            wait_for_event(&group, member, Event::GenerationDestroyed, &smk.to_string()).await;
+        }
     }
     for member in 0..3 {
         group.kill(member);

@@ -124,14 +124,7 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     for (index, (build, release)) in [(0, upgrade), (1, upgrade), (0, downgrade), (2, upgrade)] {
         build.install(&mut group, index, release).await;
         // The member that leads proposes the entries, so each build has to lead the other.
-        let member = group.members[index].id.to_string();
-        if group.primary(index).await != index {
-            eventually(async || match group.run(index, &["step-down", "--to", &member]).await {
-                output if output.code == 0 => Ok(()),
-                output => Err(output.text()),
-            })
-            .await;
-        }
+        keyraft_tests::commands::make_primary(&group, index).await;
         wait_for_signatures(&mut applications).await;
         assert_eq!(group.status(index).await.feature_level, old_level, "a member is not upgraded yet");
         if adds_post_quantum {

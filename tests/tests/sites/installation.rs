@@ -21,9 +21,9 @@ use std::time::Duration;
 /// The application in the first site, which follows a host configuration.
 pub const WEB: &str = "web";
 /// The application that knows the addresses of all members.
-const LIST: &str = "list";
+pub const LIST: &str = "list";
 /// The application that knows only the load balancer. All remaining ones know only virtual addresses.
-const BEHIND_LOAD_BALANCER: &str = "load-balancer";
+pub const BEHIND_LOAD_BALANCER: &str = "load-balancer";
 /// The virtual addresses whose order begins with the members of each site.
 pub const SITE_ADDRESSES: [[&str; 2]; 2] = [["10.77.0.101", "fd77::101"], ["10.77.0.102", "fd77::102"]];
 /// A virtual address that stays with its holder.
