@@ -130,7 +130,8 @@ fn simulator_gives_up_a_lost_message_after_its_partition_has_ended() {
     scenario(3, |group| {
         group.isolate(1);
         let (create, sent) = (group.spawn(group.socket(1).create("key".into())), group.now());
-        group.advance(ROUND_TRIP);
+        // The client first asks for its id. Then the member forwards the change.
+        group.advance(3 * ROUND_TRIP);
         group.heal();
         group.finish(create).expect("is forwarded again");
         let repeated = UNACKNOWLEDGED_MAX + RETRY_PAUSE;
@@ -144,7 +145,8 @@ fn simulator_sees_no_recovery_while_a_message_is_lost() {
     scenario(3, |group| {
         group.isolate(1);
         let (_create, sent) = (group.spawn(group.socket(1).create("key".into())), group.now());
-        group.advance(ROUND_TRIP);
+        // The client first asks for its id. Then the member forwards the change.
+        group.advance(3 * ROUND_TRIP);
         group.heal();
         group.wait_in_sync();
         assert_within(group.now() - sent, UNACKNOWLEDGED_MAX..=UNACKNOWLEDGED_MAX + MEMBER_HEARTBEAT);
