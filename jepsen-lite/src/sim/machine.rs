@@ -234,7 +234,7 @@ impl Machine {
     /// Runs a task on the machine instead of its member.
     ///
     /// # Errors
-    /// Like [`Host::start`].
+    /// Like `Host::start`.
     pub fn run(&mut self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), String> {
         self.token.reboot();
         self.host.start(task)
@@ -243,7 +243,7 @@ impl Machine {
     /// Starts the member's process, which is restarted whenever it exits by itself.
     ///
     /// # Errors
-    /// Like [`Host::start`].
+    /// Like `Host::start`.
     pub fn start(&mut self, now: Duration) -> Result<(), String> {
         self.should_run = true;
         self.restart_delay = RESTART_MIN;
@@ -316,7 +316,7 @@ impl Machine {
     /// time.
     ///
     /// # Errors
-    /// Like [`Host::start`].
+    /// Like `Host::start`.
     pub fn supervise(&mut self, now: Duration) -> Result<Option<String>, String> {
         let exit_reason = lock(&self.exit_reason).take();
         if exit_reason.is_some() {
