@@ -38,7 +38,11 @@ case "${1:-}" in
         run --test sim
         cargo test --workspace --doc || failed=1
         ;;
-    long) run --test mutants --test netns --test recipes --test sites ;;
+    long)
+        # jepsen-lite looks for the modules beside itself, where only `cargo build` puts them.
+        ln -f "${CARGO_TARGET_DIR:-target}"/debug/{deps/libkeyraft_{pkcs11,shim}.so,}
+        run --test mutants --test netns --test recipes --test sites
+        ;;
     *) echo "usage: dev/test.sh quick|rest|long" >&2; exit 2 ;;
 esac
 exit "$failed"
