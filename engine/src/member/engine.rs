@@ -8,7 +8,7 @@ use super::{
 };
 use crate::addresses::NoAddressHost;
 use crate::admission::DomainStore;
-use crate::context::{Context, Tasks, consensus_failure, unexpected_answer};
+use crate::context::{Context, Tasks, unexpected_answer};
 use crate::data_dir::Identity;
 use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
@@ -253,7 +253,7 @@ impl Engine {
     #[cfg(feature = "test-hooks")]
     pub async fn compact(&self) -> Result<(), ApiError> {
         let done = self.service.0.cx.consensus.compact().await;
-        done.map_err(|error| consensus_failure(&error))
+        done.map_err(|error| crate::context::consensus_failure(&error))
     }
 
     /// This member's id.
