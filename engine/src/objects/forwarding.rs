@@ -62,8 +62,9 @@ impl Objects {
     ) -> Result<Answer, ApiError> {
         let is_standby = outcome.is_standby();
         let send = |member, lost| async move {
+            let is_late = || self.cx.clock.now() >= until;
             // A connection that the cut ends must not count as a member that this call has crashed.
-            if !self.router.may_repeat_at(member, is_fenced_off).await || self.cx.clock.now() >= until {
+            if is_late() || !self.router.may_repeat_at(member, is_fenced_off).await || is_late() {
                 return Ok(None);
             }
             let call = self.router.next_attempt(call, lost, until);
