@@ -1,10 +1,6 @@
 //! Rules that neither the compiler nor clippy can check.
 
-use super::source::{files, production, text};
-
-fn assert_none(problems: &[String], rule: &str) {
-    assert!(problems.is_empty(), "{rule}\n  {}", problems.join("\n  "));
-}
+use super::source::{assert_none, files, production, text};
 
 const LINES_MAX: usize = 600;
 

@@ -1,7 +1,6 @@
 //! docs/CONFIGURATION.md is generated from the code, and the other pages name only keys and options that exist.
 
-use super::docs::quoted;
-use super::source::{files, production, root, text};
+use super::source::{files, inline_code, production, quoted, root, split_fences, text};
 use keyraft_core::domain::{OPTIONS, OptionValue, Options};
 use std::collections::BTreeSet;
 
@@ -69,10 +68,10 @@ fn known_names() -> BTreeSet<String> {
 }
 
 /// The keys below a section's heading in a code block, with that section.
-fn keys_in_blocks(page: &str) -> Vec<String> {
+fn keys_in_block(block: &str) -> Vec<String> {
     let (mut keys, mut section) = (Vec::new(), None);
-    for line in page.lines().map(str::trim) {
-        if line.starts_with("```") || ["END", "EOF"].contains(&line) {
+    for line in block.lines().map(str::trim) {
+        if ["END", "EOF"].contains(&line) {
             section = None;
         } else if line.starts_with('[') {
             section = line.trim_start_matches('[').split(']').next();
@@ -107,7 +106,8 @@ fn unknown_settings(page: &str, known: &BTreeSet<String>) -> Vec<String> {
             || words.windows(4).any(is_wrong_command)
             || matches!(words[..], [name, "=", value] | [name, value] if accepts(name, value) == Some(false))
     };
-    quoted(page).into_iter().chain(keys_in_blocks(page)).filter(is_wrong).collect()
+    let keys = split_fences(page).1.into_iter().flat_map(keys_in_block);
+    quoted(page).into_iter().chain(keys).filter(is_wrong).collect()
 }
 
 #[test]
@@ -135,8 +135,7 @@ fn manual_names_only_words_of_the_code() {
         sources.iter().flat_map(|(_, code)| code.split(|c: char| !c.is_alphanumeric() && c != '_')).collect();
     let mut unknown = Vec::new();
     for path in files(&[".md"]).into_iter().filter(|path| path.matches('/').count() < 2) {
-        let prose: String = text(&path).split("```").step_by(2).collect();
-        for code in quoted(&prose) {
+        for code in inline_code(&text(&path)) {
             // The registry of the metrics adds this prefix and suffix.
             let name = code.split(' ').next().unwrap_or_default();
             let metric = name.trim_start_matches("keyraft_").trim_end_matches("_total");

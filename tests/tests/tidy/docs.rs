@@ -1,21 +1,17 @@
 //! Checks that the documentation is consistent with the code.
 
-use super::source::{files, root, text};
+use super::builds::table;
+use super::source::{assert_none, files, quoted, root, split_fences, text};
 use serde_json::Value;
-use std::collections::BTreeSet;
 
 fn documents() -> Vec<String> {
     files(&[".md"])
 }
 
-fn assert_none(problems: &[String], rule: &str) {
-    assert!(problems.is_empty(), "{rule}\n  {}", problems.join("\n  "));
-}
-
 /// The anchors of a page's headings, as GitHub forms them.
 fn anchors(page: &str) -> Vec<String> {
-    let prose = page.split("```").step_by(2).flat_map(str::lines);
-    let titles = prose.filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let (prose, _) = split_fences(page);
+    let titles = prose.lines().filter_map(|line| Some(line.strip_prefix('#')?.trim_matches(['#', ' '])));
     let is_dropped = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
     titles.map(|title| title.to_lowercase().replace(' ', "-").replace(is_dropped, "")).collect()
 }
@@ -74,57 +70,10 @@ fn named_file_exists(path: &str, word: &str) -> bool {
     root().join(word).exists() || own.ancestors().skip(1).any(|dir| dir.join(word).exists())
 }
 
-/// The content of code blocks and inline code.
-pub fn quoted(text: &str) -> Vec<String> {
-    let mut quoted = Vec::new();
-    for (number, block) in text.split("```").enumerate() {
-        if number % 2 == 1 {
-            quoted.extend(block.lines().skip(1).map(str::to_string));
-        } else {
-            quoted.extend(block.split('`').skip(1).step_by(2).map(str::to_string));
-        }
-    }
-    quoted
-}
-
-/// The Makefile has all targets that the documentation mentions.
-#[test]
-fn documented_make_targets_exist() {
-    let makefile = text("Makefile");
-    let targets: BTreeSet<&str> = makefile
-        .lines()
-        .filter(|line| !line.starts_with(['\t', ' ', '#']))
-        .filter_map(|line| line.split_once(':').filter(|(_, rest)| !rest.starts_with('=')))
-        .flat_map(|(names, _)| names.split_whitespace())
-        .collect();
-    let mut problems = Vec::new();
-    for document in documents() {
-        for line in quoted(&text(&document)) {
-            let Some(rest) = line.trim().strip_prefix("make ") else { continue };
-            let target = rest.split_whitespace().next().unwrap_or_default();
-            if !targets.contains(target) {
-                problems.push(format!("{document}: make {target}"));
-            }
-        }
-    }
-    assert_none(&problems, "the Makefile lacks:");
-    for target in ["demo", "test", "soak", "bench", "fix", "help"] {
-        assert!(targets.contains(target), "the Makefile lacks {target}");
-    }
-    assert!(text("README.md").contains("make demo") && text("README.md").contains("make test"));
-    assert!(text(".ci/run").contains("make test"), "CI does not run the README's test command");
-}
-
 /// The dependencies in the workspace's manifest.
-fn dependencies(manifest: &str) -> Vec<String> {
-    let section = manifest
-        .split("[workspace.dependencies]")
-        .nth(1)
-        .and_then(|rest| rest.split("\n[").next())
-        .expect("the workspace lists its dependencies");
-    let names =
-        section.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" = "));
-    names.map(|(name, _)| name.trim().to_string()).filter(|name| !name.starts_with("keyraft-")).collect()
+fn dependencies() -> impl Iterator<Item = String> {
+    let listed = table("Cargo.toml")["workspace"]["dependencies"].as_table().cloned().expect("is a table");
+    listed.into_iter().map(|(name, _)| name).filter(|name| !name.starts_with("keyraft-"))
 }
 
 /// Every dependency is explained in docs/decisions, and every decision is in the index.
@@ -133,9 +82,7 @@ fn every_dependency_is_explained() {
     let decisions: Vec<String> =
         documents().into_iter().filter(|p| p.starts_with("docs/decisions/")).collect();
     let prose: String = decisions.iter().map(|path| text(path)).collect();
-    let manifest = text("Cargo.toml");
-    let mut problems: Vec<String> = dependencies(&manifest)
-        .into_iter()
+    let mut problems: Vec<String> = dependencies()
         .filter(|name| {
             !prose.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_').any(|word| word == name)
         })
@@ -155,8 +102,7 @@ fn every_dependency_is_explained() {
 fn every_dependency_is_used() {
     let manifests: String =
         files(&["Cargo.toml"]).iter().filter(|p| *p != "Cargo.toml").map(|p| text(p)).collect();
-    let unused: Vec<String> = dependencies(&text("Cargo.toml"))
-        .into_iter()
+    let unused: Vec<String> = dependencies()
         .filter(|name| {
             !manifests.lines().any(|line| {
                 line.starts_with(&format!("{name}.workspace"))

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::process::Command;
 
 /// All packages for the platforms in deny.toml, as reported by cargo.
-fn packages(rules: &toml::Table) -> Vec<Value> {
+pub fn packages(rules: &toml::Table) -> Vec<Value> {
     let mut command = Command::new(env!("CARGO"));
     command.args(["metadata", "--format-version", "1", "--locked", "--all-features"]);
     for target in texts(&rules["graph"]["targets"]) {

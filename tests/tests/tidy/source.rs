@@ -53,3 +53,25 @@ pub fn production(crates: &[&str]) -> Vec<(String, String)> {
     };
     files(&[".rs"]).into_iter().filter(|path| in_crates(path) && !is_test(path)).map(code).collect()
 }
+
+/// A page's prose, and its code blocks. The first line of a block is its language.
+pub fn split_fences(page: &str) -> (String, Vec<&str>) {
+    let parts = page.split("```");
+    (parts.clone().step_by(2).collect(), parts.skip(1).step_by(2).collect())
+}
+
+/// The code within a page's prose.
+pub fn inline_code(page: &str) -> Vec<String> {
+    split_fences(page).0.split('`').skip(1).step_by(2).map(|code| code.replace('\n', " ")).collect()
+}
+
+/// The inline code, followed by the lines of the code blocks.
+pub fn quoted(page: &str) -> Vec<String> {
+    let page = page.replace("\\\n", " ");
+    let lines = split_fences(&page).1.into_iter().flat_map(|block| block.lines().skip(1));
+    inline_code(&page).into_iter().chain(lines.map(String::from)).collect()
+}
+
+pub fn assert_none(problems: &[String], rule: &str) {
+    assert!(problems.is_empty(), "{rule}\n  {}", problems.join("\n  "));
+}
