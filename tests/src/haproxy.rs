@@ -1,4 +1,4 @@
-//! HAProxy in TCP mode, with the configuration from docs/SITES.md.
+//! HAProxy in TCP mode, with the configuration from docs/recipes/haproxy.md.
 
 use crate::group::{Group, write_private};
 use std::process::{Child, Command};
@@ -12,11 +12,10 @@ pub struct HaProxy(Child);
 impl HaProxy {
     /// Starts it with a command for [`HAPROXY`]. It listens at `address`, and checks each member at its monitoring port.
     pub async fn start(mut command: Command, group: &Group, address: &str, monitoring: &[u16]) -> Self {
-        let document = include_str!("../../docs/SITES.md");
-        let example =
-            document.split("```haproxy\n").nth(1).and_then(|rest| rest.split("```").next()).expect("exists");
+        let document = include_str!("../../docs/recipes/haproxy.md");
+        let (_, example) = document.split_once("<<'END'\n").expect("has a configuration");
         let (general, _) = example.split_once("    server ").expect("has servers");
-        let mut config = general.replace("bind :7400", &format!("bind {address}"));
+        let mut config = general.replace("bind :7410", &format!("bind {address}"));
         for member in group.status(0).await.members {
             let index = group.members.iter().position(|other| other.id == member.member).expect("is known");
             let port = monitoring[index];
