@@ -22,6 +22,7 @@ use std::time::Instant;
 use tracing::{info, warn};
 
 /// Both sides of a copy between groups.
+#[derive(derive_new::new)]
 pub(crate) struct KeyCopies {
     cx: Arc<Context>,
     token: Token,
@@ -33,26 +34,6 @@ pub(crate) struct KeyCopies {
 }
 
 impl KeyCopies {
-    pub fn new(
-        cx: &Arc<Context>,
-        token: &Token,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        rotation: &Arc<Rotation>,
-        admission: &Arc<Admission>,
-        objects: &Arc<Objects>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            token: token.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            rotation: rotation.clone(),
-            admission: admission.clone(),
-            objects: objects.clone(),
-        })
-    }
-
     pub async fn execute_key_copy(
         &self,
         request: KeyCopyRequest,

@@ -16,28 +16,22 @@ use tokio::sync::watch;
 use tracing::info;
 
 /// A member's contact with a quorum.
+#[derive(derive_new::new)]
 pub(crate) struct Quorum {
     cx: Arc<Context>,
     progress: Arc<Progress>,
     /// True once a quorum has confirmed the state since this start.
+    #[new(default)]
     confirmed: watch::Sender<bool>,
     /// The confirmed index.
+    #[new(default)]
     confirmed_to: OnceLock<LogIndex>,
     /// Since when this member has had no contact with a primary.
+    #[new(default)]
     silent_since: Mutex<Option<Instant>>,
 }
 
 impl Quorum {
-    pub fn new(cx: &Arc<Context>, progress: &Arc<Progress>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            progress: progress.clone(),
-            confirmed: watch::Sender::default(),
-            confirmed_to: OnceLock::default(),
-            silent_since: Mutex::default(),
-        })
-    }
-
     /// Checks whether this member has contact with a primary. Called every [`limits::SELF_CHECK_INTERVAL`].
     /// Only these checks count, so that a process that was stopped for a while does not mistake its own pause
     /// for the silence of others.

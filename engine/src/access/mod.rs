@@ -16,6 +16,7 @@ use keyraft_client::tls::OwnCertificate;
 use std::sync::Arc;
 
 /// The group's CA, and those that it has certified.
+#[derive(derive_new::new)]
 pub(crate) struct Access {
     cx: Arc<Context>,
     quorum: Arc<Quorum>,
@@ -25,26 +26,4 @@ pub(crate) struct Access {
     quotas: Arc<Quotas>,
     /// This member's TLS key and certificate.
     certificate: Arc<OwnCertificate>,
-}
-
-impl Access {
-    pub fn new(
-        cx: &Arc<Context>,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        processes: &Arc<Processes>,
-        audit: &Arc<AuditLog>,
-        quotas: &Arc<Quotas>,
-        certificate: Arc<OwnCertificate>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            processes: processes.clone(),
-            audit: audit.clone(),
-            quotas: quotas.clone(),
-            certificate,
-        })
-    }
 }

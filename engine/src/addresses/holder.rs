@@ -19,27 +19,38 @@ use tracing::{info, warn};
 pub type PeerStates = BTreeMap<MemberId, Vec<(IpAddr, AddressState)>>;
 
 /// Takes, renews and releases the addresses of a member.
+#[derive(derive_new::new)]
 pub struct Holder {
     me: MemberId,
     host: Arc<dyn AddressHost>,
+    #[new(default)]
     entries: BTreeMap<IpAddr, Entry>,
     /// Why this member holds no address now.
+    #[new(default)]
     refusal: Option<String>,
     /// Since when no primary has answered.
+    #[new(default)]
     unanswered_since: Option<BootTime>,
 }
 
+#[derive(derive_new::new)]
 struct Entry {
     address: VirtualAddress,
     host: Arc<dyn AddressHost>,
+    #[new(value = "Phase::Idle(LastLease::Unused)")]
     phase: Phase,
     /// The earliest end of the timer that was started in this round.
+    #[new(default)]
     timer: Option<BootTime>,
+    #[new(default)]
     next_announcement: BootTime,
     /// Why this machine cannot hold the address.
+    #[new(default)]
     problem: Option<String>,
     /// The last error of the host, and when the address is tried again.
+    #[new(default)]
     failure: Option<(String, BootTime)>,
+    #[new(default)]
     backoff: Duration,
 }
 
@@ -54,11 +65,6 @@ enum Phase {
 }
 
 impl Holder {
-    /// A member that holds nothing.
-    pub fn new(me: MemberId, host: Arc<dyn AddressHost>) -> Self {
-        Self { me, host, entries: BTreeMap::new(), refusal: None, unanswered_since: None }
-    }
-
     /// Releases what this member can no longer hold, and starts the timers of the rest. `addresses` are those whose order
     /// has this member, each with the result of listening at it. With a `refusal`, the member holds none.
     pub fn prepare(
@@ -182,19 +188,6 @@ impl Holder {
 }
 
 impl Entry {
-    fn new(address: VirtualAddress, host: Arc<dyn AddressHost>) -> Self {
-        Self {
-            address,
-            host,
-            phase: Phase::Idle(LastLease::Unused),
-            timer: None,
-            next_announcement: BootTime::default(),
-            problem: None,
-            failure: None,
-            backoff: Duration::ZERO,
-        }
-    }
-
     fn last_lease(&self, now: BootTime) -> LastLease {
         match self.phase {
             Phase::Idle(last) => last,

@@ -160,30 +160,23 @@ impl AddressTask {
 }
 
 /// What a member keeps in memory about virtual addresses.
+#[derive(derive_new::new)]
 pub(crate) struct Addresses {
     cx: Arc<Context>,
     primary: Arc<Primary>,
     serving: Arc<Serving>,
     /// The leases that it has granted as the primary.
+    #[new(default)]
     leases: Mutex<LeaseTable>,
     /// A copy of [`Holder::states`], so that readers never wait for the kernel.
+    #[new(default)]
     states: Mutex<Vec<(IpAddr, AddressState)>>,
     /// A copy of [`Holder::findings`].
+    #[new(default)]
     findings: Mutex<Vec<String>>,
 }
 
 impl Addresses {
-    pub fn new(cx: &Arc<Context>, primary: &Arc<Primary>, serving: &Arc<Serving>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            primary: primary.clone(),
-            serving: serving.clone(),
-            leases: Mutex::default(),
-            states: Mutex::default(),
-            findings: Mutex::default(),
-        })
-    }
-
     /// At the primary: answers a member's request for leases.
     pub async fn grant_addresses(
         &self,

@@ -27,18 +27,14 @@ pub enum DomainListError {
 }
 
 /// One to [`DOMAINS_MAX`] domains with different names.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_new::new)]
 pub struct DomainList {
     configured: Domain,
+    #[new(default)]
     added: Vec<Domain>,
 }
 
 impl DomainList {
-    /// A list with only the configured domain.
-    pub fn new(configured: Domain) -> Self {
-        Self { configured, added: Vec::new() }
-    }
-
     /// The domain in the member's configuration.
     pub fn configured(&self) -> &Domain {
         &self.configured

@@ -117,6 +117,8 @@ pub use crate::context::DomainTable;
 pub use domain_store::{DomainStore, DomainStoreError};
 
 /// Invites and admits members.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct Admission {
     cx: Arc<Context>,
     token: Token,
@@ -129,35 +131,6 @@ pub(crate) struct Admission {
     access: Arc<Access>,
     /// This member's cloning domains.
     domains: DomainStore,
+    #[new(default)]
     joins: Joins,
-}
-
-impl Admission {
-    #[expect(clippy::too_many_arguments, reason = "one for each feature that it uses")]
-    pub fn new(
-        cx: &Arc<Context>,
-        token: &Token,
-        index: &Arc<ObjectIndex>,
-        discovery: &Arc<Discovery>,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        processes: &Arc<Processes>,
-        primary: &Arc<Primary>,
-        access: &Arc<Access>,
-        domains: DomainStore,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            token: token.clone(),
-            index: index.clone(),
-            discovery: discovery.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            processes: processes.clone(),
-            primary: primary.clone(),
-            access: access.clone(),
-            domains,
-            joins: Joins::default(),
-        })
-    }
 }

@@ -59,33 +59,18 @@ impl OpenBackups {
 }
 
 /// Sends backups to operators.
+#[derive(derive_new::new)]
 pub(crate) struct Backups {
     cx: Arc<Context>,
     token: Token,
     quorum: Arc<Quorum>,
     keyring: Arc<Keyring>,
     router: Arc<Router>,
+    #[new(default)]
     open: Arc<OpenBackups>,
 }
 
 impl Backups {
-    pub fn new(
-        cx: &Arc<Context>,
-        token: &Token,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        router: &Arc<Router>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            token: token.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            router: router.clone(),
-            open: Arc::default(),
-        })
-    }
-
     pub async fn execute_backup(&self, request: BackupRequest) -> Result<Answer, ApiError> {
         match request {
             BackupRequest::Begin => self.begin_backup().await.map(Answer::Backup),

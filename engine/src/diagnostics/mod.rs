@@ -39,6 +39,8 @@ struct KnownMember {
 }
 
 /// Reads the state of the other features.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct Diagnostics {
     cx: Arc<Context>,
     token: Token,
@@ -54,51 +56,14 @@ pub(crate) struct Diagnostics {
     addresses: Arc<Addresses>,
     operation_log: Arc<OperationLog>,
     /// Operations per second over the last few seconds.
+    #[new(default)]
     rate: Mutex<f64>,
     /// Whether each member is in sync, and since when this member has observed that.
+    #[new(default)]
     known_members: Mutex<BTreeMap<MemberId, KnownMember>>,
     /// The members that were removed last.
+    #[new(value = "Ring::new(limits::REMOVED_MEMBERS_MAX)")]
     removed: Ring<RemovedMember>,
     /// The member's socket, if other users may use it.
     shared_socket: Option<PathBuf>,
-}
-
-impl Diagnostics {
-    #[expect(clippy::too_many_arguments, reason = "one for each feature that it uses")]
-    pub fn new(
-        cx: &Arc<Context>,
-        token: &Token,
-        keys: &Arc<EnvelopeKeys>,
-        index: &Arc<ObjectIndex>,
-        progress: &Arc<Progress>,
-        local_changes: &Arc<LocalChanges>,
-        quorum: &Arc<Quorum>,
-        processes: &Arc<Processes>,
-        audit: &Arc<AuditLog>,
-        primary: &Arc<Primary>,
-        serving: &Arc<Serving>,
-        addresses: &Arc<Addresses>,
-        operation_log: &Arc<OperationLog>,
-        shared_socket: Option<PathBuf>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            token: token.clone(),
-            keys: keys.clone(),
-            index: index.clone(),
-            progress: progress.clone(),
-            local_changes: local_changes.clone(),
-            quorum: quorum.clone(),
-            processes: processes.clone(),
-            audit: audit.clone(),
-            primary: primary.clone(),
-            serving: serving.clone(),
-            addresses: addresses.clone(),
-            operation_log: operation_log.clone(),
-            rate: Mutex::default(),
-            known_members: Mutex::default(),
-            removed: Ring::new(limits::REMOVED_MEMBERS_MAX),
-            shared_socket,
-        })
-    }
 }

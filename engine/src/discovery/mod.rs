@@ -97,21 +97,12 @@ impl Discovery {
 }
 
 /// Finds the other members, and decides which keys and processes are theirs.
+#[derive(derive_new::new)]
 pub(crate) struct Processes {
     cx: Arc<Context>,
     discovery: Arc<Discovery>,
     /// The members when this one was admitted.
     admitted_with: Roster,
+    #[new(default)]
     peer_rosters: PeerRosters,
-}
-
-impl Processes {
-    pub fn new(cx: &Arc<Context>, discovery: &Arc<Discovery>, admitted_with: Roster) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            discovery: discovery.clone(),
-            admitted_with,
-            peer_rosters: PeerRosters::default(),
-        })
-    }
 }

@@ -5,29 +5,20 @@ use keyraft_protocol::{MemberProcess, ProcessVerdict};
 use std::collections::BTreeMap;
 
 /// This process.
-#[derive(Debug)]
+#[derive(Debug, derive_new::new)]
 pub struct OwnProcess {
     id: u64,
     advertised: String,
+    #[new(default)]
     machine_address: Option<String>,
     original_at: Option<String>,
+    #[new(default)]
     verdicts: BTreeMap<MemberId, ProcessVerdict>,
+    #[new(default)]
     has_asked_all: bool,
 }
 
 impl OwnProcess {
-    /// A process that starts. `original_at` is set if an earlier one in its data directory was a copy.
-    pub fn new(id: u64, advertised: String, original_at: Option<String>) -> Self {
-        Self {
-            id,
-            advertised,
-            machine_address: None,
-            original_at,
-            verdicts: BTreeMap::new(),
-            has_asked_all: false,
-        }
-    }
-
     /// What it tells the others.
     pub fn describe(&self) -> MemberProcess {
         MemberProcess {

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
 /// What a member needs to distribute calls.
+#[derive(derive_new::new)]
 pub(crate) struct Distributor {
     cx: Arc<Context>,
     quorum: Arc<Quorum>,
@@ -27,29 +28,8 @@ pub(crate) struct Distributor {
     operation_log: Arc<OperationLog>,
     objects: Arc<Objects>,
     this: Weak<Self>,
+    #[new(default)]
     pool: Mutex<Option<Arc<service_mode::Pool>>>,
+    #[new(default)]
     sources: Mutex<SourceTable>,
-}
-
-impl Distributor {
-    pub fn new(
-        cx: &Arc<Context>,
-        quorum: &Arc<Quorum>,
-        serving: &Arc<Serving>,
-        router: &Arc<Router>,
-        operation_log: &Arc<OperationLog>,
-        objects: &Arc<Objects>,
-    ) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self {
-            cx: cx.clone(),
-            quorum: quorum.clone(),
-            serving: serving.clone(),
-            router: router.clone(),
-            operation_log: operation_log.clone(),
-            objects: objects.clone(),
-            this: this.clone(),
-            pool: Mutex::default(),
-            sources: Mutex::default(),
-        })
-    }
 }

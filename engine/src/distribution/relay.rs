@@ -20,18 +20,16 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// Reaches members of the group, including this one.
+#[derive(derive_new::new)]
 pub(super) struct PeerIo {
     distributor: Weak<Distributor>,
     members: Vec<MemberId>,
     /// The probes in progress, by the index of their member.
+    #[new(default)]
     probes: Mutex<BTreeMap<usize, JoinHandle<Result<(), CallError>>>>,
 }
 
 impl PeerIo {
-    pub fn new(distributor: Weak<Distributor>, members: Vec<MemberId>) -> Self {
-        Self { distributor, members, probes: Mutex::default() }
-    }
-
     fn distributor(&self) -> Result<Arc<Distributor>, CallError> {
         self.distributor
             .upgrade()

@@ -23,18 +23,16 @@ use keyraft_state::command::RequestContext;
 use std::sync::Arc;
 
 /// A member's envelope keys, as requests use them.
+#[derive(derive_new::new)]
 pub(crate) struct Keyring {
     cx: Arc<Context>,
     keys: Arc<EnvelopeKeys>,
     /// Limits the log lines about records that may be forged.
+    #[new(default)]
     altered_records: LogThrottle<String>,
 }
 
 impl Keyring {
-    pub fn new(cx: &Arc<Context>, keys: &Arc<EnvelopeKeys>) -> Arc<Self> {
-        Arc::new(Self { cx: cx.clone(), keys: keys.clone(), altered_records: LogThrottle::default() })
-    }
-
     /// The context of a request, by which a repeated id with other parameters is detected.
     pub fn request_context(
         &self,

@@ -49,35 +49,27 @@ pub struct MemberObject {
 }
 
 /// All objects that were created or deleted on one member only since the last `synchronize`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_new::new)]
 pub struct LocalChangeList {
     group: GroupId,
     member: MemberId,
     /// The number of the last object created.
+    #[new(default)]
     last: u32,
+    #[new(default)]
     objects: BTreeMap<ObjectId, MemberObject>,
     /// The objects among them that refer to a key that cannot leave the token, with its name. They are not
     /// changes, so `synchronize` keeps them.
+    #[new(default)]
     references: BTreeMap<ObjectId, Fingerprint>,
+    #[new(default)]
     deleted: BTreeSet<ObjectId>,
     /// The most recent deletions, of both kinds.
+    #[new(default)]
     recent_deletions: VecDeque<RequestId>,
 }
 
 impl LocalChangeList {
-    /// An empty list.
-    pub fn new(group: GroupId, member: MemberId) -> Self {
-        Self {
-            group,
-            member,
-            last: 0,
-            objects: BTreeMap::new(),
-            references: BTreeMap::new(),
-            deleted: BTreeSet::new(),
-            recent_deletions: VecDeque::new(),
-        }
-    }
-
     /// True if the list belongs to this member.
     pub fn is_of(&self, group: GroupId, member: MemberId) -> bool {
         (self.group, self.member) == (group, member)

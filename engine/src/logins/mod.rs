@@ -149,6 +149,7 @@ fn not_logged_in(error: TicketError) -> ApiError {
 }
 
 /// Checks PINs and tickets.
+#[derive(derive_new::new)]
 pub(crate) struct Logins {
     cx: Arc<Context>,
     keys: Arc<EnvelopeKeys>,
@@ -156,29 +157,11 @@ pub(crate) struct Logins {
     keyring: Arc<Keyring>,
     quotas: Arc<Quotas>,
     serving: Arc<Serving>,
+    #[new(default)]
     attempts: Attempts,
 }
 
 impl Logins {
-    pub fn new(
-        cx: &Arc<Context>,
-        keys: &Arc<EnvelopeKeys>,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        quotas: &Arc<Quotas>,
-        serving: &Arc<Serving>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            keys: keys.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            quotas: quotas.clone(),
-            serving: serving.clone(),
-            attempts: Attempts::default(),
-        })
-    }
-
     /// Login, Renew, SetPin and InitPin. All that involve a PIN run at the primary.
     pub async fn slot_login(&self, call: &SlotCall) -> Result<SlotAnswer, ApiError> {
         match &call.request {

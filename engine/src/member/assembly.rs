@@ -23,7 +23,7 @@ use crate::own_slot::OwnSlot;
 use crate::primary::{NodeHealth, Primary};
 use crate::quorum::Quorum;
 use crate::quotas::Quotas;
-use crate::reconciler::{Progress, Reconciler, Replica, watch_token};
+use crate::reconciler::{ObjectIndex, Progress, Reconciler, Replica, watch_token};
 use crate::requests::{Dispatcher, Service};
 use crate::rotation::Rotation;
 use crate::router::Router;
@@ -48,6 +48,11 @@ pub(super) struct Parts {
     pub state_at_start: State,
 }
 
+/// Creates a shared feature from clones of what it uses.
+macro_rules! feature {
+    ($feature:ident, $($used:expr),+) => { Arc::new($feature::new($($used.clone()),+)) };
+}
+
 pub(super) fn assemble(
     parts: Parts,
     config: &MemberConfig,
@@ -56,85 +61,106 @@ pub(super) fn assemble(
 ) -> Service {
     let Parts { cx, token, keys, progress, local_changes, discovery, domains, certificate, state_at_start } =
         parts;
-    let index = Arc::default();
+    let index = Arc::new(ObjectIndex::default());
     let (comparisons, comparison_requests) = mpsc::channel(limits::COMPARISONS_MAX);
     let node_health =
         NodeHealth::new(config.dir.clone(), config.monitored_interfaces.clone(), cx.clock.now());
     let shared_socket = (!config.socket_users.is_empty()).then(|| config.socket.clone());
 
-    let quorum = Quorum::new(&cx, &progress);
-    let keyring = Keyring::new(&cx, &keys);
-    let processes = Processes::new(&cx, &discovery, identity.roster.clone());
+    let quorum = feature!(Quorum, cx, progress);
+    let keyring = feature!(Keyring, cx, keys);
+    let processes = feature!(Processes, cx, discovery, identity.roster);
     let audit = AuditLog::new(&cx, &index, &quorum, &config.dir);
-    let quotas = Quotas::new(&cx, &quorum);
-    let primary = Primary::new(&cx, &progress, &quorum, &audit, node_health);
-    let serving = Serving::new(&cx, &progress, &quorum, &processes, &primary);
-    let router = Router::new(&cx, &audit);
-    let access = Access::new(&cx, &quorum, &keyring, &processes, &audit, &quotas, certificate);
-    let rotation = Rotation::new(
-        &cx,
-        &token,
-        &keys,
-        &local_changes,
-        &quorum,
-        &keyring,
-        &audit,
-        &serving,
-        config.dir.clone(),
+    let quotas = feature!(Quotas, cx, quorum);
+    let primary =
+        Arc::new(Primary::new(cx.clone(), progress.clone(), quorum.clone(), audit.clone(), node_health));
+    let serving = Arc::new(Serving::new(
+        cx.clone(),
+        progress.clone(),
+        quorum.clone(),
+        processes.clone(),
+        primary.clone(),
+        cx.clock.now(),
+    ));
+    let router = feature!(Router, cx, audit);
+    let access = feature!(Access, cx, quorum, keyring, processes, audit, quotas, certificate);
+    let rotation =
+        feature!(Rotation, cx, token, keys, local_changes, quorum, keyring, audit, serving, config.dir);
+    let logins = feature!(Logins, cx, keys, quorum, keyring, quotas, serving);
+    let addresses = feature!(Addresses, cx, primary, serving);
+    let admission = Arc::new(Admission::new(
+        cx.clone(),
+        token.clone(),
+        index.clone(),
+        discovery.clone(),
+        quorum.clone(),
+        keyring.clone(),
+        processes.clone(),
+        primary.clone(),
+        access.clone(),
+        domains,
+    ));
+    let backups = feature!(Backups, cx, token, quorum, keyring, router);
+    let operation_log = Arc::new(OperationLog::new(cx.clone(), cx.clock.unix()));
+    let diagnostics = feature!(
+        Diagnostics,
+        cx,
+        token,
+        keys,
+        index,
+        progress,
+        local_changes,
+        quorum,
+        processes,
+        audit,
+        primary,
+        serving,
+        addresses,
+        operation_log,
+        shared_socket
     );
-    let logins = Logins::new(&cx, &keys, &quorum, &keyring, &quotas, &serving);
-    let addresses = Addresses::new(&cx, &primary, &serving);
-    let admission = Admission::new(
-        &cx, &token, &index, &discovery, &quorum, &keyring, &processes, &primary, &access, domains,
+    let objects = feature!(
+        Objects,
+        cx,
+        token,
+        keys,
+        index,
+        quorum,
+        keyring,
+        audit,
+        quotas,
+        primary,
+        serving,
+        router,
+        rotation,
+        logins,
+        operation_log
     );
-    let backups = Backups::new(&cx, &token, &quorum, &keyring, &router);
-    let operation_log = OperationLog::new(&cx);
-    let diagnostics = Diagnostics::new(
-        &cx,
-        &token,
-        &keys,
-        &index,
-        &progress,
-        &local_changes,
-        &quorum,
-        &processes,
-        &audit,
-        &primary,
-        &serving,
-        &addresses,
-        &operation_log,
-        shared_socket,
+    let distributor = Arc::new_cyclic(|this| {
+        Distributor::new(
+            cx.clone(),
+            quorum.clone(),
+            serving.clone(),
+            router.clone(),
+            operation_log.clone(),
+            objects.clone(),
+            this.clone(),
+        )
+    });
+    let own_slot = feature!(
+        OwnSlot,
+        cx,
+        token,
+        index,
+        local_changes,
+        quorum,
+        keyring,
+        serving,
+        logins,
+        objects,
+        comparisons
     );
-    let objects = Objects::new(
-        &cx,
-        &token,
-        &keys,
-        &index,
-        &quorum,
-        &keyring,
-        &audit,
-        &quotas,
-        &primary,
-        &serving,
-        &router,
-        &rotation,
-        &logins,
-        &operation_log,
-    );
-    let distributor = Distributor::new(&cx, &quorum, &serving, &router, &operation_log, &objects);
-    let own_slot = OwnSlot::new(
-        &cx,
-        &token,
-        &index,
-        &local_changes,
-        &quorum,
-        &keyring,
-        &serving,
-        &logins,
-        &objects,
-        comparisons.clone(),
-    );
-    let key_copies = KeyCopies::new(&cx, &token, &quorum, &keyring, &rotation, &admission, &objects);
+    let key_copies = feature!(KeyCopies, cx, token, quorum, keyring, rotation, admission, objects);
 
     audit.audit_event("member start", format!("group {}, epoch {}", cx.group, cx.epoch));
     let (me, group, state) = (cx.me, cx.group, cx.state.clone());

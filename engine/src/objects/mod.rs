@@ -71,15 +71,11 @@ struct OpenedObject {
 pub(crate) type SlotResult = Result<SlotAnswer, ApiError>;
 
 /// Why a call cannot continue: an error, or a session object that this member does not have.
+#[derive(derive_more::From)]
 pub(crate) enum SlotError {
+    #[from]
     Failed(ApiError),
     Unknown(SessionObjectId),
-}
-
-impl From<ApiError> for SlotError {
-    fn from(failure: ApiError) -> Self {
-        Self::Failed(failure)
-    }
 }
 
 pub(crate) fn to_slot_result(result: Result<SlotAnswer, SlotError>) -> SlotResult {
@@ -110,6 +106,8 @@ fn use_limit(kind: &UseKind, mechanism: &Mechanism) -> Duration {
 }
 
 /// Creates, finds, uses, changes and deletes the group's objects.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct Objects {
     cx: Arc<Context>,
     token: Token,
@@ -126,46 +124,11 @@ pub(crate) struct Objects {
     logins: Arc<Logins>,
     operation_log: Arc<OperationLog>,
     /// Recently decrypted session objects of applications.
+    #[new(default)]
     session_objects: Mutex<DecryptedSessionObjects>,
 }
 
 impl Objects {
-    #[expect(clippy::too_many_arguments, reason = "one for each feature that it uses")]
-    pub fn new(
-        cx: &Arc<Context>,
-        token: &Token,
-        keys: &Arc<EnvelopeKeys>,
-        index: &Arc<ObjectIndex>,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        audit: &Arc<AuditLog>,
-        quotas: &Arc<Quotas>,
-        primary: &Arc<Primary>,
-        serving: &Arc<Serving>,
-        router: &Arc<Router>,
-        rotation: &Arc<Rotation>,
-        logins: &Arc<Logins>,
-        operation_log: &Arc<OperationLog>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            token: token.clone(),
-            keys: keys.clone(),
-            index: index.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            audit: audit.clone(),
-            quotas: quotas.clone(),
-            primary: primary.clone(),
-            serving: serving.clone(),
-            router: router.clone(),
-            rotation: rotation.clone(),
-            logins: logins.clone(),
-            operation_log: operation_log.clone(),
-            session_objects: Mutex::default(),
-        })
-    }
-
     /// Executes a call at this member, or returns an error that names the right member. The call is stopped
     /// when its caller stops waiting. A change is only stopped before it is proposed to the log.
     pub async fn slot_here(&self, call: &SlotCall) -> Result<Answer, ApiError> {

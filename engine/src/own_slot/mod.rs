@@ -19,6 +19,8 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 /// The objects in this member's token.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct OwnSlot {
     cx: Arc<Context>,
     token: Token,
@@ -31,33 +33,4 @@ pub(crate) struct OwnSlot {
     objects: Arc<Objects>,
     /// Requests a full comparison from the reconciler.
     comparisons: mpsc::Sender<oneshot::Sender<Comparison>>,
-}
-
-impl OwnSlot {
-    #[expect(clippy::too_many_arguments, reason = "one for each feature that it uses")]
-    pub fn new(
-        cx: &Arc<Context>,
-        token: &Token,
-        index: &Arc<ObjectIndex>,
-        local_changes: &Arc<LocalChanges>,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        serving: &Arc<Serving>,
-        logins: &Arc<Logins>,
-        objects: &Arc<Objects>,
-        comparisons: mpsc::Sender<oneshot::Sender<Comparison>>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            token: token.clone(),
-            index: index.clone(),
-            local_changes: local_changes.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            serving: serving.clone(),
-            logins: logins.clone(),
-            objects: objects.clone(),
-            comparisons,
-        })
-    }
 }

@@ -35,59 +35,44 @@ use std::time::Instant;
 use tokio::sync::{Notify, watch};
 
 /// What a member needs while it is the primary, and to select the next one.
+#[derive(derive_new::new)]
 pub(crate) struct Primary {
     cx: Arc<Context>,
     progress: Arc<Progress>,
     quorum: Arc<Quorum>,
     audit: Arc<AuditLog>,
     /// The reports of the members.
+    #[new(default)]
     reports: Mutex<MemberReports>,
     /// The members' reports about their fitness to lead.
+    #[new(default)]
     candidates: Mutex<CandidateTable>,
     /// The candidates for primary, best first, as last published by the primary.
+    #[new(default)]
     ranking: Mutex<Vec<MemberId>>,
     /// The history of leaders that this member has seen.
+    #[new(default)]
     leaders: Mutex<LeaderHistory>,
     /// Notified when the primary's task may have something to do.
+    #[new(default)]
     work_available: Notify,
     /// Held while a change of the voters is chosen and made, so that a member that is being removed gets no vote.
+    #[new(default)]
     voter_change: tokio::sync::Mutex<()>,
     /// The unused ids of this primary's block.
+    #[new(default)]
     ids: tokio::sync::Mutex<std::ops::Range<u64>>,
     /// The start of the last confirmation of this member's leadership by a quorum, and its term. Simultaneous
     /// lease requests share one confirmation.
+    #[new(default)]
     confirmed: tokio::sync::Mutex<Option<(BootTime, u64)>>,
     /// The latest report of the reconciler, to be sent to the primary.
+    #[new(default)]
     latest_report: watch::Sender<Option<Report>>,
     node_health: NodeHealth,
 }
 
 impl Primary {
-    pub fn new(
-        cx: &Arc<Context>,
-        progress: &Arc<Progress>,
-        quorum: &Arc<Quorum>,
-        audit: &Arc<AuditLog>,
-        node_health: NodeHealth,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            progress: progress.clone(),
-            quorum: quorum.clone(),
-            audit: audit.clone(),
-            reports: Mutex::default(),
-            candidates: Mutex::default(),
-            ranking: Mutex::default(),
-            leaders: Mutex::default(),
-            work_available: Notify::default(),
-            voter_change: tokio::sync::Mutex::default(),
-            ids: tokio::sync::Mutex::default(),
-            confirmed: tokio::sync::Mutex::default(),
-            latest_report: watch::Sender::default(),
-            node_health,
-        })
-    }
-
     pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
         tasks.spawn(self.clone().finalize_loop());
         tasks.spawn(self.clone().membership_loop());

@@ -29,23 +29,17 @@ fn client_of(caller: &Caller) -> Option<Principal> {
 }
 
 /// What a member remembers to limit its clients.
+#[derive(derive_new::new)]
 pub(crate) struct Quotas {
     cx: Arc<Context>,
     quorum: Arc<Quorum>,
+    #[new(default)]
     rates: Mutex<CallRates>,
+    #[new(default)]
     warnings: LogThrottle<(Event, Principal)>,
 }
 
 impl Quotas {
-    pub fn new(cx: &Arc<Context>, quorum: &Arc<Quorum>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            quorum: quorum.clone(),
-            rates: Mutex::default(),
-            warnings: LogThrottle::default(),
-        })
-    }
-
     /// The number of connections that a caller may have as an application.
     pub fn connection_quota(&self, caller: &Caller) -> Option<usize> {
         let client = client_of(caller)?;

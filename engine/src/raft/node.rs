@@ -89,7 +89,7 @@ impl Consensus {
         let config = Arc::new(config(timings)?);
         let snapshot_store = Arc::new(blocking(move || SnapshotStore::open(store)).await?);
         check_no_gap(&mut log, snapshot_store.state().live().last).await?;
-        let rollback_detector = Arc::new(RollbackDetector::new());
+        let rollback_detector = Arc::new(RollbackDetector::default());
         let leader_transfers = Arc::new(LeaderTransfers::default());
         let networks = NetworkFactory::new(me, links, rollback_detector.clone(), leader_transfers.clone());
         let machine = StateMachine::new(snapshot_store.clone());

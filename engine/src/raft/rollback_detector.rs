@@ -27,6 +27,7 @@ struct AcknowledgedLog {
 }
 
 /// Remembers what other members acknowledged, and which of them were rolled back.
+#[derive(Default)]
 pub(super) struct RollbackDetector {
     acknowledged_logs: Mutex<BTreeMap<MemberId, AcknowledgedLog>>,
     rolled_back: watch::Sender<BTreeSet<MemberId>>,
@@ -40,10 +41,6 @@ pub(super) struct RequiredLog {
 }
 
 impl RollbackDetector {
-    pub(super) fn new() -> Self {
-        Self { acknowledged_logs: Mutex::default(), rolled_back: watch::Sender::default() }
-    }
-
     /// The members whose data was found to be rolled back, with updates.
     pub(super) fn rolled_back(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.rolled_back.subscribe()
@@ -178,7 +175,7 @@ mod tests {
 
     #[test]
     fn missing_acknowledged_entries_are_detected() {
-        let rollback_detector = RollbackDetector::new();
+        let rollback_detector = RollbackDetector::default();
         let first = Vote::new_committed(1, 1);
         assert!(
             rollback_detector.check_missing_entry(M, rollback_detector.required_log(M, &first), 5),
@@ -205,7 +202,7 @@ mod tests {
 
     #[test]
     fn log_shorter_than_acknowledged_is_detected() {
-        let rollback_detector = RollbackDetector::new();
+        let rollback_detector = RollbackDetector::default();
         let vote_request = Vote::new(2, 3);
         assert!(
             rollback_detector.check_last_entry(M, rollback_detector.required_log(M, &vote_request), None),
@@ -227,7 +224,7 @@ mod tests {
 
     #[test]
     fn delayed_vote_request_is_not_a_rollback() {
-        let rollback_detector = RollbackDetector::new();
+        let rollback_detector = RollbackDetector::default();
         rollback_detector.record_acknowledgement(M, Vote::new_committed(3, 1), id(3, 9), id(3, 9));
         rollback_detector.record_acknowledgement(M, Vote::new_committed(2, 3), id(2, 4), id(2, 4));
         for old in [Vote::new(2, 2), Vote::new(3, 0)] {
@@ -251,7 +248,7 @@ mod tests {
 
     #[test]
     fn lost_vote_is_detected() {
-        let rollback_detector = RollbackDetector::new();
+        let rollback_detector = RollbackDetector::default();
         let vote = |term| Vote::new(term, 3);
         let before = rollback_detector.required_log(M, &vote(4));
         rollback_detector.record_vote(M, vote(4));

@@ -60,24 +60,17 @@ pub enum LinkFailure {
 }
 
 /// Creates a [`Network`] for each member and purpose.
+#[derive(derive_new::new)]
 pub(super) struct NetworkFactory {
     me: MemberId,
     links: Arc<dyn RaftTransport>,
     rollback_detector: Arc<RollbackDetector>,
     leader_transfers: Arc<LeaderTransfers>,
+    #[new(default)]
     next_snapshot_id: Arc<AtomicU64>,
 }
 
 impl NetworkFactory {
-    pub(super) fn new(
-        me: MemberId,
-        links: Arc<dyn RaftTransport>,
-        rollback_detector: Arc<RollbackDetector>,
-        leader_transfers: Arc<LeaderTransfers>,
-    ) -> Self {
-        Self { me, links, rollback_detector, leader_transfers, next_snapshot_id: Arc::default() }
-    }
-
     fn network(&self, target: u64, append_channel: Channel) -> Network {
         Network {
             me: self.me,

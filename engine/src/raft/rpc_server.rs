@@ -31,6 +31,7 @@ use tracing::error;
 type MyRaft = Raft<TypeConfig, StateMachine>;
 
 /// The request handler. It receives one snapshot at a time. A newer snapshot replaces the current one.
+#[derive(derive_new::new)]
 pub(super) struct RpcServer {
     raft: MyRaft,
     snapshot_store: Arc<SnapshotStore>,
@@ -38,20 +39,28 @@ pub(super) struct RpcServer {
     leader_transfers: Arc<LeaderTransfers>,
     /// For this long after a message from its leader, this member ignores members that it does not know.
     lease: Duration,
+    #[new(default)]
     receiving: Arc<tokio::sync::Mutex<Option<IncomingSnapshot>>>,
     /// True after a full disk was reported, until a snapshot was received successfully.
+    #[new(default)]
     disk_full_logged: AtomicBool,
+    #[new(default)]
     last_contact: Mutex<Option<(MemberId, Instant)>>,
 }
 
 /// A partly received snapshot.
+#[derive(derive_new::new)]
 struct IncomingSnapshot {
     from: MemberId,
     transfer: u64,
     total: usize,
+    #[new(default)]
     state: Vec<u8>,
+    #[new(default)]
     checkpoint: Option<Arc<Checkpoint>>,
+    #[new(default)]
     contents: u64,
+    #[new(value = "Instant::now()")]
     last_chunk_at: Instant,
 }
 
@@ -69,27 +78,6 @@ fn check_vote_sender(from: MemberId, vote: &Vote) -> Result<(), ConsensusError> 
 }
 
 impl RpcServer {
-    pub(super) fn new(
-        raft: MyRaft,
-        snapshot_store: Arc<SnapshotStore>,
-        rollback_detector: Arc<RollbackDetector>,
-        leader_transfers: Arc<LeaderTransfers>,
-        lease: Duration,
-    ) -> Self {
-        let (receiving, disk_full_logged, last_contact) =
-            (Arc::default(), AtomicBool::new(false), Mutex::new(None));
-        Self {
-            raft,
-            snapshot_store,
-            rollback_detector,
-            leader_transfers,
-            lease,
-            receiving,
-            disk_full_logged,
-            last_contact,
-        }
-    }
-
     /// Refuses messages that no correct member sends: a vote in another member's name, a term that cannot
     /// have been reached by elections, or a message from a member that is not in the member list while there
     /// is contact with the leader. A member that joined while this one was away is accepted once the old
@@ -330,18 +318,6 @@ fn invalid_snapshot(why: impl Into<String>) -> Refusal {
 }
 
 impl IncomingSnapshot {
-    fn new(from: MemberId, transfer: u64, total: usize) -> Self {
-        Self {
-            from,
-            transfer,
-            total,
-            state: Vec::new(),
-            checkpoint: None,
-            contents: 0,
-            last_chunk_at: Instant::now(),
-        }
-    }
-
     async fn take_state(
         &mut self,
         offset: u64,

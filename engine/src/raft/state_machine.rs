@@ -20,17 +20,13 @@ use std::sync::Arc;
 
 /// A snapshot: the state, and access to the envelopes that it refers to, which are protected as long as it
 /// exists.
+#[derive(derive_new::new)]
 pub(super) struct Snapshot {
     pub(super) checkpoint: Arc<Checkpoint>,
     snapshot_store: Arc<SnapshotStore>,
 }
 
 impl Snapshot {
-    /// Creates one from a checkpoint that is marked as in use.
-    pub(super) fn new(checkpoint: Arc<Checkpoint>, snapshot_store: Arc<SnapshotStore>) -> Self {
-        Self { checkpoint, snapshot_store }
-    }
-
     pub(super) fn content(&self, key: ContentKey) -> io::Result<Option<Envelope>> {
         self.snapshot_store.content(key)
     }
@@ -47,15 +43,12 @@ impl Snapshot {
     }
 }
 
+#[derive(derive_new::new)]
 pub(super) struct StateMachine {
     snapshot_store: Arc<SnapshotStore>,
 }
 
 impl StateMachine {
-    pub(super) fn new(snapshot_store: Arc<SnapshotStore>) -> Self {
-        Self { snapshot_store }
-    }
-
     async fn publish(&self, batch: Batch) -> io::Result<()> {
         self.snapshot_store.publish(batch.live, batch.contents, batch.dirty, batch.is_routine).await?;
         for (responder, outcome) in batch.responses {

@@ -24,6 +24,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Executes the steps of a rotation.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct Rotation {
     cx: Arc<Context>,
     token: Token,
@@ -38,31 +40,6 @@ pub(crate) struct Rotation {
 }
 
 impl Rotation {
-    #[expect(clippy::too_many_arguments, reason = "one for each feature that it uses")]
-    pub fn new(
-        cx: &Arc<Context>,
-        token: &Token,
-        keys: &Arc<EnvelopeKeys>,
-        local_changes: &Arc<LocalChanges>,
-        quorum: &Arc<Quorum>,
-        keyring: &Arc<Keyring>,
-        audit: &Arc<AuditLog>,
-        serving: &Arc<Serving>,
-        dir: PathBuf,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            token: token.clone(),
-            keys: keys.clone(),
-            local_changes: local_changes.clone(),
-            quorum: quorum.clone(),
-            keyring: keyring.clone(),
-            audit: audit.clone(),
-            serving: serving.clone(),
-            dir,
-        })
-    }
-
     /// Executes a member's request here, without asking a third member.
     pub async fn answer_rotation_request(
         &self,

@@ -15,16 +15,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Sends the requests of clients to other members.
+#[derive(derive_new::new)]
 pub(crate) struct Router {
     cx: Arc<Context>,
     audit: Arc<AuditLog>,
 }
 
 impl Router {
-    pub fn new(cx: &Arc<Context>, audit: &Arc<AuditLog>) -> Arc<Self> {
-        Arc::new(Self { cx: cx.clone(), audit: audit.clone() })
-    }
-
     /// Lets another member execute a client's request.
     pub async fn forward_to(
         &self,
@@ -183,10 +180,10 @@ mod tests {
     use FailureKind::{Busy, MemberLost, NotFound, NotPrimary, Suspect};
     use keyraft_protocol::SlotRequest;
 
-    async fn router() -> Arc<Router> {
+    async fn router() -> Router {
         let cx = Context::of_single_primary().await;
-        let quorum = Quorum::new(&cx, &Arc::default());
-        Router::new(&cx, &AuditLog::new(&cx, &Arc::default(), &quorum, "unused".as_ref()))
+        let quorum = Arc::new(Quorum::new(cx.clone(), Arc::default()));
+        Router::new(cx.clone(), AuditLog::new(&cx, &Arc::default(), &quorum, "unused".as_ref()))
     }
 
     #[tokio::test]

@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 /// Whether a member may use its keys.
+#[derive(derive_new::new)]
 pub(crate) struct Serving {
     cx: Arc<Context>,
     progress: Arc<Progress>,
@@ -28,37 +29,20 @@ pub(crate) struct Serving {
     /// When this member started, which is the start of the isolation grace period.
     started: Instant,
     /// Its lease, in a group with fencing.
+    #[new(default)]
     lease: Lease,
     /// The entry that enabled fencing, once this is stored on this member's disk.
+    #[new(default)]
     fenced_since: Mutex<Option<LogIndex>>,
     /// True while this standby member serves, because no active one does.
+    #[new(default)]
     standby_serves: AtomicBool,
     /// In active-passive mode: the other member that was last heard to serve.
+    #[new(default)]
     serving_member: Mutex<Option<MemberId>>,
 }
 
 impl Serving {
-    pub fn new(
-        cx: &Arc<Context>,
-        progress: &Arc<Progress>,
-        quorum: &Arc<Quorum>,
-        processes: &Arc<Processes>,
-        primary: &Arc<Primary>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            progress: progress.clone(),
-            quorum: quorum.clone(),
-            processes: processes.clone(),
-            primary: primary.clone(),
-            started: cx.clock.now(),
-            lease: Lease::default(),
-            fenced_since: Mutex::default(),
-            standby_serves: AtomicBool::default(),
-            serving_member: Mutex::default(),
-        })
-    }
-
     pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
         tasks.spawn(self.clone().lease_loop());
         tasks.spawn(self.clone().persist_fence_loop());

@@ -5,23 +5,25 @@ use keyraft_core::domain::{ApplicationName, MemberId, Name};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The origin that a connection is counted for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(super) enum Origin {
     /// A machine, or an IPv6 network of 64 bits, because a machine can use all addresses in it.
     Address(IpAddr),
     /// A user of this machine.
+    #[display("user {_0}")]
     User(u32),
     /// An application with a certificate.
+    #[display("client '{_0}'")]
     Application(ApplicationName),
     /// A member.
     Member(MemberId),
     /// An operator with a certificate.
+    #[display("operator '{_0}'")]
     Operator(Name),
 }
 
@@ -38,18 +40,6 @@ impl Origin {
     }
 }
 
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Address(address) => write!(f, "{address}"),
-            Self::User(uid) => write!(f, "user {uid}"),
-            Self::Application(name) => write!(f, "client '{name}'"),
-            Self::Operator(name) => write!(f, "operator '{name}'"),
-            Self::Member(member) => write!(f, "{member}"),
-        }
-    }
-}
-
 /// The limits for one kind of caller.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shares {
@@ -60,9 +50,10 @@ pub(super) struct Shares {
 }
 
 /// The connections of one kind of caller.
-#[derive(Clone)]
+#[derive(Clone, derive_new::new)]
 pub(super) struct ConnectionLimits {
     shares: Shares,
+    #[new(default)]
     open: Arc<Mutex<Open>>,
 }
 
@@ -81,10 +72,6 @@ pub(super) struct ConnectionSlot {
 }
 
 impl ConnectionLimits {
-    pub(super) fn new(shares: Shares) -> Self {
-        Self { shares, open: Arc::default() }
-    }
-
     /// Counts a new connection, if the limits allow it. The error is a message with the limit that was
     /// reached.
     pub(super) fn take(&self, origin: Origin) -> Result<ConnectionSlot, String> {

@@ -89,14 +89,18 @@ pub async fn serve_unix(
     }
 }
 
+#[derive(derive_new::new)]
 struct Server {
     handler: Arc<dyn Handler>,
     hello: Hello,
     envelope_keys: Option<Arc<EnvelopeKeys>>,
     shutdown: CancellationToken,
+    #[new(value = "CallerLimits::new()")]
     caller_limits: CallerLimits,
+    #[new(default)]
     refusals: Refusals,
     /// The connections of the applications on this machine.
+    #[new(default)]
     connection_table: ConnectionTable,
 }
 
@@ -164,17 +168,6 @@ async fn check_proof<R: AsyncRead + Unpin>(
 }
 
 impl Server {
-    fn new(
-        handler: Arc<dyn Handler>,
-        hello: Hello,
-        envelope_keys: Option<Arc<EnvelopeKeys>>,
-        shutdown: CancellationToken,
-    ) -> Self {
-        let (caller_limits, refusals, connection_table) =
-            (CallerLimits::new(), Refusals::default(), ConnectionTable::default());
-        Self { handler, hello, envelope_keys, shutdown, caller_limits, refusals, connection_table }
-    }
-
     /// Counts a connection of an unauthenticated caller. If the limit is reached, the oldest one is closed.
     fn count_unauthenticated(&self, limits: &ConnectionLimits, origin: &Origin) -> ConnectionSlot {
         let (slot, evicted) = limits.take_from_oldest(origin.clone());

@@ -158,35 +158,29 @@ fn is_incomplete(result: &Result<Answer, ApiError>) -> bool {
 }
 
 /// Metrics and history of a member.
+#[derive(derive_new::new)]
 pub(crate) struct OperationLog {
     cx: Arc<Context>,
+    #[new(default)]
     metrics: Arc<Metrics>,
     /// When its process started.
     started: UnixMillis,
+    #[new(value = "Ring::new(limits::EXPLAIN_MAX)")]
     recent_operations: Ring<LoggedOperation>,
     /// The operations and last errors of each client.
+    #[new(default)]
     clients: Mutex<ClientTable>,
     /// The processes that it has served recently.
+    #[new(default)]
     callers: Mutex<CallerTable>,
+    #[new(default)]
     dependent_applications: Mutex<DependentConnections>,
     /// Requests under which members were lost that were logged recently.
+    #[new(default)]
     loss_warnings: LogThrottle<WarningKey>,
 }
 
 impl OperationLog {
-    pub fn new(cx: &Arc<Context>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: cx.clone(),
-            metrics: Arc::default(),
-            started: cx.clock.unix(),
-            recent_operations: Ring::new(limits::EXPLAIN_MAX),
-            clients: Mutex::default(),
-            callers: Mutex::default(),
-            dependent_applications: Mutex::default(),
-            loss_warnings: LogThrottle::default(),
-        })
-    }
-
     /// Logs a call under which a member was lost. If this member crashes too, its log shows the cause.
     pub fn warn_if_repeated_after_loss(&self, client: &Principal, call: &SlotCall) {
         if call.members_lost > 0 {
