@@ -11,12 +11,14 @@ pub(super) struct JoinAttempts {
     deadline: Instant,
     reasons: Vec<String>,
     worth_repeating: bool,
+    /// A refusal is final, although the other members keep referring to the primary.
+    refused: bool,
 }
 
 impl JoinAttempts {
     pub(super) fn new(members: usize) -> Self {
         let deadline = Instant::now() + limits::OVERALL;
-        Self { members, deadline, reasons: Vec::new(), worth_repeating: false }
+        Self { members, deadline, reasons: Vec::new(), worth_repeating: false, refused: false }
     }
 
     /// Records a failure. Returns true when the next member should be asked. Repeating is safe, because the
@@ -25,10 +27,16 @@ impl JoinAttempts {
         let reason = error.to_string();
         self.reasons.push(if reason.contains(address) { reason } else { format!("{address}: {reason}") });
         self.worth_repeating |= is_temporary(error);
+        self.refused |= match error {
+            StartError::Group(failure) => {
+                matches!(failure.kind, FailureKind::Forbidden | FailureKind::Refused)
+            }
+            other => matches!(other, StartError::Handshake(_)),
+        };
         if self.reasons.len() < self.members {
             return true;
         }
-        if !std::mem::take(&mut self.worth_repeating) || Instant::now() >= self.deadline {
+        if self.refused || !std::mem::take(&mut self.worth_repeating) || Instant::now() >= self.deadline {
             return false;
         }
         self.reasons.clear();
@@ -68,8 +76,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn members_that_refuse_are_asked_once() {
-        let mut attempts = JoinAttempts::new(2);
-        assert!(attempts.continue_after("a:1", &failure(FailureKind::Forbidden)).await);
-        assert!(!attempts.continue_after("b:1", &failure(FailureKind::Forbidden)).await);
+        for second in [FailureKind::Forbidden, FailureKind::NotPrimary { primary: None }] {
+            let mut attempts = JoinAttempts::new(2);
+            assert!(attempts.continue_after("a:1", &failure(FailureKind::Forbidden)).await);
+            assert!(!attempts.continue_after("b:1", &failure(second)).await);
+        }
     }
 }
