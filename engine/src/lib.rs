@@ -36,5 +36,6 @@ mod rotation; // replaces the SMK
 mod router; // passes a request on to other members
 mod serving; // whether this member may use its keys
 pub mod telemetry; // metrics and latencies
+mod timer; // the timer of periodic tasks
 pub mod transport; // connections between members
 pub mod virtual_slot; // the virtual slot: objects, attributes, permissions

@@ -8,13 +8,14 @@ mod tasks; // background tasks
 #[cfg(test)]
 mod tests; // a context for the tests of a single feature
 
+pub(crate) use crate::timer::ticks;
 pub use domain_overlap::DomainTable;
 pub(crate) use domain_overlap::{in_sync_domains, member_domains};
 pub(crate) use failures::{
     consensus_failure, internal, link_failure, rejection_failure, token_failure, truncated, unexpected,
     unexpected_answer,
 };
-pub(crate) use tasks::{Tasks, ticks};
+pub(crate) use tasks::Tasks;
 
 use crate::raft::{AppliedState, Consensus};
 use crate::transport::{Peers, random_bytes};

@@ -5,7 +5,7 @@ use keyraft_core::events::Event;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
@@ -52,11 +52,4 @@ impl Drop for Tasks {
         // For the connections that these tasks have started.
         self.stop.cancel();
     }
-}
-
-/// An interval that does not make up for the ticks that a pause of the process has missed.
-pub(crate) fn ticks(period: Duration) -> tokio::time::Interval {
-    let mut interval = tokio::time::interval(period);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    interval
 }

@@ -1,5 +1,5 @@
 use super::Context;
-use crate::transport::{LinkError, NoContact, Peers};
+use crate::transport::{LinkError, NoContact, PeerCall, Peers};
 use futures::future::BoxFuture;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{Channel, Request, Response};
@@ -11,13 +11,7 @@ use tokio::sync::watch;
 struct CrashingPeers;
 
 impl Peers for CrashingPeers {
-    fn call(
-        &self,
-        _: MemberId,
-        _: Channel,
-        _: Request,
-        _: Duration,
-    ) -> BoxFuture<'_, Result<Response, LinkError>> {
+    fn call(&self, _: MemberId, _: Channel, _: Request, _: Duration) -> PeerCall<'_> {
         Box::pin(async { Err(LinkError::Lost) })
     }
     fn call_at(

@@ -1,7 +1,7 @@
 //! Names this process in all of its requests to other members. A copy sends none.
 
 use super::Discovery;
-use crate::transport::{LinkError, NoContact, Peers};
+use crate::transport::{LinkError, NoContact, PeerCall, Peers};
 use futures::future::BoxFuture;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{Channel, ProcessRequest, Request, Response};
@@ -18,13 +18,7 @@ pub struct ProcessPeers {
 }
 
 impl Peers for ProcessPeers {
-    fn call(
-        &self,
-        to: MemberId,
-        channel: Channel,
-        request: Request,
-        deadline: Duration,
-    ) -> BoxFuture<'_, Result<Response, LinkError>> {
+    fn call(&self, to: MemberId, channel: Channel, request: Request, deadline: Duration) -> PeerCall<'_> {
         let process = self.discovery.own.read().describe();
         if process.is_copy {
             return Box::pin(async { Err(LinkError::Refused("this process is a copy of a member".into())) });

@@ -5,21 +5,22 @@ use super::engine::{transport_hello, transport_identity};
 use super::join_attempts::{JoinAttempts, is_temporary};
 use super::{MemberConfig, StartError, member_info, open_token, random, setup_attempt};
 use crate::admission::{
-    ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
+    ExpectChallenge, ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
 };
-use crate::context::roster_of;
+use crate::context::{roster_of, unexpected_answer};
 use crate::discovery::SeedAddresses;
 use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
-use keyraft_core::domain::{ClusterEpoch, FeatureLevel, Fingerprint, GroupId, MemberId, Release};
+use futures::TryFutureExt;
+use keyraft_core::domain::{FeatureLevel, GroupId, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Channel, Delivery, FailureKind, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, Request, Response,
+    Channel, Delivery, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, Request, Response,
 };
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
-use keyraft_token::{MemberKeys, Token};
+use keyraft_token::Token;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -102,15 +103,11 @@ async fn join_with(
         };
         let admitted = async {
             let client = connector.connect(address, *key).await?;
-            let challenge = into_challenge(client.call(open_request, limits::OVERALL).await?)?;
-            let (handshake, proof) = handshake.receive(&challenge)?;
-            let delivery = into_delivery(client.call(JoinRequest::Prove { proof }, limits::OVERALL).await?)?;
-            Ok::<_, StartError>((handshake, delivery))
+            run_handshake(handshake, open_request, |request| client.call(request, limits::OVERALL).err_into())
+                .await
         };
         match admitted.await {
-            Ok((handshake, delivery)) => {
-                return install_secrets(token, handshake, delivery, Some(tls_key), None).await;
-            }
+            Ok((handshake, delivery)) => return install_secrets(token, handshake, delivery, tls_key).await,
             // Another member may be the primary. A refusal by the primary is final.
             Err(error @ (StartError::Group(_) | StartError::Handshake(_))) if !is_temporary(&error) => {
                 return Err(error);
@@ -154,13 +151,31 @@ async fn request_secrets(
     token.set_group(old.group);
     let keys = token.get_or_create_member_keys().await?;
     let tls = pki::fingerprint(&old.certificate)?;
-    let links = recovery_links(old);
+    // The new token cannot decrypt the envelope keys yet.
+    let identity = transport_identity(old, None);
+    let links = Links::new(identity, transport_hello(old), Arc::new(SeedAddresses(old.roster.clone())));
     let others: Vec<_> = old.roster.0.iter().filter(|row| row.member != old.member).collect();
     let mut attempts = JoinAttempts::new(others.len());
     for row in others.into_iter().cycle() {
-        match request_secrets_from(config, old, token, &keys, tls, &links, row.member).await {
-            Ok((expect, delivery)) => {
-                return install_secrets(token, expect, delivery, None, Some(old)).await;
+        let admitted = async {
+            let joiner = JoinerIdentity { group: old.group, transport_key: keys.transport_key.clone(), tls };
+            let (handshake, hello) = begin_handshake(config, joiner).await?;
+            let info = Box::new(member_info(config, tls, &keys, token, JOIN_LEVEL));
+            let open_request = JoinRequest::Open {
+                invite: None,
+                proof: Vec::new(),
+                info,
+                signing_request: Vec::new(),
+                hello,
+            };
+            run_handshake(handshake, open_request, |request| send_join_request(&links, row.member, request))
+                .await
+        };
+        match admitted.await {
+            Ok((handshake, delivery)) => {
+                let Identity { feature_level, certificate, tls_key, .. } = old.clone();
+                let new = install_secrets(token, handshake, delivery, tls_key).await?;
+                return Ok(Identity { feature_level, certificate, ..new });
             }
             Err(error) => {
                 if !attempts.continue_after(&row.address, &error).await {
@@ -172,32 +187,6 @@ async fn request_secrets(
     Err(attempts.into_error())
 }
 
-fn recovery_links(old: &Identity) -> Arc<Links> {
-    // The new token cannot decrypt the envelope keys yet.
-    let identity = transport_identity(old, None);
-    Arc::new(Links::new(identity, transport_hello(old), Arc::new(SeedAddresses(old.roster.clone()))))
-}
-
-async fn request_secrets_from(
-    config: &MemberConfig,
-    old: &Identity,
-    token: &Token,
-    keys: &MemberKeys,
-    tls: Fingerprint,
-    links: &Links,
-    to: MemberId,
-) -> Result<(ExpectDelivery, Delivery), StartError> {
-    let joiner = JoinerIdentity { group: old.group, transport_key: keys.transport_key.clone(), tls };
-    let (handshake, hello) = begin_handshake(config, joiner).await?;
-    let info = Box::new(member_info(config, tls, keys, token, JOIN_LEVEL));
-    let open_request =
-        JoinRequest::Open { invite: None, proof: Vec::new(), info, signing_request: Vec::new(), hello };
-    let challenge = into_challenge(send_join_request(links, to, open_request).await?)?;
-    let (handshake, proof) = handshake.receive(&challenge)?;
-    let delivery = into_delivery(send_join_request(links, to, JoinRequest::Prove { proof }).await?)?;
-    Ok((handshake, delivery))
-}
-
 async fn send_join_request(
     links: &Links,
     to: MemberId,
@@ -207,7 +196,7 @@ async fn send_join_request(
     match links.call(to, Channel::Calls, request, limits::OVERALL).await {
         Ok(Response::Member(MemberAnswer::RejoinWithNewToken(answer))) => Ok(*answer),
         Ok(Response::Failed(failure)) => Err(failure.into()),
-        Ok(_) => Err(unexpected_answer().into()),
+        Ok(_) => Err(unexpected_answer("the member").into()),
         Err(error) => Err(StartError::NoMemberReachable(error.to_string())),
     }
 }
@@ -215,33 +204,30 @@ async fn send_join_request(
 async fn begin_handshake(
     config: &MemberConfig,
     joiner: JoinerIdentity,
-) -> Result<(crate::admission::ExpectChallenge, Vec<u8>), StartError> {
+) -> Result<(ExpectChallenge, Vec<u8>), StartError> {
     let (domain, group) = (config.domain.clone(), joiner.group);
     let key =
         blocking::spawn_blocking(move || domain.key(group)).await.expect("key derivation does not panic");
     Ok(JoinerHello::begin(key, joiner, Nonce(random()?))?)
 }
 
-fn into_challenge(answer: JoinAnswer) -> Result<Vec<u8>, StartError> {
-    match answer {
-        JoinAnswer::Challenge { challenge } => Ok(challenge),
-        JoinAnswer::Admitted(_) | JoinAnswer::AdmittedWithNotice { .. } => Err(unexpected_answer().into()),
-    }
-}
-
-fn into_delivery(answer: JoinAnswer) -> Result<Delivery, StartError> {
-    match answer {
-        JoinAnswer::Admitted(delivery) => Ok(*delivery),
+async fn run_handshake<F: Future<Output = Result<JoinAnswer, StartError>>>(
+    handshake: ExpectChallenge,
+    open_request: JoinRequest,
+    send: impl Fn(JoinRequest) -> F,
+) -> Result<(ExpectDelivery, Delivery), StartError> {
+    let JoinAnswer::Challenge { challenge } = send(open_request).await? else {
+        return Err(unexpected_answer("the member").into());
+    };
+    let (handshake, proof) = handshake.receive(&challenge)?;
+    match send(JoinRequest::Prove { proof }).await? {
+        JoinAnswer::Admitted(delivery) => Ok((handshake, *delivery)),
         JoinAnswer::AdmittedWithNotice { delivery, notice } => {
             tracing::warn!(code = Event::VacantPlaces.code(), "{notice}");
-            Ok(*delivery)
+            Ok((handshake, *delivery))
         }
-        JoinAnswer::Challenge { .. } => Err(unexpected_answer().into()),
+        JoinAnswer::Challenge { .. } => Err(unexpected_answer("the member").into()),
     }
-}
-
-fn unexpected_answer() -> keyraft_protocol::ApiError {
-    keyraft_protocol::ApiError::new(FailureKind::Internal, "the member sent an unexpected answer")
 }
 
 /// Decrypts the delivery, imports the SMKs into the token, and encrypts the envelope keys to the token.
@@ -249,8 +235,7 @@ async fn install_secrets(
     token: &Token,
     handshake: ExpectDelivery,
     delivery: Delivery,
-    tls_key: Option<Zeroizing<Vec<u8>>>,
-    old: Option<&Identity>,
+    tls_key: Zeroizing<Vec<u8>>,
 ) -> Result<Identity, StartError> {
     let Secrets { generations } = handshake.open(&delivery.sealed, delivery.group, delivery.member)?;
     let mut locked_generations = Vec::with_capacity(generations.len());
@@ -265,18 +250,12 @@ async fn install_secrets(
     for warning in &delivery.warnings {
         tracing::warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}");
     }
-    let epoch: ClusterEpoch = delivery.epoch;
-    let (certificate, tls_key) = match (old, tls_key) {
-        (Some(old), _) => (old.certificate.clone(), old.tls_key.clone()),
-        (None, Some(key)) => (delivery.certificate, key),
-        (None, None) => return Err(unexpected_answer().into()),
-    };
     Ok(Identity {
-        feature_level: old.map_or(Release::current().oldest_level, |old| old.feature_level),
+        feature_level: Release::current().oldest_level,
         group: delivery.group,
-        epoch,
+        epoch: delivery.epoch,
         member: delivery.member,
-        certificate,
+        certificate: delivery.certificate,
         tls_key,
         roster: delivery.roster,
         generations: locked_generations,

@@ -41,37 +41,27 @@ fn unexpected_state(state: &RequestState) -> ApiError {
 }
 
 impl Objects {
-    pub(super) async fn slot_set_attributes(
+    pub(super) async fn set_session_attributes(
         &self,
-        change: Change,
         key: &KeyRef,
         attributes: &Attributes,
         caller: CallerContext,
-        owner: Option<&Principal>,
-        until: Instant,
     ) -> Result<SlotAnswer, SlotError> {
-        match key {
-            KeyRef::Object(object) => {
-                Ok(self.set_object_attributes(change, *object, attributes, caller, owner, until).await?)
-            }
-            KeyRef::Session { .. } => {
-                let old = self.open_object(key, CKR_OBJECT_HANDLE_INVALID).await?;
-                let record = &old.content.record;
-                may_touch(&ObjectFlags::of(record), A::MODIFIABLE, caller.role)?;
-                let record = template::change(record, attributes, caller.role)?;
-                let content = EnvelopeContent { record, wrapped: old.content.wrapped.clone() };
-                let record = Some(visible(&content.record));
-                let generation = self.keyring.writable_generation().await?;
-                let content = self.rotation.rewrap_content(content, old.generation, generation).await?;
-                // A token finds a session object by its name, so a changed object needs a new name.
-                let key = self.seal_session(self.new_session_name()?, generation, content)?;
-                Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
-            }
-        }
+        let old = self.open_object(key, CKR_OBJECT_HANDLE_INVALID).await?;
+        let record = &old.content.record;
+        may_touch(&ObjectFlags::of(record), A::MODIFIABLE, caller.role)?;
+        let record = template::change(record, attributes, caller.role)?;
+        let content = EnvelopeContent { record, wrapped: old.content.wrapped.clone() };
+        let record = Some(visible(&content.record));
+        let generation = self.keyring.writable_generation().await?;
+        let content = self.rotation.rewrap_content(content, old.generation, generation).await?;
+        // A token finds a session object by its name, so a changed object needs a new name.
+        let key = self.seal_session(self.new_session_name()?, generation, content)?;
+        Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
     }
 
     /// Replaces an object by its next version. Runs at the primary.
-    async fn set_object_attributes(
+    pub(super) async fn set_object_attributes(
         &self,
         change: Change,
         object: ObjectId,

@@ -329,28 +329,25 @@ impl Objects {
         generation: Generation,
     ) -> Result<Vec<EnvelopeContent>, ApiError> {
         let token_error = |error| token_failure(self.cx.me, &error);
-        let transfer_mode = self.keyring.transfer_mode(generation)?;
+        let (token, mode) = (&self.token, self.keyring.transfer_mode(generation)?);
         let key_content = |plan: KeyPlan, created: WrappedNewKey, provenance| EnvelopeContent {
             record: template::key_record(plan, &created.public_attributes, provenance),
             wrapped: created.wrapped,
         };
+        // Only the token knows the size of an unwrapped or derived key.
+        let sized_key = |plan: &ImportPlan, (algorithm, created), provenance| {
+            vec![key_content(KeyPlan { algorithm, attributes: plan.attributes.clone() }, created, provenance)]
+        };
         match source {
             ObjectSource::Key { plan, mechanism } => {
-                let created =
-                    self.token.generate_and_wrap(transfer_mode, plan.algorithm, &plan.attributes).await;
-                Ok(vec![key_content(
-                    plan.clone(),
-                    created.map_err(token_error)?,
-                    Provenance::Generated(*mechanism),
-                )])
+                let created = token.generate_and_wrap(mode, plan.algorithm, &plan.attributes).await;
+                let provenance = Provenance::Generated(*mechanism);
+                Ok(vec![key_content(plan.clone(), created.map_err(token_error)?, provenance)])
             }
             ObjectSource::Pair { plan, mechanism } => {
                 let PairPlan { algorithm, public, private } = plan.clone();
-                let created = self
-                    .token
-                    .generate_and_wrap(transfer_mode, algorithm, &private)
-                    .await
-                    .map_err(token_error)?;
+                let created =
+                    token.generate_and_wrap(mode, algorithm, &private).await.map_err(token_error)?;
                 let provenance = Provenance::Generated(*mechanism);
                 let public =
                     template::public_record(algorithm, public, &created.public_attributes, provenance);
@@ -358,63 +355,36 @@ impl Objects {
                 Ok(vec![EnvelopeContent { record: public, wrapped: None }, private])
             }
             ObjectSource::Value { plan, value } => {
-                let created =
-                    self.token.create_and_wrap(transfer_mode, plan.algorithm, &plan.attributes, value).await;
+                let created = token.create_and_wrap(mode, plan.algorithm, &plan.attributes, value).await;
                 Ok(vec![key_content(plan.clone(), created.map_err(token_error)?, Provenance::Imported)])
             }
             ObjectSource::Record { generation: wrapped_under, content } => {
                 let from = wrapped_under.unwrap_or(generation);
-                Ok(vec![
-                    self.rotation.rewrap_content(EnvelopeContent::clone(content), from, generation).await?,
-                ])
+                Ok(vec![self.rotation.rewrap_content((**content).clone(), from, generation).await?])
             }
             ObjectSource::Delegated(contents) => of_generation(contents, generation),
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {
                 let ImportPlan { class, key_type, attributes, .. } = plan;
-                let created = self.token.unwrap_and_rewrap(
-                    transfer_mode,
-                    mechanism,
-                    unwrapping.clone(),
-                    wrapped,
-                    *class,
-                    *key_type,
-                    attributes,
-                );
-                let (algorithm, created) = created.await.map_err(token_error)?;
-                let plan = KeyPlan { algorithm, attributes: attributes.clone() };
-                Ok(vec![key_content(plan, created, Provenance::Imported)])
+                let key = unwrapping.clone();
+                let created =
+                    token.unwrap_and_rewrap(mode, mechanism, key, wrapped, *class, *key_type, attributes);
+                Ok(sized_key(plan, created.await.map_err(token_error)?, Provenance::Imported))
             }
             ObjectSource::Derived { plan, mechanism, base, provenance } => {
                 let ImportPlan { key_type, value_len, attributes, .. } = plan;
-                let created = self.token.derive_and_wrap(
-                    transfer_mode,
-                    mechanism,
-                    base.clone(),
-                    *key_type,
-                    *value_len,
-                    attributes,
-                );
-                let (algorithm, created) = created.await.map_err(token_error)?;
-                let plan = KeyPlan { algorithm, attributes: attributes.clone() };
-                Ok(vec![key_content(plan, created, *provenance)])
+                let created =
+                    token.derive_and_wrap(mode, mechanism, base.clone(), *key_type, *value_len, attributes);
+                Ok(sized_key(plan, created.await.map_err(token_error)?, *provenance))
             }
             ObjectSource::Encapsulated { plan, mechanism, key, ciphertext } => {
                 let ImportPlan { key_type, attributes, .. } = plan;
-                let created = self.token.encapsulate_or_decapsulate(
-                    transfer_mode,
-                    mechanism,
-                    key.clone(),
-                    ciphertext.clone(),
-                    *key_type,
-                    attributes,
-                );
-                let (algorithm, created) = created.await.map_err(token_error)?;
-                let plan = KeyPlan { algorithm, attributes: attributes.clone() };
-                Ok(vec![key_content(plan, created, Provenance::Imported)])
+                let (key, ciphertext) = (key.clone(), ciphertext.clone());
+                let created =
+                    token.encapsulate_or_decapsulate(mode, mechanism, key, ciphertext, *key_type, attributes);
+                Ok(sized_key(plan, created.await.map_err(token_error)?, Provenance::Imported))
             }
             ObjectSource::DerivedData { record, length, mechanism, base } => {
-                let value =
-                    self.token.derive_data(mechanism, base.clone(), *length).await.map_err(token_error)?;
+                let value = token.derive_data(mechanism, base.clone(), *length).await.map_err(token_error)?;
                 let mut record = record.clone();
                 record.attributes.insert(A::VALUE, V::Bytes(value.to_vec()));
                 Ok(vec![EnvelopeContent { record, wrapped: None }])

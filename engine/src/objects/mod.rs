@@ -181,9 +181,12 @@ impl Objects {
             SlotRequest::Create { change, keep, by } => {
                 to_slot_result(self.slot_create(call, *change, *keep, by, caller, until).await)
             }
-            SlotRequest::SetAttributes { change, key, attributes } => to_slot_result(
-                self.slot_set_attributes(*change, key, attributes, caller, call.owner(), until).await,
-            ),
+            SlotRequest::SetAttributes { change, key: KeyRef::Object(object), attributes } => {
+                self.set_object_attributes(*change, *object, attributes, caller, call.owner(), until).await
+            }
+            SlotRequest::SetAttributes { key, attributes, .. } => {
+                to_slot_result(self.set_session_attributes(key, attributes, caller).await)
+            }
             SlotRequest::Destroy { change, object } => {
                 self.slot_destroy(*change, *object, caller, until).await
             }

@@ -10,6 +10,7 @@ use crate::blocking::spawn_blocking;
 use crate::envelope;
 use crate::raft::UncommittedObject;
 use crate::telemetry::{LogThrottle, Metrics};
+use crate::timer::ticks;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, Residency};
 use keyraft_core::events::Event;
@@ -21,7 +22,6 @@ use keyraft_token::{TokenError, TokenErrorCause};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -85,8 +85,7 @@ impl Reconciler {
         }
         let (mut backlog, mut reported) = (Backlog::default(), None);
         let last_non_routine = state.last_non_routine();
-        let mut tick = tokio::time::interval(limits::MEMBER_HEARTBEAT);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = ticks(limits::MEMBER_HEARTBEAT);
         let mut new_generations = keys.changes();
         // The caller that requested the comparison of the next round.
         let mut requester: Option<oneshot::Sender<Comparison>> = None;

@@ -1,6 +1,7 @@
 //! Detects a token that hangs or fails, and its recovery.
 
 use super::import_progress::Progress;
+use crate::timer::ticks;
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::events::Event;
@@ -10,7 +11,6 @@ use keyraft_token::{Token, TokenError};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -34,8 +34,7 @@ pub async fn watch_token(
     clock: MemberClock,
     stop: CancellationToken,
 ) {
-    let mut tick = tokio::time::interval(limits::TOKEN_HANG_CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = ticks(limits::TOKEN_HANG_CHECK_INTERVAL);
     let mut monitor = TokenMonitor { last_check: clock.now(), next_check: clock.now(), failing_since: None };
     let mut running_check = None;
     loop {

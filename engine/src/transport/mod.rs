@@ -195,17 +195,14 @@ pub trait Directory: Send + Sync + 'static {
     }
 }
 
+/// A request to a member that waits for its answer.
+pub type PeerCall<'a> = BoxFuture<'a, Result<Response, LinkError>>;
+
 /// Connections to the other members: [`Links`], or the network of a simulation.
 pub trait Peers: Send + Sync + 'static {
     /// Sends a request to a member, and waits at most `deadline` for its answer. The future may be dropped at
     /// any time. The request may have been sent by then.
-    fn call(
-        &self,
-        to: MemberId,
-        channel: Channel,
-        request: Request,
-        deadline: Duration,
-    ) -> BoxFuture<'_, Result<Response, LinkError>>;
+    fn call(&self, to: MemberId, channel: Channel, request: Request, deadline: Duration) -> PeerCall<'_>;
 
     /// Sends a request to a member at this address, over a connection of its own. The other connections, and what
     /// is known about the member, stay as they are.

@@ -4,7 +4,7 @@
 use super::connection::{self, Connection, PeerMonitor};
 use super::pki::PkiError;
 use super::token_proof::{Side, TokenProofs};
-use super::{Directory, Identity, LinkError, NoContact, Peers, handshake, random, tls};
+use super::{Directory, Identity, LinkError, NoContact, PeerCall, Peers, handshake, random, tls};
 use crate::envelope::EnvelopeKeys;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -87,13 +87,7 @@ impl Links {
 }
 
 impl Peers for Links {
-    fn call(
-        &self,
-        to: MemberId,
-        channel: Channel,
-        request: Request,
-        deadline: Duration,
-    ) -> BoxFuture<'_, Result<Response, LinkError>> {
+    fn call(&self, to: MemberId, channel: Channel, request: Request, deadline: Duration) -> PeerCall<'_> {
         let deadline = Instant::now() + deadline;
         async move {
             let connection = match self.0.find(to, channel)? {
