@@ -111,22 +111,14 @@ pub(crate) fn check_joining_token(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::{MechanismInfo, MlDsa, MlKem, Residency, WrapAlgorithm};
+    use keyraft_core::domain::{MechanismInfo, MlDsa, MlKem, WrapAlgorithm};
 
     #[test]
     fn other_token_joins_only_if_it_supports_the_keys_and_may_see_their_values() {
         let (signing, kem) = (KeyAlgorithm::MlDsa(MlDsa::MlDsa65), KeyAlgorithm::MlKem(MlKem::MlKem768));
-        let mut token = TokenCapabilities {
-            identity: Default::default(),
-            wrap_formats: [WrapAlgorithm::Rfc5649].into(),
-            supported_key_types: [].into(),
-            supported_in_memory: [].into(),
-            exact_lengths: true,
-            unwrap_template: true,
-            residency: Residency::Token,
-            fips: false,
-            mechanisms: vec![MechanismInfo { number: signing.generator(), min_key: 0, max_key: 0, flags: 0 }],
-        };
+        let generator = MechanismInfo { number: signing.generator(), min_key: 0, max_key: 0, flags: 0 };
+        let mut token = crate::virtual_slot::mechanisms::tests::token(&[generator], false);
+        token.wrap_formats.insert(WrapAlgorithm::Rfc5649);
         let refusal = |token: &TokenCapabilities, need: &[KeyAlgorithm], needs_option| {
             check_joining_token("b", token, need, needs_option).err().map(|error| error.message)
         };

@@ -121,14 +121,14 @@ impl LeaderPreference {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::clock::Clock;
 
     fn fitness(uptime_ms: u64) -> Fitness {
         Fitness { uptime_ms, disk_healthy: true, ..Fitness::default() }
     }
 
     fn start() -> Instant {
-        #[expect(clippy::disallowed_methods, reason = "a test needs a start time")]
-        let now = Instant::now();
+        let now = Clock.now();
         now + Duration::from_secs(3600)
     }
 

@@ -140,19 +140,14 @@ mod tests {
     use super::*;
     use crate::leadership::TransferPolicy;
     use crate::leadership::transfer_policy::LeadershipView;
+    use keyraft_core::clock::Clock;
 
     const SLOW: MemberId = MemberId(1);
     const OTHER: MemberId = MemberId(2);
 
-    fn start() -> Instant {
-        #[expect(clippy::disallowed_methods, reason = "a test needs a start time")]
-        let now = Instant::now();
-        now
-    }
-
     #[test]
     fn each_lost_leadership_doubles_the_pause_up_to_a_limit() {
-        let (mut history, mut now, mut term) = (LeaderHistory::default(), start(), 0);
+        let (mut history, mut now, mut term) = (LeaderHistory::default(), Clock.now(), 0);
         let mut pause = limits::LOST_LEAD_PAUSE;
         for _ in 0..12 {
             for leader in [SLOW, OTHER] {
@@ -179,7 +174,7 @@ mod tests {
 
     #[test]
     fn candidate_that_fails_to_take_leadership_pauses_too() {
-        let (mut history, now) = (LeaderHistory::default(), start());
+        let (mut history, now) = (LeaderHistory::default(), Clock.now());
         history.note(OTHER, 1, None, now);
         // A transfer was requested in term 1, but the same leader was elected again.
         history.note(OTHER, 2, Some(LeaderTransfer { term: 1, to: SLOW }), now);
@@ -192,7 +187,7 @@ mod tests {
 
     #[test]
     fn frequent_leader_changes_are_logged_once_per_window() {
-        let (mut history, now) = (LeaderHistory::default(), start());
+        let (mut history, now) = (LeaderHistory::default(), Clock.now());
         for term in 0..=limits::LEADER_CHANGES_MANY as u64 {
             assert_eq!(history.warning(now), None);
             history.note(MemberId(1 + term % 2), term + 1, None, now);
@@ -207,7 +202,7 @@ mod tests {
     #[test]
     fn overloaded_candidate_does_not_regain_leadership_repeatedly() {
         let changes = |keeps_history: bool| {
-            let (begin, mut history) = (start(), LeaderHistory::default());
+            let (begin, mut history) = (Clock.now(), LeaderHistory::default());
             let (mut term, mut leader, mut elected) = (1, OTHER, begin);
             let (mut policy, mut changes, mut transfer) = (TransferPolicy::new(begin), 0, None);
             for millis in (0..600_000).step_by(300) {

@@ -69,16 +69,11 @@ impl TransferPolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::clock::Clock;
     use std::time::Duration;
 
     const ME: MemberId = MemberId(1);
     const OTHER: MemberId = MemberId(2);
-
-    fn start() -> Instant {
-        #[expect(clippy::disallowed_methods, reason = "a test needs a start time")]
-        let now = Instant::now();
-        now
-    }
 
     fn view(best: MemberId) -> LeadershipView {
         LeadershipView { me: ME, fit: true, best: Some(best), all_reported: true }
@@ -86,7 +81,7 @@ mod tests {
 
     #[test]
     fn new_primary_transfers_leadership_after_hearing_all_members() {
-        let now = start();
+        let now = Clock.now();
         let mut policy = TransferPolicy::new(now);
         assert_eq!(policy.decide(LeadershipView { all_reported: false, ..view(OTHER) }, now), None);
         assert_eq!(policy.decide(view(OTHER), now), Some(OTHER));
@@ -98,7 +93,7 @@ mod tests {
 
     #[test]
     fn primary_transfers_leadership_only_to_a_steady_candidate() {
-        let mut now = start();
+        let mut now = Clock.now();
         let mut policy = TransferPolicy::new(now);
         assert_eq!(policy.decide(view(ME), now), None);
         // A member that is the best only now and then is not preferred.
@@ -115,7 +110,7 @@ mod tests {
 
     #[test]
     fn unfit_primary_transfers_leadership_at_once() {
-        let now = start();
+        let now = Clock.now();
         let mut policy = TransferPolicy::new(now);
         assert_eq!(policy.decide(view(ME), now), None);
         let unfit = LeadershipView { fit: false, ..view(OTHER) };

@@ -269,6 +269,7 @@ impl Serving {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::clock::Clock;
     use std::time::Duration;
 
     const HEARTBEAT: Duration = limits::MEMBER_HEARTBEAT;
@@ -280,8 +281,7 @@ mod tests {
 
     /// A standby member that has just started to ask members 1 and 2.
     fn new_tracker() -> (ActiveMemberTracker, Instant) {
-        #[expect(clippy::disallowed_methods, reason = "a test needs a start time")]
-        let now = Instant::now();
+        let now = Clock.now();
         let mut tracker = ActiveMemberTracker::default();
         assert_eq!(tracker.due(&members(&[1, 2]), now), [MemberId(1), MemberId(2)]);
         (tracker, now)

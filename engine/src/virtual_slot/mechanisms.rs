@@ -70,7 +70,7 @@ fn shared_one<'a>(
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use cryptoki_sys::{CKF_SIGN, CKM_ECDSA, CKM_ECDSA_SHA256, CKM_MD5_HMAC};
     use keyraft_core::domain::{Residency, TokenIdentity};
@@ -79,7 +79,7 @@ mod tests {
         MechanismInfo { number, min_key, max_key, flags }
     }
 
-    fn token(mechanisms: &[MechanismInfo], fips: bool) -> TokenCapabilities {
+    pub(crate) fn token(mechanisms: &[MechanismInfo], fips: bool) -> TokenCapabilities {
         TokenCapabilities {
             identity: TokenIdentity::default(),
             wrap_formats: [].into(),

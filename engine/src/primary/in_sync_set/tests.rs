@@ -1,14 +1,14 @@
 use super::super::member_reports::LastReport;
 use super::*;
-use keyraft_core::clock::UnixMillis;
+use crate::raft::tests::samples;
+use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{
-    AutoRecovery, ClientId, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
-    GroupOption, InviteId, KeyAlgorithm, LogIndex, MemberInfo, Options, Release, Residency,
-    TokenCapabilities, TokenIdentity, Version,
+    AutoRecovery, ClientId, ContentKey, Envelope, Generation, GroupOption, InviteId, KeyAlgorithm, LogIndex,
+    MemberInfo, TokenCapabilities, Version,
 };
 use keyraft_protocol::{ObjectReport, Report};
 use keyraft_state::command::RequestContext;
-use keyraft_state::{Authority, Bootstrap, CommandResult, NewObject, RequestState, Smk};
+use keyraft_state::{Bootstrap, CommandResult, NewObject, RequestState};
 use std::time::Duration;
 
 /// A group of three as the primary sees it. The first two members are in sync.
@@ -19,73 +19,65 @@ struct TestGroup {
 }
 
 pub(in crate::primary) fn info(name: &str) -> MemberInfo {
-    MemberInfo {
-        release: Release::BUILT,
-        name: name.into(),
-        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
-        address: format!("{name}:1"),
-        tls: Fingerprint([name.len() as u8; 32]),
-        transport_key: vec![1],
-        profile: TokenCapabilities {
-            identity: TokenIdentity::default(),
-            wrap_formats: [keyraft_core::domain::WrapAlgorithm::Rfc5649].into(),
-            supported_key_types: [].into(),
-            supported_in_memory: [].into(),
-            exact_lengths: true,
-            unwrap_template: true,
-            residency: Residency::Session,
-            fips: false,
-            mechanisms: Vec::new(),
-        },
-    }
-}
-
-fn envelope() -> Envelope {
-    Envelope { nonce: [0; 12], sealed: vec![0; 32] }
+    let mut info = samples::info(name.len() as u64);
+    info.profile.wrap_formats.insert(keyraft_core::domain::WrapAlgorithm::Rfc5649);
+    MemberInfo { name: name.into(), address: format!("{name}:1"), ..info }
 }
 
 fn request(sequence: u64) -> RequestId {
     RequestId { client: ClientId { born: LogIndex(0), nonce: 1 }, sequence }
 }
 
+fn context(sequence: u64) -> RequestContext {
+    RequestContext { id: request(sequence), watermark: 0, parameters: [0; 16], generation: Generation(1) }
+}
+
 impl TestGroup {
     fn new() -> Self {
-        #[expect(clippy::disallowed_methods, reason = "a test needs a start time")]
-        let now = Instant::now();
+        let now = Clock.now();
         let mut group = Self {
             state: State::default(),
             reports: MemberReports { since: Some(now), ..MemberReports::default() },
             now,
         };
         group.reports.voters = (1..=3).map(MemberId).collect();
-        group.apply(Command::Bootstrap(Box::new(Bootstrap {
-            group: GroupId([1; 8]),
-            epoch: ClusterEpoch(1),
-            label: "g".into(),
-            info: info("a"),
-            smk: Smk { generation: Generation(1), self_blob: vec![0; 40], recovery: None, cloning: None },
-            authority: Authority { generation: Generation(1), certificate: vec![1], sealed_key: envelope() },
-            options: Options::default(),
-        })));
-        for (id, name) in [(1, "bb"), (2, "ccc")] {
-            let (invite, at) = (InviteId([id; 8]), UnixMillis(1));
-            group.apply(Command::Invite {
-                serving_role: keyraft_core::domain::ServingRole::Active,
-                id: invite,
-                secret_hash: [0; 32],
-                at,
-                expires: UnixMillis(9),
-            });
-            group.apply(Command::Admit { invite, at, info: Box::new(info(name)) });
-        }
+        group.apply(Command::Bootstrap(Box::new(Bootstrap { info: info("a"), ..samples::bootstrap() })));
+        group.admit(1, info("bb").into());
+        group.admit(2, info("ccc").into());
         group.enter_in_sync(2);
         group.apply(Command::ReserveIds { member: MemberId(1), count: 100 });
+        group
+    }
+
+    /// Only the first member has imported a new key.
+    fn creating() -> Self {
+        let mut group = Self::new();
+        group.create_object(1, 1);
+        group.report_imported(1, 1);
         group
     }
 
     fn apply(&mut self, command: Command) -> CommandResult {
         let index = LogIndex(self.state.applied().0 + 1);
         self.state.apply(index, command).outcome
+    }
+
+    fn apply_decisions(&mut self) {
+        for command in self.decide() {
+            self.apply(command);
+        }
+    }
+
+    fn admit(&mut self, invite: u8, info: Box<MemberInfo>) {
+        self.apply(samples::invite(invite));
+        self.apply(Command::Admit { invite: InviteId([invite; 8]), at: UnixMillis(1000), info });
+    }
+
+    fn create_and_remove(&mut self) {
+        self.create_object(1, 1);
+        (1..=2).for_each(|member| self.report_imported(member, 1));
+        self.apply_decisions();
+        self.apply(Command::Remove { request: context(2), objects: vec![ObjectId(1)] });
     }
 
     /// Takes a member through the two steps into the in-sync set.
@@ -106,22 +98,16 @@ impl TestGroup {
         self.create_key(sequence, object, None);
     }
     fn create_key(&mut self, sequence: u64, object: u64, not_approved: Option<KeyAlgorithm>) {
-        let request = RequestContext {
-            id: request(sequence),
-            watermark: 0,
-            parameters: [0; 16],
-            generation: Generation(1),
-        };
-        let content = ContentKey { object: ObjectId(object), version: Version(1), generation: Generation(1) };
         let object = NewObject {
-            content,
+            content: samples::content_key(object),
             class: keyraft_core::domain::ObjectClass::SecretKey,
             not_approved,
-            envelope: envelope(),
+            envelope: Envelope { nonce: [0; 12], sealed: vec![0; 32] },
             excluded: BTreeMap::new(),
             owner: None,
         };
-        let outcome = self.apply(Command::CreateObjects { request, objects: vec![object] });
+        let outcome =
+            self.apply(Command::CreateObjects { request: context(sequence), objects: vec![object] });
         assert!(matches!(outcome, CommandResult::Request(RequestState::Creating(_))), "{outcome:?}");
         self.reports.update(&self.state, self.now);
     }
@@ -171,9 +157,7 @@ impl TestGroup {
 
 #[test]
 fn create_finishes_when_all_in_sync_members_have_the_key() {
-    let mut group = TestGroup::new();
-    group.create_object(1, 1);
-    group.report_imported(1, 1);
+    let mut group = TestGroup::creating();
     assert_eq!(group.results(), []);
     group.report_imported(2, 1);
     let holders = [MemberId(1), MemberId(2)].into();
@@ -190,9 +174,7 @@ fn key_that_is_not_approved_needs_a_member_outside_of_fips_mode() {
     let mut group = TestGroup::new();
     group.apply(Command::Announce { member: MemberId(1), info: in_fips_mode("a") });
     group.create_key(1, 1, Some(KeyAlgorithm::GenericSecret { bytes: 8 }));
-    let (id, at, serving_role) = (InviteId([9; 8]), UnixMillis(1), keyraft_core::domain::ServingRole::Active);
-    group.apply(Command::Invite { serving_role, id, secret_hash: [0; 32], at, expires: UnixMillis(9) });
-    group.apply(Command::Admit { invite: id, at, info: in_fips_mode("dddd") });
+    group.admit(9, in_fips_mode("dddd"));
     let key = group.state.object(ObjectId(1)).expect("is pending");
     assert_eq!([1, 2, 3, 4].map(|member| key.is_held_by(MemberId(member))), [false, true, true, false]);
     let restored =
@@ -201,7 +183,7 @@ fn key_that_is_not_approved_needs_a_member_outside_of_fips_mode() {
 
     group.report_imported(1, 1);
     assert_eq!(group.results(), []);
-    group.apply(Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable });
+    group.apply(LEAVE);
     assert!(
         matches!(&group.results()[..], [FinalizationResult::Aborted(why)] if why.reason.contains("FIPS"))
     );
@@ -209,9 +191,7 @@ fn key_that_is_not_approved_needs_a_member_outside_of_fips_mode() {
 
 #[test]
 fn token_refusal_aborts_create_unless_partial_keys_are_allowed() {
-    let mut group = TestGroup::new();
-    group.create_object(1, 1);
-    group.report_imported(1, 1);
+    let mut group = TestGroup::creating();
     group.receive_report(2, &[(1, ObjectStatus::Refused("full".into()))], TokenHealth::Healthy);
     let refusal = Refusal { member: MemberId(2), reason: "full".into() };
     assert_eq!(group.results(), [FinalizationResult::Aborted(refusal.clone())]);
@@ -226,9 +206,8 @@ fn silent_member_leaves_the_in_sync_set_and_create_continues() {
     group.create_object(1, 1);
     group.advance(limits::MEMBER_DEAD);
     group.report_imported(1, 1);
-    let leave = Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable };
-    assert_eq!(group.decide(), std::slice::from_ref(&leave));
-    group.apply(leave);
+    assert_eq!(group.decide(), [LEAVE]);
+    group.apply(LEAVE);
     assert_eq!(group.results().len(), 1);
 }
 
@@ -245,21 +224,17 @@ fn pause_of_the_primary_does_not_count_as_silence() {
     assert_eq!(decide_after(limits::IMPORT * 2), []);
     assert_eq!(decide_after(limits::MEMBER_HEARTBEAT), []);
     assert_eq!(decide_after(limits::MEMBER_HEARTBEAT), []);
-    let leave = Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable };
-    assert_eq!(decide_after(limits::MEMBER_HEARTBEAT), [leave]);
+    assert_eq!(decide_after(limits::MEMBER_HEARTBEAT), [LEAVE]);
 }
 
 #[test]
 fn stopped_member_leaves_at_once_and_reenters_when_it_returns() {
-    let mut group = TestGroup::new();
-    group.create_object(1, 1);
-    group.report_imported(1, 1);
+    let mut group = TestGroup::creating();
     group.receive_report(2, &[], TokenHealth::Healthy);
     group.reports.set_absent([MemberId(2), MemberId(3)].into());
     group.receive_report(3, &[], TokenHealth::Healthy);
-    let leave = Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable };
-    assert_eq!(group.decide(), std::slice::from_ref(&leave));
-    group.apply(leave);
+    assert_eq!(group.decide(), [LEAVE]);
+    group.apply(LEAVE);
     assert_eq!(group.results().len(), 1);
     group.reports.set_absent([].into());
     assert!(!group.decide().contains(&ENTER), "only its former process has reported");
@@ -275,9 +250,15 @@ fn set_recovery(group: &mut TestGroup, retries: i32) {
 /// Member 2 leaves because its process has ended. Member 3 is not involved.
 fn stop_second(group: &mut TestGroup) {
     group.reports.absent = [MemberId(2)].into();
-    let leave = Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable };
-    group.apply(leave);
+    group.apply(LEAVE);
     group.update_waiting();
+}
+
+fn group_without_second(retries: i32) -> TestGroup {
+    let mut group = TestGroup::new();
+    set_recovery(&mut group, retries);
+    stop_second(&mut group);
+    group
 }
 
 fn restart_second(group: &mut TestGroup) {
@@ -286,13 +267,12 @@ fn restart_second(group: &mut TestGroup) {
 }
 
 const ENTER: Command = Command::EnterInSync { member: MemberId(2) };
+const LEAVE: Command = Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable };
 const RETRY: Command = Command::CountRetry { member: MemberId(2) };
 
 #[test]
 fn member_without_retries_waits_for_an_operator() {
-    let mut group = TestGroup::new();
-    set_recovery(&mut group, 0);
-    stop_second(&mut group);
+    let mut group = group_without_second(0);
     group.advance(Duration::from_secs(3600));
     assert_eq!(group.decide(), []);
     restart_second(&mut group);
@@ -301,7 +281,7 @@ fn member_without_retries_waits_for_an_operator() {
     assert_eq!(group.decide(), [ENTER]);
     // The operator's request remains valid until it is fulfilled.
     group.apply(ENTER);
-    group.apply(Command::LeaveInSync { member: MemberId(2), reason: LeaveReason::Unreachable });
+    group.apply(LEAVE);
     group.update_waiting();
     assert_eq!(group.decide(), [ENTER]);
     let reached = group.state.applied();
@@ -314,9 +294,7 @@ fn member_without_retries_waits_for_an_operator() {
 
 #[test]
 fn member_whose_token_accepts_no_keys_stays_out_of_sync() {
-    let mut group = TestGroup::new();
-    set_recovery(&mut group, -1);
-    stop_second(&mut group);
+    let mut group = group_without_second(-1);
     group.apply(Command::RequestReadmission { member: MemberId(2) });
     restart_second(&mut group);
     let stuck = |group: &mut TestGroup, stuck| {
@@ -329,9 +307,7 @@ fn member_whose_token_accepts_no_keys_stays_out_of_sync() {
 
 #[test]
 fn absent_member_uses_up_its_retries() {
-    let mut group = TestGroup::new();
-    set_recovery(&mut group, 2);
-    stop_second(&mut group);
+    let mut group = group_without_second(2);
     assert_eq!(group.decide(), [], "one attempt per interval");
     for _ in 0..2 {
         group.advance(Duration::from_secs(60));
@@ -350,18 +326,14 @@ fn absent_member_uses_up_its_retries() {
 
 #[test]
 fn member_that_returns_in_time_reenters_at_once() {
-    let mut group = TestGroup::new();
-    set_recovery(&mut group, 2);
-    stop_second(&mut group);
+    let mut group = group_without_second(2);
     restart_second(&mut group);
     assert_eq!(group.decide(), [ENTER]);
 }
 
 #[test]
 fn failed_recoveries_are_repeated_after_the_interval() {
-    let mut group = TestGroup::new();
-    set_recovery(&mut group, -1);
-    stop_second(&mut group);
+    let mut group = group_without_second(-1);
     group.advance(Duration::from_secs(600));
     group.receive_report(1, &[], TokenHealth::Healthy);
     assert_eq!(group.decide(), [], "unlimited retries are not counted");
@@ -393,9 +365,7 @@ fn member_with_a_failed_token_leaves_unless_it_is_the_last() {
     let mut group = TestGroup::new();
     group.receive_report(1, &[], TokenHealth::Failed("gone".into()));
     group.receive_report(2, &[], TokenHealth::Failed("gone".into()));
-    for command in group.decide() {
-        group.apply(command);
-    }
+    group.apply_decisions();
     assert_eq!(group.state.in_sync().len(), 1);
     assert_eq!(group.decide(), []);
 }
@@ -414,15 +384,7 @@ fn group_deleting_with_fencing() -> TestGroup {
     let mut group = TestGroup::new();
     let fence = GroupOption::IsolatedService(keyraft_core::domain::IsolatedService::Fence);
     group.apply(Command::SetOption(fence));
-    group.create_object(1, 1);
-    group.report_imported(1, 1);
-    group.report_imported(2, 1);
-    for command in group.decide() {
-        group.apply(command);
-    }
-    let request =
-        RequestContext { id: request(2), watermark: 0, parameters: [1; 16], generation: Generation(1) };
-    group.apply(Command::Remove { request, objects: vec![ObjectId(1)] });
+    group.create_and_remove();
     group
 }
 
@@ -479,23 +441,13 @@ fn deletion_waits_for_members_that_have_not_confirmed_the_fence() {
 #[test]
 fn deletion_finishes_when_all_in_sync_members_dropped_the_key() {
     let mut group = TestGroup::new();
-    group.create_object(1, 1);
-    group.report_imported(1, 1);
-    group.report_imported(2, 1);
-    for command in group.decide() {
-        group.apply(command);
-    }
-    let request =
-        RequestContext { id: request(2), watermark: 0, parameters: [1; 16], generation: Generation(1) };
-    group.apply(Command::Remove { request, objects: vec![ObjectId(1)] });
+    group.create_and_remove();
     group.receive_report(1, &[(1, ObjectStatus::Dropped)], TokenHealth::Healthy);
     group.receive_report(2, &[], TokenHealth::Healthy);
     assert_eq!(group.results(), []);
     group.receive_report(2, &[(1, ObjectStatus::Dropped)], TokenHealth::Healthy);
     assert_eq!(group.results().len(), 1);
-    for command in group.decide() {
-        group.apply(command);
-    }
+    group.apply_decisions();
     assert!(group.state.object(ObjectId(1)).is_none());
 }
 
@@ -513,9 +465,7 @@ mod deliberate_defects {
 
     #[test]
     fn defect_acknowledges_a_create_with_one_holder() {
-        let mut group = TestGroup::new();
-        group.create_object(1, 1);
-        group.report_imported(1, 1);
+        let mut group = TestGroup::creating();
         let _defect = MutantGuard::begin(Mutant::FinalizeBeforeAllHaveKey);
         let holders = [MemberId(1), MemberId(2)].into();
         assert_eq!(group.results(), [FinalizationResult::Done { holders, excluded: BTreeMap::new() }]);
@@ -528,9 +478,7 @@ mod deliberate_defects {
         group.apply(Command::EnterInSync { member: MemberId(3) });
         assert_eq!(group.decide(), []);
         let _defect = MutantGuard::begin(Mutant::CountEnteringMemberAsInSync);
-        for command in group.decide() {
-            group.apply(command);
-        }
+        group.apply_decisions();
         assert!(group.state.in_sync().contains(&MemberId(3)));
     }
 

@@ -9,7 +9,7 @@ mod group; // the group that the tests use
 #[cfg(feature = "test-hooks")]
 mod model_disk; // the simulated disk
 mod rejected_messages; // messages that a member refuses
-mod samples; // commands and states for the tests
+pub(crate) mod samples; // commands and states for the tests
 mod snapshot_store; // checkpoints and garbage collection
 mod snapshots; // members that need a snapshot
 

@@ -1,10 +1,11 @@
 //! Commands and states for the tests.
 
+use crate::virtual_slot::mechanisms::tests::token;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ClientId, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId, GroupOption, InviteId,
     LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, PartialKeys, Release, RequestId,
-    Residency, TokenCapabilities, TokenIdentity, Version,
+    Residency, TokenCapabilities, Version,
 };
 use keyraft_core::limits::{ID_BLOCK_COUNT, TEXT_MAX_BYTES};
 use keyraft_state::raft::{LeaderId, LogId, Membership};
@@ -29,7 +30,7 @@ pub(super) fn membership(
     Membership::new(log_id, openraft::Membership::new(configs, nodes).expect("the voters are nodes"))
 }
 
-fn info(number: u64) -> MemberInfo {
+pub(crate) fn info(number: u64) -> MemberInfo {
     MemberInfo {
         release: Release::BUILT,
         name: format!("member {number}"),
@@ -37,21 +38,11 @@ fn info(number: u64) -> MemberInfo {
         address: format!("host{number}:7000"),
         tls: Fingerprint([number as u8; 32]),
         transport_key: vec![1; 422],
-        profile: TokenCapabilities {
-            identity: TokenIdentity::default(),
-            wrap_formats: BTreeSet::new(),
-            supported_key_types: BTreeSet::new(),
-            supported_in_memory: BTreeSet::new(),
-            exact_lengths: true,
-            unwrap_template: true,
-            residency: Residency::Session,
-            fips: false,
-            mechanisms: Vec::new(),
-        },
+        profile: TokenCapabilities { residency: Residency::Session, ..token(&[], false) },
     }
 }
 
-pub(super) fn bootstrap() -> Bootstrap {
+pub(crate) fn bootstrap() -> Bootstrap {
     let sealed_key = Envelope { nonce: [3; 12], sealed: vec![4; 200] };
     Bootstrap {
         group: GroupId([7; 8]),
@@ -73,7 +64,7 @@ pub(super) fn reserve(count: u64) -> Command {
     Command::ReserveIds { member: MemberId(1), count }
 }
 
-pub(super) fn invite(number: u8) -> Command {
+pub(crate) fn invite(number: u8) -> Command {
     Command::Invite {
         serving_role: keyraft_core::domain::ServingRole::Active,
         id: InviteId([number; 8]),
@@ -83,7 +74,7 @@ pub(super) fn invite(number: u8) -> Command {
     }
 }
 
-pub(super) fn content_key(object: u64) -> ContentKey {
+pub(crate) fn content_key(object: u64) -> ContentKey {
     ContentKey { object: ObjectId(object), version: Version(1), generation: Generation(1) }
 }
 

@@ -50,6 +50,12 @@ async fn open(
     run_blocking(move || client::Connection::open_remote(&address, &credentials, TIMEOUT)).await
 }
 
+async fn start_with_web() -> (Group, Member) {
+    let (group, member) = start().await;
+    member.echo.listed.lock().insert(name("web"));
+    (group, member)
+}
+
 fn forbidden(error: client::CallError) -> String {
     match error {
         client::CallError::Failed(failure) if failure.kind == FailureKind::Forbidden => failure.message,
@@ -59,9 +65,7 @@ fn forbidden(error: client::CallError) -> String {
 
 #[tokio::test]
 async fn application_may_request_only_slot_and_status() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    member.echo.listed.lock().insert(name("web"));
+    let (group, member) = start_with_web().await;
     let mut connection = open(&group, &member, &application(&group, "web")).await.expect("is accepted");
     run_blocking(move || {
         for request in [slot(), ClientRequest::Status] {
@@ -144,9 +148,7 @@ fn check_keepalives(mut connection: client::Connection, gate: &Notify) {
 
 #[tokio::test]
 async fn long_call_is_distinguished_from_a_dead_member_over_tcp() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    member.echo.listed.lock().insert(name("web"));
+    let (group, member) = start_with_web().await;
     let connection = open(&group, &member, &application(&group, "web")).await.expect("is accepted");
     let echo = member.echo.clone();
     run_blocking(move || check_keepalives(connection, &echo.gate)).await;
@@ -155,27 +157,18 @@ async fn long_call_is_distinguished_from_a_dead_member_over_tcp() {
 
 #[tokio::test]
 async fn long_call_is_distinguished_from_a_dead_member_over_unix() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let path = dir.path().join("sock");
-    let listener = bind_unix(&path, false).expect("binds");
-    let stop = CancellationToken::new();
-    let stopped = stop.clone();
-    let echo = Arc::new(Echo::default());
-    let serving = tokio::spawn(serve_unix(listener, Arc::new(echo.clone()), Vec::new(), stopped));
+    let (path, echo, stop) = serve_socket();
     run_blocking(move || {
         let connection = client::Connection::open(&path, TIMEOUT).expect("opens");
         check_keepalives(connection, &echo.gate);
     })
     .await;
-    stop.cancel();
-    timeout(TIMEOUT, serving).await.expect("stops in time").expect("no panic");
+    stop.await;
 }
 
 #[tokio::test]
 async fn unlisted_and_foreign_applications_are_refused() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    member.echo.listed.lock().insert(name("web"));
+    let (group, member) = start_with_web().await;
     let why = forbidden(open(&group, &member, &application(&group, "db")).await.expect_err("is not listed"));
     assert!(why.contains("'db'") && why.contains("is not one that this member knows"), "{why}");
     let foreign = Group::new(GROUP);
@@ -196,9 +189,7 @@ async fn unlisted_and_foreign_applications_are_refused() {
 
 #[tokio::test]
 async fn removed_application_is_disconnected() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    member.echo.listed.lock().insert(name("web"));
+    let (group, member) = start_with_web().await;
     let identity = application(&group, "web");
     let mut connection = open(&group, &member, &identity).await.expect("is accepted");
     // The connection stays open while it is idle.

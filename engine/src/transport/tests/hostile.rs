@@ -2,10 +2,15 @@
 
 use super::*;
 
+async fn refusal_of(stream: &mut TlsStream<TcpStream>, hello: Hello) -> ApiError {
+    send(stream, NO_REQUEST, &RequestFrame::Hello(hello)).await;
+    let Some((_, ResponseFrame::Refused(failure))) = receive(stream).await else { panic!("not refused") };
+    failure
+}
+
 #[tokio::test]
 async fn wrong_hellos_are_refused_with_the_reason() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     type Change = fn(&mut Hello);
     let cases: [(Change, &str); 5] = [
         (|hello| hello.group = Some(GroupId([8; 8])), "certificate is not the one"),
@@ -23,15 +28,7 @@ async fn wrong_hellos_are_refused_with_the_reason() {
     }
     // The server checks the group itself, whatever the caller checks.
     let mut stream = member.connect_tls(tls::mutual(&group.member(CALLER)).expect("config")).await;
-    send(
-        &mut stream,
-        NO_REQUEST,
-        &RequestFrame::Hello(Hello { group: Some(GroupId([8; 8])), ..hello(CALLER) }),
-    )
-    .await;
-    let Some((_, ResponseFrame::Refused(failure))) = receive(&mut stream).await else {
-        panic!("not refused")
-    };
+    let failure = refusal_of(&mut stream, Hello { group: Some(GroupId([8; 8])), ..hello(CALLER) }).await;
     assert!(failure.message.contains("another group"), "{failure}");
     assert!(receive(&mut stream).await.is_none(), "and the connection is closed");
     assert!(member.echo.callers.lock().is_empty());
@@ -41,8 +38,7 @@ async fn wrong_hellos_are_refused_with_the_reason() {
 #[tokio::test]
 async fn both_sides_need_the_listed_key() {
     let log = CapturedLog::start();
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     // A caller that has only a member's certificate, which is public, and signs the handshake with another key.
     let mut copied = (*own_certificate(&group.member(CALLER)).expect("is valid").presented()).clone();
     copied.cert = vec![group.member(CALLER).certificate.into()];
@@ -63,10 +59,8 @@ async fn both_sides_need_the_listed_key() {
     let other = pki::fingerprint(&group.member(SERVER).certificate).expect("fingerprint");
     let directory = Arc::new(FixedDirectory(member.address.clone(), other));
     let links = Links::new(group.member(CALLER), hello(CALLER), directory);
-    assert!(
-        refused(call_raft(&links, b"").await.expect_err("another key"))
-            .contains("not the one that the group")
-    );
+    let why = refused(call_raft(&links, b"").await.expect_err("another key"));
+    assert!(why.contains("not the one that the group"), "{why}");
     log.wait_for(Event::ConnectFailed, "not the one that the group").await;
     assert!(member.echo.callers.lock().is_empty());
     member.stop().await;
@@ -74,8 +68,7 @@ async fn both_sides_need_the_listed_key() {
 
 #[tokio::test]
 async fn joining_member_checks_the_pinned_key_and_may_only_join() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let joiner = JoinClient::connect(&member.address, member.key()).await.expect("connects");
     assert_eq!((joiner.member().group, joiner.member().member), (GROUP, SERVER));
     let answer = joiner.call(JoinRequest::Prove { proof: vec![1] }, TIMEOUT).await.expect("answered");
@@ -93,10 +86,7 @@ async fn joining_member_checks_the_pinned_key_and_may_only_join() {
         assert_eq!(failure.kind, FailureKind::Forbidden);
     }
     let mut stream = member.connect_tls(tls::anonymous().expect("config")).await;
-    send(&mut stream, NO_REQUEST, &RequestFrame::Hello(hello(CALLER))).await;
-    let Some((_, ResponseFrame::Refused(failure))) = receive(&mut stream).await else {
-        panic!("not refused")
-    };
+    let failure = refusal_of(&mut stream, hello(CALLER)).await;
     assert!(failure.message.contains("must show its certificate"), "{failure}");
     let long = JoinRequest::Prove { proof: vec![0; limits::FRAME_UNPROVEN_MAX_BYTES] };
     let failure = joiner.call(long, TIMEOUT).await.expect_err("too long for an unauthenticated caller");
@@ -109,8 +99,7 @@ async fn joining_member_checks_the_pinned_key_and_may_only_join() {
 #[tokio::test]
 async fn invalid_data_closes_only_the_connection_of_its_sender() {
     let log = CapturedLog::start();
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let links = member.links(&group);
     let oversize = u32::try_from(limits::FRAME_MAX_BYTES).expect("small").to_be_bytes();
     let cases: [&[u8]; 5] = [
@@ -142,8 +131,7 @@ async fn invalid_data_closes_only_the_connection_of_its_sender() {
 
 #[tokio::test]
 async fn partial_frames_and_slow_callers_time_out() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let begun = Instant::now();
     let mut silent = TcpStream::connect(&member.address).await.expect("connects");
     let mut slow = member.connect_tls(tls::mutual(&group.member(CALLER)).expect("config")).await;
@@ -170,8 +158,7 @@ async fn partial_frames_and_slow_callers_time_out() {
 
 #[tokio::test]
 async fn only_requests_over_the_limit_are_refused() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let mut stream = member.connect_as_member(&group).await;
     for id in 1..=limits::IN_FLIGHT_MAX as u64 + 3 {
         send(&mut stream, id, &RequestFrame::Request(raft(b"wait"))).await;
@@ -197,9 +184,7 @@ async fn only_requests_over_the_limit_are_refused() {
 
 #[tokio::test]
 async fn panics_and_too_long_answers_return_an_error() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    let links = member.links(&group);
+    let (member, links) = linked().await;
     for body in [&b"panic"[..], b"long"] {
         let answer = links.call(SERVER, Channel::Bulk, raft(body), TIMEOUT).await;
         let Ok(Response::Failed(failure)) = answer else { panic!("not failed") };
@@ -214,11 +199,7 @@ async fn panics_and_too_long_answers_return_an_error() {
 
 #[tokio::test]
 async fn connection_to_a_silent_peer_is_closed() {
-    let group = Group::new(GROUP);
-    let identity = group.member(SERVER);
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
-    let address = listener.local_addr().expect("address").to_string();
-    let config = tls::server(&identity).expect("config");
+    let (listener, config, links) = bare_listener().await;
     // Sends a valid hello, then never reads again, like a process that hangs.
     let hung = tokio::spawn(async move {
         let (stream, _) = listener.accept().await.expect("accepts");
@@ -234,8 +215,6 @@ async fn connection_to_a_silent_peer_is_closed() {
         std::future::pending::<()>().await;
         drop(stream);
     });
-    let tls = pki::fingerprint(&identity.certificate).expect("fingerprint");
-    let links = Links::new(group.member(CALLER), hello(CALLER), Arc::new(FixedDirectory(address, tls)));
     let begun = Instant::now();
     let lost = links.call(SERVER, Channel::Bulk, raft(b"x"), Duration::from_secs(60)).await;
     assert_eq!(lost.map(|_| ()), Err(LinkError::Lost));

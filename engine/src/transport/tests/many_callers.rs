@@ -11,8 +11,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 #[tokio::test]
 async fn unauthenticated_callers_do_not_block_members() {
     let log = CapturedLog::start();
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let mut silent = Vec::new();
     for _ in 0..2 * limits::CONNECTIONS_UNIDENTIFIED_MAX {
         silent.push(TcpStream::connect(&member.address).await.expect("connects"));
@@ -38,8 +37,7 @@ async fn unauthenticated_callers_do_not_block_members() {
 
 #[tokio::test]
 async fn unauthenticated_caller_needs_an_open_invitation() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (_, member) = start().await;
     let prove = || JoinRequest::Prove { proof: vec![1] };
     let invited = JoinClient::connect(&member.address, member.key()).await.expect("connects");
     member.echo.no_invitation.store(true, Ordering::Relaxed);
@@ -53,13 +51,7 @@ async fn unauthenticated_caller_needs_an_open_invitation() {
 
 #[tokio::test]
 async fn applications_do_not_use_up_operator_connections() {
-    let dir = tempfile::tempdir().expect("folder");
-    let path = dir.path().join("keyraft.sock");
-    let stop = CancellationToken::new();
-    let stopped = stop.clone();
-    let listener = bind_unix(&path, false).expect("binds");
-    let echo = Arc::new(Arc::new(Echo::default()));
-    let task = tokio::spawn(serve_unix(listener, echo, Vec::new(), stopped));
+    let (path, _, stop) = serve_socket();
 
     let mut applications = Vec::new();
     for _ in 0..limits::CONNECTIONS_EACH_APPLICATION_MAX {
@@ -80,6 +72,5 @@ async fn applications_do_not_use_up_operator_connections() {
     assert!(matches!(ask_status(&operator).await, Ok(Response::Client(Answer::Done))));
     wait_until(|| !idle[0].is_open()).await;
     assert!(applications.iter().all(Connection::is_open), "no application lost its connection");
-    stop.cancel();
-    timeout(TIMEOUT, task).await.expect("stops in time").expect("no panic");
+    stop.await;
 }

@@ -157,6 +157,51 @@ async fn serve(group: &Group) -> Member {
     serve_at(TcpListener::bind("127.0.0.1:0").await.expect("binds"), identity)
 }
 
+async fn start() -> (Group, Member) {
+    let group = Group::new(GROUP);
+    let member = serve(&group).await;
+    (group, member)
+}
+
+/// A member, and the links of another one to it.
+async fn linked() -> (Member, Links) {
+    let (group, member) = start().await;
+    let links = member.links(&group);
+    (member, links)
+}
+
+async fn connected() -> (Member, Links, Arc<Connection>) {
+    let (member, links) = linked().await;
+    call_raft(&links, b"warm").await.expect("connected");
+    let connection = links.open_connection(SERVER, Channel::Bulk).expect("open");
+    (member, links, connection)
+}
+
+/// Serves a Unix socket until the returned future is awaited.
+fn serve_socket() -> (std::path::PathBuf, Arc<Echo>, impl Future<Output = tempfile::TempDir>) {
+    let dir = tempfile::tempdir().expect("folder");
+    let (path, echo, stop) =
+        (dir.path().join("run/keyraft.sock"), Arc::new(Echo::default()), CancellationToken::new());
+    let listener = bind_unix(&path, false).expect("binds");
+    let task = tokio::spawn(serve_unix(listener, Arc::new(echo.clone()), Vec::new(), stop.clone()));
+    (path, echo, async move {
+        stop.cancel();
+        timeout(TIMEOUT, task).await.expect("stops in time").expect("no panic");
+        dir
+    })
+}
+
+/// A listener with the server's certificate that the test answers itself, and links to it.
+async fn bare_listener() -> (TcpListener, Arc<rustls::ServerConfig>, Links) {
+    let group = Group::new(GROUP);
+    let identity = group.member(SERVER);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
+    let address = listener.local_addr().expect("address").to_string();
+    let key = pki::fingerprint(&identity.certificate).expect("fingerprint");
+    let links = Links::new(group.member(CALLER), hello(CALLER), Arc::new(FixedDirectory(address, key)));
+    (listener, tls::server(&identity).expect("config"), links)
+}
+
 fn serve_at(listener: TcpListener, identity: Identity) -> Member {
     let address = listener.local_addr().expect("address").to_string();
     let echo = Arc::new(Echo::default());
@@ -252,9 +297,7 @@ fn refused(error: LinkError) -> String {
 
 #[tokio::test]
 async fn members_use_one_connection_per_channel() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    let links = member.links(&group);
+    let (member, links) = linked().await;
     assert_eq!(call_raft(&links, b"body").await, Ok(b"body".to_vec()));
     let answer = links.call(SERVER, Channel::Heartbeat, raft(b"beat"), TIMEOUT).await;
     assert!(matches!(answer, Ok(Response::Member(MemberAnswer::Raft(_)))));
@@ -273,8 +316,7 @@ async fn members_use_one_connection_per_channel() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_concurrent_calls_get_their_own_answers() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let links = Arc::new(member.links(&group));
     let calls = (0..10_000u32).map(|number| {
         let links = links.clone();
@@ -294,9 +336,7 @@ async fn ten_thousand_concurrent_calls_get_their_own_answers() {
 
 #[tokio::test]
 async fn timed_out_and_dropped_calls_leave_nothing_behind() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    let links = member.links(&group);
+    let (member, links) = linked().await;
     call_raft(&links, b"warm").await.expect("connected");
     let short = Duration::from_millis(50);
     let late = links.call(SERVER, Channel::Bulk, raft(b"wait"), short).await;
@@ -313,9 +353,7 @@ async fn timed_out_and_dropped_calls_leave_nothing_behind() {
 
 #[tokio::test]
 async fn slow_answer_does_not_delay_others() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    let links = member.links(&group);
+    let (member, links) = linked().await;
     let slow = call_raft(&links, b"wait");
     let quick = async {
         let answer = call_raft(&links, b"quick").await;
@@ -330,8 +368,7 @@ async fn slow_answer_does_not_delay_others() {
 
 #[tokio::test]
 async fn lost_peer_is_detected_at_once_and_reconnected() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let (identity, address) = (member.identity.clone(), member.address.clone());
     let links = member.links(&group);
     let begun = Instant::now();
@@ -352,22 +389,14 @@ async fn lost_peer_is_detected_at_once_and_reconnected() {
 
 #[tokio::test]
 async fn closed_connection_is_detected_while_idle() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    let links = member.links(&group);
-    call_raft(&links, b"warm").await.expect("connected");
-    let connection = links.open_connection(SERVER, Channel::Bulk).expect("open");
+    let (member, _links, connection) = connected().await;
     member.stop().await;
     wait_until(|| !connection.is_open()).await;
 }
 
 #[tokio::test]
 async fn removed_member_is_disconnected_and_refused() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    let links = member.links(&group);
-    call_raft(&links, b"warm").await.expect("connected");
-    let connection = links.open_connection(SERVER, Channel::Bulk).expect("open");
+    let (member, links, connection) = connected().await;
     member.echo.removed.lock().insert(CALLER);
     wait_until(|| !connection.is_open()).await;
     let why = refused(call_raft(&links, b"again").await.expect_err("removed"));
@@ -379,11 +408,7 @@ async fn removed_member_is_disconnected_and_refused() {
 
 #[tokio::test]
 async fn idle_connection_stays_open() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
-    let links = member.links(&group);
-    call_raft(&links, b"warm").await.expect("connected");
-    let before = links.open_connection(SERVER, Channel::Bulk).expect("open");
+    let (member, links, before) = connected().await;
     sleep(limits::SILENCE_MAX + Duration::from_secs(1)).await;
     assert!(before.is_open());
     links.forget(SERVER);
@@ -394,13 +419,7 @@ async fn idle_connection_stays_open() {
 
 #[tokio::test]
 async fn local_clients_are_identified_by_the_kernel() {
-    let dir = tempfile::tempdir().expect("folder");
-    let path = dir.path().join("run/keyraft.sock");
-    let echo = Arc::new(Echo::default());
-    let stop = CancellationToken::new();
-    let stopped = stop.clone();
-    let listener = bind_unix(&path, false).expect("binds");
-    let task = tokio::spawn(serve_unix(listener, Arc::new(echo.clone()), Vec::new(), stopped));
+    let (path, echo, stop) = serve_socket();
     let connection = connect_operator(&path).await;
     assert!(matches!(ask_status(&connection).await, Ok(Response::Client(Answer::Done))));
     let uid = rustix::process::geteuid().as_raw();
@@ -408,8 +427,7 @@ async fn local_clients_are_identified_by_the_kernel() {
     assert_eq!(echo.callers.lock().as_slice(), [Caller::Local { uid, pid }]);
     let answer = connection.call(&raft(b"x"), Instant::now() + TIMEOUT).await;
     assert!(matches!(answer, Ok(Response::Failed(failure)) if failure.kind == FailureKind::Forbidden));
-    stop.cancel();
-    timeout(TIMEOUT, task).await.expect("stops in time").expect("no panic");
+    let _dir = stop.await;
     assert!(ask_status(&connection).await.is_err());
     assert!(tokio::net::UnixStream::connect(&path).await.is_err());
 }
@@ -428,8 +446,7 @@ async fn ask_status(connection: &Connection) -> Result<Response, LinkError> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, not a check"]
 async fn throughput() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let links = Arc::new(member.links(&group));
     call_raft(&links, b"warm").await.expect("connected");
     for in_flight in [1u32, 64] {

@@ -23,8 +23,7 @@ fn not_proved(reply: &ResponseFrame<Response>) -> bool {
 
 #[tokio::test]
 async fn a_copied_identity_is_refused_without_the_envelope_key() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let mut copied = group.member(CALLER);
     copied.envelope_keys = Some(envelope_keys(8));
     let links = Links::new(copied.clone(), hello(CALLER), member.directory());
@@ -54,8 +53,7 @@ async fn a_copied_identity_is_refused_without_the_envelope_key() {
 
 #[tokio::test]
 async fn a_member_with_a_new_token_may_only_ask_to_be_readmitted() {
-    let group = Group::new(GROUP);
-    let member = serve(&group).await;
+    let (group, member) = start().await;
     let mut renewed = group.member(CALLER);
     renewed.envelope_keys = None;
     let links = Links::new(renewed, hello(CALLER), member.directory());
@@ -73,21 +71,15 @@ async fn a_member_with_a_new_token_may_only_ask_to_be_readmitted() {
     member.echo.removed.lock().insert(CALLER);
     let renewed = Identity { envelope_keys: None, ..group.member(CALLER) };
     let links = Links::new(renewed, hello(CALLER), member.directory());
-    assert!(
-        refused(call_raft(&links, b"").await.expect_err("removed"))
-            .contains("is not a member of this group as this member knows it")
-    );
+    let why = refused(call_raft(&links, b"").await.expect_err("removed"));
+    assert!(why.contains("is not a member of this group as this member knows it"), "{why}");
     member.stop().await;
 }
 
 /// Other members send nothing to a process at a member's address that has only its identity file.
 #[tokio::test]
 async fn requests_are_not_sent_to_a_copied_identity() {
-    let group = Group::new(GROUP);
-    let identity = group.member(SERVER);
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
-    let address = listener.local_addr().expect("address").to_string();
-    let config = tls::server(&identity).expect("config");
+    let (listener, config, links) = bare_listener().await;
     let requests = Arc::new(AtomicUsize::new(0));
     let request_count = requests.clone();
     let impostor = tokio::spawn(async move {
@@ -114,8 +106,6 @@ async fn requests_are_not_sent_to_a_copied_identity() {
             }
         }
     });
-    let tls = pki::fingerprint(&identity.certificate).expect("fingerprint");
-    let links = Links::new(group.member(CALLER), hello(CALLER), Arc::new(FixedDirectory(address, tls)));
     let why = refused(call_raft(&links, b"secret").await.expect_err("an impostor"));
     assert!(why.contains("does not prove that it has the group's envelope key"), "{why}");
     assert_eq!(requests.load(Ordering::SeqCst), 0, "no request reached it");
