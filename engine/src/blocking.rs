@@ -1,7 +1,6 @@
 //! Blocking work on separate threads, so that it never blocks the async threads that answer requests.
 
 use keyraft_core::simulation;
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -148,11 +148,6 @@ impl Consensus {
         }
     }
 
-    /// This member's id.
-    pub fn me(&self) -> MemberId {
-        self.inner.me
-    }
-
     /// The replicated state.
     pub fn state(&self) -> &Arc<AppliedState> {
         self.inner.snapshot_store.state()

@@ -29,7 +29,6 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2, StorageError};
 use serde::{Serialize, de::DeserializeOwned};
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -410,20 +409,14 @@ impl SnapshotSender<'_> {
                 return Ok(ended);
             }
         }
-        match self.send_part(Part::End { contents: sent }, self.install).await? {
-            Some(ended) => Ok(ended),
-            None => Err(refused("the receiver did not finish the snapshot")),
-        }
+        let ended = self.send_part(Part::End { contents: sent }, self.install).await?;
+        ended.ok_or_else(|| refused("the receiver did not finish the snapshot"))
     }
 
     async fn send_state(&self, snapshot: &Snapshot) -> Sent<Option<SnapshotResponse<TypeConfig>>> {
         let checkpoint = snapshot.checkpoint.clone();
         let encoded = blocking::spawn_blocking(move || encode(&*checkpoint)).await;
-        let state = match encoded {
-            Ok(Ok(state)) => state,
-            Ok(Err(error)) => return Err(StreamingError::Unreachable(Unreachable::new(&error))),
-            Err(error) => return Err(StreamingError::Unreachable(Unreachable::new(&error))),
-        };
+        let state = encoded.map_err(|e| Unreachable::new(&e))?.map_err(|e| Unreachable::new(&e))?;
         let total = state.len() as u64;
         let mut offset = 0;
         for bytes in state.chunks(SNAPSHOT_CHUNK_MAX_BYTES) {

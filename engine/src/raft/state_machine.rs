@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 /// A snapshot: the state, and access to the envelopes that it refers to, which are protected as long as it
 /// exists.
+/// Its checkpoint must be marked as in use.
 #[derive(derive_new::new)]
 pub(super) struct Snapshot {
     pub(super) checkpoint: Arc<Checkpoint>,

@@ -114,6 +114,27 @@ pub struct GaugeValues {
     pub token_calls: u64,
 }
 
+const GAUGES: usize = 11;
+
+impl GaugeValues {
+    /// The name, help text and value of each gauge.
+    fn gauges(&self) -> [(&'static str, &'static str, u64); GAUGES] {
+        [
+            ("members", "Members of the group", self.members),
+            ("members_in_sync", "Members that are in sync", self.in_sync),
+            ("is_primary", "1 if this member is the primary and has a quorum", self.is_primary.into()),
+            ("serving", "1 if this member may use keys", self.serves.into()),
+            ("token_healthy", "1 if this member's token works", self.token_healthy.into()),
+            ("audit_healthy", "1 if this member can write its audit log", self.audit_healthy.into()),
+            ("term", "Raft's term", self.term),
+            ("applied_index", "The last log entry that this member has applied", self.applied),
+            ("objects", "Objects of the group that are completely created", self.objects),
+            ("objects_unsettled", "Objects that are being created or deleted", self.pending_objects),
+            ("token_queue", "Jobs that wait for the token's threads", self.token_queue),
+        ]
+    }
+}
+
 /// The metrics of one member.
 pub struct Metrics {
     registry: Registry,
@@ -124,34 +145,12 @@ pub struct Metrics {
     logins_failed: Counter,
     failovers: Counter,
     imports: [Counter; 2],
-    gauges: Gauges,
+    gauges: [Gauge; GAUGES],
     token_calls: Counter,
-}
-
-#[derive(Default)]
-struct Gauges {
-    members: Gauge,
-    in_sync: Gauge,
-    is_primary: Gauge,
-    serves: Gauge,
-    token_healthy: Gauge,
-    audit_healthy: Gauge,
-    term: Gauge,
-    applied: Gauge,
-    objects: Gauge,
-    pending_objects: Gauge,
-    token_queue: Gauge,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl Metrics {
-    /// Creates the metrics with all counters at zero.
-    pub fn new() -> Self {
         let mut registry = Registry::with_prefix("keyraft");
         let operations = Family::<TwoLabels, Counter>::default();
         let latency = Family::<Label, Latency>::default();
@@ -176,7 +175,7 @@ impl Metrics {
             logins_failed: Counter::default(),
             failovers: Counter::default(),
             imports: [result("ok"), result("failed")],
-            gauges: Gauges::default(),
+            gauges: Default::default(),
             token_calls: Counter::default(),
             registry: Registry::default(),
         };
@@ -190,7 +189,9 @@ impl Metrics {
         metrics.register_single(&mut registry);
         Self { registry, ..metrics }
     }
+}
 
+impl Metrics {
     fn register_single(&self, registry: &mut Registry) {
         let counters = [
             ("tries", "Operations that were retries of the same call", &self.tries),
@@ -201,22 +202,12 @@ impl Metrics {
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
-        let now = &self.gauges;
-        let gauges = [
-            ("operations_pending", "Operations in progress at this member", &self.pending),
-            ("members", "Members of the group", &now.members),
-            ("members_in_sync", "Members that are in sync", &now.in_sync),
-            ("is_primary", "1 if this member is the primary and has a quorum", &now.is_primary),
-            ("serving", "1 if this member may use keys", &now.serves),
-            ("token_healthy", "1 if this member's token works", &now.token_healthy),
-            ("audit_healthy", "1 if this member can write its audit log", &now.audit_healthy),
-            ("term", "Raft's term", &now.term),
-            ("applied_index", "The last log entry that this member has applied", &now.applied),
-            ("objects", "Objects of the group that are completely created", &now.objects),
-            ("objects_unsettled", "Objects that are being created or deleted", &now.pending_objects),
-            ("token_queue", "Jobs that wait for the token's threads", &now.token_queue),
-        ];
-        for (name, help, gauge) in gauges {
+        registry.register(
+            "operations_pending",
+            "Operations in progress at this member",
+            self.pending.clone(),
+        );
+        for ((name, help, _), gauge) in GaugeValues::default().gauges().into_iter().zip(&self.gauges) {
             registry.register(name, help, gauge.clone());
         }
     }
@@ -264,19 +255,9 @@ impl Metrics {
     /// All metrics in Prometheus' text format. Writing to a String cannot fail, but if it did, the text would
     /// be incomplete.
     pub fn text(&self, values: &GaugeValues) -> Result<String, std::fmt::Error> {
-        let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
-        let now = &self.gauges;
-        now.members.set(number(values.members));
-        now.in_sync.set(number(values.in_sync));
-        now.is_primary.set(i64::from(values.is_primary));
-        now.serves.set(i64::from(values.serves));
-        now.token_healthy.set(i64::from(values.token_healthy));
-        now.audit_healthy.set(i64::from(values.audit_healthy));
-        now.term.set(number(values.term));
-        now.applied.set(number(values.applied));
-        now.objects.set(number(values.objects));
-        now.pending_objects.set(number(values.pending_objects));
-        now.token_queue.set(number(values.token_queue));
+        for ((_, _, value), gauge) in values.gauges().into_iter().zip(&self.gauges) {
+            gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+        }
         self.token_calls.inc_by(values.token_calls.saturating_sub(self.token_calls.get()));
         let mut text = String::new();
         prometheus_text::encode(&mut text, &self.registry)?;
@@ -299,7 +280,7 @@ mod tests {
 
     #[test]
     fn metrics_are_counted_and_exported() {
-        let metrics = Metrics::new();
+        let metrics = Metrics::default();
         let pending = metrics.begin();
         assert_eq!(metrics.pending(), 1);
         metrics.ended(Kind::Sign, OperationResult::Ok, Duration::from_micros(300));
