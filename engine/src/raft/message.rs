@@ -3,18 +3,12 @@
 
 use keyraft_core::codec;
 use keyraft_core::codec::CodecError;
+pub(super) use keyraft_core::codec::encode;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId};
 use keyraft_core::limits::FRAME_MAX_BYTES;
-use keyraft_state::raft::{LogId, Vote};
+use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
 use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-
-use keyraft_state::raft::{Entry, TypeConfig};
-
-/// Encodes a message.
-pub(super) fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, CodecError> {
-    codec::encode(message)
-}
 
 /// Decodes a message that fits in one frame.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {

@@ -70,8 +70,7 @@ mod tests {
     }
 
     fn reconcile_failure(reason: &str) -> ReconcileFailure {
-        #[expect(clippy::disallowed_methods, reason = "a test's time")]
-        let next = std::time::Instant::now();
+        let next = keyraft_core::clock::Clock.now();
         ReconcileFailure { reason: reason.into(), tries: 1, refused: true, next }
     }
 

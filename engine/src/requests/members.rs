@@ -39,87 +39,83 @@ impl Dispatcher {
             let text = format!("{} does not know {from} yet", self.cx.named(self.cx.me));
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
-        match request {
+        Ok(match request {
             MemberRequest::Raft { call, body } => {
                 let body =
                     self.cx.consensus.handle(from, call, body).await.map_err(|e| consensus_failure(&e))?;
-                Ok(MemberAnswer::Raft(body))
+                MemberAnswer::Raft(body)
             }
             MemberRequest::Report(report) => {
                 self.primary.record_report(from, report);
-                Ok(MemberAnswer::Ranked(self.primary.ranking()))
+                MemberAnswer::Ranked(self.primary.ranking())
             }
             MemberRequest::SelectedAsPrimary(term) => {
                 self.primary.note_selected(term);
-                Ok(MemberAnswer::Acknowledged)
+                MemberAnswer::Acknowledged
             }
             MemberRequest::ReadIndex => {
                 let index = self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
-                Ok(MemberAnswer::ReadIndex(index))
+                MemberAnswer::ReadIndex(index)
             }
             MemberRequest::Forward(request) => {
                 let execute = |request| self.execute_locally(request).boxed();
                 let result = self.audit.execute_forwarded(from, *request, execute).await;
                 let answer = self.quorum.wait_for_deletions(result).await?;
-                Ok(MemberAnswer::Forwarded(Box::new(answer)))
+                MemberAnswer::Forwarded(Box::new(answer))
             }
             MemberRequest::Announce(info) => {
-                self.admission.announce(from, *info).await.map(|()| MemberAnswer::Acknowledged)
+                self.admission.announce(from, *info).await.map(|()| MemberAnswer::Acknowledged)?
             }
             MemberRequest::RejoinWithNewToken(request) => {
                 let step = |request| self.admission.rejoin_with_new_token(connection, from, request);
                 let answer = self.audit.admit_audited("member new-token", *request, step).await?;
-                Ok(MemberAnswer::RejoinWithNewToken(Box::new(answer)))
+                MemberAnswer::RejoinWithNewToken(Box::new(answer))
             }
             MemberRequest::CommitJoin(join) => {
-                self.admission.commit_join(join).await.map(MemberAnswer::JoinCommitted)
+                MemberAnswer::JoinCommitted(self.admission.commit_join(join).await?)
             }
             MemberRequest::Lease { applied, fenced_since } => {
-                self.primary.grant(from, applied, fenced_since).await.map(|()| MemberAnswer::Acknowledged)
+                self.primary.grant(from, applied, fenced_since).await.map(|()| MemberAnswer::Acknowledged)?
             }
             MemberRequest::AddressLeases(request) => {
-                self.addresses.grant_addresses(from, request).await.map(MemberAnswer::AddressLeases)
+                MemberAnswer::AddressLeases(self.addresses.grant_addresses(from, request).await?)
             }
             MemberRequest::Rotation(request) => {
-                self.rotation.answer_rotation_request(from, *request).await.map(MemberAnswer::Rotation)
+                MemberAnswer::Rotation(self.rotation.answer_rotation_request(from, *request).await?)
             }
             MemberRequest::Failures => {
                 let reconcile_failures = self.diagnostics.own_reconcile_failures().into_iter();
-                Ok(MemberAnswer::Failures(
+                MemberAnswer::Failures(
                     reconcile_failures.map(|(id, (why, tries))| (id, why, tries)).collect(),
-                ))
+                )
             }
-            MemberRequest::ServiceState => Ok(MemberAnswer::ServiceState(self.serving.service_state())),
+            MemberRequest::ServiceState => MemberAnswer::ServiceState(self.serving.service_state()),
             MemberRequest::Relay(call) => {
-                Ok(MemberAnswer::Forwarded(Box::new(self.distributor.execute_relayed(*call).await?)))
+                MemberAnswer::Forwarded(Box::new(self.distributor.execute_relayed(*call).await?))
             }
             MemberRequest::Delegate(call) => {
-                Ok(MemberAnswer::Forwarded(Box::new(self.objects.execute_delegated(&call).await?)))
+                MemberAnswer::Forwarded(Box::new(self.objects.execute_delegated(&call).await?))
             }
-            MemberRequest::Sources(batch) => self.distributor.store_sources(&batch),
+            MemberRequest::Sources(batch) => self.distributor.store_sources(&batch)?,
             MemberRequest::AuditHead(request) => {
-                self.audit.answer_head_request(from, request).await.map(MemberAnswer::AuditHead)
+                MemberAnswer::AuditHead(self.audit.answer_head_request(from, request).await?)
             }
-            MemberRequest::Activity => {
-                Ok(MemberAnswer::Activity(Box::new(self.operation_log.own_activity())))
-            }
+            MemberRequest::Activity => MemberAnswer::Activity(Box::new(self.operation_log.own_activity())),
             MemberRequest::DependentApplications => {
-                Ok(MemberAnswer::DependentApplications(self.operation_log.dependents()))
+                MemberAnswer::DependentApplications(self.operation_log.dependents())
             }
-            MemberRequest::Callers => Ok(MemberAnswer::Callers(self.operation_log.own_callers())),
-            MemberRequest::Compare(index) => {
-                Ok(MemberAnswer::Compared(self.own_slot.compare_here(index).await?))
-            }
+            MemberRequest::Callers => MemberAnswer::Callers(self.operation_log.own_callers()),
+            MemberRequest::Compare(index) => MemberAnswer::Compared(self.own_slot.compare_here(index).await?),
             MemberRequest::ResolveLocalChanges => {
-                Ok(MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().await))
+                MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().await)
             }
-            MemberRequest::Roster => Ok(MemberAnswer::Roster(self.cx.roster())),
+            MemberRequest::Roster => MemberAnswer::Roster(self.cx.roster()),
             MemberRequest::HealthReport => {
-                Ok(MemberAnswer::HealthReport(Box::new(self.diagnostics.health_report())))
+                MemberAnswer::HealthReport(Box::new(self.diagnostics.health_report()))
             }
             MemberRequest::Operations { client, last } => {
-                Ok(MemberAnswer::Operations(self.operation_log.operations(client.as_deref(), last)))
+                MemberAnswer::Operations(self.operation_log.operations(client.as_deref(), last))
             }
-        }
+        })
     }
 }

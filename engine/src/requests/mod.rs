@@ -48,11 +48,14 @@ impl Service {
         self.0.execute_and_record(client, request).await
     }
 
-    async fn respond(self, connection: ConnectionId, caller: Caller, mut request: Request) -> Response {
-        if let Err(failure) = self.0.quotas.limit_call_rate(&caller, &mut request).await {
-            return Response::Failed(failure);
-        }
-        let response = match (caller, request) {
+    async fn respond(
+        self,
+        connection: ConnectionId,
+        caller: Caller,
+        mut request: Request,
+    ) -> Result<Response, ApiError> {
+        self.0.quotas.limit_call_rate(&caller, &mut request).await?;
+        match (caller, request) {
             (Caller::Member(from), Request::Process(request)) => {
                 self.0.handle_process_request(connection, from, request).await.map(Response::Member)
             }
@@ -65,27 +68,15 @@ impl Service {
                 self.0.handle_member_request(connection, from, request).await.map(Response::Member)
             }
             (Caller::Application(name), Request::Client(request)) => {
-                match authorize_application(&name, request) {
-                    Ok(request) => {
-                        let client = Principal::of_application(&name);
-                        self.0.audit.record_certificate_login(connection, &request);
-                        let response = self.0.execute_and_record(client, request).await;
-                        let response = response.map(|answer| self.0.access.with_topology_hint(answer));
-                        response.map(|answer| Response::Client(without_operator_data(answer)))
-                    }
-                    Err(failure) => Err(failure),
-                }
+                let request = authorize_application(&name, request)?;
+                self.0.audit.record_certificate_login(connection, &request);
+                let answer = self.0.execute_and_record(Principal::of_application(&name), request).await?;
+                Ok(Response::Client(without_operator_data(self.0.access.with_topology_hint(answer))))
             }
             (Caller::Local { uid, .. }, Request::Client(request)) => {
-                match self.0.audit.authorize_local_audited(uid, request, authorize_local_user) {
-                    Ok(request) => {
-                        let response = self.0.execute_and_record(Principal::of_user(uid), request).await;
-                        let visible =
-                            |answer| if is_operator(uid) { answer } else { without_operator_data(answer) };
-                        response.map(|answer| Response::Client(visible(answer)))
-                    }
-                    Err(failure) => Err(failure),
-                }
+                let request = self.0.audit.authorize_local_audited(uid, request, authorize_local_user)?;
+                let answer = self.0.execute_and_record(Principal::of_user(uid), request).await?;
+                Ok(Response::Client(if is_operator(uid) { answer } else { without_operator_data(answer) }))
             }
             (Caller::Operator(operator), Request::Client(request)) => {
                 self.0.execute_for_operator(&operator, request).await.map(Response::Client)
@@ -95,8 +86,7 @@ impl Service {
                 self.0.audit.admit_audited("member join", request, step).await.map(Response::Join)
             }
             _ => Err(ApiError::new(FailureKind::Forbidden, "this connection may not send this request")),
-        };
-        response.unwrap_or_else(Response::Failed)
+        }
     }
 }
 
@@ -107,7 +97,10 @@ impl Handler for Service {
         caller: Caller,
         request: Request,
     ) -> BoxFuture<'static, Response> {
-        Box::pin(self.clone().respond(connection, caller, request))
+        let service = self.clone();
+        Box::pin(async move {
+            service.respond(connection, caller, request).await.unwrap_or_else(Response::Failed)
+        })
     }
 
     fn try_handle_inline(&self, caller: &Caller, request: Request) -> Result<Response, Box<Request>> {

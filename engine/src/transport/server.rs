@@ -244,12 +244,8 @@ impl Server {
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), failure, origin);
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;
-        Some((
-            reader,
-            writer,
-            activity,
-            Peer { caller, subject, origin: origin.clone(), slot, level: theirs.release.newest_level },
-        ))
+        let (origin, level) = (origin.clone(), theirs.release.newest_level);
+        Some((reader, writer, activity, Peer { caller, subject, origin, slot, level }))
     }
 
     async fn serve_local(
@@ -271,18 +267,8 @@ impl Server {
                 self.refusals.log_refusal(&*self.handler, Event::ConnectionRefused, None, failure, &origin);
             }
             let (caller, slot) = self.answer_hello(&mut writer, &theirs, checked, None).await?;
-            Some((
-                reader,
-                writer,
-                theirs.channel,
-                Peer {
-                    caller,
-                    subject: None,
-                    origin: origin.clone(),
-                    slot,
-                    level: theirs.release.newest_level,
-                },
-            ))
+            let (origin, level) = (origin.clone(), theirs.release.newest_level);
+            Some((reader, writer, theirs.channel, Peer { caller, subject: None, origin, slot, level }))
         };
         let opened = tokio::select! {
             opened = timeout(limits::CONNECT, opened) => opened.ok().flatten(),
@@ -293,17 +279,9 @@ impl Server {
         let Some((reader, writer, channel, peer)) = opened else { return };
         if channel == Channel::Slot {
             let connection = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
-            let caller = peer.caller.clone();
+            let caller = (peer.caller.clone(), peer.level);
             let (stream, handler) = (reader.unsplit(writer), self.handler.clone());
-            slot_server::serve(
-                stream,
-                connection,
-                (caller, peer.level),
-                handler,
-                &self.connection_table,
-                shutdown,
-            )
-            .await;
+            slot_server::serve(stream, connection, caller, handler, &self.connection_table, shutdown).await;
             drop(peer);
             return;
         }
@@ -331,24 +309,21 @@ impl Server {
         channel: Channel,
     ) -> Result<(Caller, ConnectionSlot), ApiError> {
         let quota = self.handler.connection_quota(&caller);
+        let CallerLimits { unauthenticated, members, applications, operators, .. } = &self.caller_limits;
         let slot = match &caller {
             Caller::Unproven | Caller::Recovering(_) => {
-                Ok(self.count_unauthenticated(&self.caller_limits.unauthenticated, origin))
+                Ok(self.count_unauthenticated(unauthenticated, origin))
             }
-            Caller::Member(member) => self.caller_limits.members.take(Origin::Member(*member)),
-            Caller::Application(name) => {
-                self.caller_limits.applications.take_within(Origin::Application(name.clone()), quota)
-            }
+            Caller::Member(member) => members.take(Origin::Member(*member)),
+            Caller::Application(name) => applications.take_within(Origin::Application(name.clone()), quota),
             Caller::Operator(operator) => {
-                Ok(self.caller_limits.operators.take_from_oldest(Origin::Operator(operator.name.clone())).0)
+                Ok(operators.take_from_oldest(Origin::Operator(operator.name.clone())).0)
             }
             // A program that an operator runs on the virtual slot counts as an application.
             Caller::Local { uid, .. } if channel != Channel::Slot && is_operator(*uid) => {
-                Ok(self.caller_limits.operators.take_from_oldest(Origin::User(*uid)).0)
+                Ok(operators.take_from_oldest(Origin::User(*uid)).0)
             }
-            Caller::Local { uid, .. } => {
-                self.caller_limits.applications.take_within(Origin::User(*uid), quota)
-            }
+            Caller::Local { uid, .. } => applications.take_within(Origin::User(*uid), quota),
         };
         slot.map(|slot| (caller, slot)).map_err(|why| ApiError::new(FailureKind::Busy, why))
     }

@@ -211,7 +211,7 @@ pub(super) fn bits(modulus: &[u8]) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use aws_lc_rs::encoding::{AsBigEndian, AsDer, EcPrivateKeyBin, PublicKeyX509Der};
     use aws_lc_rs::signature::{ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
@@ -219,7 +219,7 @@ mod tests {
     use keyraft_core::domain::Curve;
     use keyraft_protocol::FailureKind;
 
-    fn code<T>(result: Result<T, ApiError>) -> u64 {
+    pub(crate) fn code<T>(result: Result<T, ApiError>) -> u64 {
         match result.map(|_| ()).expect_err("refused").kind {
             FailureKind::Pkcs11 { code } => code,
             other => panic!("{other:?}"),

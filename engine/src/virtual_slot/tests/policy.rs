@@ -1,20 +1,13 @@
 use super::*;
+use crate::virtual_slot::value::tests::code;
 use cryptoki_sys::{
     CKM_AES_CBC, CKM_AES_CBC_PAD, CKM_AES_KEY_WRAP, CKR_ACTION_PROHIBITED, CKR_KEY_FUNCTION_NOT_PERMITTED,
     CKR_KEY_HANDLE_INVALID, CKR_KEY_NOT_WRAPPABLE, CKR_KEY_TYPE_INCONSISTENT, CKR_KEY_UNEXTRACTABLE,
     CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN,
 };
 use keyraft_core::domain::{Attributes, KeyAlgorithm};
-use keyraft_protocol::FailureKind;
 
 const USER: CallerContext = CallerContext { role: Some(Role::User), delegated: false, certificate: None };
-
-fn code(result: Result<(), ApiError>) -> u64 {
-    match result.expect_err("refused").kind {
-        FailureKind::Pkcs11 { code } => code,
-        other => panic!("{other:?}"),
-    }
-}
 
 fn secret(attributes: &[(A, V)]) -> AttributeRecord {
     let mut all = Attributes::from([(A::PRIVATE, V::Bool(true)), (A::WRAP, V::Bool(true))]);

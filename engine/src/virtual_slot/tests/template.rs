@@ -1,16 +1,9 @@
 use super::*;
+use crate::virtual_slot::value::tests::code;
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
     CKR_KEY_SIZE_RANGE, CKR_MECHANISM_INVALID, CKR_TEMPLATE_INCOMPLETE, CKR_TEMPLATE_INCONSISTENT,
 };
-use keyraft_protocol::FailureKind;
-
-fn code<T>(result: Result<T, ApiError>) -> u64 {
-    match result.map(|_| ()).expect_err("refused").kind {
-        FailureKind::Pkcs11 { code } => code,
-        other => panic!("{other:?}"),
-    }
-}
 
 const USER: Option<Role> = Some(Role::User);
 const OFFICER: Option<Role> = Some(Role::SecurityOfficer);
