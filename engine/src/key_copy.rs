@@ -15,7 +15,9 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
-use keyraft_protocol::{Answer, ApiError, Change, CopyTarget, FailureKind, KeyCopyAnswer, KeyCopyRequest};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, Change, CopyTarget, FailureKind, KeyCopyAnswer, KeyCopyRequest,
+};
 use keyraft_token::{Token, TransferMode};
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,11 +36,7 @@ pub(crate) struct KeyCopies {
 }
 
 impl KeyCopies {
-    pub async fn execute_key_copy(
-        &self,
-        request: KeyCopyRequest,
-        until: Instant,
-    ) -> Result<Answer, ApiError> {
+    pub async fn execute_key_copy(&self, request: KeyCopyRequest, until: Instant) -> ApiResult<Answer> {
         let answer = match request {
             KeyCopyRequest::Prepare(change) => KeyCopyAnswer::Prepared(self.prepare_copy(change).await?),
             KeyCopyRequest::Export { target, objects } => {
@@ -51,7 +49,7 @@ impl KeyCopies {
         Ok(Answer::KeyCopy(Box::new(answer)))
     }
 
-    async fn prepare_copy(&self, change: Change) -> Result<CopyTarget, ApiError> {
+    async fn prepare_copy(&self, change: Change) -> ApiResult<CopyTarget> {
         let target = CopyTarget {
             group: self.cx.group,
             change,
@@ -61,7 +59,7 @@ impl KeyCopies {
         key_copy::prove(target, &self.admission.domain_keys(self.cx.group).await?).map_err(internal)
     }
 
-    async fn export_copy(&self, target: &CopyTarget, objects: &[ObjectId]) -> Result<Envelope, ApiError> {
+    async fn export_copy(&self, target: &CopyTarget, objects: &[ObjectId]) -> ApiResult<Envelope> {
         check_count(objects.len())?;
         let domains = self.admission.domain_keys(target.group).await?;
         let domain = key_copy::proved_domain(target, &domains).ok_or_else(|| {
@@ -84,11 +82,7 @@ impl KeyCopies {
         Ok(sealed)
     }
 
-    async fn clone_object(
-        &self,
-        object: ObjectId,
-        recipient: CloningKey,
-    ) -> Result<EnvelopeContent, ApiError> {
+    async fn clone_object(&self, object: ObjectId, recipient: CloningKey) -> ApiResult<EnvelopeContent> {
         let not_found = || ApiError::new(FailureKind::NotFound, format!("there is no object {object}"));
         let name = self.cx.active_content(object).ok_or_else(not_found)?;
         let mut content = self.keyring.content(name)?;
@@ -111,7 +105,7 @@ impl KeyCopies {
         target: &CopyTarget,
         sealed: &Envelope,
         until: Instant,
-    ) -> Result<Vec<ObjectId>, ApiError> {
+    ) -> ApiResult<Vec<ObjectId>> {
         let context = self.keyring.request_context(target.change.request, target.change.watermark, sealed)?;
         if let Some(state) = self.cx.repeated(&context)? {
             return self.objects.created(self.objects.wait_finished(context.id, state).await?);
@@ -143,7 +137,7 @@ impl KeyCopies {
         &self,
         mut content: EnvelopeContent,
         generation: Generation,
-    ) -> Result<EnvelopeContent, ApiError> {
+    ) -> ApiResult<EnvelopeContent> {
         self.objects
             .check_key_type(content.record.algorithm.filter(|_| content.record.class.is_resident()))?;
         // Only the security officer of this group decides which keys may export its others.
@@ -170,7 +164,7 @@ impl KeyCopies {
     }
 }
 
-fn check_count(count: usize) -> Result<(), ApiError> {
+fn check_count(count: usize) -> ApiResult<()> {
     if (1..=OBJECTS_PER_REQUEST_MAX).contains(&count) {
         return Ok(());
     }

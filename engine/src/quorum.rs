@@ -7,7 +7,7 @@ use keyraft_core::domain::{LogIndex, ObjectId};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Answer, ApiError, FailureKind};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind};
 use keyraft_state::{Object, Phase};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -61,7 +61,7 @@ impl Quorum {
     }
 
     /// Waits until this member has applied everything that was acknowledged before this call.
-    pub async fn wait_read_index(&self) -> Result<LogIndex, ApiError> {
+    pub async fn wait_read_index(&self) -> ApiResult<LogIndex> {
         let leadership = self.cx.consensus.current_leadership();
         let index = match leadership.leader {
             Some(leader) if leader == self.cx.me => {
@@ -86,7 +86,7 @@ impl Quorum {
     }
 
     /// The same, but retried while the primary changes.
-    pub async fn wait_read_index_with_retry(&self) -> Result<LogIndex, ApiError> {
+    pub async fn wait_read_index_with_retry(&self) -> ApiResult<LogIndex> {
         if mutant::is_on(Mutant::SkipReadBarrier) {
             return Ok(self.cx.state.read(|state| state.applied()));
         }
@@ -94,7 +94,7 @@ impl Quorum {
     }
 
     /// Repeats [`Self::wait_read_index`] while the primary changes, but begins no attempt after `time`.
-    pub async fn retry_read_index(&self, time: Duration) -> Result<LogIndex, ApiError> {
+    pub async fn retry_read_index(&self, time: Duration) -> ApiResult<LogIndex> {
         let deadline = self.cx.clock.now() + time;
         loop {
             match self.wait_read_index().await {
@@ -113,7 +113,7 @@ impl Quorum {
     /// that, another member may still use the key, and a caller that knows that it is deleted must not
     /// observe that. While some member has not confirmed fencing, no deletion completes, and this is not
     /// guaranteed.
-    pub async fn wait_deletions_finished(&self) -> Result<(), ApiError> {
+    pub async fn wait_deletions_finished(&self) -> ApiResult<()> {
         let is_deleting = |row: &Object| matches!(row.phase, Phase::Deleting(_));
         let mut applied = self.cx.state.applied();
         let mut deletions: Vec<ObjectId> = self.cx.state.read(|state| {
@@ -148,7 +148,7 @@ impl Quorum {
 
     /// The result of a request. In a group with fencing, "not found" is answered only when no member can use
     /// the object any more.
-    pub async fn wait_for_deletions(&self, result: Result<Answer, ApiError>) -> Result<Answer, ApiError> {
+    pub async fn wait_for_deletions(&self, result: ApiResult<Answer>) -> ApiResult<Answer> {
         if result.as_ref().is_err_and(ApiError::is_not_found) {
             self.wait_deletions_finished().await?;
         }

@@ -97,6 +97,9 @@ pub struct ApiError {
     pub message: String,
 }
 
+/// The result of a request, or of one of its steps.
+pub type ApiResult<T> = Result<T, ApiError>;
+
 impl ApiError {
     /// Creates an error with a message.
     pub fn new(kind: FailureKind, message: impl fmt::Display) -> Self {

@@ -41,7 +41,7 @@ pub use client::{
 };
 pub use coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 pub use create::{CreateMethod, Persistence};
-pub use failure::{ApiError, FailureKind, InDoubt, RetryAdvice};
+pub use failure::{ApiError, ApiResult, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use key_copy::{CopyTarget, KeyCopyAnswer, KeyCopyRequest};

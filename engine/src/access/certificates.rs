@@ -10,7 +10,7 @@ use crate::transport::{pki, random_bytes};
 use keyraft_core::domain::{Generation, GroupId, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Authority, Command, State};
 use std::sync::Arc;
 use tracing::{debug, info, warn};
@@ -34,13 +34,13 @@ impl Access {
     }
 
     /// The group's CA.
-    pub(super) fn authority(&self) -> Result<Authority, ApiError> {
+    pub(super) fn authority(&self) -> ApiResult<Authority> {
         let authority = self.cx.state.read(|state| state.authority().cloned());
         authority.ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member knows no group yet"))
     }
 
     /// The CA's private key.
-    pub(super) fn authority_key(&self, authority: &Authority) -> Result<Zeroizing<Vec<u8>>, ApiError> {
+    pub(super) fn authority_key(&self, authority: &Authority) -> ApiResult<Zeroizing<Vec<u8>>> {
         let key = self.keyring.envelope_key(authority.generation)?;
         open_bytes(&key, &authority_context(self.cx.group), &authority.sealed_key).map_err(internal)
     }
@@ -53,7 +53,7 @@ impl Access {
 
     /// A new certificate for a listed application or operator. It is useless without the listed key, so it does not
     /// matter who asks. None if this member cannot sign now, which must not withhold the list of members.
-    pub(super) fn renew_caller_certificate(&self, old: &[u8]) -> Result<Option<Vec<u8>>, ApiError> {
+    pub(super) fn renew_caller_certificate(&self, old: &[u8]) -> ApiResult<Option<Vec<u8>>> {
         let is_listed_caller = |subject: CertSubject| {
             !matches!(subject, CertSubject::Member(_))
                 && subject.group() == self.cx.group
@@ -70,13 +70,13 @@ impl Access {
             .ok())
     }
 
-    fn renew_certificate(&self, old: &[u8]) -> Result<Vec<u8>, ApiError> {
+    fn renew_certificate(&self, old: &[u8]) -> ApiResult<Vec<u8>> {
         let authority = self.authority()?;
         pki::renew(&authority.certificate, &self.authority_key(&authority)?, old).map_err(internal)
     }
 
     /// Renews this member's certificate if the CA or the period is not that of `renewed_for`.
-    fn renew_own_certificate(&self, renewed_for: &mut Option<(Generation, u32)>) -> Result<(), ApiError> {
+    fn renew_own_certificate(&self, renewed_for: &mut Option<(Generation, u32)>) -> ApiResult<()> {
         let (generation, period) = (self.authority()?.generation, self.renewal_period());
         if *renewed_for != Some((generation, period)) {
             self.certificate.renew(&self.renew_certificate(self.certificate.first())?).map_err(internal)?;
@@ -87,7 +87,7 @@ impl Access {
     }
 
     /// Replaces the CA if this member is the primary and the SMK was rotated.
-    async fn rotate_authority(&self) -> Result<(), ApiError> {
+    async fn rotate_authority(&self) -> ApiResult<()> {
         let Some(generation) = self.cx.state.read(State::authority_rotation_due).filter(|_| self.cx.leads())
         else {
             return Ok(());
@@ -123,12 +123,7 @@ impl Access {
     }
 
     /// Signs a new member's certificate with the group's CA.
-    pub fn certify(
-        &self,
-        authority: &Authority,
-        request: &[u8],
-        member: MemberId,
-    ) -> Result<Vec<u8>, ApiError> {
+    pub fn certify(&self, authority: &Authority, request: &[u8], member: MemberId) -> ApiResult<Vec<u8>> {
         let authority_key = self.authority_key(authority)?;
         pki::sign(&authority.certificate, &authority_key, request, member, self.cx.group)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))

@@ -7,7 +7,8 @@ use crate::transport::pki::{OperatorSubject, PkiError};
 use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, ManagementChange, Name, Principal};
 use keyraft_core::events::Event;
 use keyraft_protocol::{
-    Answer, ApiError, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest, NamedMember,
+    Answer, ApiError, ApiResult, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest,
+    NamedMember,
 };
 use keyraft_state::{Command, CommandResult, RequestState, State};
 use tracing::info;
@@ -20,7 +21,7 @@ impl Access {
         self.cx.state.read(|state| state.access().has_operator(&operator.name, operator.tls))
     }
 
-    pub async fn execute_management(&self, request: ManagementRequest) -> Result<Answer, ApiError> {
+    pub async fn execute_management(&self, request: ManagementRequest) -> ApiResult<Answer> {
         match request {
             ManagementRequest::Change { id, change } => self.propose_management_change(id, change).await,
             ManagementRequest::Settings => {
@@ -50,7 +51,7 @@ impl Access {
         name: ApplicationName,
         signing_request: &[u8],
         host_config: Option<Name>,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let (tls, certified) = self.certify_caller(pki::sign_application, &name, signing_request)?;
         let command = match host_config {
             Some(host_config) => Command::AddBoundClient { name: name.clone(), tls, host_config },
@@ -62,7 +63,7 @@ impl Access {
     }
 
     /// The applications that have a certificate, read at the read index.
-    pub async fn clients(&self) -> Result<Answer, ApiError> {
+    pub async fn clients(&self) -> ApiResult<Answer> {
         self.quorum.wait_read_index_with_retry().await?;
         Ok(Answer::Clients(self.cx.state.read(|state| {
             let rows = state.applications().all().map(|(name, tls)| ClientRow {
@@ -75,11 +76,7 @@ impl Access {
         })))
     }
 
-    async fn propose_management_change(
-        &self,
-        id: Change,
-        change: ManagementChange,
-    ) -> Result<Answer, ApiError> {
+    async fn propose_management_change(&self, id: Change, change: ManagementChange) -> ApiResult<Answer> {
         let request = self.keyring.request_context(id.request, id.watermark, &change)?;
         let command = Command::Manage { request, change: Box::new(change) };
         match self.cx.propose(command).await? {
@@ -91,12 +88,7 @@ impl Access {
     }
 
     /// The key in a signing request, and the answer with its certificate.
-    fn certify_caller(
-        &self,
-        sign: Sign,
-        name: &Name,
-        request: &[u8],
-    ) -> Result<(Fingerprint, Answer), ApiError> {
+    fn certify_caller(&self, sign: Sign, name: &Name, request: &[u8]) -> ApiResult<(Fingerprint, Answer)> {
         let bad_request = |error: PkiError| ApiError::new(FailureKind::BadRequest, error);
         let tls = pki::request_fingerprint(request).map_err(bad_request)?;
         let authority = self.authority()?;

@@ -6,7 +6,8 @@ use crate::context::internal;
 use keyraft_client::topology;
 use keyraft_core::domain::{ApplicationName, MemberId, Name, ServingRole};
 use keyraft_protocol::{
-    Answer, ApiError, FailureKind, ListedState, Topology, TopologyHint, TopologyMember, TopologyVersion,
+    Answer, ApiError, ApiResult, FailureKind, ListedState, Topology, TopologyHint, TopologyMember,
+    TopologyVersion,
 };
 use keyraft_state::{Member, State, SyncState};
 
@@ -18,7 +19,7 @@ impl Access {
         application: Option<&ApplicationName>,
         requested: Option<&Name>,
         renew: Option<&[u8]>,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let mut topology = self.current_topology(application, requested)?;
         if let Some(old) = renew {
             topology.certificate = self.renew_caller_certificate(old)?;
@@ -32,7 +33,7 @@ impl Access {
         &self,
         application: Option<&ApplicationName>,
         requested: Option<&Name>,
-    ) -> Result<Topology, ApiError> {
+    ) -> ApiResult<Topology> {
         let topology = self.cx.state.read(|state| {
             let access = state.access();
             let name = requested.or_else(|| access.binding(application?));

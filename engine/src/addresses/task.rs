@@ -11,8 +11,8 @@ use keyraft_core::domain::{MemberId, ServingRole, VirtualAddress};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    AddressLeaseRequest, AddressLeases, AddressState, ApiError, Channel, FailureKind, MemberAnswer,
-    MemberRequest, Request, Response,
+    AddressLeaseRequest, AddressLeases, AddressState, ApiError, ApiResult, Channel, FailureKind,
+    MemberAnswer, MemberRequest, Request, Response,
 };
 use parking_lot::Mutex;
 use std::io;
@@ -182,7 +182,7 @@ impl Addresses {
         &self,
         to: MemberId,
         request: AddressLeaseRequest,
-    ) -> Result<AddressLeases, ApiError> {
+    ) -> ApiResult<AddressLeases> {
         let AddressLeaseRequest { term, offers } = request;
         if offers.len() > limits::ADDRESSES_MAX {
             return Err(ApiError::new(FailureKind::BadRequest, "the request names too many addresses"));

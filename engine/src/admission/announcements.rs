@@ -5,7 +5,7 @@ use crate::context::{calls, rejection_failure};
 use keyraft_core::domain::{MemberId, MemberInfo};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Command, Rejection};
 use std::sync::Arc;
 use tracing::warn;
@@ -72,7 +72,7 @@ impl Admission {
     }
 
     /// Stores a member's reported data if they differ from the member list.
-    pub async fn announce(&self, member: MemberId, info: MemberInfo) -> Result<(), ApiError> {
+    pub async fn announce(&self, member: MemberId, info: MemberInfo) -> ApiResult<()> {
         let known = self.cx.state.read(|state| state.member(member).map(|row| row.info.clone()));
         match known {
             None => Err(rejection_failure(&Rejection::NoSuchMember(member))),

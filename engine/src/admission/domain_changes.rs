@@ -6,26 +6,24 @@ use crate::context::{internal, member_domains};
 use keyraft_core::domain::{DomainId, GroupId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, DomainChange, FailureKind};
+use keyraft_protocol::{Answer, ApiError, ApiResult, DomainChange, FailureKind};
 use keyraft_state::State;
 use tracing::info;
 
 /// Runs a key derivation, which is too slow for an async thread.
-pub(super) async fn derive<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ApiError> {
+pub(super) async fn derive<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
     blocking::spawn_blocking(work).await.map_err(internal)
 }
 
 impl Admission {
     /// The keys of this member's domains for a group.
-    pub async fn domain_keys(&self, group: GroupId) -> Result<Vec<DomainKey>, ApiError> {
+    pub async fn domain_keys(&self, group: GroupId) -> ApiResult<Vec<DomainKey>> {
         let list = self.domains.list();
         derive(move || list.iter().map(|domain| domain.key(group)).collect()).await
     }
 
     /// Adds or removes a domain of this member, and answers with the warnings that follow from it.
-    pub async fn change_domain(&self, change: DomainChange) -> Result<Answer, ApiError> {
+    pub async fn change_domain(&self, change: DomainChange) -> ApiResult<Answer> {
         let store = &self.domains;
         let _changing = store.changing.lock().await;
         self.quorum.wait_read_index_with_retry().await?;
@@ -60,7 +58,7 @@ impl Admission {
         Ok(Answer::Findings(self.cx.domain_warnings()))
     }
 
-    fn check_nobody_is_isolated(&self, own: &[DomainId]) -> Result<(), ApiError> {
+    fn check_nobody_is_isolated(&self, own: &[DomainId]) -> ApiResult<()> {
         let mut table = self.cx.state.read(member_domains);
         let before = table.isolated();
         table.0.insert(self.cx.me, own.to_vec());

@@ -18,7 +18,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
+    Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
 };
 use keyraft_state::{Command, CommandResult, Rejection, SyncState};
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ enum Refused {
 }
 
 impl Joins {
-    fn keep(&self, connection: ConnectionId, pending: Pending) -> Result<(), ApiError> {
+    fn keep(&self, connection: ConnectionId, pending: Pending) -> ApiResult<()> {
         let mut all = self.pending.lock();
         if all.len() >= limits::JOINS_MAX && !all.contains_key(&connection) {
             return Err(ApiError::new(FailureKind::Busy, "too many members are joining at once: try again"));
@@ -65,7 +65,7 @@ impl Joins {
 
 impl Admission {
     /// Executes one step of a new member's join.
-    pub async fn join(&self, connection: ConnectionId, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
+    pub async fn join(&self, connection: ConnectionId, request: JoinRequest) -> ApiResult<JoinAnswer> {
         match request {
             JoinRequest::Open { invite: Some(invite), proof, info, signing_request, hello } => {
                 if self.admitted_before(&info).is_none() {
@@ -92,7 +92,7 @@ impl Admission {
         connection: ConnectionId,
         from: MemberId,
         request: JoinRequest,
-    ) -> Result<JoinAnswer, ApiError> {
+    ) -> ApiResult<JoinAnswer> {
         match request {
             JoinRequest::Open { info, hello, .. } => {
                 let known = self.cx.state.read(|state| state.member(from).map(|row| row.info.tls));
@@ -111,7 +111,7 @@ impl Admission {
 
     /// Refuses to send the keys to a new token of a member that still runs with its old one. In that case the
     /// request comes from someone with a copy of its data directory and the domain's secret.
-    async fn check_silent(&self, member: MemberId) -> Result<(), ApiError> {
+    async fn check_silent(&self, member: MemberId) -> ApiResult<()> {
         let last_contact = || self.primary.last_reports().get(&member).map(|(at, _)| *at);
         let before = last_contact();
         tokio::time::sleep(limits::MEMBER_DEAD).await;
@@ -132,7 +132,7 @@ impl Admission {
 
     /// Refers the joining member to those that have its domain, unless this member delivers the keys. If none has
     /// it, the handshake fails at the primary.
-    fn check_delivers(&self, join: &ProvenJoin) -> Result<(), ApiError> {
+    fn check_delivers(&self, join: &ProvenJoin) -> ApiResult<()> {
         let mut in_sync = self.cx.state.read(in_sync_domains);
         if let JoinKind::NewToken(member) = join.kind {
             in_sync.0.remove(&member);
@@ -150,7 +150,7 @@ impl Admission {
         Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
     }
 
-    fn check_is_primary(&self) -> Result<(), ApiError> {
+    fn check_is_primary(&self) -> ApiResult<()> {
         let leadership = self.cx.consensus.current_leadership();
         if leadership.leader == Some(self.cx.me) && leadership.ready {
             return Ok(());
@@ -178,7 +178,7 @@ impl Admission {
         self.cx.state.read(|state| state.members().find(|(_, row)| is_same(row)).map(|(member, _)| member))
     }
 
-    fn verify_invite(&self, invite: InviteId, hello: &[u8], proof: &[u8]) -> Result<(), ApiError> {
+    fn verify_invite(&self, invite: InviteId, hello: &[u8], proof: &[u8]) -> ApiResult<()> {
         let now = self.cx.clock.unix();
         let known = self.cx.state.read(|s| s.invite(invite).map(|i| (i.expires, i.secret_hash)));
         let open = known.filter(|(expires, _)| *expires > now);
@@ -199,7 +199,7 @@ impl Admission {
         join: ProvenJoin,
         hello: &[u8],
         signing_request: Vec<u8>,
-    ) -> Result<JoinAnswer, ApiError> {
+    ) -> ApiResult<JoinAnswer> {
         self.check_delivers(&join)?;
         let info = &join.info;
         let joiner =
@@ -227,14 +227,14 @@ impl Admission {
     }
 
     /// The key of the domain that the joining member names. Without such a domain, any other lets the handshake fail.
-    async fn domain_key(&self, joiner: &MemberInfo) -> Result<DomainKey, ApiError> {
+    async fn domain_key(&self, joiner: &MemberInfo) -> ApiResult<DomainKey> {
         let (own, group) = (self.domains.list(), self.cx.group);
         let domain =
             joiner.domains.first().and_then(|id| own.get(&id.name)).unwrap_or(own.configured()).clone();
         derive(move || domain.key(group)).await
     }
 
-    async fn prove(&self, connection: ConnectionId, proof: &[u8]) -> Result<JoinAnswer, ApiError> {
+    async fn prove(&self, connection: ConnectionId, proof: &[u8]) -> ApiResult<JoinAnswer> {
         let pending = self.joins.pending.lock().remove(&connection);
         let Some(Pending { expect, join, signing_request }) = pending else {
             return Err(ApiError::new(
@@ -252,14 +252,14 @@ impl Admission {
     }
 
     /// Lets the primary commit a join, and waits until this member has applied it.
-    async fn commit_join_at(&self, primary: MemberId, join: ProvenJoin) -> Result<MemberId, ApiError> {
+    async fn commit_join_at(&self, primary: MemberId, join: ProvenJoin) -> ApiResult<MemberId> {
         let member = self.cx.call_primary(primary, calls::commit_join(join), limits::OVERALL).await?;
         self.quorum.wait_read_index_with_retry().await?;
         Ok(member)
     }
 
     /// See [`check_joining_token`].
-    async fn check_post_quantum_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> Result<(), ApiError> {
+    async fn check_post_quantum_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> ApiResult<()> {
         // After a start, the index of objects is complete only later than the state.
         self.quorum.wait_read_index().await?;
         self.cx.state.read(|state| {
@@ -280,7 +280,7 @@ impl Admission {
     }
 
     /// Commits a join, at the primary. Repeating it returns the same member.
-    pub async fn commit_join(&self, ProvenJoin { kind, info }: ProvenJoin) -> Result<MemberId, ApiError> {
+    pub async fn commit_join(&self, ProvenJoin { kind, info }: ProvenJoin) -> ApiResult<MemberId> {
         self.check_is_primary()?;
         match kind {
             JoinKind::NewMember(invite) => match self.admitted_before(&info) {
@@ -310,7 +310,7 @@ impl Admission {
         }
     }
 
-    async fn admit(&self, invite: InviteId, info: Box<MemberInfo>) -> Result<MemberId, ApiError> {
+    async fn admit(&self, invite: InviteId, info: Box<MemberInfo>) -> ApiResult<MemberId> {
         let name = info.name.clone();
         let admit = Command::Admit { invite, at: self.cx.clock.unix(), info };
         match self.cx.propose(admit).await? {
@@ -324,12 +324,7 @@ impl Admission {
         }
     }
 
-    async fn deliver(
-        &self,
-        proven: Proven,
-        member: MemberId,
-        request: &[u8],
-    ) -> Result<JoinAnswer, ApiError> {
+    async fn deliver(&self, proven: Proven, member: MemberId, request: &[u8]) -> ApiResult<JoinAnswer> {
         let smks = self.keyring.generations_for(member).await?;
         let mut generations = Vec::with_capacity(smks.len());
         for (generation, self_blob) in smks {
@@ -364,7 +359,7 @@ impl Admission {
         })
     }
 
-    pub async fn invite(&self, life_seconds: u64, serving_role: ServingRole) -> Result<Answer, ApiError> {
+    pub async fn invite(&self, life_seconds: u64, serving_role: ServingRole) -> ApiResult<Answer> {
         let secret = Zeroizing::new(random_bytes::<32>().map_err(internal)?);
         let id = InviteId(random_bytes().map_err(internal)?);
         let at = self.cx.clock.unix();

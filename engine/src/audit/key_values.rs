@@ -5,7 +5,8 @@ use crate::virtual_slot::{has_secret_value, key_owner, remove_secret_value};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, ObjectId};
 use keyraft_protocol::{
-    Answer, ApiError, CallerKind, ClientRequest, CreateMethod, InDoubt, KeyRef, SlotAnswer, SlotRequest,
+    Answer, ApiError, ApiResult, CallerKind, ClientRequest, CreateMethod, InDoubt, KeyRef, SlotAnswer,
+    SlotRequest,
 };
 
 /// What a request has to do with the values in its answer.
@@ -64,11 +65,7 @@ impl ValueRequest {
     ///
     /// # Errors
     /// It is a Get of another client's key.
-    pub fn withhold(
-        self,
-        answer: &mut Answer,
-        certificate: Option<Fingerprint>,
-    ) -> Result<Vec<KeyRef>, ApiError> {
+    pub fn withhold(self, answer: &mut Answer, certificate: Option<Fingerprint>) -> ApiResult<Vec<KeyRef>> {
         let mut released = Vec::new();
         for (key, record) in self.records(answer) {
             let permitted = key_owner::check_caller(record, certificate, CKR_ACTION_PROHIBITED);
@@ -95,7 +92,7 @@ impl ValueRequest {
     ///
     /// # Errors
     /// `failure` for every other request, which another member can execute.
-    pub fn without_record(self, answer: &mut Answer, failure: ApiError) -> Result<(), ApiError> {
+    pub fn without_record(self, answer: &mut Answer, failure: ApiError) -> ApiResult<()> {
         self.records(answer).into_iter().for_each(|(_, record)| remove_secret_value(record));
         if self.is_change { Ok(()) } else { Err(failure) }
     }

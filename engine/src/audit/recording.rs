@@ -9,8 +9,8 @@ use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef, SlotCall,
-    SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
+    SlotCall, SlotRequest,
 };
 use std::sync::atomic::Ordering;
 use tracing::error;
@@ -28,7 +28,7 @@ impl AuditLog {
         &self,
         who: &Principal,
         request: &mut ClientRequest,
-    ) -> Result<AuditedRequest, ApiError> {
+    ) -> ApiResult<AuditedRequest> {
         let mut description = audit::describe_request(request, self.records_uses());
         if let Some((class, record)) = &mut description {
             record.who.clone_from(&who.0);
@@ -60,8 +60,8 @@ impl AuditLog {
         who: &Principal,
         AuditedRequest { description, values }: AuditedRequest,
         by: MemberId,
-        result: Result<Answer, ApiError>,
-    ) -> Result<Answer, ApiError> {
+        result: ApiResult<Answer>,
+    ) -> ApiResult<Answer> {
         if let Some((class, record)) = description {
             let position = self.record_result(class, record, by, &result);
             if class == Class::Change {
@@ -84,7 +84,7 @@ impl AuditLog {
         request: ValueRequest,
         by: MemberId,
         answer: &mut Answer,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         let enqueue = |class: Class, keys: &[KeyRef], failure: Option<&ApiError>| {
             let mut record = Record { who: who.0.clone(), ..audit::describe_values(keys) };
             if let Some(failure) = failure {
@@ -117,8 +117,8 @@ impl AuditLog {
     pub fn try_audited_inline(
         &self,
         call: &SlotCall,
-        execute: impl FnOnce() -> Option<Result<Answer, ApiError>>,
-    ) -> Option<Result<Answer, ApiError>> {
+        execute: impl FnOnce() -> Option<ApiResult<Answer>>,
+    ) -> Option<ApiResult<Answer>> {
         if !self.records_uses() {
             return execute();
         }
@@ -132,12 +132,12 @@ impl AuditLog {
 
     /// Executes a request for another member, which has recorded it with its caller. A change is recorded here too,
     /// so that it is known without that member's disk.
-    pub async fn execute_forwarded<F: Future<Output = Result<Answer, ApiError>>>(
+    pub async fn execute_forwarded<F: Future<Output = ApiResult<Answer>>>(
         &self,
         from: MemberId,
         request: ClientRequest,
         execute: impl FnOnce(ClientRequest) -> F,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let mut description = audit::describe_request(&request, false);
         if let (Some((_, record)), ClientRequest::Slot(call)) = (&mut description, &request) {
             record.add_detail(format!("for {}", call.who));
@@ -154,8 +154,8 @@ impl AuditLog {
         &self,
         uid: u32,
         request: ClientRequest,
-        authorize: fn(u32, ClientRequest) -> Result<ClientRequest, ApiError>,
-    ) -> Result<ClientRequest, ApiError> {
+        authorize: fn(u32, ClientRequest) -> ApiResult<ClientRequest>,
+    ) -> ApiResult<ClientRequest> {
         let description = audit::describe_request(&request, false);
         authorize(uid, request).inspect_err(|failure| {
             if let Some((_, record)) = description {
@@ -201,12 +201,12 @@ impl AuditLog {
 
     /// Executes a step of a handshake, and records whether it ended with the delivery of the group's keys. The first
     /// step is not recorded, because anybody can send it.
-    pub async fn admit_audited<F: Future<Output = Result<JoinAnswer, ApiError>>>(
+    pub async fn admit_audited<F: Future<Output = ApiResult<JoinAnswer>>>(
         &self,
         action: &str,
         request: JoinRequest,
         step: impl FnOnce(JoinRequest) -> F,
-    ) -> Result<JoinAnswer, ApiError> {
+    ) -> ApiResult<JoinAnswer> {
         self.check_may_record()?;
         let is_proof = matches!(request, JoinRequest::Prove { .. });
         let result = step(request).await;
@@ -271,7 +271,7 @@ impl AuditLog {
     }
 
     /// The error sends the caller to another member.
-    fn check_may_record(&self) -> Result<(), ApiError> {
+    fn check_may_record(&self) -> ApiResult<()> {
         if self.status.borrow().is_closed {
             return Err(ApiError::new(
                 FailureKind::Stopping,
@@ -303,7 +303,7 @@ impl AuditLog {
         position: Option<u64>,
         record: &Record,
         is_exempt: bool,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         if self.wait_until_synced(position).await || is_exempt || !self.stops_without_audit() {
             return Ok(());
         }
@@ -324,7 +324,7 @@ impl AuditLog {
         class: Class,
         mut record: Record,
         by: MemberId,
-        result: &Result<Answer, ApiError>,
+        result: &ApiResult<Answer>,
     ) -> Option<u64> {
         match result {
             Ok(answer) => audit::add_answer(&mut record, answer),

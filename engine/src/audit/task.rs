@@ -9,7 +9,9 @@ use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads,
+};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -124,7 +126,7 @@ impl AuditLog {
         .await;
     }
 
-    async fn publish_head_to(&self, member: MemberId, head: AuditHead) -> Result<(), ApiError> {
+    async fn publish_head_to(&self, member: MemberId, head: AuditHead) -> ApiResult<()> {
         let previous = self.published.lock().get(&member).copied();
         if previous == Some(head) {
             return Ok(());
@@ -148,7 +150,7 @@ impl AuditLog {
         holder: MemberId,
         held: Option<AuditHead>,
         head: AuditHead,
-    ) -> Result<bool, ApiError> {
+    ) -> ApiResult<bool> {
         let Some(held) = held else { return Ok(true) };
         let dir = self.dir.clone();
         let checked = spawn_blocking(move || audit::continues(&dir, holder, held, head)).await.flatten();
@@ -162,11 +164,7 @@ impl AuditLog {
         Ok(continues)
     }
 
-    async fn call_holder(
-        &self,
-        holder: MemberId,
-        request: AuditHeadRequest,
-    ) -> Result<HeldAuditHeads, ApiError> {
+    async fn call_holder(&self, holder: MemberId, request: AuditHeadRequest) -> ApiResult<HeldAuditHeads> {
         if holder == self.cx.me {
             return self.answer_head_request(self.cx.me, request).await;
         }
@@ -185,7 +183,7 @@ impl AuditLog {
         &self,
         from: MemberId,
         request: AuditHeadRequest,
-    ) -> Result<HeldAuditHeads, ApiError> {
+    ) -> ApiResult<HeldAuditHeads> {
         match request {
             AuditHeadRequest::Get(of) if of == self.cx.me => {
                 Ok(HeldAuditHeads { latest: self.status.borrow().head, abandoned: Vec::new() })
@@ -200,7 +198,7 @@ impl AuditLog {
     async fn with_head_file(
         &self,
         work: impl FnOnce(&mut HeadFile) -> Result<HeldAuditHeads, AtomicFileError> + Send + 'static,
-    ) -> Result<HeldAuditHeads, ApiError> {
+    ) -> ApiResult<HeldAuditHeads> {
         let locked = timeout(limits::AUDIT_SYNC_MAX, self.held.clone().lock_owned()).await;
         let mut file = locked.map_err(|_| self.head_failure(&"the disk does not answer"))?;
         let result = spawn_blocking(move || work(&mut file).map_err(io::Error::other)).await;

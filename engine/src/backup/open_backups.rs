@@ -12,7 +12,8 @@ use keyraft_core::domain::Generation;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest, FailureKind,
+    Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest,
+    FailureKind,
 };
 use keyraft_state::State;
 use keyraft_token::Token;
@@ -71,7 +72,7 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
-    pub async fn execute_backup(&self, request: BackupRequest) -> Result<Answer, ApiError> {
+    pub async fn execute_backup(&self, request: BackupRequest) -> ApiResult<Answer> {
         match request {
             BackupRequest::Begin => self.begin_backup().await.map(Answer::Backup),
             BackupRequest::Page { id, .. } | BackupRequest::End(id) if id.member != self.cx.me => {
@@ -85,7 +86,7 @@ impl Backups {
         }
     }
 
-    async fn begin_backup(&self) -> Result<BackupAnswer, ApiError> {
+    async fn begin_backup(&self) -> ApiResult<BackupAnswer> {
         self.quorum.wait_read_index_with_retry().await?;
         let checkpoint = self.cx.consensus.pin_applied();
         let state = &checkpoint.state;
@@ -117,11 +118,11 @@ impl Backups {
         Ok(BackupAnswer::Begun(id, summary))
     }
 
-    fn envelope_keys_of(&self, state: &State) -> Result<BTreeMap<Generation, EnvelopeKey>, ApiError> {
+    fn envelope_keys_of(&self, state: &State) -> ApiResult<BTreeMap<Generation, EnvelopeKey>> {
         state.smks().map(|smk| Ok((smk.generation, self.keyring.envelope_key(smk.generation)?))).collect()
     }
 
-    async fn backup_page(&self, id: BackupId, from: u64) -> Result<BackupAnswer, ApiError> {
+    async fn backup_page(&self, id: BackupId, from: u64) -> ApiResult<BackupAnswer> {
         let me = self.cx.named(self.cx.me);
         let writer = self.open.writer(id).ok_or_else(|| {
             let text = format!(

@@ -8,7 +8,7 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, AuditHeadRequest, Channel, ClientRequest, Comparison, DependentApplication,
+    Answer, ApiError, ApiResult, AuditHeadRequest, Channel, ClientRequest, Comparison, DependentApplication,
     FailureKind, HeldAuditHeads, MemberActivity, MemberAnswer, MemberHealthReport, MemberRequest, Operation,
     ProvenJoin, Request, Response, Roster, RotationAnswer, RotationRequest, SeenProcesses, SlotCall,
     SourceBatch,
@@ -53,18 +53,13 @@ calls! {
 }
 
 impl Context {
-    pub async fn call_member<T>(&self, to: MemberId, call: Call<T>, limit: Duration) -> Result<T, ApiError> {
+    pub async fn call_member<T>(&self, to: MemberId, call: Call<T>, limit: Duration) -> ApiResult<T> {
         let response = self.links.call(to, Channel::Calls, Request::Member(call.request), limit).await;
         self.read_answer(to, call.read, response)
     }
 
     /// If the primary cannot be reached, there is no quorum until another one is elected.
-    pub async fn call_primary<T>(
-        &self,
-        primary: MemberId,
-        call: Call<T>,
-        limit: Duration,
-    ) -> Result<T, ApiError> {
+    pub async fn call_primary<T>(&self, primary: MemberId, call: Call<T>, limit: Duration) -> ApiResult<T> {
         match self.links.call(primary, Channel::Calls, Request::Member(call.request), limit).await {
             Err(LinkError::Unreachable(reason)) => {
                 let text =
@@ -99,7 +94,7 @@ impl Context {
         from: MemberId,
         read: fn(MemberAnswer) -> Option<T>,
         response: Result<Response, LinkError>,
-    ) -> Result<T, ApiError> {
+    ) -> ApiResult<T> {
         let answer = match response.map_err(|error| link_failure(&self.named(from), &error))? {
             Response::Member(answer) => read(answer),
             Response::Failed(failure) => return Err(failure),

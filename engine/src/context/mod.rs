@@ -25,7 +25,7 @@ use keyraft_core::domain::{
     ObjectId, Principal, RequestId, Role,
 };
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, FailureKind, Roster, RosterRow};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Roster, RosterRow};
 use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState, State};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl Context {
     }
 
     /// The id of a request that this member makes itself.
-    pub fn own_request(&self) -> Result<RequestId, ApiError> {
+    pub fn own_request(&self) -> ApiResult<RequestId> {
         let nonce = random_bytes().map_err(internal)?;
         let client =
             ClientId { born: self.state.read(|state| state.applied()), nonce: u64::from_be_bytes(nonce) };
@@ -118,12 +118,12 @@ impl Context {
     }
 
     /// The state of a repeated request. An error if its id was used for another request.
-    pub fn repeated(&self, request: &RequestContext) -> Result<Option<RequestState>, ApiError> {
+    pub fn repeated(&self, request: &RequestContext) -> ApiResult<Option<RequestState>> {
         self.state.read(|s| s.repeated(request)).map_err(|rejection| rejection_failure(&rejection))
     }
 
     /// Proposes a command that is either applied or rejected, without a further result.
-    pub async fn propose_simple(&self, command: Command) -> Result<Answer, ApiError> {
+    pub async fn propose_simple(&self, command: Command) -> ApiResult<Answer> {
         match self.propose(command).await? {
             CommandResult::Applied => Ok(Answer::Done),
             CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
@@ -154,7 +154,7 @@ impl Context {
     }
 
     /// Waits until this member has applied an index.
-    pub async fn wait_applied(&self, index: LogIndex, limit: Duration) -> Result<(), ApiError> {
+    pub async fn wait_applied(&self, index: LogIndex, limit: Duration) -> ApiResult<()> {
         let mut applied = self.state.applied();
         let reached = tokio::time::timeout(limit, applied.wait_for(|at| *at >= index)).await;
         match reached {
@@ -167,7 +167,7 @@ impl Context {
     }
 
     /// Commits a command, and returns its result.
-    pub async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
+    pub async fn propose(&self, command: Command) -> ApiResult<CommandResult> {
         Ok(self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1)
     }
 

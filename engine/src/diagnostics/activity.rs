@@ -8,7 +8,7 @@ use crate::context::{calls, internal, truncated};
 use futures::future::join_all;
 use keyraft_core::domain::{MemberId, ObjectId};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, CoverageCell, CoverageGaps, CoverageRow, CoverageState};
+use keyraft_protocol::{Answer, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 use keyraft_state::{Object, Phase, State, SyncState};
 
 /// What is known about the objects in a member's token.
@@ -25,7 +25,7 @@ impl Diagnostics {
     }
 
     /// The objects that some member lacks, according to this member's state.
-    pub async fn coverage_gaps(&self) -> Result<Answer, ApiError> {
+    pub async fn coverage_gaps(&self) -> ApiResult<Answer> {
         let state = self.cx.state.read(State::clone);
         let members: Vec<(MemberId, bool)> =
             state.members().map(|(id, row)| (id, row.sync_state == SyncState::InSync)).collect();

@@ -7,12 +7,12 @@ use crate::reconciler::open_stored;
 use crate::transport::find_inaccessible_directory;
 use crate::virtual_slot::certificate;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, TokenHealth};
+use keyraft_protocol::{Answer, ApiResult, TokenHealth};
 use keyraft_state::SyncState;
 
 impl Diagnostics {
     /// The checks that a running member can perform on itself.
-    pub async fn check(&self) -> Result<Answer, ApiError> {
+    pub async fn check(&self) -> ApiResult<Answer> {
         if let Err(failure) = self.processes.check_not_copy() {
             return Ok(Answer::Findings(vec![failure.message]));
         }
@@ -64,7 +64,7 @@ impl Diagnostics {
     }
 
     /// The certificate objects that are no certificates. The reconciler reports those that cannot be read.
-    async fn certificate_findings(&self) -> Result<Vec<String>, ApiError> {
+    async fn certificate_findings(&self) -> ApiResult<Vec<String>> {
         let (state, keys, group) = (self.cx.state.clone(), self.keys.clone(), self.cx.group);
         let search = spawn_blocking(move || {
             let open = |name| open_stored(&state, &keys, group, name).ok().map(|content| content.record);
@@ -90,7 +90,7 @@ impl Diagnostics {
         has_left || !matches!(read_index, Ok(Ok(_)))
     }
 
-    pub fn recover(&self) -> Result<Answer, ApiError> {
+    pub fn recover(&self) -> ApiResult<Answer> {
         match self.progress.token() {
             TokenHealth::Healthy => Ok(Answer::Findings(Vec::new())),
             TokenHealth::Failed(why) => {

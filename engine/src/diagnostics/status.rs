@@ -6,7 +6,7 @@ use crate::keyring::{may_pass_by_value, smk_status};
 use keyraft_core::domain::{KeyAlgorithm, MemberId, ObjectId, Role};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, CoverageCell, CoverageRow, CoverageState, GroupStatus, MemberStatus,
+    Answer, ApiResult, CoverageCell, CoverageRow, CoverageState, GroupStatus, MemberStatus,
 };
 use keyraft_state::{Phase, SyncState};
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ impl Diagnostics {
         })))
     }
 
-    pub async fn coverage(&self, after: Option<ObjectId>) -> Result<Answer, ApiError> {
+    pub async fn coverage(&self, after: Option<ObjectId>) -> ApiResult<Answer> {
         self.quorum.wait_read_index_with_retry().await?;
         let members = self.cx.members();
         let requests = members.iter().map(|member| self.reconcile_failures_of(*member, limits::ATTEMPT));

@@ -10,7 +10,7 @@ use keyraft_core::domain::{FeatureLevel, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, FailureKind, MemberAnswer, ProcessRequest, ProcessVerdict, Request, Response,
+    Answer, ApiError, ApiResult, FailureKind, MemberAnswer, ProcessRequest, ProcessVerdict, Request, Response,
 };
 use keyraft_state::Rejection;
 use std::collections::BTreeSet;
@@ -117,7 +117,7 @@ impl Processes {
 
     /// `member set-address`: looks for a member at this address too, until it is found. The answer has a warning if
     /// it does not answer there now.
-    pub async fn set_member_address(&self, member: MemberId, address: String) -> Result<Answer, ApiError> {
+    pub async fn set_member_address(&self, member: MemberId, address: String) -> ApiResult<Answer> {
         let members = self.known_members();
         if !members.contains(&member) {
             return Err(rejection_failure(&Rejection::NoSuchMember(member)));
@@ -153,7 +153,7 @@ impl Processes {
         Ok(Answer::Findings(warning.into_iter().collect()))
     }
 
-    async fn set_own_address(&self, address: String) -> Result<Answer, ApiError> {
+    async fn set_own_address(&self, address: String) -> ApiResult<Answer> {
         let own = self.discovery.own.read().describe();
         if address != own.address && !self.identify(self.cx.me, &address).await.is(&own) {
             let text = format!(

@@ -7,15 +7,15 @@ use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, FailureKind, MemberAnswer, MemberProcess, ProcessReport,
-    ProcessRequest, ProcessVerdict, Request, Response,
+    Answer, ApiError, ApiResult, Channel, ClientRequest, FailureKind, MemberAnswer, MemberProcess,
+    ProcessReport, ProcessRequest, ProcessVerdict, Request, Response,
 };
 use std::collections::BTreeSet;
 use tracing::{info, warn};
 
 impl Processes {
     /// Fails unless this process of a member may send requests.
-    pub async fn check_accepted(&self, from: MemberId, process: &MemberProcess) -> Result<(), ApiError> {
+    pub async fn check_accepted(&self, from: MemberId, process: &MemberProcess) -> ApiResult<()> {
         self.check_not_copy()?;
         let accepted = self.discovery.directory.processes.lock().verdict(from, process);
         let verdict = match accepted {
@@ -175,7 +175,7 @@ impl Processes {
     }
 
     /// Fails if this process is a copy.
-    pub fn check_not_copy(&self) -> Result<(), ApiError> {
+    pub fn check_not_copy(&self) -> ApiResult<()> {
         let Some(original_at) = self.discovery.own.read().original_at().map(String::from) else {
             return Ok(());
         };
@@ -190,7 +190,7 @@ impl Processes {
     }
 
     /// A copy only answers what `status` and `check` ask.
-    pub fn check_copy_may_answer(&self, request: &ClientRequest) -> Result<(), ApiError> {
+    pub fn check_copy_may_answer(&self, request: &ClientRequest) -> ApiResult<()> {
         use ClientRequest::{Addresses, Callers, Check, Copies, HealthReports, Management, Status};
         match request {
             Status | HealthReports | Callers | Addresses | Copies | Check => Ok(()),

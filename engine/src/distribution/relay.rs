@@ -9,8 +9,8 @@ use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_core::domain::MemberId;
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, FailureKind, MemberAnswer, MemberRequest, Request, Response,
-    RetryAdvice, SlotCall,
+    Answer, ApiError, ApiResult, Channel, ClientRequest, FailureKind, MemberAnswer, MemberRequest, Request,
+    Response, RetryAdvice, SlotCall,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -169,7 +169,7 @@ impl Distributor {
     }
 
     /// Executes a call that a member has relayed. It is not distributed again.
-    pub async fn execute_relayed(&self, call: SlotCall) -> Result<Answer, ApiError> {
+    pub async fn execute_relayed(&self, call: SlotCall) -> ApiResult<Answer> {
         self.serving.check_may_use_keys()?;
         self.operation_log.warn_if_repeated_after_loss(&call.who, &call);
         let mut by = self.cx.me;

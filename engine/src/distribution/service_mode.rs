@@ -13,7 +13,7 @@ use keyraft_client::failover::{AttemptEnd, ClientOptions, GroupClient};
 use keyraft_client::health::{CallClass, HealthState};
 use keyraft_core::domain::{Distribution, MemberId, ServiceMode, ServingRole};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, CallerKind, FailureKind, RetryAdvice, SlotCall};
+use keyraft_protocol::{Answer, ApiResult, CallerKind, FailureKind, RetryAdvice, SlotCall};
 use keyraft_state::{State, SyncState};
 use std::sync::Arc;
 
@@ -26,11 +26,7 @@ pub(super) struct Pool {
 
 impl Distributor {
     /// Executes a call that changes nothing. `by` is set to the member that executed it.
-    pub async fn execute_by_service_mode(
-        &self,
-        call: SlotCall,
-        by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
+    pub async fn execute_by_service_mode(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         // Trying the members beyond a cut takes seconds. An application on another machine reaches them sooner by its
         // list, its load balancer or its virtual address.
         let is_remote_use = call.is_use_by_application() && call.caller_kind() != CallerKind::Local;
@@ -58,7 +54,7 @@ impl Distributor {
         }
     }
 
-    async fn distribute(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+    async fn distribute(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         let pool = self.cx.state.read(|state| self.pool(state));
         let first = match pool.algorithm {
             // All processes of a KMIP client would be one source.
@@ -97,7 +93,7 @@ impl Distributor {
         (health[index] != HealthState::Suspect).then_some(index)
     }
 
-    async fn relay_to_serving_member(&self, call: &SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+    async fn relay_to_serving_member(&self, call: &SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         let until = self.cx.clock.now() + call.time_left();
         let send = |member, _| async move {
             let attempt = self.relay_to(member, call, until, &mut || true).await;
@@ -108,7 +104,7 @@ impl Distributor {
                 _ => Ok(None),
             }
         };
-        let accept = |member, result: Result<Option<Answer>, ApiError>| {
+        let accept = |member, result: ApiResult<Option<Answer>>| {
             *by = member;
             result.transpose().filter(|result| {
                 !result.as_ref().is_err_and(|failure| failure.retry_advice() == RetryAdvice::RetryElsewhere)

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::MemberId;
 use keyraft_core::{codec, limits};
-use keyraft_protocol::{ApiError, FailureKind, MemberAnswer, SourceBatch};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, MemberAnswer, SourceBatch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tracing::debug;
@@ -24,12 +24,7 @@ impl Distributor {
     }
 
     /// An empty batch is sent too, because the answer shows whether the member has restarted.
-    async fn send_sources(
-        &self,
-        to: MemberId,
-        cursor: &mut PickupCursor,
-        bytes_max: usize,
-    ) -> Result<(), ApiError> {
+    async fn send_sources(&self, to: MemberId, cursor: &mut PickupCursor, bytes_max: usize) -> ApiResult<()> {
         let batch = self.sources.lock().batch(*cursor, bytes_max, self.cx.clock.now());
         let (batch, next) = batch.map_err(internal)?;
         cursor.confirm(next, self.cx.call_member(to, calls::sources(batch), limits::ATTEMPT).await?);
@@ -37,7 +32,7 @@ impl Distributor {
     }
 
     /// Stores the entries that another member has sent.
-    pub fn store_sources(&self, batch: &SourceBatch) -> Result<MemberAnswer, ApiError> {
+    pub fn store_sources(&self, batch: &SourceBatch) -> ApiResult<MemberAnswer> {
         // Calls wait while the table is locked.
         let bytes: Result<usize, _> = batch.iter().map(codec::encoded_len).sum();
         if !bytes.is_ok_and(|bytes| bytes <= limits::PICKUP_BATCH_MAX_BYTES) {

@@ -3,7 +3,7 @@
 use keyraft_core::domain::{
     FipsMixed, KeyAlgorithm, MemberId, PartialKeys, TokenCapabilities, UnsupportedReason,
 };
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Refusal, State};
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn has_only_embedded_tokens(state: &State) -> bool {
 }
 
 /// Refuses a key type that a member of an older release could not decode.
-pub(super) fn check_feature_level(state: &State, algorithm: KeyAlgorithm) -> Result<(), ApiError> {
+pub(super) fn check_feature_level(state: &State, algorithm: KeyAlgorithm) -> ApiResult<()> {
     let (needed, level) = (algorithm.feature_level(), state.feature_level());
     if level >= needed {
         return Ok(());
@@ -41,7 +41,7 @@ pub(super) fn check_feature_level(state: &State, algorithm: KeyAlgorithm) -> Res
 pub(crate) fn excluded_members(
     state: &State,
     algorithm: KeyAlgorithm,
-) -> Result<BTreeMap<MemberId, Refusal>, ApiError> {
+) -> ApiResult<BTreeMap<MemberId, Refusal>> {
     check_feature_level(state, algorithm)?;
     if let Some((member, row)) =
         state.members().find(|(_, row)| row.info.profile.has_not_announced(algorithm))
@@ -90,7 +90,7 @@ pub(crate) fn check_joining_token(
     token: &TokenCapabilities,
     need: &[KeyAlgorithm],
     needs_option: bool,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     // It would never be in sync, and the slot would stop offering the mechanisms of these keys.
     let text = if let Some(missing) = need.iter().find(|key| !token.generates(**key)) {
         format!(

@@ -6,14 +6,14 @@ use crate::context::rejection_failure;
 use crate::envelope::{EnvelopeKey, tags};
 use keyraft_core::domain::{CloneRecipients, Generation, MemberId, Replication};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, GenerationStatus, SmkStatus};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, GenerationStatus, SmkStatus};
 use keyraft_state::{Rejection, Smk, State};
 use keyraft_token::TransferMode;
 use std::collections::BTreeSet;
 
 impl Keyring {
     /// The envelope key of a generation, also of one that was retired during the request.
-    pub fn envelope_key(&self, generation: Generation) -> Result<EnvelopeKey, ApiError> {
+    pub fn envelope_key(&self, generation: Generation) -> ApiResult<EnvelopeKey> {
         self.keys.get_even_if_retired(generation).ok_or_else(|| {
             let text = format!(
                 "{} does not have generation {generation} of the SMK: see 'keyraft smk status'",
@@ -24,7 +24,7 @@ impl Keyring {
     }
 
     /// The generation for everything new. Waits briefly if it is just being replaced.
-    pub async fn writable_generation(&self) -> Result<Generation, ApiError> {
+    pub async fn writable_generation(&self) -> ApiResult<Generation> {
         self.wait_for_generation(State::writable_generation).await
     }
 
@@ -32,7 +32,7 @@ impl Keyring {
     pub async fn wait_for_generation(
         &self,
         select: impl Fn(&State) -> Option<Generation>,
-    ) -> Result<Generation, ApiError> {
+    ) -> ApiResult<Generation> {
         let (mut applied, mut imported) = (self.cx.state.applied(), self.keys.changes());
         let deadline = tokio::time::Instant::now() + limits::ATTEMPT;
         loop {
@@ -54,7 +54,7 @@ impl Keyring {
     }
 
     /// The generations that an admission delivers, each with the SMK wrapped by itself.
-    pub async fn generations_for(&self, member: MemberId) -> Result<Vec<(Generation, Vec<u8>)>, ApiError> {
+    pub async fn generations_for(&self, member: MemberId) -> ApiResult<Vec<(Generation, Vec<u8>)>> {
         // Both come from one state: a member that is removed during its admission must not get the next generation.
         let state = self.cx.state.read(State::clone);
         state.member(member).ok_or_else(|| rejection_failure(&Rejection::NoSuchMember(member)))?;
@@ -63,7 +63,7 @@ impl Keyring {
     }
 
     /// The keys that the keys of a generation are cloned for, after their MAC was verified. None with an SMK.
-    fn clone_recipients(&self, generation: Generation) -> Result<Option<CloneRecipients>, ApiError> {
+    fn clone_recipients(&self, generation: Generation) -> ApiResult<Option<CloneRecipients>> {
         if self.cx.state.read(State::replication) == Replication::Smk {
             return Ok(None);
         }
@@ -80,7 +80,7 @@ impl Keyring {
     }
 
     /// The group's offline recovery key (SubjectPublicKeyInfo), after its MAC was verified.
-    pub fn recovery_key(&self) -> Result<Option<Vec<u8>>, ApiError> {
+    pub fn recovery_key(&self) -> ApiResult<Option<Vec<u8>>> {
         let newest = self.cx.state.read(|state| state.smks().last().cloned());
         let Some((generation, Some(copy))) = newest.map(|smk| (smk.generation, smk.recovery)) else {
             return Ok(None);
@@ -92,7 +92,7 @@ impl Keyring {
     }
 
     /// How new keys are exported from this member's token, so that every member that can import them does.
-    pub fn transfer_mode(&self, generation: Generation) -> Result<TransferMode, ApiError> {
+    pub fn transfer_mode(&self, generation: Generation) -> ApiResult<TransferMode> {
         let in_memory = self.cx.state.read(|state| {
             let listed =
                 state.members().flat_map(|(_, row)| row.info.profile.supported_in_memory.iter().copied());

@@ -18,7 +18,7 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType, ContentKey, Envelope, EnvelopeContent, Generation, SessionObjectId,
 };
 use keyraft_core::events::Event;
-use keyraft_protocol::{ApiError, FailureKind, Sealed};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, Sealed};
 use keyraft_state::command::RequestContext;
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl Keyring {
         id: keyraft_core::domain::RequestId,
         watermark: u64,
         parameters: &impl serde::Serialize,
-    ) -> Result<RequestContext, ApiError> {
+    ) -> ApiResult<RequestContext> {
         let bytes = keyraft_core::codec::encode_secret(parameters)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
         // The MAC is in the log, and the parameters may contain a short secret, so a plain hash would not do.
@@ -49,12 +49,12 @@ impl Keyring {
     }
 
     /// Decrypts an object's record.
-    pub fn record(&self, name: ContentKey) -> Result<AttributeRecord, ApiError> {
+    pub fn record(&self, name: ContentKey) -> ApiResult<AttributeRecord> {
         Ok(self.content(name)?.record)
     }
 
     /// Decrypts an object's content.
-    pub fn content(&self, name: ContentKey) -> Result<EnvelopeContent, ApiError> {
+    pub fn content(&self, name: ContentKey) -> ApiResult<EnvelopeContent> {
         let envelope = self
             .cx
             .state
@@ -67,7 +67,7 @@ impl Keyring {
 
     /// Refuses content that a member of an older release could not decode or protect, such as a public key of a
     /// newer type.
-    pub fn check_decodable(&self, content: &EnvelopeContent) -> Result<(), ApiError> {
+    pub fn check_decodable(&self, content: &EnvelopeContent) -> ApiResult<()> {
         if content.record.attributes.contains_key(&AttributeType::OWNER) {
             key_owner::check_feature_level(self.cx.feature_level())?;
         }
@@ -81,7 +81,7 @@ impl Keyring {
         name: SessionObjectId,
         sealed: &Sealed,
         code: u64,
-    ) -> Result<EnvelopeContent, ApiError> {
+    ) -> ApiResult<EnvelopeContent> {
         match self.envelope_key(sealed.generation) {
             Ok(_) => {}
             // Another member may have imported it already.
@@ -104,7 +104,7 @@ impl Keyring {
         content: &EnvelopeContent,
         generation: Generation,
         code: u64,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         if !content.record.flag(AttributeType::TRUSTED)
             || Some(generation) > self.cx.state.read(|state| state.rotation().exposed)
         {
@@ -135,7 +135,7 @@ impl Keyring {
     }
 
     /// Encrypts an object's content.
-    pub fn seal_content(&self, name: ContentKey, content: &EnvelopeContent) -> Result<Envelope, ApiError> {
+    pub fn seal_content(&self, name: ContentKey, content: &EnvelopeContent) -> ApiResult<Envelope> {
         let (key, nonce) = (self.envelope_key(name.generation)?, random_bytes().map_err(internal)?);
         envelope::seal(&key, self.cx.group, name, content, nonce).map_err(internal)
     }

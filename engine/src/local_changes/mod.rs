@@ -14,7 +14,7 @@ use crate::virtual_slot::sealed::Opened;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::{Attributes, ContentKey, GroupId, MemberId, ObjectId};
 use keyraft_core::{atomic_file, limits};
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -110,7 +110,7 @@ impl LocalChanges {
         self: &Arc<Self>,
         before: &Arc<LocalChangeList>,
         list: LocalChangeList,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         let (changes, before) = (self.clone(), before.clone());
         let saved = crate::blocking::spawn_blocking(move || changes.save(&before, list)).await;
         saved.map_err(|error| ApiError::new(FailureKind::Internal, error))?.map_err(|error| match error {

@@ -19,8 +19,8 @@ use keyraft_core::domain::{IsolatedService, Principal, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer, SlotCall,
-    SlotReply, SlotRequest, Ticket,
+    Answer, ApiError, ApiResult, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer,
+    SlotCall, SlotReply, SlotRequest, Ticket,
 };
 use keyraft_state::{Command, CommandResult, Rejection};
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ struct PinResult {
     attempt: RequestId,
     /// Distinguishes its PIN from others.
     tag: [u8; 32],
-    outcome: Result<Ticket, ApiError>,
+    outcome: ApiResult<Ticket>,
 }
 
 /// A role's PIN with its hash decrypted.
@@ -163,7 +163,7 @@ pub(crate) struct Logins {
 
 impl Logins {
     /// Login, Renew, SetPin and InitPin. All that involve a PIN run at the primary.
-    pub async fn slot_login(&self, call: &SlotCall) -> Result<SlotAnswer, ApiError> {
+    pub async fn slot_login(&self, call: &SlotCall) -> ApiResult<SlotAnswer> {
         match &call.request {
             SlotRequest::Login { role, attempt, .. } if self.cx.logs_in_by_certificate(&call.who, *role) => {
                 Ok(SlotAnswer::Ticket(Ticket {
@@ -197,7 +197,7 @@ impl Logins {
 
     /// The role in which the caller is logged in. Without a ticket None, except for operators.
     /// CKR_USER_NOT_LOGGED_IN if the ticket is invalid.
-    pub fn ticket_role(&self, call: &SlotCall) -> Result<Option<Role>, ApiError> {
+    pub fn ticket_role(&self, call: &SlotCall) -> ApiResult<Option<Role>> {
         let Some(ticket) = &call.ticket else { return Ok(call.who.is_operator().then_some(Role::User)) };
         if ticket.pin.is_none() && self.cx.logs_in_by_certificate(&call.who, ticket.role) {
             return Ok(Some(ticket.role));
@@ -249,7 +249,7 @@ impl Logins {
 
     /// Replaces a ticket by a new one if its PIN is still valid. Applications use this to check whether they
     /// are still logged in. The member first waits for the read index, because the PIN may have been changed.
-    async fn renew(&self, call: &SlotCall) -> Result<SlotAnswer, ApiError> {
+    async fn renew(&self, call: &SlotCall) -> ApiResult<SlotAnswer> {
         let patience = self.quorum.quorum_patience(limits::RENEWAL_WAIT);
         // A member that cannot catch up in time answers from its own state, so that a login survives every
         // outage.
@@ -265,19 +265,14 @@ impl Logins {
     }
 
     /// Creates the ticket for an attempt whose PIN was correct.
-    fn ticket(
-        &self,
-        pin_attempt: &PinAttempt<'_>,
-        current: &CurrentPin,
-        key: &PinKey,
-    ) -> Result<Ticket, ApiError> {
+    fn ticket(&self, pin_attempt: &PinAttempt<'_>, current: &CurrentPin, key: &PinKey) -> ApiResult<Ticket> {
         let PinAttempt { who, role, attempt, .. } = *pin_attempt;
         let ticket = Ticket { client: attempt.client, who: who.clone(), role, pin: None };
         let mark = PinMark { epoch: self.cx.epoch, version: current.version };
         ticket::with_proof(&self.keys, ticket, mark, &current.verifier, key).map_err(not_logged_in)
     }
 
-    fn current_pin(&self, role: Role) -> Result<CurrentPin, ApiError> {
+    fn current_pin(&self, role: Role) -> ApiResult<CurrentPin> {
         self.cx.state.read(|state| {
             let pin = state.pins().pin(role);
             let hash = pin.hash.as_ref().ok_or_else(|| rejection_failure(&Rejection::PinNotSet(role)))?;
@@ -289,7 +284,7 @@ impl Logins {
     /// Counts an attempt, then checks the PIN. A correct one resets the counter. Returns the caller's
     /// ticket. The last correct PIN is recognized immediately: every new process of an application logs in with
     /// it, and this needs neither a hash nor a log entry.
-    async fn authenticate(&self, pin_attempt: PinAttempt<'_>) -> Result<Ticket, ApiError> {
+    async fn authenticate(&self, pin_attempt: PinAttempt<'_>) -> ApiResult<Ticket> {
         self.run_in_turn(&pin_attempt, self.verify_pin(&pin_attempt)).await
     }
 
@@ -298,8 +293,8 @@ impl Logins {
     async fn run_in_turn(
         &self,
         pin_attempt: &PinAttempt<'_>,
-        check: impl Future<Output = Result<Ticket, ApiError>>,
-    ) -> Result<Ticket, ApiError> {
+        check: impl Future<Output = ApiResult<Ticket>>,
+    ) -> ApiResult<Ticket> {
         let login_lock = self.attempts.login_lock(&(pin_attempt.who.clone(), pin_attempt.role));
         let mut last = login_lock.lock().await;
         let tag =
@@ -324,7 +319,7 @@ impl Logins {
         outcome
     }
 
-    async fn verify_pin(&self, pin_attempt: &PinAttempt<'_>) -> Result<Ticket, ApiError> {
+    async fn verify_pin(&self, pin_attempt: &PinAttempt<'_>) -> ApiResult<Ticket> {
         let PinAttempt { who, role, pin, attempt, .. } = *pin_attempt;
         let client = (who.clone(), role);
         let index = self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
@@ -365,7 +360,7 @@ impl Logins {
         self.ticket(pin_attempt, &current, &key)
     }
 
-    async fn derive_key(&self, current: &CurrentPin, pin: &SecretBytes) -> Result<PinKey, ApiError> {
+    async fn derive_key(&self, current: &CurrentPin, pin: &SecretBytes) -> ApiResult<PinKey> {
         let (verifier, pin) = (current.verifier.clone(), pin.clone());
         self.hashing(move || verifier.derive_key(&pin)).await
     }
@@ -374,7 +369,7 @@ impl Logins {
     async fn hashing<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, pin::PinError> + Send + 'static,
-    ) -> Result<T, ApiError> {
+    ) -> ApiResult<T> {
         let _permit = self.attempts.hashing.acquire().await.map_err(internal)?;
         let result = blocking::spawn_blocking(work).await.map_err(internal)?;
         result.map_err(refused)
@@ -384,8 +379,8 @@ impl Logins {
     pub async fn login_with_fallback(
         &self,
         call: &SlotCall,
-        at_primary: impl Future<Output = Result<Answer, ApiError>>,
-    ) -> Result<Answer, ApiError> {
+        at_primary: impl Future<Output = ApiResult<Answer>>,
+    ) -> ApiResult<Answer> {
         let SlotRequest::Login { role, pin, attempt } = &call.request else {
             return Err(internal("this request is not a login"));
         };
@@ -447,7 +442,7 @@ impl Logins {
 
     /// Checks a PIN without a quorum. The replicated counter still applies, and this member allows only a
     /// limited number of further attempts.
-    async fn verify_pin_isolated(&self, pin_attempt: &PinAttempt<'_>) -> Result<Ticket, ApiError> {
+    async fn verify_pin_isolated(&self, pin_attempt: &PinAttempt<'_>) -> ApiResult<Ticket> {
         let PinAttempt { who, role, pin, attempt, .. } = *pin_attempt;
         let client = (who.clone(), role);
         let current = self.current_pin(role)?;

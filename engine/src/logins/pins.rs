@@ -10,7 +10,7 @@ use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CK
 use keyraft_core::domain::{Generation, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, Change, FailureKind, SecretBytes, SlotAnswer, SlotCall};
+use keyraft_protocol::{Answer, ApiError, ApiResult, Change, FailureKind, SecretBytes, SlotAnswer, SlotCall};
 use keyraft_state::{Command, PinHash};
 use std::sync::Arc;
 use tracing::warn;
@@ -33,7 +33,7 @@ impl Logins {
         change: Change,
         old: &SecretBytes,
         new: &SecretBytes,
-    ) -> Result<SlotAnswer, ApiError> {
+    ) -> ApiResult<SlotAnswer> {
         pin::check_new(new).map_err(refused)?;
         let role = call.ticket.as_ref().map_or(Role::User, |ticket| ticket.role);
         if !self.was_set_by(role, change) {
@@ -63,7 +63,7 @@ impl Logins {
         call: &SlotCall,
         change: Change,
         new: &SecretBytes,
-    ) -> Result<SlotAnswer, ApiError> {
+    ) -> ApiResult<SlotAnswer> {
         if self.ticket_role(call)? != Some(Role::SecurityOfficer) {
             let text = "only the security officer sets the user's PIN: log in as CKU_SO first";
             return Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text));
@@ -77,7 +77,7 @@ impl Logins {
         Ok(SlotAnswer::Done)
     }
 
-    async fn reencrypt_pin(&self, role: Role) -> Result<(), ApiError> {
+    async fn reencrypt_pin(&self, role: Role) -> ApiResult<()> {
         let (pin, target) = self.cx.state.read(|state| {
             // A member without the new envelope key could not check any login.
             let target = state.writable_generation().filter(|_| state.is_generation_distributed());
@@ -92,19 +92,14 @@ impl Logins {
         self.cx.propose_simple(Command::ReencryptPin { role, version: pin.version, hash }).await.map(|_| ())
     }
 
-    async fn hash_pin(&self, role: Role, pin: &SecretBytes) -> Result<PinHash, ApiError> {
+    async fn hash_pin(&self, role: Role, pin: &SecretBytes) -> ApiResult<PinHash> {
         let salt = random_bytes().map_err(internal)?;
         let pin = pin.clone();
         let verifier = self.hashing(move || PinVerifier::new(&pin, salt)).await?;
         self.seal_pin(role, &verifier, self.keyring.writable_generation().await?)
     }
 
-    fn seal_pin(
-        &self,
-        role: Role,
-        verifier: &PinVerifier,
-        generation: Generation,
-    ) -> Result<PinHash, ApiError> {
+    fn seal_pin(&self, role: Role, verifier: &PinVerifier, generation: Generation) -> ApiResult<PinHash> {
         let key = self.keyring.envelope_key(generation)?;
         let nonce = random_bytes().map_err(internal)?;
         verifier.seal((generation, &key), role, nonce).map_err(refused)
@@ -116,12 +111,12 @@ impl Logins {
         hash: Option<PinHash>,
         follows: u32,
         by: Option<RequestId>,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         self.cx.propose_simple(Command::SetPin { role, hash, follows, by }).await.map(|_| ())
     }
 
     /// An operator sets a PIN. Runs at the primary.
-    pub async fn set_pin(&self, role: Role, new: &SecretBytes) -> Result<Answer, ApiError> {
+    pub async fn set_pin(&self, role: Role, new: &SecretBytes) -> ApiResult<Answer> {
         let version = self.cx.state.read(|state| state.pins().pin(role).version);
         let hash = self.hash_pin(role, new).await?;
         self.put_pin(role, Some(hash), version, None).await?;
@@ -134,8 +129,8 @@ impl Logins {
         call: &SlotCall,
         change: Change,
         so_pin: &SecretBytes,
-        delete_objects: impl Future<Output = Result<(), ApiError>>,
-    ) -> Result<SlotAnswer, ApiError> {
+        delete_objects: impl Future<Output = ApiResult<()>>,
+    ) -> ApiResult<SlotAnswer> {
         if !self.cx.state.read(|state| state.options().allow_init_token) {
             let text = "C_InitToken deletes every key of the group, which the option allow_init_token \
                         forbids: an operator allows it with 'keyraft option set allow_init_token true'";

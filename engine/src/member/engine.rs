@@ -27,7 +27,8 @@ use keyraft_core::domain::{MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Channel, ClientRequest, Hello, MemberAnswer, MemberRequest, RaftCall, Request, Response,
+    Answer, ApiResult, Channel, ClientRequest, Hello, MemberAnswer, MemberRequest, RaftCall, Request,
+    Response,
 };
 use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
@@ -50,7 +51,7 @@ pub struct Engine {
 
 impl SendRequest for Engine {
     /// The future is boxed, because its type is too deep for the compiler in other programs.
-    fn send(&self, request: ClientRequest) -> impl Future<Output = Result<Answer, ApiError>> + Send {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = ApiResult<Answer>> + Send {
         let answer: BoxFuture<'_, _> = Box::pin(self.call(request));
         answer
     }
@@ -251,7 +252,7 @@ impl Engine {
 
     /// Takes a snapshot now and removes the log entries before it.
     #[cfg(feature = "test-hooks")]
-    pub async fn compact(&self) -> Result<(), ApiError> {
+    pub async fn compact(&self) -> ApiResult<()> {
         let done = self.service.0.cx.consensus.compact().await;
         done.map_err(|error| crate::context::consensus_failure(&error))
     }
@@ -277,7 +278,7 @@ impl Engine {
     }
 
     /// Executes a client's request, like the local socket does.
-    pub async fn call(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+    pub async fn call(&self, request: ClientRequest) -> ApiResult<Answer> {
         self.service.call(request).await
     }
 

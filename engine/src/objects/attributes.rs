@@ -11,7 +11,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Change, CompareAndSet, CreatedObject, FailureKind, KeyRef, Role, SlotAnswer,
+    Answer, ApiError, ApiResult, Change, CompareAndSet, CreatedObject, FailureKind, KeyRef, Role, SlotAnswer,
 };
 use keyraft_state::{Command, CommandResult, Rejection, RequestContext, RequestState};
 use std::collections::BTreeMap;
@@ -87,7 +87,7 @@ impl Objects {
     }
 
     /// Sets an attribute if it has the expected value. Runs at the primary.
-    pub async fn compare_and_set(&self, compare: CompareAndSet, until: Instant) -> Result<Answer, ApiError> {
+    pub async fn compare_and_set(&self, compare: CompareAndSet, until: Instant) -> ApiResult<Answer> {
         let CompareAndSet { request, watermark, object, attribute, expected, value, .. } = compare;
         let request =
             self.keyring.request_context(request, watermark, &(object, attribute, &expected, &value))?;
@@ -114,7 +114,7 @@ impl Objects {
     }
 
     /// The result of a change, now or from an earlier attempt.
-    async fn swap(&self, swap: &Swap<'_>, caller: CallerContext) -> Result<RequestState, ApiError> {
+    async fn swap(&self, swap: &Swap<'_>, caller: CallerContext) -> ApiResult<RequestState> {
         if let Some(known) = self.cx.repeated(&swap.request)? {
             return Ok(known);
         }
@@ -129,11 +129,7 @@ impl Objects {
 
     /// Proposes one replacement, or the result that the comparison failed. None if another change came first.
     /// Both are only valid for the version that was read here.
-    async fn swap_once(
-        &self,
-        swap: &Swap<'_>,
-        caller: CallerContext,
-    ) -> Result<Option<RequestState>, ApiError> {
+    async fn swap_once(&self, swap: &Swap<'_>, caller: CallerContext) -> ApiResult<Option<RequestState>> {
         let Swap { request, object, .. } = *swap;
         let found = Box::pin(self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID));
         let name = self.cx.run_until(swap.until, found).await?;

@@ -17,8 +17,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    ApiError, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role, SlotAnswer,
-    SlotCall,
+    ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
+    SlotAnswer, SlotCall,
 };
 use keyraft_token::{UsedKey, WrappedNewKey};
 use std::time::Instant;
@@ -154,7 +154,7 @@ impl Objects {
 
     /// Refuses an object whose source was deleted while the token was working: the answer would come after
     /// that of the deletion.
-    fn check_source_exists(&self, by: &CreateMethod) -> Result<(), ApiError> {
+    fn check_source_exists(&self, by: &CreateMethod) -> ApiResult<()> {
         match by.used_key() {
             Some(KeyRef::Object(object)) if self.cx.active_content(*object).is_none() => {
                 Err(ApiError::pkcs11(by.bad_handle(), format!("there is no object {object} any more")))
@@ -165,7 +165,7 @@ impl Objects {
 
     /// A created object, even if it was deleted since: the caller receives its handle, and using it will
     /// report the deletion.
-    fn created_object(&self, object: ObjectId) -> Result<CreatedObject, ApiError> {
+    fn created_object(&self, object: ObjectId) -> ApiResult<CreatedObject> {
         let record = self.cx.active_content(object).map(|name| self.keyring.record(name)).transpose()?;
         Ok(CreatedObject {
             key: KeyRef::Object(object),
@@ -178,7 +178,7 @@ impl Objects {
     pub async fn create_local_objects(
         &self,
         source: &ObjectSource,
-    ) -> Result<(Generation, Vec<EnvelopeContent>), ApiError> {
+    ) -> ApiResult<(Generation, Vec<EnvelopeContent>)> {
         let generation = self.keyring.writable_generation().await?;
         let creation =
             tokio::time::timeout(limits::GENERATE_ATTEMPT, self.create_on_token(source, generation));
@@ -187,7 +187,7 @@ impl Objects {
     }
 
     /// Creates session objects. Nothing of them is stored here.
-    async fn create_session_objects(&self, source: &ObjectSource) -> Result<Vec<CreatedObject>, ApiError> {
+    async fn create_session_objects(&self, source: &ObjectSource) -> ApiResult<Vec<CreatedObject>> {
         self.check_key_type(source.key_algorithm())?;
         let (generation, contents) = self.create_local_objects(source).await?;
         // The type of an unwrapped or derived key is only known now. All members must be able to import it.
@@ -207,7 +207,7 @@ impl Objects {
         contents.into_iter().map(seal).collect()
     }
 
-    pub(super) fn new_session_name(&self) -> Result<SessionObjectId, ApiError> {
+    pub(super) fn new_session_name(&self) -> ApiResult<SessionObjectId> {
         let bytes = random_bytes().map_err(internal)?;
         Ok(SessionObjectId(bytes))
     }
@@ -327,7 +327,7 @@ impl Objects {
         &self,
         source: &ObjectSource,
         generation: Generation,
-    ) -> Result<Vec<EnvelopeContent>, ApiError> {
+    ) -> ApiResult<Vec<EnvelopeContent>> {
         let token_error = |error| token_failure(self.cx.me, &error);
         let (token, mode) = (&self.token, self.keyring.transfer_mode(generation)?);
         let key_content = |plan: KeyPlan, created: WrappedNewKey, provenance| EnvelopeContent {
@@ -397,7 +397,7 @@ impl Objects {
 fn of_generation(
     contents: &[(Generation, EnvelopeContent)],
     current: Generation,
-) -> Result<Vec<EnvelopeContent>, ApiError> {
+) -> ApiResult<Vec<EnvelopeContent>> {
     if contents.iter().any(|(generation, _)| *generation != current) {
         return Err(ApiError::new(
             FailureKind::Busy,
@@ -407,11 +407,7 @@ fn of_generation(
     Ok(contents.iter().map(|(_, content)| content.clone()).collect())
 }
 
-fn copy(
-    original: &OpenedObject,
-    template: &Attributes,
-    role: Option<Role>,
-) -> Result<ObjectSource, ApiError> {
+fn copy(original: &OpenedObject, template: &Attributes, role: Option<Role>) -> ApiResult<ObjectSource> {
     let mut record = template::copy(&original.content.record, template, role)?;
     // It is only for the caller that has encapsulated the original.
     record.attributes.remove(&A::CIPHERTEXT);

@@ -8,7 +8,8 @@ use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{ContentKey, Mechanism, ObjectClass, ObjectId, UseKind, is_slow_signature};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall,
+    SlotRequest,
 };
 use keyraft_token::{TokenError, UsedKey};
 use std::sync::Arc;
@@ -39,7 +40,7 @@ impl Objects {
 
     /// The same on the calling thread. None if something has to be waited for, or if another member has to be
     /// asked.
-    pub fn try_slot_call_inline(&self, call: &SlotCall) -> Option<Result<Answer, ApiError>> {
+    pub fn try_slot_call_inline(&self, call: &SlotCall) -> Option<ApiResult<Answer>> {
         let SlotRequest::Use { key, kind, mechanism, data } = &call.request else { return None };
         if call.to_member_slot
             || is_slow_signature(kind, mechanism)
@@ -126,7 +127,7 @@ impl Objects {
 
     /// The properties of an object that an operation needs. Its envelope is only decrypted if the index of
     /// objects is not up to date.
-    pub fn known_key(&self, object: ObjectId, name: ContentKey) -> Result<(ObjectFlags, UsedKey), ApiError> {
+    pub fn known_key(&self, object: ObjectId, name: ContentKey) -> ApiResult<(ObjectFlags, UsedKey)> {
         let entry = self.index.entry(object).filter(|entry| entry.version == name.version);
         let (traits, public) = match entry {
             Some(entry) => (entry.traits.clone(), entry.public_key().map(Arc::new)),
@@ -188,7 +189,7 @@ impl Objects {
         &self,
         limit: Duration,
         work: impl Future<Output = Result<T, TokenError>>,
-    ) -> Result<T, ApiError> {
+    ) -> ApiResult<T> {
         let result = tokio::time::timeout(limit, work).await.map_err(|_| self.timeout_error(limit))?;
         result.map_err(|error| token_failure(self.cx.me, &error))
     }
@@ -220,7 +221,7 @@ impl Objects {
         usage: KeyUsage,
         mechanism: &Mechanism,
         caller: CallerContext,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         self.serving.check_lease()?;
         self.check_still_exists(key, usage)?;
         match (key, self.version_of(key)) {
@@ -234,7 +235,7 @@ impl Objects {
 
     /// Refuses the result if the key was deleted while the token was working: it would be returned after the
     /// answer of the deletion.
-    fn check_still_exists(&self, key: &KeyRef, usage: KeyUsage) -> Result<(), ApiError> {
+    fn check_still_exists(&self, key: &KeyRef, usage: KeyUsage) -> ApiResult<()> {
         match key {
             KeyRef::Object(object) if self.cx.active_content(*object).is_none() => Err(usage.unknown()),
             KeyRef::Object(_) | KeyRef::Session { .. } => Ok(()),

@@ -10,8 +10,8 @@ use crate::virtual_slot::sealed;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, CreateMethod, FailureKind, KeyRef, Persistence, RetryAdvice, SlotAnswer, SlotCall,
-    SlotReply, SlotRequest,
+    Answer, ApiError, ApiResult, CreateMethod, FailureKind, KeyRef, Persistence, RetryAdvice, SlotAnswer,
+    SlotCall, SlotReply, SlotRequest,
 };
 use keyraft_state::SyncState;
 use std::time::Instant;
@@ -40,14 +40,14 @@ impl Objects {
         refusal: ApiError,
         until: Instant,
         by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let members = self.serving.in_serving_order(*by);
         let mut unavailable = self.cx.state.read(|state| {
             let mut away = state.members().filter(|(_, row)| row.sync_state != SyncState::InSync);
             away.find(|(_, row)| !row.info.profile.fips).map(|(member, _)| format!("{member} is not in sync"))
         });
         let send = |member, lost| self.delegate_to(member, self.router.next_attempt(call, lost, until));
-        let accept = |member, result: Result<Answer, ApiError>| match result {
+        let accept = |member, result: ApiResult<Answer>| match result {
             Err(failure) if failure.kind == FailureKind::Unsupported => None,
             Err(failure) if failure.retry_advice() != RetryAdvice::Fail => {
                 unavailable = Some(failure.message);
@@ -69,7 +69,7 @@ impl Objects {
         })
     }
 
-    async fn delegate_to(&self, member: MemberId, call: SlotCall) -> Result<Answer, ApiError> {
+    async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
         if member == self.cx.me {
             return Box::pin(self.execute_delegated(&call)).await;
         }
@@ -116,11 +116,11 @@ impl Objects {
                 .map_err(|error| internal(format!("the key that {by} created is unreadable: {error}")))?;
             Ok((sealed.generation, content))
         });
-        Ok(ObjectSource::Delegated(opened.collect::<Result<_, ApiError>>()?))
+        Ok(ObjectSource::Delegated(opened.collect::<ApiResult<_>>()?))
     }
 
     /// Executes a delegated call with all checks of an ordinary one. It is not passed on again.
-    pub async fn execute_delegated(&self, call: &SlotCall) -> Result<Answer, ApiError> {
+    pub async fn execute_delegated(&self, call: &SlotCall) -> ApiResult<Answer> {
         let until = self.cx.clock.now() + call.time_left();
         let answer = Box::pin(async { to_slot_result(self.delegated_answer(call).await) });
         let result = match self.cx.run_until(until, answer).await {
@@ -161,7 +161,7 @@ impl Objects {
 
     /// Checks whether this member may use keys for a caller. A standby member executes delegated calls, because
     /// no active member could.
-    pub(super) fn check_may_serve(&self, caller: CallerContext) -> Result<(), ApiError> {
+    pub(super) fn check_may_serve(&self, caller: CallerContext) -> ApiResult<()> {
         if caller.delegated { self.serving.check_may_answer() } else { self.serving.check_may_use_keys() }
     }
 }

@@ -8,13 +8,13 @@ use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use futures::{StreamExt, stream};
 use keyraft_core::domain::{AttributeType as A, ClientId, ObjectId, RequestId};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, Change, FailureKind, SlotAnswer};
+use keyraft_protocol::{ApiError, ApiResult, Change, FailureKind, SlotAnswer};
 use keyraft_state::{Command, CommandResult, Phase, RequestState};
 use std::time::Instant;
 
 impl Objects {
     /// Deletes an object. Runs at the primary.
-    async fn delete(&self, change: Change, object: ObjectId) -> Result<(), ApiError> {
+    async fn delete(&self, change: Change, object: ObjectId) -> ApiResult<()> {
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
         let remove = Command::Remove { request, objects };
@@ -38,7 +38,7 @@ impl Objects {
     }
 
     /// Deletes all finalized objects. Repeating it continues with the remaining ones.
-    pub(super) async fn delete_everything(&self) -> Result<(), ApiError> {
+    pub(super) async fn delete_everything(&self) -> ApiResult<()> {
         let nonce = random_bytes().map_err(internal)?;
         let (objects, client) = self.cx.state.read(|state| {
             let active = state.objects().filter(|(_, row)| row.phase == Phase::Active);

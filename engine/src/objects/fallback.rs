@@ -1,6 +1,6 @@
 //! Decides the result of a request that failed here and is tried at other members. Pure.
 
-use keyraft_protocol::{Answer, ApiError, FailureKind, RetryAdvice};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, RetryAdvice};
 
 /// This member's error, until another member has a better answer.
 pub(super) struct FallbackOutcome {
@@ -20,7 +20,7 @@ impl FallbackOutcome {
     }
 
     /// Adds the result of another member. Returns the final result, if this is it.
-    pub fn add(&mut self, result: Result<Answer, ApiError>) -> Option<Result<Answer, ApiError>> {
+    pub fn add(&mut self, result: ApiResult<Answer>) -> Option<ApiResult<Answer>> {
         match result {
             Err(next) if next.retry_advice() != RetryAdvice::Fail => {
                 if !self.doubtful && !self.sticky {

@@ -11,8 +11,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, CallerKind, ClientRequest, FailureKind, RetryAdvice, Role, SlotAnswer, SlotCall,
-    SlotInfo,
+    Answer, ApiError, ApiResult, CallerKind, ClientRequest, FailureKind, RetryAdvice, Role, SlotAnswer,
+    SlotCall, SlotInfo,
 };
 use keyraft_state::Phase;
 
@@ -24,7 +24,7 @@ fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
 }
 
 impl Objects {
-    pub fn slot_info(&self, call: &SlotCall) -> Result<Box<SlotInfo>, ApiError> {
+    pub fn slot_info(&self, call: &SlotCall) -> ApiResult<Box<SlotInfo>> {
         let (user_pin, so_pin) = self.logins.pin_states(&call.who);
         let info = self.cx.state.read(|state| {
             let group = state.group()?;
@@ -58,7 +58,7 @@ impl Objects {
         template: &Attributes,
         after: Option<ObjectId>,
         caller: CallerContext,
-    ) -> Result<(SlotAnswer, bool), ApiError> {
+    ) -> ApiResult<(SlotAnswer, bool)> {
         let no_quorum = || ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable");
         let patience = self.quorum.quorum_patience(limits::FIND_WAIT);
         let is_confirmed = match tokio::time::timeout(patience, self.quorum.wait_read_index_with_retry())
@@ -100,11 +100,7 @@ impl Objects {
 
     /// Asks the other members for a caller that knows only this one, if an unconfirmed search has found nothing.
     /// Returns the first confirmed result, or else that of the newest state. Other answers stay as they are.
-    pub(super) async fn confirm_empty_search(
-        &self,
-        call: &SlotCall,
-        own: Answer,
-    ) -> Result<Answer, ApiError> {
+    pub(super) async fn confirm_empty_search(&self, call: &SlotCall, own: Answer) -> ApiResult<Answer> {
         let Some((mut newest, true)) = unconfirmed_search(&own).filter(|_| !call.ranked) else {
             return Ok(own);
         };

@@ -7,14 +7,14 @@ use crate::router::Losses;
 use futures::FutureExt;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, SlotCall, SlotRequest};
+use keyraft_protocol::{Answer, ApiResult, ClientRequest, FailureKind, RetryAdvice, SlotCall, SlotRequest};
 use std::time::{Duration, Instant};
 
 impl Objects {
     /// Executes a call here, or at another in-sync member if this one cannot. On the first attempt of a call
     /// that any member can execute, a member that does not serve returns an error instead. `by` is set to the
     /// member that executed the call or returned the last error.
-    pub async fn execute_or_forward(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+    pub async fn execute_or_forward(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         let until = self.cx.clock.now() + call.time_left();
         let repeatable = matches!(&call.request, SlotRequest::Use { .. } | SlotRequest::Wrap { .. });
         let failure = match self.slot_here(&call).await {
@@ -59,7 +59,7 @@ impl Objects {
         is_fenced_off: bool,
         until: Instant,
         by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let is_standby = outcome.is_standby();
         let send = |member, lost| async move {
             let is_late = || self.cx.clock.now() >= until;
@@ -71,7 +71,7 @@ impl Objects {
             let limit = attempt_limit(&call.request).min(call.time_left());
             self.router.forward_to(member, ClientRequest::Slot(Box::new(call)), limit).await.map(Some)
         };
-        let accept = |member, result: Result<Option<Answer>, ApiError>| {
+        let accept = |member, result: ApiResult<Option<Answer>>| {
             let result = result.transpose()?;
             *by = member;
             outcome.add(result)
@@ -99,11 +99,7 @@ impl Objects {
     }
 
     /// Lets the primary execute a call to the virtual slot, or an adoption.
-    pub async fn change_at_primary(
-        &self,
-        request: ClientRequest,
-        patience: Duration,
-    ) -> Result<Answer, ApiError> {
+    pub async fn change_at_primary(&self, request: ClientRequest, patience: Duration) -> ApiResult<Answer> {
         let here = |request: ClientRequest| async move {
             let until = self.cx.clock.now() + request.time_left();
             match request {
@@ -116,7 +112,7 @@ impl Objects {
     }
 
     /// Logs in at the primary, unless the caller's certificate is sufficient or there is no quorum.
-    pub async fn login_anywhere(&self, call: Box<SlotCall>) -> Result<Answer, ApiError> {
+    pub async fn login_anywhere(&self, call: Box<SlotCall>) -> ApiResult<Answer> {
         if matches!(call.request, SlotRequest::Login { role, .. } if self.cx.logs_in_by_certificate(&call.who, role))
         {
             return self.slot_here(&call).await;

@@ -11,7 +11,7 @@ use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
     WrapAlgorithm,
 };
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 
 impl Objects {
     /// Checks a C_CreateObject whose caller becomes the owner of the key.
@@ -19,7 +19,7 @@ impl Objects {
         &self,
         template: &Attributes,
         caller: CallerContext,
-    ) -> Result<ObjectSource, ApiError> {
+    ) -> ApiResult<ObjectSource> {
         key_owner::check_feature_level(self.cx.feature_level())?;
         let owner = self.cx.state.read(|state| {
             let (name, tls) = state.applications().all().find(|(_, tls)| Some(*tls) == caller.certificate)?;
@@ -43,7 +43,7 @@ impl Objects {
         name: ContentKey,
         old: EnvelopeContent,
         client: &ApplicationName,
-    ) -> Result<EnvelopeContent, ApiError> {
+    ) -> ApiResult<EnvelopeContent> {
         key_owner::check_feature_level(self.cx.feature_level())?;
         let certificate =
             self.cx.state.read(|state| state.applications().key_of(client)).ok_or_else(|| {

@@ -44,7 +44,8 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, FailureKind, InDoubt, KeyRef, Sealed, SlotAnswer, SlotCall, SlotReply, SlotRequest,
+    Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyRef, Sealed, SlotAnswer, SlotCall, SlotReply,
+    SlotRequest,
 };
 use keyraft_token::Token;
 use parking_lot::Mutex;
@@ -68,7 +69,7 @@ struct OpenedObject {
 }
 
 /// The result of a call.
-pub(crate) type SlotResult = Result<SlotAnswer, ApiError>;
+pub(crate) type SlotResult = ApiResult<SlotAnswer>;
 
 /// Why a call cannot continue: an error, or a session object that this member does not have.
 #[derive(derive_more::From)]
@@ -131,13 +132,13 @@ pub(crate) struct Objects {
 impl Objects {
     /// Executes a call at this member, or returns an error that names the right member. The call is stopped
     /// when its caller stops waiting. A change is only stopped before it is proposed to the log.
-    pub async fn slot_here(&self, call: &SlotCall) -> Result<Answer, ApiError> {
+    pub async fn slot_here(&self, call: &SlotCall) -> ApiResult<Answer> {
         let until = self.cx.clock.now() + call.time_left();
         let result = Box::pin(self.execute_slot_call(call, until));
         if is_change(&call.request) { result.await } else { self.cx.run_until(until, result).await }
     }
 
-    async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> Result<Answer, ApiError> {
+    async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> ApiResult<Answer> {
         self.wait_for_seen_index(call).await?;
         let answer = match &call.request {
             SlotRequest::Find { template, after } => {
@@ -214,7 +215,7 @@ impl Objects {
     /// calls are enforced here: changes of token objects need a login, and the slot must support the
     /// mechanism. An operator may use the mechanisms that only some members support, with keys that only
     /// these have.
-    pub fn check_call(&self, call: &SlotCall) -> Result<CallerContext, ApiError> {
+    pub fn check_call(&self, call: &SlotCall) -> ApiResult<CallerContext> {
         let role = self.logins.ticket_role(call)?;
         if role.is_none()
             && call.request.in_doubt() != InDoubt::Nothing
@@ -238,7 +239,7 @@ impl Objects {
     }
 
     /// Waits until this member has applied everything that the application has already seen.
-    async fn wait_for_seen_index(&self, call: &SlotCall) -> Result<(), ApiError> {
+    async fn wait_for_seen_index(&self, call: &SlotCall) -> ApiResult<()> {
         let (applied, serves) = self
             .cx
             .state
@@ -281,7 +282,7 @@ impl Objects {
     }
 
     /// The envelope name of a finalized object. The error has the given code.
-    async fn linearizable_lookup(&self, object: ObjectId, code: u64) -> Result<ContentKey, ApiError> {
+    async fn linearizable_lookup(&self, object: ObjectId, code: u64) -> ApiResult<ContentKey> {
         if let Some(name) = self.cx.active_content(object) {
             return Ok(name);
         }
@@ -320,7 +321,7 @@ impl Objects {
         name: SessionObjectId,
         generation: Generation,
         content: EnvelopeContent,
-    ) -> Result<KeyRef, ApiError> {
+    ) -> ApiResult<KeyRef> {
         self.keyring.check_decodable(&content)?;
         let key = self.keyring.envelope_key(generation)?;
         let nonce = random_bytes().map_err(internal)?;

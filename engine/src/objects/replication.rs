@@ -14,7 +14,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Adoption, Answer, ApiError, FailureKind};
+use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
 use keyraft_state::{Command, CommandResult, NewObject, Refusal, Rejection, RequestState};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ impl Objects {
         source: &ObjectSource,
         owner: Option<&Principal>,
         until: Instant,
-    ) -> Result<Vec<ObjectId>, ApiError> {
+    ) -> ApiResult<Vec<ObjectId>> {
         for _ in 0..limits::STALE_GENERATION_TRIES {
             if let Some(state) = self.cx.repeated(&context)? {
                 return self.created(self.wait_finished(context.id, state).await?);
@@ -67,7 +67,7 @@ impl Objects {
     }
 
     /// Generates the objects in the token, and encrypts them.
-    async fn new_objects(&self, source: &ObjectSource) -> Result<Vec<NewObject>, ApiError> {
+    async fn new_objects(&self, source: &ObjectSource) -> ApiResult<Vec<NewObject>> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
         if source.needs_token() {
@@ -91,7 +91,7 @@ impl Objects {
     }
 
     /// Refuses new or longer objects once the group has reached its limits.
-    pub(super) fn check_limits(&self) -> Result<(), ApiError> {
+    pub(super) fn check_limits(&self) -> ApiResult<()> {
         let (objects, bytes) = self.index.size();
         if objects < limits::OBJECTS_MAX && bytes < limits::OBJECTS_MAX_BYTES {
             return Ok(());
@@ -107,7 +107,7 @@ impl Objects {
     }
 
     /// The objects of a finalized request.
-    pub fn created(&self, state: RequestState) -> Result<Vec<ObjectId>, ApiError> {
+    pub fn created(&self, state: RequestState) -> ApiResult<Vec<ObjectId>> {
         match state {
             RequestState::Created(ids) => Ok(ids),
             RequestState::Aborted(refusal) => Err(refused_key(&self.cx.named(refusal.member), &refusal)),
@@ -117,10 +117,7 @@ impl Objects {
     }
 
     /// See [`excluded_members`]. In addition, weak keys are refused unless the group allows them.
-    pub fn check_key_type(
-        &self,
-        algorithm: Option<KeyAlgorithm>,
-    ) -> Result<BTreeMap<MemberId, Refusal>, ApiError> {
+    pub fn check_key_type(&self, algorithm: Option<KeyAlgorithm>) -> ApiResult<BTreeMap<MemberId, Refusal>> {
         let Some(algorithm) = algorithm else { return Ok(BTreeMap::new()) };
         if algorithm.is_weak() && self.cx.state.read(|state| state.options().weak_keys) == WeakKeys::Refuse {
             let text = format!(
@@ -146,7 +143,7 @@ impl Objects {
         content: ContentKey,
         body: &EnvelopeContent,
         excluded: &BTreeMap<MemberId, Refusal>,
-    ) -> Result<NewObject, ApiError> {
+    ) -> ApiResult<NewObject> {
         self.keyring.check_decodable(body)?;
         let (class, envelope) = (body.record.class, self.keyring.seal_content(content, body)?);
         let excluded = if class.is_resident() { excluded.clone() } else { BTreeMap::new() };
@@ -156,11 +153,7 @@ impl Objects {
     }
 
     /// Waits until a request is neither being created nor being deleted.
-    pub async fn wait_finished(
-        &self,
-        id: RequestId,
-        mut state: RequestState,
-    ) -> Result<RequestState, ApiError> {
+    pub async fn wait_finished(&self, id: RequestId, mut state: RequestState) -> ApiResult<RequestState> {
         self.primary.wake();
         if let RequestState::Creating(ids) = &state
             && mutant::is_on(Mutant::AcknowledgeBeforeFinalize)
@@ -190,7 +183,7 @@ impl Objects {
 
     /// Makes an object of a single member an object of the group: the same key with a new id. Runs at the
     /// primary.
-    pub async fn adopt(&self, adoption: Adoption, until: Instant) -> Result<Answer, ApiError> {
+    pub async fn adopt(&self, adoption: Adoption, until: Instant) -> ApiResult<Answer> {
         let name = adoption.content;
         let context = self.keyring.request_context(adoption.request, 0, &(name.object, name.version))?;
         let bad_request = |text: String| ApiError::new(FailureKind::BadRequest, text);

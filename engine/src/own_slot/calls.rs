@@ -19,8 +19,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Change, CreatedObject, FailureKind, KeyRef, Persistence, Role, SlotAnswer, SlotCall,
-    SlotRequest,
+    Answer, ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, Persistence, Role, SlotAnswer,
+    SlotCall, SlotRequest,
 };
 use keyraft_state::command::FIRST_VERSION;
 use keyraft_state::{Phase, State};
@@ -38,7 +38,7 @@ fn not_on_own_slot(what: &str) -> ApiError {
 }
 
 /// Refuses an object that is being transferred to the group: the group would receive it without this change.
-fn check_not_adopted(object: &MemberObject) -> Result<&MemberObject, ApiError> {
+fn check_not_adopted(object: &MemberObject) -> ApiResult<&MemberObject> {
     if object.adoption.is_none() {
         return Ok(object);
     }
@@ -51,7 +51,7 @@ fn check_not_adopted(object: &MemberObject) -> Result<&MemberObject, ApiError> {
 
 impl OwnSlot {
     /// Executes a call to this member's own slot.
-    pub async fn execute_on_member_slot(&self, mut call: SlotCall) -> Result<Answer, ApiError> {
+    pub async fn execute_on_member_slot(&self, mut call: SlotCall) -> ApiResult<Answer> {
         if matches!(call.request, SlotRequest::Login { .. }) {
             call.to_member_slot = false;
             return self.objects.login_anywhere(Box::new(call)).await;
@@ -136,7 +136,7 @@ impl OwnSlot {
     }
 
     /// The same. The error has the given code.
-    fn find_local_content(&self, object: ObjectId, code: u64) -> Result<ContentKey, ApiError> {
+    fn find_local_content(&self, object: ObjectId, code: u64) -> ApiResult<ContentKey> {
         let name = self.cx.state.read(|state| self.local_content(state, object));
         name.ok_or_else(|| {
             if self.serving.is_starting() {
@@ -150,7 +150,7 @@ impl OwnSlot {
 
     /// The same request, in which objects of this member are named as session objects. Refuses handles of
     /// objects that are not on this member.
-    fn with_local_keys(&self, request: &SlotRequest) -> Result<SlotRequest, ApiError> {
+    fn with_local_keys(&self, request: &SlotRequest) -> ApiResult<SlotRequest> {
         let mut request = request.clone();
         match &mut request {
             SlotRequest::Use { key, kind, .. } => {
@@ -171,7 +171,7 @@ impl OwnSlot {
         Ok(request)
     }
 
-    fn resolve_local_key(&self, key: &mut KeyRef, code: u64) -> Result<(), ApiError> {
+    fn resolve_local_key(&self, key: &mut KeyRef, code: u64) -> ApiResult<()> {
         match key {
             KeyRef::Object(object) if is_direct(*object) => {
                 let not_found =
@@ -244,7 +244,7 @@ impl OwnSlot {
 
     /// Waits until no other change of this member's own objects is in progress, but not for the end of a long
     /// one.
-    async fn lock_changes(&self, until: Instant) -> Result<tokio::sync::MutexGuard<'_, ()>, ApiError> {
+    async fn lock_changes(&self, until: Instant) -> ApiResult<tokio::sync::MutexGuard<'_, ()>> {
         let lock = Box::pin(async {
             tokio::time::timeout(limits::ATTEMPT, self.local_changes.lock()).await.map_err(|_| {
                 let text = format!("another local change on {} is in progress: try again", self.cx.me);
@@ -297,7 +297,7 @@ impl OwnSlot {
                 warnings: Vec::new(),
             })
         });
-        Ok(SlotAnswer::Created(created.collect::<Result<_, ApiError>>()?))
+        Ok(SlotAnswer::Created(created.collect::<ApiResult<_>>()?))
     }
 
     pub(super) fn seal_direct(
@@ -305,7 +305,7 @@ impl OwnSlot {
         content: ContentKey,
         body: &EnvelopeContent,
         request: RequestId,
-    ) -> Result<MemberObject, ApiError> {
+    ) -> ApiResult<MemberObject> {
         self.keyring.check_decodable(body)?;
         Ok(MemberObject {
             content,

@@ -14,8 +14,8 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Adoption, AdoptionOutcome, AdoptionRow, Answer, ApiError, ClientRequest, FailureKind, KeyAdoptionAnswer,
-    KeyAdoptionRequest,
+    Adoption, AdoptionOutcome, AdoptionRow, Answer, ApiError, ApiResult, ClientRequest, FailureKind,
+    KeyAdoptionAnswer, KeyAdoptionRequest,
 };
 use keyraft_state::command::FIRST_VERSION;
 use keyraft_token::ForeignRecord;
@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use tracing::info;
 
 impl OwnSlot {
-    pub async fn execute_key_adoption(&self, request: KeyAdoptionRequest) -> Result<Answer, ApiError> {
+    pub async fn execute_key_adoption(&self, request: KeyAdoptionRequest) -> ApiResult<Answer> {
         // A repeated request waits for the first one, and then finds its object in the group.
         let _turn = self.local_changes.lock().await;
         Ok(Answer::KeyAdoption(match request {
@@ -35,7 +35,7 @@ impl OwnSlot {
     }
 
     /// Lists foreign objects, and removes the references to those that are gone.
-    async fn list_foreign(&self, label: Option<String>) -> Result<Vec<ForeignObject>, ApiError> {
+    async fn list_foreign(&self, label: Option<String>) -> ApiResult<Vec<ForeignObject>> {
         let mut found = self.token.list_foreign().await.map_err(|e| token_failure(self.cx.me, &e))?;
         let names: BTreeSet<Fingerprint> = found.iter().map(|(object, _)| object.name).collect();
         self.remove_references(|name| !names.contains(&name)).await?;
@@ -48,7 +48,7 @@ impl OwnSlot {
         Ok(found.into_iter().map(|(object, _)| object).collect())
     }
 
-    async fn adopt_foreign(&self, object: ForeignObject) -> Result<AdoptionRow, ApiError> {
+    async fn adopt_foreign(&self, object: ForeignObject) -> ApiResult<AdoptionRow> {
         self.quorum.wait_read_index_with_retry().await?;
         let generation = self.keyring.writable_generation().await?;
         let foreign = self.token.read_foreign(object, generation).await;
@@ -75,7 +75,7 @@ impl OwnSlot {
         object: ForeignObject,
         foreign: &ForeignRecord,
         generation: Generation,
-    ) -> Result<AdoptionOutcome, ApiError> {
+    ) -> ApiResult<AdoptionOutcome> {
         let content = self.copy_foreign(object, foreign, generation).await?;
         if let Some(present) = self.find_adopted(&content, generation).await? {
             return Ok(AdoptionOutcome::Present(present));
@@ -94,7 +94,7 @@ impl OwnSlot {
         object: ForeignObject,
         foreign: &ForeignRecord,
         generation: Generation,
-    ) -> Result<EnvelopeContent, ApiError> {
+    ) -> ApiResult<EnvelopeContent> {
         let plan =
             foreign.record.class.is_resident().then(|| adoption::key_plan(&foreign.record)).transpose()?;
         adoption::check_copyable(foreign)?;
@@ -114,7 +114,7 @@ impl OwnSlot {
         &self,
         content: &EnvelopeContent,
         generation: Generation,
-    ) -> Result<Option<ObjectId>, ApiError> {
+    ) -> ApiResult<Option<ObjectId>> {
         let record = &content.record;
         let template = adoption::search_template(record);
         let candidates = self.index.search(&template, true, None, limits::OBJECTS_MAX, |_| true).objects;
@@ -143,7 +143,7 @@ impl OwnSlot {
         name: ContentKey,
         content: &EnvelopeContent,
         generation: Generation,
-    ) -> Result<bool, ApiError> {
+    ) -> ApiResult<bool> {
         let present = self.keyring.content(name)?;
         let is_equal = |attribute| present.record.bytes(attribute) == content.record.bytes(attribute);
         match content.record.class {
@@ -164,7 +164,7 @@ impl OwnSlot {
         key: ForeignObject,
         record: &AttributeRecord,
         generation: Generation,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         let mut content = adoption::reference(record, key.name)?;
         let is_unique = self.token.check_foreign_name(key, record.clone()).await;
         is_unique.map_err(|e| token_failure(self.cx.me, &e))?;
@@ -185,7 +185,7 @@ impl OwnSlot {
         self.local_changes.replace(&before, list).await
     }
 
-    async fn remove_references(&self, is_obsolete: impl Fn(Fingerprint) -> bool) -> Result<(), ApiError> {
+    async fn remove_references(&self, is_obsolete: impl Fn(Fingerprint) -> bool) -> ApiResult<()> {
         let before = self.local_changes.list();
         let obsolete: Vec<ContentKey> =
             before.references().filter(|(name, _)| is_obsolete(*name)).map(|(_, content)| content).collect();
@@ -203,7 +203,7 @@ impl OwnSlot {
 }
 
 /// Separates the reason why one object is refused from the errors after which the request is repeated.
-fn split_refusal<T>(result: Result<T, ApiError>) -> Result<Result<T, String>, ApiError> {
+fn split_refusal<T>(result: ApiResult<T>) -> ApiResult<Result<T, String>> {
     match result {
         Err(ApiError {
             kind: FailureKind::Refused | FailureKind::Unsupported | FailureKind::Pkcs11 { .. },

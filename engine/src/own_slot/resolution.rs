@@ -7,7 +7,7 @@ use crate::objects::by_operator;
 use keyraft_core::domain::{DirectChanges, MemberId, ObjectId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Adoption, ApiError, Change, ClientRequest, FailureKind, SlotRequest};
+use keyraft_protocol::{Adoption, ApiResult, Change, ClientRequest, FailureKind, SlotRequest};
 use std::sync::Arc;
 use tracing::info;
 
@@ -69,7 +69,7 @@ impl OwnSlot {
         }
     }
 
-    async fn undo(&self, old: &Arc<LocalChangeList>) -> Result<Vec<String>, ApiError> {
+    async fn undo(&self, old: &Arc<LocalChangeList>) -> ApiResult<Vec<String>> {
         let mut list = LocalChangeList::clone(old);
         old.created().for_each(|local_object| list.discard(local_object.content.object));
         old.deleted().for_each(|object| list.restore(object));
@@ -119,7 +119,7 @@ impl OwnSlot {
         findings
     }
 
-    async fn adopt_object(&self, local_object: &MemberObject) -> Result<(), ApiError> {
+    async fn adopt_object(&self, local_object: &MemberObject) -> ApiResult<()> {
         let object = local_object.content.object;
         let request = match local_object.adoption {
             Some(request) => request,
@@ -155,7 +155,7 @@ impl OwnSlot {
         Ok(())
     }
 
-    async fn delete_in_group(&self, object: ObjectId) -> Result<(), ApiError> {
+    async fn delete_in_group(&self, object: ObjectId) -> ApiResult<()> {
         let request = self.cx.own_request()?;
         let destroy = SlotRequest::Destroy { change: Change { request, watermark: 0 }, object };
         match self
@@ -174,7 +174,7 @@ impl OwnSlot {
     }
 
     /// Deletes this member's copies of an object of the group, and prevents further imports.
-    pub(super) async fn drop_directly(&self, object: ObjectId) -> Result<(), ApiError> {
+    pub(super) async fn drop_directly(&self, object: ObjectId) -> ApiResult<()> {
         // The reconciler undoes an import that is in progress, and completes the deletion if the caller
         // disappears.
         self.compare_soon();

@@ -7,13 +7,13 @@ use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Compared, Comparison, ComparisonRow, ComparisonTotals, FailureKind,
+    Answer, ApiError, ApiResult, Compared, Comparison, ComparisonRow, ComparisonTotals, FailureKind,
 };
 use tokio::sync::oneshot;
 use tracing::info;
 
 impl OwnSlot {
-    pub async fn synchronize(&self) -> Result<Answer, ApiError> {
+    pub async fn synchronize(&self) -> ApiResult<Answer> {
         let barrier = tokio::time::timeout(limits::ATTEMPT, self.quorum.wait_read_index_with_retry()).await;
         // Without a quorum, each member compares with the state that it has.
         let (index, read_error) = match barrier {
@@ -69,7 +69,7 @@ impl OwnSlot {
         Ok(Answer::Synchronized { rows: all, totals, more })
     }
 
-    async fn comparison_of(&self, member: MemberId, index: LogIndex) -> Result<Comparison, ApiError> {
+    async fn comparison_of(&self, member: MemberId, index: LogIndex) -> ApiResult<Comparison> {
         if member == self.cx.me {
             return self.compare_here(index).await;
         }
@@ -83,7 +83,7 @@ impl OwnSlot {
     }
 
     /// Compares everything at this member, with a state of at least this index.
-    pub async fn compare_here(&self, index: LogIndex) -> Result<Comparison, ApiError> {
+    pub async fn compare_here(&self, index: LogIndex) -> ApiResult<Comparison> {
         self.cx.wait_applied(index, limits::ATTEMPT).await?;
         let (sender, answer) = oneshot::channel();
         self.comparisons.try_send(sender).map_err(|_| {

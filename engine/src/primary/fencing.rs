@@ -4,7 +4,7 @@ use super::{Primary, lease};
 use crate::context::consensus_failure;
 use keyraft_core::domain::{GroupOption, IsolatedService, LogIndex, MemberId};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, FailureKind};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind};
 use keyraft_state::Command;
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ impl Primary {
         to: MemberId,
         applied: LogIndex,
         fenced_since: Option<LogIndex>,
-    ) -> Result<(), ApiError> {
+    ) -> ApiResult<()> {
         let received = self.cx.clock.now();
         self.confirm_leadership().await?;
         // Deletions are finalized under the same lock: either that decision takes this lease into account, or
@@ -39,7 +39,7 @@ impl Primary {
     }
 
     /// Lets a quorum confirm, after this call, that this member is the leader. Returns the term.
-    pub async fn confirm_leadership(&self) -> Result<u64, ApiError> {
+    pub async fn confirm_leadership(&self) -> ApiResult<u64> {
         let requested = self.cx.clock.boot();
         let mut confirmed = self.confirmed.lock().await;
         if let Some((_, term)) = confirmed.filter(|(started, _)| *started >= requested) {
@@ -53,7 +53,7 @@ impl Primary {
 
     /// At the primary: waits until no member other than those that changes wait for can have a valid lease.
     /// Returns immediately if fencing is disabled.
-    pub(super) async fn wait_until_leases_expire(&self) -> Result<(), ApiError> {
+    pub(super) async fn wait_until_leases_expire(&self) -> ApiResult<()> {
         loop {
             let now = self.cx.clock.now();
             let (is_fenced, expired, term) = self.cx.state.read(|state| {
@@ -77,7 +77,7 @@ impl Primary {
 
     /// Sets whether members without a quorum may serve. Enabling fencing is acknowledged once every member
     /// has stored it on disk.
-    pub(super) async fn set_isolated_service(&self, value: IsolatedService) -> Result<Answer, ApiError> {
+    pub(super) async fn set_isolated_service(&self, value: IsolatedService) -> ApiResult<Answer> {
         let result = self.cx.propose_simple(Command::SetOption(GroupOption::IsolatedService(value))).await?;
         let mut applied = self.cx.state.applied();
         let unconfirmed =

@@ -11,7 +11,7 @@ use crate::leadership::{Rule, TransferPolicy};
 use keyraft_core::domain::{MemberId, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, FailureKind, TokenHealth};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, TokenHealth};
 use keyraft_state::SyncState;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl Primary {
 
     /// Transfers the leadership at an operator's request, which the members remember: the member that steps
     /// down is considered last from now on, and the chosen one first.
-    async fn transfer_leadership(&self, to: MemberId, chosen: bool) -> Result<(), ApiError> {
+    async fn transfer_leadership(&self, to: MemberId, chosen: bool) -> ApiResult<()> {
         let term = self.cx.consensus.current_leadership().term;
         // Recorded before the next primary compares the candidates for the first time.
         let before = self.node_health.note_stepped_down(Some(term));
@@ -181,7 +181,7 @@ impl Primary {
         }
     }
 
-    pub async fn step_down(&self, to: Option<MemberId>) -> Result<Answer, ApiError> {
+    pub async fn step_down(&self, to: Option<MemberId>) -> ApiResult<Answer> {
         // A member that has not yet learned of a transfer forwards the request to the former leader.
         self.cx.consensus.check_leader().map_err(|e| consensus_failure(&e))?;
         let voters = self.cx.consensus.voters();

@@ -25,7 +25,7 @@ use keyraft_core::clock::BootTime;
 use keyraft_core::domain::{GroupOption, LogIndex, MemberId, ObjectId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Answer, ApiError, Report};
+use keyraft_protocol::{Answer, ApiResult, Report};
 use keyraft_state::{Command, CommandResult};
 use member_reports::MemberReports;
 use parking_lot::Mutex;
@@ -85,7 +85,7 @@ impl Primary {
 
     /// Returns object ids from this primary's block, and reserves a new block if necessary. Gaps are
     /// harmless.
-    pub async fn take_ids(&self, count: u64) -> Result<Vec<ObjectId>, ApiError> {
+    pub async fn take_ids(&self, count: u64) -> ApiResult<Vec<ObjectId>> {
         let mut block = self.ids.lock().await;
         if block.is_empty() && mutant::is_on(Mutant::ReuseAReservedBlock) {
             let newest = self.cx.state.read(|s| s.objects().last().map_or(0, |(id, _)| id.0));
@@ -104,7 +104,7 @@ impl Primary {
     }
 
     /// Sets an option.
-    pub async fn set_option(&self, option: GroupOption) -> Result<Answer, ApiError> {
+    pub async fn set_option(&self, option: GroupOption) -> ApiResult<Answer> {
         match option {
             GroupOption::IsolatedService(value) => self.set_isolated_service(value).await,
             _ => self.cx.propose_simple(Command::SetOption(option)).await,

@@ -8,7 +8,8 @@ use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    ApiError, Channel, FailureKind, MemberAnswer, MemberRequest, Report, Request, Response, TokenHealth,
+    ApiError, ApiResult, Channel, FailureKind, MemberAnswer, MemberRequest, Report, Request, Response,
+    TokenHealth,
 };
 use std::sync::Arc;
 use tracing::{debug, info};
@@ -96,7 +97,7 @@ impl Primary {
 
     /// Waits until every in-sync member has applied an object's last change, so that the old version is not
     /// used any more. Returns immediately if the object was deleted.
-    pub async fn wait_until_applied(&self, object: ObjectId) -> Result<(), ApiError> {
+    pub async fn wait_until_applied(&self, object: ObjectId) -> ApiResult<()> {
         let Some(index) = self.cx.state.read(|s| s.object(object).map(|row| row.index)) else {
             return Ok(());
         };

@@ -12,7 +12,7 @@ use call_rates::CallRates;
 use keyraft_core::domain::{Principal, QuotaUsage, Resource, UNLIMITED};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, QuotaRow, Request};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, QuotaRow, Request};
 use keyraft_state::{NewObject, Rejection};
 use parking_lot::Mutex;
 use std::fmt::Display;
@@ -53,7 +53,7 @@ impl Quotas {
     }
 
     /// Delays a request until it fits into its client's quota of calls, or refuses it if that takes too long.
-    pub async fn limit_call_rate(&self, caller: &Caller, request: &mut Request) -> Result<(), ApiError> {
+    pub async fn limit_call_rate(&self, caller: &Caller, request: &mut Request) -> ApiResult<()> {
         let (Some(client), Request::Client(request)) = (client_of(caller), request) else { return Ok(()) };
         let Some(quota) = self.call_quota(&client) else { return Ok(()) };
         // A program that an operator runs on the virtual slot counts as an application. Commands do not.
@@ -80,7 +80,7 @@ impl Quotas {
     }
 
     /// Refuses new objects over the owner's quota before a token generates them.
-    pub fn check_object_quota(&self, owner: Option<&Principal>, objects: u64) -> Result<(), ApiError> {
+    pub fn check_object_quota(&self, owner: Option<&Principal>, objects: u64) -> ApiResult<()> {
         let Some(owner) = owner else { return Ok(()) };
         let checked =
             self.cx.state.read(|state| state.quotas().check_growth(owner, QuotaUsage { objects, bytes: 0 }));
@@ -88,7 +88,7 @@ impl Quotas {
     }
 
     /// Makes a client the owner of new objects or versions, if they fit into its quotas.
-    pub fn assign_owner(&self, objects: &mut [NewObject], owner: Option<&Principal>) -> Result<(), ApiError> {
+    pub fn assign_owner(&self, objects: &mut [NewObject], owner: Option<&Principal>) -> ApiResult<()> {
         let Some(owner) = owner else { return Ok(()) };
         objects.iter_mut().for_each(|object| object.owner = Some(owner.clone()));
         let checked = self.cx.state.read(|state| state.quotas().check_objects(objects));
@@ -108,7 +108,7 @@ impl Quotas {
     }
 
     /// The defaults, and every client that has a certificate, objects, or quotas of its own.
-    pub async fn list_quotas(&self) -> Result<Answer, ApiError> {
+    pub async fn list_quotas(&self) -> ApiResult<Answer> {
         self.quorum.wait_read_index_with_retry().await?;
         Ok(Answer::Quotas(self.cx.state.read(|state| {
             let all = state.quotas();

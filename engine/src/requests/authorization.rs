@@ -2,7 +2,7 @@
 
 use crate::transport::is_operator;
 use keyraft_core::domain::{ApplicationName, Principal};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind};
 
 /// An answer without the information that only operators may see: which keys the offline recovery key can
 /// decrypt, and the cloning domains.
@@ -19,7 +19,7 @@ pub(super) fn without_operator_data(answer: Answer) -> Answer {
 
 /// Checks a local process's request and adds the name of its user. Only root and the member's own user are
 /// operators. Everyone else may use the virtual slot and ask for the status.
-pub(super) fn authorize_local_user(uid: u32, request: ClientRequest) -> Result<ClientRequest, ApiError> {
+pub(super) fn authorize_local_user(uid: u32, request: ClientRequest) -> ApiResult<ClientRequest> {
     match request {
         ClientRequest::Slot(mut call) => {
             call.who = Principal::of_user(uid);
@@ -41,7 +41,7 @@ pub(super) fn authorize_local_user(uid: u32, request: ClientRequest) -> Result<C
 pub(super) fn authorize_application(
     name: &ApplicationName,
     request: ClientRequest,
-) -> Result<ClientRequest, ApiError> {
+) -> ApiResult<ClientRequest> {
     match request {
         ClientRequest::Slot(mut call) => {
             call.who = Principal::of_application(name);

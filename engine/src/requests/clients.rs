@@ -9,14 +9,14 @@ use keyraft_core::domain::{MemberId, Principal, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, FailureKind, ManagementRequest, Route, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, ManagementRequest, Route, SlotCall, SlotRequest,
 };
 use keyraft_state::Command;
 use tracing::info;
 
 impl Dispatcher {
     /// Executes a client's request at the right member. `by` is set to the member that executed it.
-    async fn client(&self, request: ClientRequest, by: &mut MemberId) -> Result<Answer, ApiError> {
+    async fn client(&self, request: ClientRequest, by: &mut MemberId) -> ApiResult<Answer> {
         self.processes.check_copy_may_answer(&request)?;
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.to_member_slot);
@@ -24,7 +24,7 @@ impl Dispatcher {
         if is_for_member_slot { result } else { self.quorum.wait_for_deletions(result).await }
     }
 
-    async fn route_request(&self, request: ClientRequest, by: &mut MemberId) -> Result<Answer, ApiError> {
+    async fn route_request(&self, request: ClientRequest, by: &mut MemberId) -> ApiResult<Answer> {
         let request = match request {
             ClientRequest::Slot(call) => return self.slot_anywhere(*call, by).await,
             ClientRequest::Operator(call) => return Box::pin(self.operator_call(*call, by)).await,
@@ -53,7 +53,7 @@ impl Dispatcher {
     }
 
     /// Executes a call to the virtual slot at the right member. `by` is set to the member that executed it.
-    pub(super) async fn slot_anywhere(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+    pub(super) async fn slot_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         if call.to_member_slot {
             return self.own_slot.execute_on_member_slot(call).await;
         }
@@ -74,7 +74,7 @@ impl Dispatcher {
     }
 
     /// Executes a request at this member, or returns an error that names the right one.
-    pub(super) async fn execute_locally(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+    pub(super) async fn execute_locally(&self, request: ClientRequest) -> ApiResult<Answer> {
         let until = self.cx.clock.now() + request.time_left();
         match request {
             ClientRequest::Status => Ok(self.diagnostics.status()),
@@ -161,7 +161,7 @@ impl Dispatcher {
         &self,
         operator: &OperatorSubject,
         mut request: ClientRequest,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         use ClientRequest::{
             Activity, Addresses, Callers, Check, Copies, CoverageGaps, DependentApplications, Explain,
             HealthReports, Status, Topology,
@@ -218,7 +218,7 @@ impl Dispatcher {
         &self,
         client: Principal,
         request: ClientRequest,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let mut by = self.cx.me;
         if let ClientRequest::Slot(call) = &request {
             self.operation_log.warn_if_repeated_after_loss(&client, call);
@@ -238,7 +238,7 @@ impl Dispatcher {
         who: &Principal,
         mut request: ClientRequest,
         by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let audited = self.audit.begin_request(who, &mut request).await?;
         // Boxed, because the type of this future would be too deep for the compiler.
         let result = self.client(request, by).boxed().await;

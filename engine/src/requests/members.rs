@@ -5,7 +5,7 @@ use crate::context::consensus_failure;
 use crate::transport::ConnectionId;
 use futures::FutureExt;
 use keyraft_core::domain::MemberId;
-use keyraft_protocol::{ApiError, FailureKind, MemberAnswer, MemberRequest, ProcessRequest};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, MemberAnswer, MemberRequest, ProcessRequest};
 
 impl Dispatcher {
     pub(super) async fn handle_process_request(
@@ -13,7 +13,7 @@ impl Dispatcher {
         connection: ConnectionId,
         from: MemberId,
         request: ProcessRequest,
-    ) -> Result<MemberAnswer, ApiError> {
+    ) -> ApiResult<MemberAnswer> {
         match request {
             ProcessRequest::Call(process, request) => {
                 self.processes.check_accepted(from, &process).await?;
@@ -31,7 +31,7 @@ impl Dispatcher {
         connection: ConnectionId,
         from: MemberId,
         request: MemberRequest,
-    ) -> Result<MemberAnswer, ApiError> {
+    ) -> ApiResult<MemberAnswer> {
         // This member may not have applied the sender's join yet. Until it has, it only accepts Raft messages
         // from the sender, which could also have been removed.
         let is_unknown = self.cx.state.read(|state| state.group().is_some() && state.member(from).is_none());

@@ -32,7 +32,7 @@ use authorization::{authorize_application, authorize_local_user, without_operato
 use futures::future::BoxFuture;
 use keyraft_core::domain::{FeatureLevel, Generation, MemberId, Principal};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Request, Response};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request, Response};
 use keyraft_state::{State, SyncState};
 use keyraft_token::Token;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct Service(pub(crate) Arc<Dispatcher>);
 
 impl Service {
     /// Executes a client's request, here or at another member.
-    pub async fn call(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+    pub async fn call(&self, request: ClientRequest) -> ApiResult<Answer> {
         let client = Principal::of_user(rustix::process::geteuid().as_raw());
         self.0.execute_and_record(client, request).await
     }
@@ -53,7 +53,7 @@ impl Service {
         connection: ConnectionId,
         caller: Caller,
         mut request: Request,
-    ) -> Result<Response, ApiError> {
+    ) -> ApiResult<Response> {
         self.0.quotas.limit_call_rate(&caller, &mut request).await?;
         match (caller, request) {
             (Caller::Member(from), Request::Process(request)) => {

@@ -7,13 +7,15 @@ use crate::objects::{attempt_limit, by_operator, is_change};
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, OperatorCall, RetryAdvice, SlotCall};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, OperatorCall, RetryAdvice, SlotCall,
+};
 
 fn slot_call(call: OperatorCall) -> SlotCall {
     SlotCall { seen: call.seen, time_left_ms: call.time_left_ms, ..by_operator(call.request) }
 }
 
-fn with_member(by: MemberId, answer: Answer) -> Result<Answer, ApiError> {
+fn with_member(by: MemberId, answer: Answer) -> ApiResult<Answer> {
     match answer {
         Answer::Slot(reply) => Ok(Answer::Operator { by, reply }),
         _ => Err(unexpected_answer(by)),
@@ -24,11 +26,7 @@ impl Dispatcher {
     /// Executes an operator's call at the given member. Without one, a change is executed by the primary, an
     /// operation with a key by any member that can, and everything else by this member. `by` is set to the
     /// member that executed it.
-    pub(super) async fn operator_call(
-        &self,
-        call: OperatorCall,
-        by: &mut MemberId,
-    ) -> Result<Answer, ApiError> {
+    pub(super) async fn operator_call(&self, call: OperatorCall, by: &mut MemberId) -> ApiResult<Answer> {
         let is_change = is_change(&call.request);
         match call.at {
             Some(_) if is_change => {
@@ -49,7 +47,7 @@ impl Dispatcher {
         }
     }
 
-    async fn operator_call_anywhere(&self, call: SlotCall, by: &mut MemberId) -> Result<Answer, ApiError> {
+    async fn operator_call_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         loop {
             *by = self.cx.me;
             let may_wait = !is_change(&call.request) && self.serving.awaiting_quorum();
@@ -66,7 +64,7 @@ impl Dispatcher {
 
     /// Executes an operator's call at this member. One that has just started has all its keys, but each only
     /// counts after it was checked. This is waited for briefly before the key is reported as missing.
-    pub(super) async fn operator_call_here(&self, call: OperatorCall) -> Result<Answer, ApiError> {
+    pub(super) async fn operator_call_here(&self, call: OperatorCall) -> ApiResult<Answer> {
         let call = slot_call(call);
         let end = self.cx.clock.now() + limits::WARM_UP_WAIT;
         loop {
@@ -82,7 +80,7 @@ impl Dispatcher {
     }
 
     /// Refuses a member that is not in the roster.
-    async fn check_known(&self, member: MemberId) -> Result<(), ApiError> {
+    async fn check_known(&self, member: MemberId) -> ApiResult<()> {
         let known = || self.cx.state.read(|state| state.member(member).is_some());
         if known() {
             return Ok(());

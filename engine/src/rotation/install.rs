@@ -6,7 +6,7 @@ use crate::envelope::{EnvelopeKey, tags};
 use crate::transport::random_bytes;
 use keyraft_core::domain::{Generation, MemberId, Recipient, RecoveryCopy, Replication, RotationReason};
 use keyraft_core::events::Event;
-use keyraft_protocol::{Answer, ApiError};
+use keyraft_protocol::{Answer, ApiResult};
 use keyraft_state::{Installation, MemberCopy, Rejection, RotationChange, Smk, State};
 use keyraft_token::GeneratedSmk;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ struct VerifiedRecipient<'a> {
 
 impl Rotation {
     /// `smk rotate`. Runs at the primary.
-    pub async fn rotate_smk(&self, after: Generation) -> Result<Answer, ApiError> {
+    pub async fn rotate_smk(&self, after: Generation) -> ApiResult<Answer> {
         let state = self.cx.state.read(State::clone);
         if state.generation() < Some(after) {
             return Err(rejection_failure(&Rejection::StaleGeneration(after)));
@@ -34,7 +34,7 @@ impl Rotation {
     }
 
     /// Starts a rotation if a removal, a new token or the schedule requires one.
-    pub(super) async fn rotate_if_due(&self) -> Result<(), ApiError> {
+    pub(super) async fn rotate_if_due(&self) -> ApiResult<()> {
         let now = self.cx.clock.unix();
         if let Some((reason, state)) =
             self.cx.state.read(|state| Some((state.rotation_due(now)?, state.clone())))
@@ -52,7 +52,7 @@ impl Rotation {
     }
 
     /// Delivers a generation to a member whose keys were unknown at its installation.
-    pub(super) async fn deliver_missing_copy(&self) -> Result<(), ApiError> {
+    pub(super) async fn deliver_missing_copy(&self) -> ApiResult<()> {
         let missing = self.cx.state.read(|state| {
             let (member, generation) = state.undelivered_generations().next()?;
             Some((member, state.smks().find(|smk| smk.generation == generation)?.clone(), state.clone()))
@@ -68,7 +68,7 @@ impl Rotation {
     }
 
     /// The primary keeps nothing of the generation. It imports its own copy from the log, like every member.
-    async fn install_generation(&self, state: &State, reason: RotationReason) -> Result<(), ApiError> {
+    async fn install_generation(&self, state: &State, reason: RotationReason) -> ApiResult<()> {
         let generation = state.next_generation().map_err(|rejection| rejection_failure(&rejection))?;
         // After a restore, the token may have an SMK that the state does not know. Its number must not be reused.
         let stored = self.token.stored_smks().into_iter().max().unwrap_or_default();
@@ -120,7 +120,7 @@ impl Rotation {
         &self,
         replication: Replication,
         recipients: Vec<Vec<u8>>,
-    ) -> Result<GeneratedSmk, ApiError> {
+    ) -> ApiResult<GeneratedSmk> {
         match replication {
             Replication::Smk => {
                 self.token.generate_smk(recipients).await.map_err(|error| token_failure(self.cx.me, &error))
@@ -131,11 +131,7 @@ impl Rotation {
         }
     }
 
-    fn verify_recipient<'a>(
-        &self,
-        state: &'a State,
-        member: MemberId,
-    ) -> Result<VerifiedRecipient<'a>, ApiError> {
+    fn verify_recipient<'a>(&self, state: &'a State, member: MemberId) -> ApiResult<VerifiedRecipient<'a>> {
         let registered =
             state.rotation().recipients.get(&member).zip(state.rotation().confirmed.get(&member));
         let (keys, confirmed) =
@@ -155,13 +151,13 @@ impl Rotation {
         of: &Smk,
         smk: Vec<u8>,
         envelope_key: &EnvelopeKey,
-    ) -> Result<MemberCopy, ApiError> {
+    ) -> ApiResult<MemberCopy> {
         let envelope_key = self.encrypt_envelope_key(envelope_key, &recipient.keys.unlock_key).await?;
         let tag = tags::copy_tag(&recipient.shared_key, of, &smk, &envelope_key);
         Ok(MemberCopy { recipient_tag: recipient.keys.tag, smk, envelope_key, tag })
     }
 
-    async fn encrypt_envelope_key(&self, key: &EnvelopeKey, to: &[u8]) -> Result<Vec<u8>, ApiError> {
+    async fn encrypt_envelope_key(&self, key: &EnvelopeKey, to: &[u8]) -> ApiResult<Vec<u8>> {
         self.token.encrypt_to(to, key.expose()).await.map_err(|error| token_failure(self.cx.me, &error))
     }
 }

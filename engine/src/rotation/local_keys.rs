@@ -10,14 +10,14 @@ use crate::{blocking, data_dir};
 use keyraft_core::domain::{CloningKey, ContentKey, EnvelopeContent, Generation, Recipient, Replication};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, RotationRequest};
+use keyraft_protocol::{ApiError, ApiResult, RotationRequest};
 use keyraft_state::State;
 use std::path::Path;
 use tracing::info;
 
 impl Rotation {
     /// Imports the oldest generation that this member lacks.
-    pub(super) async fn import_generation(&self) -> Result<(), ApiError> {
+    pub(super) async fn import_generation(&self) -> ApiResult<()> {
         let (token, keys) = (&self.token, &self.keys);
         let next = self.cx.state.read(|state| {
             let smk = state.smks().find(|smk| smk.generation > keys.newest())?;
@@ -45,7 +45,7 @@ impl Rotation {
     }
 
     /// Tells the primary this member's newest live generation and its token keys, unless the state has them.
-    pub(super) async fn confirm_generation(&self) -> Result<(), ApiError> {
+    pub(super) async fn confirm_generation(&self) -> ApiResult<()> {
         let unconfirmed = self.cx.state.read(|state| {
             let (generation, key) =
                 self.keys.iter().filter(|(generation, _)| state.is_live(*generation)).last()?;
@@ -77,7 +77,7 @@ impl Rotation {
     }
 
     /// Moves the objects of this member's own slot to its newest generation.
-    pub(super) async fn rewrap_member_objects(&self) -> Result<(), ApiError> {
+    pub(super) async fn rewrap_member_objects(&self) -> ApiResult<()> {
         let generation = self.keys.newest();
         let is_old = |object: &MemberObject| object.content.generation < generation;
         if !self.local_changes.list().objects().any(is_old) {
@@ -116,7 +116,7 @@ impl Rotation {
     }
 
     /// Removes a generation that the group has retired from the identity file and from the token.
-    pub(super) async fn destroy_retired_generation(&self) -> Result<(), ApiError> {
+    pub(super) async fn destroy_retired_generation(&self) -> ApiResult<()> {
         let retired = self.cx.state.read(|state| Some((self.retired_generation(state)?, state.applied())));
         let Some((generation, index)) = retired else { return Ok(()) };
         failpoints::point("rotation.retired").await;
@@ -149,17 +149,13 @@ impl Rotation {
     }
 
     /// The cloning key of this member's token.
-    pub async fn cloning_key(&self) -> Result<CloningKey, ApiError> {
+    pub async fn cloning_key(&self) -> ApiResult<CloningKey> {
         self.token.get_or_create_cloning_key().await.map_err(|error| token_failure(self.cx.me, &error))
     }
 }
 
 /// Adds or removes a generation in the identity file.
-async fn save_generation(
-    dir: &Path,
-    generation: Generation,
-    row: Option<LockedGeneration>,
-) -> Result<(), ApiError> {
+async fn save_generation(dir: &Path, generation: Generation, row: Option<LockedGeneration>) -> ApiResult<()> {
     let dir = dir.to_path_buf();
     let saved = blocking::spawn_blocking(move || {
         data_dir::update(&dir, |identity| {

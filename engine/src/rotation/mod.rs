@@ -17,7 +17,7 @@ use crate::router::Losses;
 use crate::serving::Serving;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, RotationAnswer, RotationRequest};
+use keyraft_protocol::{ApiResult, RotationAnswer, RotationRequest};
 use keyraft_state::{Command, RotationChange};
 use keyraft_token::Token;
 use std::path::PathBuf;
@@ -45,7 +45,7 @@ impl Rotation {
         &self,
         sender: MemberId,
         request: RotationRequest,
-    ) -> Result<RotationAnswer, ApiError> {
+    ) -> ApiResult<RotationAnswer> {
         match request {
             RotationRequest::Confirm { generation, recipient } => {
                 self.propose_rotation(RotationChange::Confirm { member: sender, generation, recipient })
@@ -66,7 +66,7 @@ impl Rotation {
         &self,
         to: MemberId,
         request: RotationRequest,
-    ) -> Result<RotationAnswer, ApiError> {
+    ) -> ApiResult<RotationAnswer> {
         if to == self.cx.me {
             return self.answer_rotation_request(to, request).await;
         }
@@ -75,13 +75,13 @@ impl Rotation {
 
     /// The first successful answer of this member or another in-sync member. Otherwise this member's error,
     /// unless the request has cost two members.
-    async fn ask_any_member(&self, request: RotationRequest) -> Result<RotationAnswer, ApiError> {
+    async fn ask_any_member(&self, request: RotationRequest) -> ApiResult<RotationAnswer> {
         let own = self.answer_rotation_request(self.cx.me, request.clone()).await;
         if own.is_ok() {
             return own;
         }
         let send = |member, _| self.send_rotation_request(member, request.clone());
-        let accept = |member: MemberId, result: Result<RotationAnswer, ApiError>| {
+        let accept = |member: MemberId, result: ApiResult<RotationAnswer>| {
             result
                 .inspect_err(
                     |failure| tracing::debug!(%member, %failure, "a member could not rewrap an object"),
@@ -93,7 +93,7 @@ impl Rotation {
         answer?.map_or(own, Ok)
     }
 
-    async fn propose_rotation(&self, change: RotationChange) -> Result<(), ApiError> {
+    async fn propose_rotation(&self, change: RotationChange) -> ApiResult<()> {
         let proposal = Box::pin(self.cx.propose_simple(Command::Rotation(change)));
         self.cx.run_until(self.cx.clock.now() + limits::OVERALL, proposal).await.map(drop)
     }

@@ -7,7 +7,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, RotationAnswer, RotationRequest};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, RotationAnswer, RotationRequest};
 use keyraft_state::{RotationChange, State};
 use tracing::info;
 
@@ -26,7 +26,7 @@ impl Rotation {
         content: EnvelopeContent,
         from: Generation,
         to: Generation,
-    ) -> Result<EnvelopeContent, ApiError> {
+    ) -> ApiResult<EnvelopeContent> {
         let Some(key) = smk_wrapped_key(&content).filter(|_| from != to).cloned() else { return Ok(content) };
         let request = RotationRequest::Rewrap { from, to, record: content.record.clone(), key };
         match Box::pin(self.ask_any_member(request)).await? {
@@ -41,7 +41,7 @@ impl Rotation {
         to: Generation,
         record: &AttributeRecord,
         key: &WrappedKey,
-    ) -> Result<WrappedKey, ApiError> {
+    ) -> ApiResult<WrappedKey> {
         if to < from {
             return Err(ApiError::new(
                 FailureKind::NotInSync,
@@ -61,13 +61,13 @@ impl Rotation {
         old: ContentKey,
         content: EnvelopeContent,
         generation: Generation,
-    ) -> Result<Envelope, ApiError> {
+    ) -> ApiResult<Envelope> {
         let content = self.rewrap_content(content, old.generation, generation).await?;
         self.keyring.seal_content(ContentKey { generation, ..old }, &content)
     }
 
     /// Rewraps all objects of older generations. An object that fails does not delay the others.
-    pub(super) async fn rewrap_objects(&self) -> Result<(), ApiError> {
+    pub(super) async fn rewrap_objects(&self) -> ApiResult<()> {
         let Some((generation, mut remaining)) = self.cx.state.read(objects_to_rewrap) else { return Ok(()) };
         let mut result = Ok(());
         while !remaining.is_empty() && self.cx.leads() {
@@ -100,7 +100,7 @@ impl Rotation {
     }
 
     /// Retires the oldest generation that nothing needs.
-    pub(super) async fn retire_generation(&self) -> Result<(), ApiError> {
+    pub(super) async fn retire_generation(&self) -> ApiResult<()> {
         let unused = self.cx.state.read(|state| {
             state.smks().map(|smk| smk.generation).find(|generation| state.can_retire(*generation))
         });

@@ -8,18 +8,18 @@ use crate::transport::random_bytes;
 use crate::virtual_slot::sealed;
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_core::domain::SessionObjectId;
-use keyraft_protocol::{ApiError, RotationAnswer, RotationRequest, Sealed};
+use keyraft_protocol::{ApiResult, RotationAnswer, RotationRequest, Sealed};
 
 impl Rotation {
     /// The same session object under the newest generation, from any member that still has its old one.
-    pub async fn reseal(&self, name: SessionObjectId, sealed: &Sealed) -> Result<Sealed, ApiError> {
+    pub async fn reseal(&self, name: SessionObjectId, sealed: &Sealed) -> ApiResult<Sealed> {
         match self.ask_any_member(RotationRequest::Reseal { name, sealed: sealed.clone() }).await? {
             RotationAnswer::Resealed(sealed) => Ok(sealed),
             _ => Err(unexpected_answer("a member")),
         }
     }
 
-    pub(super) async fn reseal_here(&self, name: SessionObjectId, old: &Sealed) -> Result<Sealed, ApiError> {
+    pub(super) async fn reseal_here(&self, name: SessionObjectId, old: &Sealed) -> ApiResult<Sealed> {
         let mut content = self.keyring.open_sealed(name, old, CKR_OBJECT_HANDLE_INVALID)?;
         let generation = self.keys.newest();
         if let Some(key) = smk_wrapped_key(&content).filter(|_| old.generation != generation) {

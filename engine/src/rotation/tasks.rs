@@ -6,7 +6,7 @@ use crate::context::Tasks;
 use crate::telemetry::LogThrottle;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use std::sync::Arc;
 use tokio::time::sleep;
 use tracing::{debug, warn};
@@ -27,7 +27,7 @@ fn is_transient(failure: &ApiError) -> bool {
 
 impl Rotation {
     /// Independent steps all run, even if an earlier one fails.
-    async fn run_once(&self, task: Task) -> Result<(), ApiError> {
+    async fn run_once(&self, task: Task) -> ApiResult<()> {
         match task {
             Task::Install | Task::Rewrap if !self.cx.leads() => Ok(()),
             Task::Install => self.rotate_if_due().await.and(self.deliver_missing_copy().await),

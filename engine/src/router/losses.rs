@@ -3,7 +3,7 @@
 use keyraft_client::health::LostMembers;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, CallerKind, ClientRequest, FailureKind, SlotCall};
+use keyraft_protocol::{ApiError, ApiResult, CallerKind, ClientRequest, FailureKind, SlotCall};
 
 /// The members that were lost while they executed one request. The default is for a member's own request.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl Losses {
     }
 
     /// Counts a lost member if that is why an attempt has failed. An error if no other member may get the request.
-    pub(super) fn count(&mut self, failure: &ApiError) -> Result<(), ApiError> {
+    pub(super) fn count(&mut self, failure: &ApiError) -> ApiResult<()> {
         if failure.kind != FailureKind::MemberLost {
             return Ok(());
         }
@@ -50,12 +50,12 @@ impl Losses {
     }
 
     /// Tries members in turn until `accept` takes a result, or returns None. `send` also gets the losses so far.
-    pub async fn try_in_turn<T, R, F: Future<Output = Result<T, ApiError>>>(
+    pub async fn try_in_turn<T, R, F: Future<Output = ApiResult<T>>>(
         &mut self,
         members: Vec<MemberId>,
         send: impl Fn(MemberId, u8) -> F,
-        mut accept: impl FnMut(MemberId, Result<T, ApiError>) -> Option<R>,
-    ) -> Result<Option<R>, ApiError> {
+        mut accept: impl FnMut(MemberId, ApiResult<T>) -> Option<R>,
+    ) -> ApiResult<Option<R>> {
         for member in members {
             let result = send(member, self.lost.count()).await;
             let may_continue = result.as_ref().err().map_or(Ok(()), |failure| self.count(failure));
@@ -81,7 +81,7 @@ mod tests {
             std::future::ready(failure.map_or(Ok(()), Err))
         };
         let mut count = 0;
-        let accept = |_, result: Result<(), ApiError>| {
+        let accept = |_, result: ApiResult<()>| {
             count += 1;
             result.ok()
         };

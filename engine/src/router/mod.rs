@@ -9,7 +9,7 @@ use crate::context::{Context, calls};
 use crate::raft::Leadership;
 use keyraft_core::domain::{AddressChange, MemberId};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, SlotCall};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, RetryAdvice, SlotCall};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ impl Router {
         member: MemberId,
         request: ClientRequest,
         limit: Duration,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         if !self.may_repeat_at(member, Losses::of_request(&request).total() > 0).await {
             let text = format!("{} does not answer", self.cx.named(member));
             return Err(ApiError::new(FailureKind::NotPrimary { primary: None }, text));
@@ -38,12 +38,12 @@ impl Router {
 
     /// Lets the primary execute a change, even if it is replaced meanwhile. `here` executes it if that is this member.
     /// After an error, it is only repeated within `patience` and while the caller waits.
-    pub async fn at_primary<F: Future<Output = Result<Answer, ApiError>>>(
+    pub async fn at_primary<F: Future<Output = ApiResult<Answer>>>(
         &self,
         request: ClientRequest,
         patience: Duration,
         here: impl Fn(ClientRequest) -> F,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let started = self.cx.clock.now();
         let deadline = started + limits::OVERALL;
         let waits_until = started + request.time_left();
@@ -106,13 +106,13 @@ impl Router {
         }
     }
 
-    async fn try_at_primary<F: Future<Output = Result<Answer, ApiError>>>(
+    async fn try_at_primary<F: Future<Output = ApiResult<Answer>>>(
         &self,
         request: ClientRequest,
         remaining: Duration,
         after_loss: bool,
         here: impl Fn(ClientRequest) -> F,
-    ) -> Result<Answer, ApiError> {
+    ) -> ApiResult<Answer> {
         let leadership = self.cx.consensus.current_leadership();
         let Some(primary) = leadership.leader else {
             return Err(ApiError::new(

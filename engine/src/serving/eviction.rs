@@ -3,13 +3,13 @@
 use super::Serving;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use std::time::Duration;
 
 impl Serving {
     /// A member that was rolled back or away never receives the entry that removes it, and would serve deleted keys
     /// as if it were isolated. It recognizes that it is not: it reaches the others, and most of them refuse it.
-    pub(super) fn check_not_evicted(&self) -> Result<(), ApiError> {
+    pub(super) fn check_not_evicted(&self) -> ApiResult<()> {
         let is_confirmed = self.quorum.is_confirmed();
         let refuses = |id: &MemberId| counts_as_refusal(self.cx.links.refusal_age(*id), is_confirmed);
         let is_refused = |state: &keyraft_state::State| {

@@ -5,14 +5,16 @@ use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{ApiError, Channel, FailureKind, MemberAnswer, MemberRequest, Request, Response};
+use keyraft_protocol::{
+    ApiError, ApiResult, Channel, FailureKind, MemberAnswer, MemberRequest, Request, Response,
+};
 use std::sync::Arc;
 use tracing::{debug, info, warn};
 
 impl Serving {
     /// Refuses operations that need a lease while this member has none. It is fast, because it is called
     /// before and after every use of a key.
-    pub fn check_lease(&self) -> Result<(), ApiError> {
+    pub fn check_lease(&self) -> ApiResult<()> {
         if !self.cx.needs_lease()
             || mutant::is_on(Mutant::ServeWithoutALease)
             || self.lease.is_valid(self.cx.clock.boot())
@@ -105,7 +107,7 @@ impl Serving {
 
     /// In a group with fencing: waits for the read index, so that reads of an object's attributes are
     /// linearizable. A member without a lease refuses immediately.
-    pub async fn wait_read_index_if_fenced(&self) -> Result<(), ApiError> {
+    pub async fn wait_read_index_if_fenced(&self) -> ApiResult<()> {
         if !self.cx.needs_lease() {
             return Ok(());
         }

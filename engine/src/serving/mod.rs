@@ -11,7 +11,7 @@ use crate::quorum::Quorum;
 use crate::reconciler::Progress;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, TokenHealth};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, TokenHealth};
 use keyraft_state::SyncState;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Serving {
     }
 
     /// Checks whether this member may use keys now.
-    pub fn check_may_use_keys(&self) -> Result<(), ApiError> {
+    pub fn check_may_use_keys(&self) -> ApiResult<()> {
         self.processes.check_not_copy()?;
         self.check_token_works()?;
         self.check_lease()?;
@@ -76,7 +76,7 @@ impl Serving {
     }
 
     /// Checks whether this member may answer requests that need no key of the group. Standby members may too.
-    pub fn check_may_answer(&self) -> Result<(), ApiError> {
+    pub fn check_may_answer(&self) -> ApiResult<()> {
         match self.check_may_use_keys() {
             Err(failure) if failure.kind == FailureKind::Standby => Ok(()),
             other => other,
@@ -84,7 +84,7 @@ impl Serving {
     }
 
     /// Fails from a failed health check of this member's token until one passes.
-    pub fn check_token_works(&self) -> Result<(), ApiError> {
+    pub fn check_token_works(&self) -> ApiResult<()> {
         if self.progress.token() == TokenHealth::Healthy {
             return Ok(());
         }

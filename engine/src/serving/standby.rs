@@ -12,7 +12,7 @@ use keyraft_core::domain::{MemberId, ServiceMode, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    ApiError, Channel, ElectionRank, FailureKind, MemberAnswer, MemberRequest, Request, Response,
+    ApiError, ApiResult, Channel, ElectionRank, FailureKind, MemberAnswer, MemberRequest, Request, Response,
     ServiceState,
 };
 use keyraft_state::{Member, State, SyncState};
@@ -189,7 +189,7 @@ impl Serving {
     }
 
     /// Refuses to use keys at a standby member while an active one serves.
-    pub(super) fn check_standby(&self, serving_role: ServingRole) -> Result<(), ApiError> {
+    pub(super) fn check_standby(&self, serving_role: ServingRole) -> ApiResult<()> {
         if serving_role == ServingRole::Active || self.standby_serves.load(Ordering::Relaxed) {
             return Ok(());
         }

@@ -4,7 +4,7 @@
 use super::Caller;
 use super::pki::CertSubject;
 use keyraft_core::domain::{FeatureLevel, MemberId, UnsupportedLevel};
-use keyraft_protocol::{ApiError, Channel, FailureKind, Hello};
+use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind, Hello};
 
 /// Checks the hello and the certificate of a TCP caller at the accepting side.
 pub(super) fn check_caller(
@@ -12,7 +12,7 @@ pub(super) fn check_caller(
     theirs: &Hello,
     certificate: Option<&CertSubject>,
     admits: impl Fn(&CertSubject) -> bool,
-) -> Result<Caller, ApiError> {
+) -> ApiResult<Caller> {
     check_release(ours, theirs).map_err(forbidden)?;
     if theirs.group.is_some() && theirs.group != ours.group {
         return Err(forbidden("the caller belongs to another group: check the address".into()));
@@ -70,7 +70,7 @@ pub(super) fn check_kmip_caller(
     ours: &Hello,
     certificate: Option<&CertSubject>,
     admits: impl Fn(&CertSubject) -> bool,
-) -> Result<Caller, ApiError> {
+) -> ApiResult<Caller> {
     if !matches!(certificate, Some(CertSubject::Application(_))) {
         return Err(forbidden("a KMIP client needs a certificate from 'keyraft client add'".into()));
     }
@@ -109,7 +109,7 @@ pub(super) fn not_proved(member: MemberId) -> ApiError {
 }
 
 /// Checks the hello of a local client: its release must work with this one.
-pub(super) fn check_local(theirs: &Hello) -> Result<(), ApiError> {
+pub(super) fn check_local(theirs: &Hello) -> ApiResult<()> {
     check_release(&Hello::anonymous(), theirs).map_err(forbidden)
 }
 
@@ -184,7 +184,7 @@ mod tests {
         }
     }
 
-    fn check_subject(theirs: &Hello, subject: &CertSubject, listed: bool) -> Result<Caller, ApiError> {
+    fn check_subject(theirs: &Hello, subject: &CertSubject, listed: bool) -> ApiResult<Caller> {
         check_caller(&hello(1), theirs, Some(subject), |_| listed)
     }
 
@@ -206,7 +206,7 @@ mod tests {
         refused(&theirs, &CertSubject::Application(identity), true, "another group");
     }
 
-    fn check(change: impl Fn(&mut Hello, &mut Option<MemberSubject>)) -> Result<Caller, ApiError> {
+    fn check(change: impl Fn(&mut Hello, &mut Option<MemberSubject>)) -> ApiResult<Caller> {
         let mut theirs = hello(2);
         let mut identity = Some(MemberSubject { group: GROUP, member: MemberId(2), tls: TLS });
         change(&mut theirs, &mut identity);

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use keyraft_client::tcp;
 use keyraft_core::domain::Fingerprint;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, Hello, JoinAnswer, JoinRequest, Request, Response};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, Hello, JoinAnswer, JoinRequest, Request, Response};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -22,7 +22,7 @@ impl JoinConnector for Pinned {
         &'a self,
         address: &'a str,
         key: Fingerprint,
-    ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>> {
+    ) -> BoxFuture<'a, ApiResult<Box<dyn JoinTarget>>> {
         async move {
             let client = JoinClient::connect(address, key).await?;
             Ok(Box::new(client) as Box<dyn JoinTarget>)
@@ -32,7 +32,7 @@ impl JoinConnector for Pinned {
 }
 
 impl JoinTarget for JoinClient {
-    fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, Result<JoinAnswer, ApiError>> {
+    fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, ApiResult<JoinAnswer>> {
         async move {
             match self.connection.call(&Request::Join(request), Instant::now() + deadline).await? {
                 Response::Join(answer) => Ok(answer),
@@ -55,7 +55,7 @@ pub struct JoinClient {
 impl JoinClient {
     /// Connects to `host:port` within [`limits::CONNECT`]. Trusts only the member with this TLS key.
     /// If the error suggests another member, nothing was sent.
-    pub async fn connect(address: &str, key: Fingerprint) -> Result<Self, ApiError> {
+    pub async fn connect(address: &str, key: Fingerprint) -> ApiResult<Self> {
         let timed_out =
             || LinkError::Unreachable(format!("no connection within {} ms", limits::CONNECT.as_millis()));
         let connected = timeout(limits::CONNECT, Self::open(address, key)).await;

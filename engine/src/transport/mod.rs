@@ -45,7 +45,7 @@ use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{ApplicationName, FeatureLevel, Fingerprint, Generation, MemberId};
 use keyraft_protocol::{
-    ApiError, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
+    ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -240,13 +240,13 @@ pub trait JoinConnector: Send + Sync {
         &'a self,
         address: &'a str,
         key: Fingerprint,
-    ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>>;
+    ) -> BoxFuture<'a, ApiResult<Box<dyn JoinTarget>>>;
 }
 
 /// The connection of a joining member to a member. All steps of a join use the same one.
 pub trait JoinTarget: Send + Sync {
     /// Sends a request, and waits at most `deadline` for the answer.
-    fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, Result<JoinAnswer, ApiError>>;
+    fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, ApiResult<JoinAnswer>>;
 }
 
 /// Why a member has not answered at an address.

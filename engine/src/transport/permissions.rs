@@ -1,7 +1,7 @@
 //! Who may use a member's socket, and which requests each kind of caller may send.
 
 use super::Caller;
-use keyraft_protocol::{ApiError, ClientRequest, FailureKind, MemberRequest, Request};
+use keyraft_protocol::{ApiError, ApiResult, ClientRequest, FailureKind, MemberRequest, Request};
 use std::io;
 
 /// The requests that each kind of caller may send. Further checks are made by the handler.
@@ -32,7 +32,7 @@ pub(super) fn may_send(caller: &Caller, request: &Request) -> bool {
 pub(super) fn check_credentials(
     credentials: io::Result<tokio::net::unix::UCred>,
     allowed: &[u32],
-) -> Result<Caller, ApiError> {
+) -> ApiResult<Caller> {
     let credentials = credentials.map_err(|e| {
         ApiError::new(FailureKind::Forbidden, format!("the kernel does not report who connects: {e}"))
     })?;
@@ -46,7 +46,7 @@ pub fn is_operator(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::geteuid().as_raw()
 }
 
-fn check_user(uid: u32, own: u32, allowed: &[u32]) -> Result<(), ApiError> {
+fn check_user(uid: u32, own: u32, allowed: &[u32]) -> ApiResult<()> {
     if uid == 0 || uid == own || allowed.contains(&uid) {
         return Ok(());
     }

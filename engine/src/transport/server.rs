@@ -25,7 +25,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
-use keyraft_protocol::{ApiError, Channel, FailureKind, Hello, Request, Response};
+use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind, Hello, Request, Response};
 use rustls::ServerConfig;
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -307,7 +307,7 @@ impl Server {
         caller: Caller,
         origin: &Origin,
         channel: Channel,
-    ) -> Result<(Caller, ConnectionSlot), ApiError> {
+    ) -> ApiResult<(Caller, ConnectionSlot)> {
         let quota = self.handler.connection_quota(&caller);
         let CallerLimits { unauthenticated, members, applications, operators, .. } = &self.caller_limits;
         let slot = match &caller {
@@ -334,7 +334,7 @@ impl Server {
         &self,
         writer: &mut W,
         theirs: &Hello,
-        checked: Result<(Caller, ConnectionSlot), ApiError>,
+        checked: ApiResult<(Caller, ConnectionSlot)>,
         proof: Option<Vec<[u8; 32]>>,
     ) -> Option<(Caller, ConnectionSlot)> {
         let (reply, admitted) = match checked {

@@ -8,7 +8,7 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
     WrapAlgorithm, WrappedKey, usages_of,
 };
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_token::ForeignRecord;
 
 fn refuse(reason: impl std::fmt::Display) -> ApiError {
@@ -16,7 +16,7 @@ fn refuse(reason: impl std::fmt::Display) -> ApiError {
 }
 
 /// Refuses an object whose attributes forbid a copy.
-pub fn check_copyable(foreign: &ForeignRecord) -> Result<(), ApiError> {
+pub fn check_copyable(foreign: &ForeignRecord) -> ApiResult<()> {
     let record = &foreign.record;
     if record.class.is_resident() && !record.flag(A::EXTRACTABLE) {
         return Err(refuse("it cannot leave the token (CKA_EXTRACTABLE = false)"));
@@ -28,7 +28,7 @@ pub fn check_copyable(foreign: &ForeignRecord) -> Result<(), ApiError> {
 }
 
 /// The record of a public key or a certificate.
-pub fn plain_record(original: &AttributeRecord) -> Result<AttributeRecord, ApiError> {
+pub fn plain_record(original: &AttributeRecord) -> ApiResult<AttributeRecord> {
     match template::create(&template_of(original))? {
         ImportedObject::Plain(record) => Ok(record),
         ImportedObject::Key(..) => Err(refuse("it is neither a public key nor a certificate")),
@@ -36,7 +36,7 @@ pub fn plain_record(original: &AttributeRecord) -> Result<AttributeRecord, ApiEr
 }
 
 /// The attributes of a private or secret key.
-pub fn key_plan(original: &AttributeRecord) -> Result<KeyPlan, ApiError> {
+pub fn key_plan(original: &AttributeRecord) -> ApiResult<KeyPlan> {
     let algorithm = original.algorithm.ok_or_else(|| refuse("groups do not support its type or size"))?;
     let mut requested = template_of(original);
     requested
@@ -49,7 +49,7 @@ pub fn key_plan(original: &AttributeRecord) -> Result<KeyPlan, ApiError> {
 }
 
 /// An object for the member's own slot that refers to the key with this name in its token.
-pub fn reference(original: &AttributeRecord, name: Fingerprint) -> Result<EnvelopeContent, ApiError> {
+pub fn reference(original: &AttributeRecord, name: Fingerprint) -> ApiResult<EnvelopeContent> {
     if original.flag(A::ALWAYS_AUTHENTICATE) {
         return Err(refuse("each use needs the token's PIN (CKA_ALWAYS_AUTHENTICATE = true)"));
     }

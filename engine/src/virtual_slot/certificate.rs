@@ -6,7 +6,7 @@ use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use cryptoki_sys::{CKC_X_509, CKR_ATTRIBUTE_VALUE_INVALID};
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, Attributes, ContentKey, ObjectClass};
 use keyraft_core::limits;
-use keyraft_protocol::ApiError;
+use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_state::{Phase, State};
 use x509_parser::asn1_rs::{Any, FromDer};
 use x509_parser::certificate::X509CertificateParser;
@@ -86,7 +86,7 @@ fn is_only_a_url(attributes: &Attributes) -> bool {
 }
 
 /// Checks the attributes of a new certificate object.
-pub(super) fn check_new(attributes: &Attributes) -> Result<(), ApiError> {
+pub(super) fn check_new(attributes: &Attributes) -> ApiResult<()> {
     let refuse = |text: String| ApiError::pkcs11(CKR_ATTRIBUTE_VALUE_INVALID, text);
     if number(attributes, A::CERTIFICATE_TYPE)? != CKC_X_509 {
         return Err(refuse("the group supports only X.509 certificates".into()));

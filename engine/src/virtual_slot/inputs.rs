@@ -9,7 +9,7 @@ use keyraft_core::domain::input_lengths::{self, LengthError};
 use keyraft_core::domain::{
     KeyAlgorithm, Mechanism, MechanismError, SupportedMechanism, TokenCapabilities, UseKind,
 };
-use keyraft_protocol::ApiError;
+use keyraft_protocol::{ApiError, ApiResult};
 
 /// Checks the mechanism for a function (CKF_), and then the lengths for the type of the key.
 fn check(
@@ -17,7 +17,7 @@ fn check(
     mechanism: &Mechanism,
     function: u64,
     lengths: impl FnOnce(KeyAlgorithm) -> Result<(), LengthError>,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     SupportedMechanism::check(mechanism, function).map_err(|error| match error {
         MechanismError::BadParameter(_) => ApiError::pkcs11(CKR_MECHANISM_PARAM_INVALID, error),
         _ => ApiError::pkcs11(CKR_MECHANISM_INVALID, error),
@@ -25,7 +25,7 @@ fn check(
     lengths(key_type(key)?).map_err(|error| ApiError::pkcs11(error.code, error))
 }
 
-fn key_type(key: Option<KeyAlgorithm>) -> Result<KeyAlgorithm, ApiError> {
+fn key_type(key: Option<KeyAlgorithm>) -> ApiResult<KeyAlgorithm> {
     key.ok_or_else(|| ApiError::pkcs11(CKR_KEY_HANDLE_INVALID, "the object is not a key"))
 }
 
@@ -38,7 +38,7 @@ pub fn check_use(
     kind: &UseKind,
     mechanism: &Mechanism,
     data: &[u8],
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     check(key, mechanism, kind.function(), |key| input_lengths::check_use(key, kind, mechanism, data.len()))
 }
 
@@ -51,7 +51,7 @@ pub fn check_wrap(
     mechanism: &Mechanism,
     key: Option<KeyAlgorithm>,
     token: &TokenCapabilities,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     let key = key_type(key)?;
     check(wrapping, mechanism, CKF_WRAP, |wrapping| input_lengths::check_wrap(wrapping, mechanism, key))?;
     let is_odd = key.representative() == KeyAlgorithm::ODD_SECRET;
@@ -68,11 +68,7 @@ pub fn check_wrap(
 ///
 /// # Errors
 /// The CKR_ constant with the reason.
-pub fn check_unwrap(
-    key: Option<KeyAlgorithm>,
-    mechanism: &Mechanism,
-    wrapped: &[u8],
-) -> Result<(), ApiError> {
+pub fn check_unwrap(key: Option<KeyAlgorithm>, mechanism: &Mechanism, wrapped: &[u8]) -> ApiResult<()> {
     check(key, mechanism, CKF_UNWRAP, |key| input_lengths::check_unwrap(key, mechanism, wrapped.len()))
 }
 
@@ -84,6 +80,6 @@ pub fn check_derive(
     base: Option<KeyAlgorithm>,
     mechanism: &Mechanism,
     value_len: Option<u64>,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     check(base, mechanism, CKF_DERIVE, |base| input_lengths::check_derive(base, mechanism, value_len))
 }

@@ -10,7 +10,7 @@ use keyraft_core::domain::{
     Fingerprint, ObjectClass, ObjectId, Principal,
 };
 use keyraft_kmip::is_created_by_kmip;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 
 /// The value of CKA_KEYRAFT_OWNER.
 pub fn value(client: &ApplicationName, certificate: Fingerprint) -> V {
@@ -34,7 +34,7 @@ pub fn released_to(change: &Attributes) -> Option<ApplicationName> {
 ///
 /// # Errors
 /// ATTRIBUTE_TYPE_INVALID, as from a primary that does not know the attribute.
-pub fn check_feature_level(level: FeatureLevel) -> Result<(), ApiError> {
+pub fn check_feature_level(level: FeatureLevel) -> ApiResult<()> {
     let needed = FeatureLevel::THIRD;
     if level >= needed {
         return Ok(());
@@ -49,11 +49,7 @@ pub fn check_feature_level(level: FeatureLevel) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// The CKR_ constant `code`.
-pub fn check_caller(
-    key: &AttributeRecord,
-    certificate: Option<Fingerprint>,
-    code: u64,
-) -> Result<(), ApiError> {
+pub fn check_caller(key: &AttributeRecord, certificate: Option<Fingerprint>, code: u64) -> ApiResult<()> {
     if !key.attributes.contains_key(&A::OWNER) {
         return Ok(());
     }
@@ -77,7 +73,7 @@ pub fn check_change(
     key: &AttributeRecord,
     change: &Attributes,
     certificate: Option<Fingerprint>,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     let restricts = [A::SENSITIVE, A::EXTRACTABLE, A::WRAP_WITH_TRUSTED]
         .iter()
         .any(|flag| change.get(flag).is_some_and(|value| key.attributes.get(flag) != Some(value)));
@@ -88,7 +84,7 @@ pub fn check_change(
 ///
 /// # Errors
 /// KEY_FUNCTION_NOT_PERMITTED.
-pub fn check_derive(base: &AttributeRecord, certificate: Option<Fingerprint>) -> Result<(), ApiError> {
+pub fn check_derive(base: &AttributeRecord, certificate: Option<Fingerprint>) -> ApiResult<()> {
     if base.class != ObjectClass::SecretKey {
         return Ok(());
     }
@@ -100,7 +96,7 @@ pub fn check_derive(base: &AttributeRecord, certificate: Option<Fingerprint>) ->
 ///
 /// # Errors
 /// ATTRIBUTE_READ_ONLY.
-pub fn check_not_registered(attributes: &Attributes) -> Result<(), ApiError> {
+pub fn check_not_registered(attributes: &Attributes) -> ApiResult<()> {
     match attributes.get(&A::KMIP_ATTRIBUTES) {
         Some(V::Bytes(stored)) if is_created_by_kmip(stored) => {
             let text = format!("{} of this key cannot begin with an Initial Date", A::KMIP_ATTRIBUTES);
@@ -115,7 +111,7 @@ pub fn check_not_registered(attributes: &Attributes) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// The key was not registered, or its owner has made it unextractable.
-pub fn release(object: ObjectId, key: &AttributeRecord, owner: V) -> Result<AttributeRecord, ApiError> {
+pub fn release(object: ObjectId, key: &AttributeRecord, owner: V) -> ApiResult<AttributeRecord> {
     let refuse =
         |why| Err(ApiError::new(FailureKind::Refused, format!("object {object} cannot be released: {why}")));
     let mut released = key.clone();

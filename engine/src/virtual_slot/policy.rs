@@ -11,7 +11,7 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, MechanismError, ObjectClass,
     SupportedMechanism, UseKind,
 };
-use keyraft_protocol::{ApiError, Role};
+use keyraft_protocol::{ApiError, ApiResult, Role};
 
 /// The caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ impl KeyUsage {
 ///
 /// # Errors
 /// USER_NOT_LOGGED_IN.
-pub fn may_see(traits: &ObjectFlags, role: Option<Role>) -> Result<(), ApiError> {
+pub fn may_see(traits: &ObjectFlags, role: Option<Role>) -> ApiResult<()> {
     may_see_private(traits.flags.is_set(A::PRIVATE), role)
 }
 
@@ -109,7 +109,7 @@ pub fn may_see(traits: &ObjectFlags, role: Option<Role>) -> Result<(), ApiError>
 ///
 /// # Errors
 /// USER_NOT_LOGGED_IN.
-pub fn may_see_private(private: bool, role: Option<Role>) -> Result<(), ApiError> {
+pub fn may_see_private(private: bool, role: Option<Role>) -> ApiResult<()> {
     if !private || role == Some(Role::User) {
         return Ok(());
     }
@@ -126,7 +126,7 @@ pub fn may_use(
     usage: KeyUsage,
     mechanism: u64,
     caller: CallerContext,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     let Some(algorithm) = traits.algorithm else { return Err(usage.unknown()) };
     may_see(traits, caller.role)?;
     let Some(supported) = SupportedMechanism::find(mechanism) else {
@@ -161,7 +161,7 @@ pub fn may_wrap(
     key: &AttributeRecord,
     mechanism: u64,
     caller: CallerContext,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     may_use(&ObjectFlags::of(wrapping), KeyUsage::Wrap, mechanism, caller)?;
     check_no_padding_oracle(wrapping, mechanism)?;
     let traits = ObjectFlags::of(key);
@@ -192,11 +192,7 @@ pub fn may_wrap(
 ///
 /// # Errors
 /// The CKR_ constant with the reason.
-pub fn may_unwrap(
-    unwrapping: &AttributeRecord,
-    mechanism: u64,
-    caller: CallerContext,
-) -> Result<(), ApiError> {
+pub fn may_unwrap(unwrapping: &AttributeRecord, mechanism: u64, caller: CallerContext) -> ApiResult<()> {
     may_use(&ObjectFlags::of(unwrapping), KeyUsage::Unwrap, mechanism, caller)?;
     check_no_padding_oracle(unwrapping, mechanism)
 }
@@ -206,7 +202,7 @@ pub fn may_unwrap(
 /// padding of any given bytes is valid, and with enough attempts this reveals their plaintext, even if they
 /// were wrapped with another mechanism (a padding oracle). The key cannot wrap with this mechanism either,
 /// because it could not unwrap the result.
-fn check_no_padding_oracle(key: &AttributeRecord, mechanism: u64) -> Result<(), ApiError> {
+fn check_no_padding_oracle(key: &AttributeRecord, mechanism: u64) -> ApiResult<()> {
     let Some(supported) =
         SupportedMechanism::find(mechanism).filter(|supported| supported.unwraps_partially())
     else {
@@ -228,7 +224,7 @@ fn check_no_padding_oracle(key: &AttributeRecord, mechanism: u64) -> Result<(), 
 ///
 /// # Errors
 /// USER_NOT_LOGGED_IN, ACTION_PROHIBITED.
-pub fn may_touch(traits: &ObjectFlags, permission: A, role: Option<Role>) -> Result<(), ApiError> {
+pub fn may_touch(traits: &ObjectFlags, permission: A, role: Option<Role>) -> ApiResult<()> {
     may_see(traits, role)?;
     if traits.flags.is_set(permission) {
         return Ok(());

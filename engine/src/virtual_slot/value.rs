@@ -10,7 +10,7 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, MechanismInfo,
     ObjectClass,
 };
-use keyraft_protocol::ApiError;
+use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_token::{PrivateKey, PublicKey, ecdsa, trim};
 use zeroize::Zeroizing;
 
@@ -23,7 +23,7 @@ fn invalid(attribute: A, why: &str) -> ApiError {
 }
 
 /// A required byte array.
-pub(super) fn required_bytes(template: &Attributes, attribute: A) -> Result<&[u8], ApiError> {
+pub(super) fn required_bytes(template: &Attributes, attribute: A) -> ApiResult<&[u8]> {
     match template.get(&attribute) {
         Some(V::Bytes(bytes)) => Ok(bytes),
         _ => Err(ApiError::pkcs11(CKR_TEMPLATE_INCOMPLETE, format!("{attribute} is missing"))),
@@ -31,7 +31,7 @@ pub(super) fn required_bytes(template: &Attributes, attribute: A) -> Result<&[u8
 }
 
 /// A required number.
-pub(super) fn number(template: &Attributes, attribute: A) -> Result<u64, ApiError> {
+pub(super) fn number(template: &Attributes, attribute: A) -> ApiResult<u64> {
     match template.get(&attribute) {
         Some(V::Number(number)) => Ok(*number),
         _ => Err(ApiError::pkcs11(CKR_TEMPLATE_INCOMPLETE, format!("{attribute} is missing"))),
@@ -39,7 +39,7 @@ pub(super) fn number(template: &Attributes, attribute: A) -> Result<u64, ApiErro
 }
 
 /// The type of a secret of this length.
-pub(super) fn secret_kind(key_type: u64, bytes: u64) -> Result<KeyAlgorithm, ApiError> {
+pub(super) fn secret_kind(key_type: u64, bytes: u64) -> ApiResult<KeyAlgorithm> {
     if KeyAlgorithm::of_type(key_type).is_none_or(KeyAlgorithm::is_pair) {
         return Err(invalid(A::KEY_TYPE, "the group supports no secret keys of this type"));
     }
@@ -48,12 +48,12 @@ pub(super) fn secret_kind(key_type: u64, bytes: u64) -> Result<KeyAlgorithm, Api
 }
 
 /// The type of an RSA key of this size.
-pub(super) fn rsa_kind(bits: u64) -> Result<KeyAlgorithm, ApiError> {
+pub(super) fn rsa_kind(bits: u64) -> ApiResult<KeyAlgorithm> {
     KeyAlgorithm::of_rsa(bits).ok_or_else(|| ApiError::pkcs11(CKR_KEY_SIZE_RANGE, RSA_SIZES))
 }
 
 /// The type that CKA_EC_PARAMS defines: a curve by its OID, or Ed25519 by OID or name.
-pub(super) fn curve_kind(params: &[u8]) -> Result<KeyAlgorithm, ApiError> {
+pub(super) fn curve_kind(params: &[u8]) -> ApiResult<KeyAlgorithm> {
     KeyAlgorithm::of_ec_params(params).ok_or_else(|| {
         let text = "the curve is none of P-256, P-384, P-521 and Ed25519, named by its OID";
         ApiError::pkcs11(CKR_CURVE_NOT_SUPPORTED, text)
@@ -61,7 +61,7 @@ pub(super) fn curve_kind(params: &[u8]) -> Result<KeyAlgorithm, ApiError> {
 }
 
 /// The type of a post-quantum key that CKA_PARAMETER_SET defines.
-pub(super) fn parameter_set_kind(key_type: u64, template: &Attributes) -> Result<KeyAlgorithm, ApiError> {
+pub(super) fn parameter_set_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
     let set = number(template, A::PARAMETER_SET)?;
     KeyAlgorithm::of_parameter_set(key_type, set).ok_or_else(|| {
         ApiError::pkcs11(CKR_PARAMETER_SET_NOT_SUPPORTED, format!("this key type has no parameter set {set}"))
@@ -69,7 +69,7 @@ pub(super) fn parameter_set_kind(key_type: u64, template: &Attributes) -> Result
 }
 
 /// The type of a key pair, from the attributes that define it. The size of an RSA key is not among them.
-fn pair_kind(key_type: u64, template: &Attributes) -> Result<KeyAlgorithm, ApiError> {
+fn pair_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
     match KeyAlgorithm::of_type(key_type) {
         Some(rsa @ KeyAlgorithm::Rsa { .. }) => Ok(rsa),
         Some(KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519) => {
@@ -90,7 +90,7 @@ fn pair_kind(key_type: u64, template: &Attributes) -> Result<KeyAlgorithm, ApiEr
 }
 
 /// A secret key from its CKA_VALUE.
-pub(super) fn secret(key_type: u64, template: &Attributes) -> Result<(KeyAlgorithm, Value), ApiError> {
+pub(super) fn secret(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgorithm, Value)> {
     let value = required_bytes(template, A::VALUE)?;
     let algorithm = secret_kind(key_type, value.len() as u64)
         .map_err(|_| invalid(A::VALUE, "no secret key of this type has this length"))?;
@@ -98,7 +98,7 @@ pub(super) fn secret(key_type: u64, template: &Attributes) -> Result<(KeyAlgorit
 }
 
 /// A private key's PKCS#8 from its attributes.
-pub(super) fn private(key_type: u64, template: &Attributes) -> Result<(KeyAlgorithm, Value), ApiError> {
+pub(super) fn private(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgorithm, Value)> {
     let algorithm = match pair_kind(key_type, template)? {
         KeyAlgorithm::Rsa { .. } => KeyAlgorithm::of_rsa(bits(required_bytes(template, A::MODULUS)?))
             .ok_or_else(|| invalid(A::MODULUS, RSA_SIZES))?,
@@ -109,13 +109,13 @@ pub(super) fn private(key_type: u64, template: &Attributes) -> Result<(KeyAlgori
         let value = required_bytes(template, *attribute)?;
         private_value(algorithm, *attribute, value)
     };
-    let values = algorithm.value_attributes().iter().map(value).collect::<Result<_, ApiError>>()?;
+    let values = algorithm.value_attributes().iter().map(value).collect::<ApiResult<_>>()?;
     let pkcs8 = PrivateKey { algorithm, values }.pkcs8();
     Ok((algorithm, pkcs8.ok_or_else(|| invalid(A::VALUE, "no private key of this type"))?))
 }
 
 /// The PKCS#8 of a post-quantum key, from its CKA_SEED or its CKA_VALUE or both.
-fn post_quantum_private(algorithm: KeyAlgorithm, template: &Attributes) -> Result<Value, ApiError> {
+fn post_quantum_private(algorithm: KeyAlgorithm, template: &Attributes) -> ApiResult<Value> {
     let (seed, value) = match (required_bytes(template, A::SEED), required_bytes(template, A::VALUE)) {
         (Err(_), Err(missing)) => return Err(missing),
         (seed, value) => (seed.unwrap_or_default(), value.unwrap_or_default()),
@@ -125,7 +125,7 @@ fn post_quantum_private(algorithm: KeyAlgorithm, template: &Attributes) -> Resul
 }
 
 /// One of the values of a private key, with the length that PKCS#8 requires.
-fn private_value(algorithm: KeyAlgorithm, attribute: A, value: &[u8]) -> Result<Value, ApiError> {
+fn private_value(algorithm: KeyAlgorithm, attribute: A, value: &[u8]) -> ApiResult<Value> {
     match algorithm {
         KeyAlgorithm::Rsa { bits } if trim(value).len() > usize::from(bits / 8) => {
             Err(invalid(attribute, "it is longer than the modulus"))
@@ -144,7 +144,7 @@ fn private_value(algorithm: KeyAlgorithm, attribute: A, value: &[u8]) -> Result<
 }
 
 /// The type and the attributes of a public key, from its attributes or its SubjectPublicKeyInfo.
-pub(super) fn public(key_type: u64, template: &Attributes) -> Result<(KeyAlgorithm, Attributes), ApiError> {
+pub(super) fn public(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgorithm, Attributes)> {
     let parts = [A::MODULUS, A::EC_POINT, A::VALUE].iter().any(|part| template.contains_key(part));
     let key = match template.get(&A::PUBLIC_KEY_INFO) {
         Some(V::Bytes(spki)) if !parts => PublicKey::parse(spki),
@@ -165,7 +165,7 @@ pub(super) fn public(key_type: u64, template: &Attributes) -> Result<(KeyAlgorit
 
 /// Refuses values that are invalid for every token: numbers that no RSA key has, and points that are not on
 /// their curve.
-fn check_numbers(key: &PublicKey) -> Result<(), ApiError> {
+fn check_numbers(key: &PublicKey) -> ApiResult<()> {
     let is_odd = |number: &[u8]| number.last().is_some_and(|last| last & 1 == 1);
     if let Some([modulus, exponent]) = key.rsa_numbers() {
         if !is_odd(modulus) {
@@ -190,7 +190,7 @@ fn check_numbers(key: &PublicKey) -> Result<(), ApiError> {
 pub fn check_usable<'a>(
     record: &AttributeRecord,
     mut members: impl Iterator<Item = &'a [MechanismInfo]>,
-) -> Result<(), ApiError> {
+) -> ApiResult<()> {
     const RSA: [u64; 4] = [CKM_RSA_PKCS, CKM_RSA_X_509, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS];
     let (ObjectClass::PublicKey, Some(KeyAlgorithm::Rsa { bits })) = (record.class, record.algorithm) else {
         return Ok(());
@@ -219,7 +219,7 @@ pub(super) mod tests {
     use keyraft_core::domain::Curve;
     use keyraft_protocol::FailureKind;
 
-    pub(crate) fn code<T>(result: Result<T, ApiError>) -> u64 {
+    pub(crate) fn code<T>(result: ApiResult<T>) -> u64 {
         match result.map(|_| ()).expect_err("refused").kind {
             FailureKind::Pkcs11 { code } => code,
             other => panic!("{other:?}"),

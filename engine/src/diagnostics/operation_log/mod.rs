@@ -14,7 +14,7 @@ use keyraft_core::domain::{MemberId, ObjectId, Principal, UseKind};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, CreateMethod, FailureKind, KeyRef, MemberActivity, Operation,
+    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, KeyRef, MemberActivity, Operation,
     Persistence, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
 };
 use parking_lot::Mutex;
@@ -129,7 +129,7 @@ fn kind_of_use(kind: &UseKind) -> Kind {
     }
 }
 
-fn operation_result(result: &Result<Answer, ApiError>) -> OperationResult {
+fn operation_result(result: &ApiResult<Answer>) -> OperationResult {
     match result.as_ref().map_err(ApiError::retry_advice) {
         Ok(_) => OperationResult::Ok,
         Err(RetryAdvice::Fail) => OperationResult::Refused,
@@ -153,7 +153,7 @@ fn created_object(answer: &Answer) -> Option<ObjectId> {
 }
 
 /// True for an answer that only asks for the remaining part of the request.
-fn is_incomplete(result: &Result<Answer, ApiError>) -> bool {
+fn is_incomplete(result: &ApiResult<Answer>) -> bool {
     matches!(result, Ok(Answer::Slot(reply)) if matches!(reply.answer, SlotAnswer::SendSealed(_)))
 }
 
@@ -212,7 +212,7 @@ impl OperationLog {
         running: RunningOperation<'_>,
         client: Principal,
         by: MemberId,
-        result: &Result<Answer, ApiError>,
+        result: &ApiResult<Answer>,
     ) {
         if is_incomplete(result) {
             return;

@@ -3,7 +3,7 @@
 
 use crate::transport::pki::CertSubject;
 use crate::transport::{Caller, Handler, handshake};
-use keyraft_protocol::{ApiError, FailureKind, Hello};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, Hello};
 
 /// Like [`handshake::check_caller`], but catches up before it refuses an unknown application or operator.
 pub(super) async fn check_caller(
@@ -11,7 +11,7 @@ pub(super) async fn check_caller(
     ours: &Hello,
     theirs: &Hello,
     subject: Option<&CertSubject>,
-) -> Result<Caller, ApiError> {
+) -> ApiResult<Caller> {
     let claimed = handshake::check_caller(ours, theirs, subject, |_| true)?;
     let is_unknown_client = matches!(claimed, Caller::Application(_) | Caller::Operator(_))
         && subject.is_some_and(|subject| !handler.admits(subject));
