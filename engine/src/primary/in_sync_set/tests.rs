@@ -465,7 +465,7 @@ mod deliberate_defects {
 
     #[test]
     fn defect_acknowledges_a_create_with_one_holder() {
-        let mut group = TestGroup::creating();
+        let group = TestGroup::creating();
         let _defect = MutantGuard::begin(Mutant::FinalizeBeforeAllHaveKey);
         let holders = [MemberId(1), MemberId(2)].into();
         assert_eq!(group.results(), [FinalizationResult::Done { holders, excluded: BTreeMap::new() }]);
