@@ -195,6 +195,13 @@ struct Run {
     module: Option<PathBuf>,
 }
 
+impl Run {
+    fn workload_config(&self) -> WorkloadConfig {
+        let [clients, labels, members] = [self.clients, self.labels, self.members].map(usize::from);
+        WorkloadConfig { workload: self.workload, clients, labels, members, seed: self.seed.first }
+    }
+}
+
 fn named<T: Copy>(name: &str, all: &[T], name_of: fn(T) -> &'static str) -> Result<T, String> {
     let known: Vec<&str> = all.iter().copied().map(name_of).collect();
     let found = all.iter().copied().find(|one| name_of(*one) == name);
@@ -252,13 +259,8 @@ fn main() -> ExitCode {
         }
         Command::Report { dir } => recreate_report(&dir),
         Command::Clients { module, socket, workload, clients, labels, members, seed, base } => {
-            run_clients(&Job {
-                module,
-                sockets: socket,
-                config: WorkloadConfig { workload, clients, labels, members, seed },
-                base,
-            })
-            .map(|()| 0)
+            let config = WorkloadConfig { workload, clients, labels, members, seed };
+            run_clients(&Job { module, sockets: socket, config, base }).map(|()| 0)
         }
     };
     match outcome {
@@ -382,13 +384,9 @@ fn options(arguments: &Run) -> Result<Options, String> {
             true => Some(sibling_file(None, "libkeyraft_shim.so", "cargo build -p keyraft-shim")?),
             false => None,
         },
-        workload: arguments.workload,
+        config: arguments.workload_config(),
         faults,
         time: Duration::from_secs(time),
-        members: usize::from(arguments.members),
-        clients: usize::from(arguments.clients),
-        labels: usize::from(arguments.labels),
-        seed: arguments.seed.first,
         mode,
         out: arguments.out.clone(),
         command,

@@ -1,15 +1,10 @@
 //! A small random number generator (splitmix64). A seed always gives the same sequence.
 
 /// The generator.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_new::new)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// Starts with a seed.
-    pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
     /// The next number below `bound`, or 0 if that is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);

@@ -30,13 +30,9 @@ const MUTANT: &str = "KEYRAFT_MUTANT";
 
 fn options(arguments: &Run) -> Result<Options, String> {
     Ok(Options {
-        seed: arguments.seed.first,
-        workload: arguments.workload,
+        config: arguments.workload_config(),
         faults: parse_faults(&arguments.nemesis, "sim", FAULTS)?,
         time: Duration::from_secs(arguments.time.unwrap_or(DEFAULT_SECONDS)),
-        members: usize::from(arguments.members),
-        clients: usize::from(arguments.clients),
-        labels: usize::from(arguments.labels),
         mode: arguments.mode.mode(),
         service_mode: arguments.service.service_mode,
         access: arguments.service.access,
@@ -134,7 +130,7 @@ pub fn run(arguments: &Run) -> Result<u8, String> {
         print_line(format_args!("coverage of all seeds is checked from {COVERAGE_SEEDS_MIN} seeds on"))?;
         return Ok(u8::from(!totals.failed.is_empty()));
     }
-    let missing = missing_coverage(&totals, &faults, options.workload);
+    let missing = missing_coverage(&totals, &faults, arguments.workload);
     if missing.is_empty() {
         print_line("ok   coverage of all seeds")?;
     }

@@ -17,11 +17,11 @@
 use crate::limits;
 use crate::model::{Model, Step};
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
 /// The result for a history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display(rename_all = "kebab-case")]
 pub enum Verdict {
     /// There is a linearization.
     Linearizable,
@@ -29,16 +29,6 @@ pub enum Verdict {
     Unknown,
     /// There is no linearization.
     NotLinearizable,
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Linearizable => "linearizable",
-            Self::Unknown => "unknown",
-            Self::NotLinearizable => "not-linearizable",
-        })
-    }
 }
 
 /// An operation with the positions of its call and its end in the history.

@@ -3,7 +3,6 @@
 
 use crate::rng::Rng;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 macro_rules! faults {
@@ -167,22 +166,13 @@ impl Fault {
 
     /// The members that it may affect. The first occurrence of each fault leaves a quorum.
     pub(crate) fn possible_targets(self, first: bool) -> &'static [FaultTarget] {
+        use FaultTarget::{All, Majority, Minority, One, Primary};
         match (self, first) {
             (Self::Kill | Self::Pause | Self::Power | Self::HungDisk | Self::ErringDisk, true)
             | (Self::SlowDisk | Self::Clock | Self::Move, true)
-            | (Self::TokenLost | Self::TokenSlow | Self::TokenHung | Self::TokenLying, true) => {
-                &[FaultTarget::Primary]
-            }
-            (Self::Kill | Self::Power | Self::Move, false) => &[
-                FaultTarget::Primary,
-                FaultTarget::One,
-                FaultTarget::Minority,
-                FaultTarget::Majority,
-                FaultTarget::All,
-            ],
-            (Self::Pause | Self::HungDisk | Self::ErringDisk, false) => {
-                &[FaultTarget::Primary, FaultTarget::One, FaultTarget::Minority, FaultTarget::Majority]
-            }
+            | (Self::TokenLost | Self::TokenSlow | Self::TokenHung | Self::TokenLying, true) => &[Primary],
+            (Self::Kill | Self::Power | Self::Move, false) => &[Primary, One, Minority, Majority, All],
+            (Self::Pause | Self::HungDisk | Self::ErringDisk, false) => &[Primary, One, Minority, Majority],
             (Self::Partition, true) => &[FaultTarget::PrimaryAlone],
             (Self::Partition, false) => &[
                 FaultTarget::PrimaryAlone,
@@ -194,19 +184,13 @@ impl Fault {
                 FaultTarget::Bridge,
                 FaultTarget::Ring,
             ],
-            (Self::Loss | Self::Duplicate | Self::Delay, true) => &[FaultTarget::All],
-            (Self::Loss | Self::Duplicate | Self::Delay, false) => {
-                &[FaultTarget::All, FaultTarget::Primary, FaultTarget::One]
-            }
-            (Self::SlowDisk | Self::Clock | Self::TokenSlow, false) => {
-                &[FaultTarget::Primary, FaultTarget::One, FaultTarget::Minority, FaultTarget::All]
-            }
-            (Self::TokenLost | Self::TokenHung | Self::TokenLying, false) => {
-                &[FaultTarget::Primary, FaultTarget::One, FaultTarget::Minority]
-            }
-            (Self::DiskFull, _) => &[FaultTarget::One],
-            (Self::Membership | Self::Copy, _) => &[FaultTarget::One, FaultTarget::Primary],
-            (Self::Snapshot | Self::Rotation, _) => &[FaultTarget::All],
+            (Self::Loss | Self::Duplicate | Self::Delay, true) => &[All],
+            (Self::Loss | Self::Duplicate | Self::Delay, false) => &[All, Primary, One],
+            (Self::SlowDisk | Self::Clock | Self::TokenSlow, false) => &[Primary, One, Minority, All],
+            (Self::TokenLost | Self::TokenHung | Self::TokenLying, false) => &[Primary, One, Minority],
+            (Self::DiskFull, _) => &[One],
+            (Self::Membership | Self::Copy, _) => &[One, Primary],
+            (Self::Snapshot | Self::Rotation, _) => &[All],
         }
     }
 }
@@ -283,7 +267,8 @@ impl FaultTarget {
 }
 
 /// A scheduled fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{} {}", fault.name(), target.name())]
 pub struct ScheduledFault {
     /// The fault.
     pub fault: Fault,
@@ -293,12 +278,6 @@ pub struct ScheduledFault {
     pub start_ms: u64,
     /// End, milliseconds since the beginning of the round.
     pub end_ms: u64,
-}
-
-impl fmt::Display for ScheduledFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.fault.name(), self.target.name())
-    }
 }
 
 /// Minimum time without faults between two rounds, milliseconds.

@@ -8,6 +8,7 @@ use super::cluster::{LABEL, PIN};
 use super::recorder::now;
 use super::register::RegisterClient;
 use crate::history::{Event, History, write_jsonl};
+use crate::sim::parts::lock;
 use crate::workload::{Call, CallResult, Client, KnownKeys, Outcome, WorkloadConfig, join_id, value_of};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::{Error, RvError};
@@ -19,8 +20,8 @@ use cryptoki::types::AuthPin;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The task of the process.
@@ -50,24 +51,15 @@ struct Shared<'a> {
     handles: Mutex<BTreeMap<i64, ObjectHandle>>,
     /// The number of the next session key.
     next_session_key: AtomicI64,
-    out: Mutex<std::io::Stdout>,
     stop: AtomicBool,
 }
 
 impl Shared<'_> {
-    fn known_keys(&self) -> MutexGuard<'_, KnownKeys> {
-        self.known_keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn handles(&self) -> MutexGuard<'_, BTreeMap<i64, ObjectHandle>> {
-        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn write_event(&self, event: Event) {
         let event = Event { time: Some(now().saturating_sub(self.job.base)), ..event };
         let mut line = Vec::new();
         if write_jsonl(&History::new(vec![event]), &mut line).is_ok() {
-            let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut out = std::io::stdout().lock();
             // If the parent process has ended, there is nothing left to do.
             if out.write_all(&line).and_then(|()| out.flush()).is_err() {
                 self.stop.store(true, Ordering::Relaxed);
@@ -99,7 +91,6 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
         known_keys: Mutex::default(),
         handles: Mutex::default(),
         next_session_key: AtomicI64::new(FIRST_SESSION_KEY),
-        out: Mutex::new(std::io::stdout()),
         stop: AtomicBool::new(false),
     };
     let all_joined = std::thread::scope(|scope| {
@@ -141,10 +132,10 @@ fn run_client(mut client: Client, state: &mut ClientState<'_>) {
             std::thread::sleep(Duration::from_millis(100));
             continue;
         };
-        let call = client.next(&mut shared.known_keys());
+        let call = client.next(&mut lock(&shared.known_keys));
         shared.write_event(client.call_event(&call));
         let outcome = state.execute(&session, &call);
-        let event = client.end_event(&call, &outcome, &mut shared.known_keys());
+        let event = client.end_event(&call, &outcome, &mut lock(&shared.known_keys));
         shared.write_event(event);
         if outcome.answered() {
             // A session that may have lost its login is opened again.
@@ -179,7 +170,7 @@ impl ClientState<'_> {
     /// The number of an object of the group. Its handle is stored.
     fn register_handle(&self, key: ObjectHandle) -> i64 {
         let number = i64::try_from(key.handle()).unwrap_or(i64::MAX);
-        self.shared.handles().insert(number, key);
+        lock(&self.shared.handles).insert(number, key);
         number
     }
 
@@ -206,7 +197,7 @@ impl ClientState<'_> {
             Call::Use { key, .. } | Call::SessionUse { key, .. } | Call::ReadAttribute { key, .. } => key,
             Call::Set { key, .. } | Call::Write { key, .. } | Call::Delete { key, .. } => key,
         };
-        let Some(key) = self.shared.handles().get(key).copied() else { return Outcome::Absent };
+        let Some(key) = lock(&self.shared.handles).get(key).copied() else { return Outcome::Absent };
         let set = |tag: &str, value: &str| {
             to_outcome(session.update_attributes(key, &[id_attribute(tag, value)]).map(|()| CallResult::Done))
         };
@@ -258,7 +249,7 @@ impl ClientState<'_> {
         let template = [Attribute::Token(false), Attribute::ValueLen(32.into()), Attribute::Encrypt(true)];
         let key = session.generate_key(&Mechanism::AesKeyGen, &template)?;
         let number = self.shared.next_session_key.fetch_add(1, Ordering::Relaxed);
-        self.shared.handles().insert(number, key);
+        lock(&self.shared.handles).insert(number, key);
         self.own_sessions.insert(number, session);
         Ok(number)
     }

@@ -48,7 +48,7 @@ pub struct FaultRequirements {
 }
 
 /// One member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Member {
     child: Option<Child>,
     disk: Option<TestDisk>,
@@ -113,13 +113,7 @@ impl Cluster {
         write_private(&cluster.path("user-pin"), PIN)?;
         for index in 0..count {
             let disk = cluster.prepare_member(index)?;
-            cluster.members.push(Member {
-                child: None,
-                disk,
-                log_offset: 0,
-                exit_reasons: Vec::new(),
-                exit_recorded: false,
-            });
+            cluster.members.push(Member { disk, ..Member::default() });
         }
         write_private(&cluster.path("client.toml"), &cluster.client_config())?;
         Ok(cluster)

@@ -12,18 +12,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// A member with its socket.
-#[derive(Debug)]
+#[derive(Debug, derive_new::new)]
 pub struct MemberClient {
     socket: PathBuf,
+    #[new(default)]
     connection: Option<Connection>,
 }
 
 impl MemberClient {
-    /// The one at this socket.
-    pub fn new(socket: PathBuf) -> Self {
-        Self { socket, connection: None }
-    }
-
     /// Sends a request, and returns the answer.
     ///
     /// # Errors

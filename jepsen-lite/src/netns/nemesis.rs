@@ -1,9 +1,7 @@
 //! Starts and ends faults, and records them: the start before it takes effect, and the end afterwards.
 
-use super::cluster::Cluster;
 use super::exit_reasons;
 use super::faults::FaultInjector;
-use super::probes::GroupObserver;
 use super::recorder::Recorder;
 use crate::nemesis::{
     AppliedFault, Fault, ScheduledFault, choose_targets, duration_range, events, next_round,
@@ -13,10 +11,11 @@ use crate::{limits, observations};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::LogIndex;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Starts and ends faults.
+#[derive(derive_new::new)]
 pub struct Nemesis<'a> {
     injector: FaultInjector<'a>,
     /// Records the events.
@@ -25,25 +24,14 @@ pub struct Nemesis<'a> {
     faults: &'a [Fault],
     /// The number of active clients.
     clients: usize,
+    #[new(default)]
     active: Vec<(ScheduledFault, AppliedFault)>,
     /// Faults since all members were last in sync, with the affected members.
+    #[new(default)]
     recent_faults: BTreeSet<(Fault, usize)>,
 }
 
-impl<'a> Nemesis<'a> {
-    /// The initial state.
-    pub fn new(
-        cluster: &'a mut Cluster,
-        observer: &'a GroupObserver,
-        recorder: &'a Recorder,
-        stop: &'a AtomicBool,
-        faults: &'a [Fault],
-        clients: usize,
-    ) -> Self {
-        let injector = FaultInjector { cluster, observer, stop };
-        Self { injector, recorder, faults, clients, active: Vec::new(), recent_faults: BTreeSet::new() }
-    }
-
+impl Nemesis<'_> {
     /// Executes rounds until the time is over, and ends with a healthy group unless it does not recover in
     /// time.
     pub fn run(
@@ -141,17 +129,12 @@ impl<'a> Nemesis<'a> {
         // them at the next one.
         let mut first_index = None;
         while Clock.now() < began + limits::RECOVERY_TIMEOUT {
-            if let Some(member) =
-                (0..self.injector.cluster.count()).find(|member| self.injector.cluster.has_exited(*member))
-            {
+            let FaultInjector { cluster, observer, .. } = &mut self.injector;
+            if let Some(member) = (0..cluster.count()).find(|member| cluster.has_exited(*member)) {
                 why = format!("the process of member {member} has exited by itself");
                 break;
             }
-            match self.injector.observer.check_recovered(
-                self.injector.cluster,
-                clients,
-                first_index.unwrap_or(LogIndex(0)),
-            ) {
+            match observer.check_recovered(cluster, clients, first_index.unwrap_or(LogIndex(0))) {
                 Ok(_) if first_index.is_some() => {
                     in_time = true;
                     break;

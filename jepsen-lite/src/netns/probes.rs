@@ -8,13 +8,14 @@ use crate::history::Event;
 use crate::limits;
 use crate::nemesis::events;
 use crate::observations::{self, KeyEvent, ProbeQueue, RecoveryCriteria};
+use crate::sim::parts::lock;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_protocol::GroupStatus;
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The observed state of the group.
@@ -40,17 +41,13 @@ impl GroupObserver {
     /// Asks a member for its id.
     pub fn refresh_id(&self, cluster: &Cluster, index: usize) -> Result<(), String> {
         let id = MemberClient::new(cluster.socket(index)).status(limits::COMMAND_TIMEOUT)?.answered_by;
-        self.ids().get_mut(index).into_iter().for_each(|ids| ids.push(id));
+        lock(&self.ids).get_mut(index).into_iter().for_each(|ids| ids.push(id));
         Ok(())
-    }
-
-    fn ids(&self) -> MutexGuard<'_, Vec<Vec<MemberId>>> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A member's current id.
     pub fn id(&self, index: usize) -> Option<MemberId> {
-        self.ids().get(index)?.last().copied()
+        lock(&self.ids).get(index)?.last().copied()
     }
 
     /// The index of the primary at the last observation.
@@ -59,7 +56,7 @@ impl GroupObserver {
     }
 
     fn index_of(&self, id: MemberId) -> Option<usize> {
-        self.ids().iter().position(|known| known.contains(&id))
+        lock(&self.ids).iter().position(|known| known.contains(&id))
     }
 
     /// The highest applied index, if every member has applied at least `applied`, reports that all are in

@@ -19,7 +19,7 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The members that a client uses, and its client id.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RegisterClient {
     members: Vec<MemberClient>,
     client: Option<ClientId>,
@@ -30,12 +30,7 @@ pub struct RegisterClient {
 impl RegisterClient {
     /// A client of these members. `nonce` must be unique.
     pub fn new(sockets: Vec<PathBuf>, nonce: u64) -> Self {
-        Self {
-            members: sockets.into_iter().map(MemberClient::new).collect(),
-            client: None,
-            nonce,
-            sequence: 0,
-        }
+        Self { members: sockets.into_iter().map(MemberClient::new).collect(), nonce, ..Self::default() }
     }
 
     /// Reads the number of an object.

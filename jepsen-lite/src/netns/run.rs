@@ -1,6 +1,7 @@
 //! A run with real members: the group, its clients, its faults, and the history.
 
 use super::cluster::{Cluster, FaultRequirements};
+use super::faults::FaultInjector;
 use super::leaks::search_files;
 use super::nemesis::Nemesis;
 use super::probes::GroupObserver;
@@ -10,7 +11,7 @@ use crate::history::{Event, Function, History, parse};
 use crate::isolation::Mode;
 use crate::nemesis::Fault;
 use crate::observations::{self, KeyEvent};
-use crate::workload::{Workload, mark};
+use crate::workload::{WorkloadConfig, mark};
 use crate::{limits, report};
 use keyraft_core::clock::Clock;
 use std::io::{BufRead, BufReader};
@@ -32,20 +33,12 @@ pub struct Options {
     pub networks: bool,
     /// The library that simulates faults of a token, if necessary.
     pub shim: Option<PathBuf>,
-    /// The operations of the clients.
-    pub workload: Workload,
+    /// The clients and their operations, the number of members, and the seed of the whole run.
+    pub config: WorkloadConfig,
     /// The faults.
     pub faults: Vec<Fault>,
     /// The duration.
     pub time: Duration,
-    /// The number of members.
-    pub members: usize,
-    /// The number of clients.
-    pub clients: usize,
-    /// The number of labels.
-    pub labels: usize,
-    /// The seed of the schedule and of the clients.
-    pub seed: u64,
     /// The behaviour of members without a quorum.
     pub mode: Mode,
     /// The directory for the members' logs.
@@ -80,7 +73,8 @@ pub fn run(
         shim: requires(Fault::affects_token).then(|| options.shim.clone()).flatten(),
         clocks: options.faults.contains(&Fault::Clock),
     };
-    let mut cluster = Cluster::prepare(&options.keyraft, options.members, requirements, options.seed)?;
+    let mut cluster =
+        Cluster::prepare(&options.keyraft, options.config.members, requirements, options.config.seed)?;
     cluster.form(stop, &mut *report_progress).inspect_err(|_| cluster.keep_logs(&options.out))?;
     if options.mode == Mode::Fence {
         cluster.run_keyraft(0, &["option", "set", "isolated_service", "fence"], stop)?;
@@ -88,18 +82,16 @@ pub fn run(
     let observer = GroupObserver::new(&cluster)?;
     let recorder = Recorder::new();
     recorder.record(Event::nemesis(Function::Group, describe_group(options)));
-    let snapshots: Vec<PathBuf> = (0..options.members).map(|index| cluster.snapshot(index)).collect();
     let end = AtomicBool::new(false);
     let outcome = std::thread::scope(|scope| {
-        for (index, snapshot) in snapshots.into_iter().enumerate() {
-            let (observer, recorder, end, socket) = (&observer, &recorder, &end, cluster.socket(index));
-            scope.spawn(move || observer.watch(index, socket, snapshot, recorder, end));
-        }
         let mut key_events = Vec::new();
-        for index in 0..options.members {
+        for index in 0..options.config.members {
             let (send, receive) = sync_channel(KEY_EVENTS_MAX);
             key_events.push(send);
-            let (observer, recorder, socket) = (&observer, &recorder, cluster.socket(index));
+            let (observer, recorder, end) = (&observer, &recorder, &end);
+            let (socket, snapshot) = (cluster.socket(index), cluster.snapshot(index));
+            scope.spawn(move || observer.watch(index, socket, snapshot, recorder, end));
+            let socket = cluster.socket(index);
             scope.spawn(move || observer.probe_keys(index, socket, &receive, recorder));
         }
         let outcome =
@@ -139,7 +131,8 @@ fn record_final_state(
     }
     if options.networks {
         report_progress("searching for keys in clear");
-        recorder.record(Event::nemesis(Function::InClear, search_plaintext_keys(cluster, options.seed)?));
+        recorder
+            .record(Event::nemesis(Function::InClear, search_plaintext_keys(cluster, options.config.seed)?));
     }
     Ok(())
 }
@@ -163,7 +156,7 @@ fn describe_group(options: &Options) -> Value {
     let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
     let forces_election = options.faults.iter().any(|fault| fault.forces_election());
     let snapshot = options.time >= SNAPSHOT_TIME_MIN || options.faults.contains(&Fault::Snapshot);
-    let functions = options.workload.functions();
+    let functions = options.config.workload.functions();
     let demands = Value::map([
         ("answered", number(options.time.as_secs() * ANSWERS_A_SECOND)),
         ("ok-percent", Value::Int(ANSWERED_PERCENT)),
@@ -176,10 +169,10 @@ fn describe_group(options: &Options) -> Value {
     ]);
     Value::map([
         ("mode", Value::keyword(options.mode.name())),
-        ("members", number(options.members as u64)),
-        ("clients", number(options.clients as u64)),
-        ("seed", number(options.seed)),
-        ("workload", Value::keyword(options.workload.name())),
+        ("members", number(options.config.members as u64)),
+        ("clients", number(options.config.clients as u64)),
+        ("seed", number(options.config.seed)),
+        ("workload", Value::keyword(options.config.workload.name())),
         ("faults", Value::List(options.faults.iter().map(|fault| Value::keyword(fault.name())).collect())),
         ("demands", demands),
         ("command", Value::Text(options.command.clone())),
@@ -205,15 +198,15 @@ fn start_clients(
     let own = std::env::current_exe().map_err(|error| format!("this program's path: {error}"))?;
     let mut command = Command::new(own);
     command.arg("clients").arg("--module").arg(&options.module);
-    for index in 0..options.members {
+    for index in 0..options.config.members {
         command.arg("--socket").arg(cluster.socket(index));
     }
-    command.arg("--workload").arg(options.workload.name());
+    command.arg("--workload").arg(options.config.workload.name());
     for (name, number) in [
-        ("--clients", options.clients as u64),
-        ("--labels", options.labels as u64),
-        ("--members", options.members as u64),
-        ("--seed", options.seed),
+        ("--clients", options.config.clients as u64),
+        ("--labels", options.config.labels as u64),
+        ("--members", options.config.members as u64),
+        ("--seed", options.config.seed),
         ("--base", base),
     ] {
         command.arg(name).arg(number.to_string());
@@ -237,8 +230,9 @@ fn run_workload(
     let (mut clients, out) = start_clients(options, cluster, recorder.start_ns)?;
     std::thread::scope(|scope| {
         let reader = scope.spawn(move || read_client_events(out, recorder, &key_events));
-        let mut nemesis = Nemesis::new(cluster, observer, recorder, stop, &options.faults, options.clients);
-        let nemesis_result = nemesis.run(options.seed, options.time, report_progress);
+        let injector = FaultInjector { cluster, observer, stop };
+        let mut nemesis = Nemesis::new(injector, recorder, &options.faults, options.config.clients);
+        let nemesis_result = nemesis.run(options.config.seed, options.time, report_progress);
         report_progress("the clients end");
         let exited_early = reader.is_finished();
         // The end of its standard input tells it to exit. Its calls have a timeout.

@@ -4,13 +4,14 @@
 use super::leaks::{FLOW_BYTES, TrafficScanner};
 use crate::limits;
 use crate::rng::Rng;
+use crate::sim::parts::lock;
 use keyraft_core::clock::Clock;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -72,33 +73,21 @@ impl Switch {
             ..LinkFaults::default()
         }));
         let stop = Arc::new(AtomicBool::new(false));
-        let rng = Rng::new(seed);
-        let worker = Worker {
-            ports,
-            faults: Arc::clone(&faults),
-            rng,
-            delayed: BinaryHeap::new(),
-            sequence: 0,
-            scanner,
-        };
+        let worker = Worker::new(ports, Arc::clone(&faults), Rng::new(seed), scanner);
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || worker.run(&stopped));
         Self { faults, stop, thread: Some(thread) }
     }
 
-    fn faults(&self) -> MutexGuard<'_, LinkFaults> {
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the interrupted links, each from the first member to the second. Their packets are dropped
     /// silently.
     pub fn set_cut_links(&self, cut: BTreeSet<(usize, usize)>) {
-        self.faults().cut_links = cut;
+        lock(&self.faults).cut_links = cut;
     }
 
     /// Changes the quality of a member's links.
     pub fn change_quality(&self, member: usize, change: impl Fn(&mut LinkQuality)) {
-        self.faults().quality.get_mut(member).into_iter().for_each(change);
+        lock(&self.faults).quality.get_mut(member).into_iter().for_each(change);
     }
 
     /// Ends the switch, and returns the result of the search. None if it was already ended.
@@ -118,11 +107,14 @@ impl Drop for Switch {
 /// Sorted by the time of delivery, then by arrival.
 type DelayedPacket = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
+#[derive(derive_new::new)]
 struct Worker {
     ports: Vec<OwnedFd>,
     faults: Arc<Mutex<LinkFaults>>,
     rng: Rng,
+    #[new(default)]
     delayed: BinaryHeap<DelayedPacket>,
+    #[new(default)]
     sequence: u64,
     scanner: TrafficScanner,
 }
@@ -171,9 +163,8 @@ impl Worker {
         if let Some((flow, payload)) = tcp_payload(packet) {
             self.scanner.scan(flow, payload);
         }
-        let faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
-        let delays = faults.copy_delays(from, to, &mut self.rng);
-        drop(faults);
+        let delays = lock(&self.faults).copy_delays(from, to, &mut self.rng);
+
         for delay_ms in delays {
             if delay_ms == 0 {
                 self.send(to, packet);

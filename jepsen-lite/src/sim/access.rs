@@ -11,7 +11,7 @@ use keyraft_client::topology::Subscription;
 use keyraft_client::trust::Trust;
 use keyraft_core::domain::{AddressChange, Name, VirtualAddress, WithoutQuorum};
 use keyraft_engine::transport::pki;
-use keyraft_protocol::{Answer, ClientRequest};
+use keyraft_protocol::{ClientRequest, typed};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,23 +119,14 @@ impl ClientConfig {
         let name = host_configs::name(name);
         let signing_request = pki::new_tls_key().and_then(|key| pki::signing_request(&key));
         let signing_request = signing_request.map_err(|error| error.to_string())?;
-        let request = ClientRequest::AddClient { name: name.clone(), signing_request, host_config };
-        match simulation.command("adding a client", request)? {
-            Answer::Certified { topology, .. } => {
-                Ok(Self { certificate: Some((name, Trust::new((&*topology).into()))), ..self })
-            }
-            _ => Err("adding a client: the member sent an unexpected answer".into()),
-        }
+        let request = typed::add_client(name.clone(), signing_request, host_config);
+        let (_, topology) = simulation.command("adding a client", request)?;
+        Ok(Self { certificate: Some((name, Trust::new((&*topology).into()))), ..self })
     }
 
     /// A local user of one member.
     pub fn for_member(&self, member: usize) -> Self {
-        Self {
-            network: self.network.clone(),
-            access: Access::List,
-            servers: vec![address(member)],
-            certificate: None,
-        }
+        Self { access: Access::List, servers: vec![address(member)], certificate: None, ..self.clone() }
     }
 
     /// True if the application follows a host configuration.
@@ -173,7 +164,8 @@ fn add_address(simulation: &mut Simulation, number: u8) -> Result<String, String
         preempt: number + 1 < ADDRESSES,
         without_quorum: WithoutQuorum::Release,
     };
-    simulation.command("adding an address", ClientRequest::ChangeAddress(AddressChange::Add(address)))?;
+    let add = ClientRequest::ChangeAddress(AddressChange::Add(address));
+    simulation.command("adding an address", typed::change(add))?;
     simulation.advance_until("a member holds the new address", |now| now.segment.machine_at(ip).is_some())?;
     Ok(format!("{ip}:{PORT}"))
 }

@@ -43,12 +43,15 @@ pub struct SessionObjectTable {
 }
 
 /// An application.
+#[derive(derive_new::new)]
 pub struct Application {
     group_client: GroupClient<NetworkIo>,
     objects: SessionObjects,
     seed: u64,
+    #[new(default)]
     session: Session,
     /// The newest generation that a member has reported.
+    #[new(default)]
     generation: AtomicU32,
 }
 
@@ -70,11 +73,6 @@ impl Transport for Application {
 }
 
 impl Application {
-    /// Creates an application that sends its requests through `group_client`.
-    pub fn new(group_client: GroupClient<NetworkIo>, objects: SessionObjects, seed: u64) -> Self {
-        Self { group_client, objects, seed, session: Session::default(), generation: AtomicU32::new(0) }
-    }
-
     /// Its client of the group.
     pub fn group_client(&self) -> &GroupClient<NetworkIo> {
         &self.group_client

@@ -23,38 +23,24 @@ const PAUSE_FACTOR: u32 = 4;
 const LAST_CHANGE: Duration = Duration::from_millis(limits::CALL_TIMEOUT_MS);
 
 /// The common state of all clients.
+#[derive(derive_new::new)]
 pub struct Clients {
     config: WorkloadConfig,
     client_config: ClientConfig,
     recorder: Arc<Recorder>,
+    #[new(default)]
     known_keys: Mutex<KnownKeys>,
+    #[new(default)]
     objects: SessionObjects,
     /// Receivers of events about keys, by member.
     key_events: Vec<mpsc::UnboundedSender<KeyEvent>>,
+    #[new(default)]
     stop: AtomicBool,
-    active: AtomicUsize,
+    #[new(default)]
+    ended: AtomicUsize,
 }
 
 impl Clients {
-    /// Creates the clients, which report events about keys to `key_events`.
-    pub fn new(
-        config: WorkloadConfig,
-        client_config: ClientConfig,
-        recorder: &Arc<Recorder>,
-        key_events: Vec<mpsc::UnboundedSender<KeyEvent>>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            config,
-            client_config,
-            recorder: recorder.clone(),
-            known_keys: Mutex::default(),
-            objects: SessionObjects::default(),
-            key_events,
-            stop: AtomicBool::new(false),
-            active: AtomicUsize::new(config.clients),
-        })
-    }
-
     /// No client starts another call.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
@@ -67,7 +53,7 @@ impl Clients {
 
     /// True once all clients have received their last answer.
     pub fn have_ended(&self) -> bool {
-        self.active.load(Ordering::Relaxed) == 0
+        self.ended.load(Ordering::Relaxed) == self.config.clients
     }
 
     /// The task of one client.
@@ -111,6 +97,6 @@ impl Clients {
             let followed = host_configs::revision_of(application.group_client());
             self.recorder.record(host_configs::followed_event(index, followed));
         }
-        self.active.fetch_sub(1, Ordering::Relaxed);
+        self.ended.fetch_add(1, Ordering::Relaxed);
     }
 }

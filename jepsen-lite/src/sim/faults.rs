@@ -5,7 +5,7 @@ use super::machine::{MemberCommand, PANICKED, SYNC};
 use super::network::LinkFault;
 use super::probes::{self, GroupObserver};
 use super::recorder::Recorder;
-use super::simulation::{OperatorError, Simulation};
+use super::simulation::Simulation;
 use super::{copies, fault_schedule};
 use crate::nemesis::{AppliedFault, Fault, ScheduledFault, choose_targets, events};
 use crate::rng::Rng;
@@ -34,6 +34,7 @@ const RECOVERY_PAUSE: Duration = Duration::from_millis(50);
 const INVITATION_SECONDS: u64 = 600;
 
 /// Starts and ends faults.
+#[derive(derive_new::new)]
 pub struct FaultInjector<'a> {
     /// The simulation.
     pub simulation: &'a mut Simulation,
@@ -41,38 +42,20 @@ pub struct FaultInjector<'a> {
     recorder: &'a Recorder,
     faults: &'a [Fault],
     rng: Rng,
+    #[new(default)]
     active: Vec<(ScheduledFault, AppliedFault)>,
     /// Members that were removed and have not joined again.
+    #[new(default)]
     removed: BTreeSet<usize>,
     /// Faults since all members were last in sync, with the affected members.
+    #[new(default)]
     recent_faults: BTreeSet<(Fault, usize)>,
     /// What a copy of a member has done wrong.
+    #[new(default)]
     copy_failure: Option<String>,
 }
 
-impl<'a> FaultInjector<'a> {
-    /// The initial state.
-    pub fn new(
-        simulation: &'a mut Simulation,
-        observer: &'a GroupObserver,
-        recorder: &'a Recorder,
-        faults: &'a [Fault],
-        rng: Rng,
-    ) -> Self {
-        let (active, removed, recent_faults) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        Self {
-            simulation,
-            observer,
-            recorder,
-            faults,
-            rng,
-            active,
-            removed,
-            recent_faults,
-            copy_failure: None,
-        }
-    }
-
+impl FaultInjector<'_> {
     /// Executes rounds until the time is over. False if the group did not recover in time.
     ///
     /// # Errors
@@ -149,11 +132,8 @@ impl<'a> FaultInjector<'a> {
         let status = self.simulation.operator_request(member, ClientRequest::Status, OPERATOR_PAUSE)?;
         let Ok(Answer::Status(status)) = status else { return Ok(()) };
         let end = self.simulation.now() + lead;
-        let _ = self.simulation.operator_request(
-            member,
-            ClientRequest::RotateSmk { after: status.smk.current },
-            lead,
-        )?;
+        let rotate = ClientRequest::RotateSmk { after: status.smk.current };
+        let _ = self.simulation.operator_request(member, rotate, lead)?;
         self.wait(end.saturating_sub(self.simulation.now()))
     }
 
@@ -285,18 +265,12 @@ impl<'a> FaultInjector<'a> {
         let Some(id) = self.simulation.network.member_at(member) else { return Ok(()) };
         self.removed.insert(member);
         // The primary cannot be removed, so it transfers its leadership first. Other members return an error.
-        let stepped_down = self.simulation.operator_request(
-            member,
-            ClientRequest::StepDown { to: None },
-            OPERATOR_TIMEOUT,
-        )?;
-        if stepped_down.is_ok() {
+        let step_down = ClientRequest::StepDown { to: None };
+        if self.simulation.operator_request(member, step_down, OPERATOR_TIMEOUT)?.is_ok() {
             self.wait(OPERATOR_PAUSE)?;
         }
         let _ = self.confirm_removal(member, id)?;
-        if let Some(machine) = self.simulation.machines.get_mut(member) {
-            machine.kill();
-        }
+        self.simulation.machines[member].kill();
         Ok(())
     }
 
@@ -309,7 +283,7 @@ impl<'a> FaultInjector<'a> {
                 self.simulation.operator_request(other, ClientRequest::RemoveMember(id), OPERATOR_TIMEOUT)?;
             match reply {
                 Ok(Answer::Done) => return Ok(true),
-                Err(OperatorError::Failed(failure)) if failure.kind == FailureKind::NotFound => {
+                Err(failure) if failure.kind == FailureKind::NotFound => {
                     return Ok(true);
                 }
                 _ => {}
@@ -322,19 +296,15 @@ impl<'a> FaultInjector<'a> {
     fn rejoin(&mut self) -> Result<Result<(), String>, String> {
         let count = self.simulation.machines.len();
         while let Some(member) = self.removed.first().copied() {
-            let mut why = String::new();
-            let mut done = false;
+            let mut joined = Ok(());
             for _ in 0..OPERATOR_ATTEMPTS {
-                match self.join_again(member, count)? {
-                    Ok(()) => {
-                        done = true;
-                        break;
-                    }
-                    Err(reason) => why = reason,
+                joined = self.join_again(member, count)?;
+                if joined.is_ok() {
+                    break;
                 }
                 self.wait(OPERATOR_PAUSE)?;
             }
-            if !done {
+            if let Err(why) = joined {
                 return Ok(Err(format!("member {member} cannot join again: {why}")));
             }
             self.removed.remove(&member);
@@ -373,13 +343,7 @@ impl<'a> FaultInjector<'a> {
             machine.reset(count)?;
             let join = machine.join_task(invitation);
             match self.simulation.run_task_on(member, join, limits::COMMAND_TIMEOUT)? {
-                Some(Ok(())) => {
-                    let now = self.simulation.now();
-                    if let Some(machine) = self.simulation.machines.get_mut(member) {
-                        machine.start(now)?;
-                    }
-                    return Ok(Ok(()));
-                }
+                Some(Ok(())) => return self.simulation.start_member(member).map(Ok),
                 Some(Err(why)) => return Ok(Err(why)),
                 None => return Ok(Err("joining takes too long".into())),
             }

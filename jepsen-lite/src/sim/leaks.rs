@@ -18,9 +18,10 @@ use std::path::Path;
 use std::sync::Mutex;
 
 /// The state of the search.
-#[derive(Debug)]
+#[derive(Debug, derive_new::new)]
 pub struct PlaintextSearch {
     mark: [u8; MARK_BYTES],
+    #[new(default)]
     state: Mutex<SearchState>,
 }
 
@@ -32,28 +33,25 @@ struct SearchState {
     leaks: Vec<String>,
 }
 
+impl SearchState {
+    fn add_leak(&mut self, location: String) {
+        if self.leaks.len() < limits::LEAKS_MAX {
+            self.leaks.push(location);
+        }
+    }
+}
+
 fn machine_name(machine: MachineIndex) -> String {
     if machine == OUTSIDE { "a client".into() } else { format!("member {machine}") }
 }
 
 impl PlaintextSearch {
-    /// Searches for the mark of this run.
-    pub fn new(mark: [u8; MARK_BYTES]) -> Self {
-        Self { mark, state: Mutex::default() }
-    }
-
-    fn add_leak(state: &mut SearchState, location: String) {
-        if state.leaks.len() < limits::LEAKS_MAX {
-            state.leaks.push(location);
-        }
-    }
-
     /// Checks data that a member writes to its disk.
     pub fn check_write(&self, machine: MachineIndex, bytes: &[u8]) {
         let mut state = lock(&self.state);
         state.writes += 1;
         if contains_mark(bytes, &self.mark) {
-            Self::add_leak(&mut state, format!("the disk of member {machine}"));
+            state.add_leak(format!("the disk of member {machine}"));
         }
     }
 
@@ -62,10 +60,7 @@ impl PlaintextSearch {
         let mut state = lock(&self.state);
         state.messages += 1;
         if contains_mark(request, &self.mark) && !is_key_import(request) {
-            Self::add_leak(
-                &mut state,
-                format!("a request of {} to {}", machine_name(from), machine_name(to)),
-            );
+            state.add_leak(format!("a request of {} to {}", machine_name(from), machine_name(to)));
         }
     }
 
@@ -74,10 +69,7 @@ impl PlaintextSearch {
         let mut state = lock(&self.state);
         state.messages += 1;
         if contains_mark(answer, &self.mark) {
-            Self::add_leak(
-                &mut state,
-                format!("an answer of {} to {}", machine_name(from), machine_name(to)),
-            );
+            state.add_leak(format!("an answer of {} to {}", machine_name(from), machine_name(to)));
         }
     }
 

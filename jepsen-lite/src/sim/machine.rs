@@ -320,13 +320,11 @@ impl Machine {
     pub fn supervise(&mut self, now: Duration) -> Result<Option<String>, String> {
         let exit_reason = lock(&self.exit_reason).take();
         if exit_reason.is_some() {
-            let should_run = self.should_run;
             self.stop_process();
-            self.should_run = should_run;
             if now.saturating_sub(self.started) >= RESTART_PAUSE_RESET {
                 self.restart_delay = RESTART_MIN;
             }
-            self.restart_at = should_run.then_some(now + self.restart_delay);
+            self.restart_at = self.should_run.then_some(now + self.restart_delay);
             self.restart_delay = (self.restart_delay * 2).min(RESTART_MAX);
         }
         if self.restart_at.is_some_and(|time| time <= now) {

@@ -32,16 +32,12 @@ const EXPIRY_CHECK_MS: u64 = 20;
 pub type AnswerReceiver = oneshot::Receiver<Result<Vec<u8>, LinkError>>;
 
 /// A request that arrives at a process.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Incoming {
     /// Its number.
     pub call: u64,
-    /// The caller.
-    pub caller: Caller,
-    /// The member in the caller's certificate.
-    pub cert_subject: Option<MemberSubject>,
-    /// The connection.
-    pub connection: ConnectionId,
+    /// Its sender and receiver.
+    pub route: Route,
     /// The encoded request.
     pub request: Vec<u8>,
 }
@@ -74,11 +70,7 @@ pub enum LinkFault {
 
 /// A message in transit.
 enum Message {
-    Request {
-        to: MachineIndex,
-        incoming: Incoming,
-        from: MachineIndex,
-    },
+    Request(Incoming),
     Answer {
         call: u64,
         outcome: Result<Vec<u8>, LinkError>,
@@ -103,18 +95,12 @@ struct Pending {
 }
 
 /// What a process learns about other members, apart from answers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PeerAbsences {
     /// Members whose process does not run.
     pub absent: Mutex<BTreeSet<MemberId>>,
     /// Incremented whenever a member becomes absent.
     pub absences: watch::Sender<u64>,
-}
-
-impl Default for PeerAbsences {
-    fn default() -> Self {
-        Self { absent: Mutex::default(), absences: watch::Sender::new(0) }
-    }
 }
 
 impl PeerAbsences {
@@ -209,11 +195,7 @@ impl Network {
 
     /// The machine that has this address now.
     pub fn machine_with(&self, address: &str) -> Option<MachineIndex> {
-        lock(&self.0)
-            .endpoints
-            .iter()
-            .find(|(_, endpoint)| endpoint.address == address)
-            .map(|(machine, _)| *machine)
+        lock(&self.0).endpoints.iter().find_map(|(machine, at)| (at.address == address).then_some(*machine))
     }
 
     /// Removes a machine for good. Nobody is informed.
@@ -279,11 +261,7 @@ impl Network {
     /// The machine of a member.
     pub fn machine_of(&self, member: MemberId) -> Option<MachineIndex> {
         let inner = lock(&self.0);
-        inner
-            .endpoints
-            .iter()
-            .find(|(_, endpoint)| endpoint.member == Some(member))
-            .map(|(machine, _)| *machine)
+        inner.endpoints.iter().find_map(|(machine, at)| (at.member == Some(member)).then_some(*machine))
     }
 
     /// Sends a request. Returns its number, and the receiver of its answer. `reliable` is true for observers,
@@ -293,22 +271,11 @@ impl Network {
         let mut inner = lock(&self.0);
         inner.calls += 1;
         let (call, since) = (inner.calls, inner.now);
-        inner.pending.insert(
-            call,
-            Pending {
-                from: route.from,
-                to: route.to,
-                since,
-                reliable,
-                lost_since: None,
-                duplicated: None,
-                answer,
-            },
-        );
-        let Route { from, to, caller, cert_subject, connection } = route;
+        let Route { from, to, .. } = route;
+        let pending = Pending { from, to, since, reliable, lost_since: None, duplicated: None, answer };
+        inner.pending.insert(call, pending);
         inner.search.check_request(from, to, &request);
-        let incoming = Incoming { call, caller, cert_subject, connection, request };
-        inner.send(from, to, Message::Request { to, incoming, from }, reliable);
+        inner.send(from, to, Message::Request(Incoming { call, route, request }), reliable);
         (call, receiver)
     }
 
@@ -365,10 +332,7 @@ impl Network {
         let mut inner = lock(&self.0);
         let inner = &mut *inner;
         inner.now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        while let Some(entry) = inner.messages.first_entry() {
-            if entry.key().0 > inner.now {
-                break;
-            }
+        while let Some(entry) = inner.messages.first_entry().filter(|entry| entry.key().0 <= inner.now) {
             let message = entry.remove();
             inner.deliver_message(message);
         }
@@ -396,21 +360,16 @@ impl Inner {
             self.mark_lost(&message);
             return;
         }
-        if duplicated && self.has_fault(LinkFault::Duplication, from, to) {
-            let copy = match &message {
-                Message::Request { to, incoming, from } => {
-                    if let Some(pending) = self.pending.get_mut(&incoming.call) {
-                        pending.duplicated = Some(in_doubt(&incoming.request));
-                    }
-                    Some(Message::Request { to: *to, incoming: copy_incoming(incoming), from: *from })
-                }
-                // A second answer to a request is ignored.
-                Message::Answer { .. } | Message::ProcessExited { .. } => None,
-            };
-            if let Some(copy) = copy {
-                let delivery_ms = self.now + LATENCY_MS.0 + self.rng.below(DELAY_MAX_MS);
-                self.enqueue(delivery_ms, copy);
+        // A second answer to a request would be ignored.
+        if duplicated
+            && self.has_fault(LinkFault::Duplication, from, to)
+            && let Message::Request(incoming) = &message
+        {
+            if let Some(pending) = self.pending.get_mut(&incoming.call) {
+                pending.duplicated = Some(in_doubt(&incoming.request));
             }
+            let delivery_ms = self.now + LATENCY_MS.0 + self.rng.below(DELAY_MAX_MS);
+            self.enqueue(delivery_ms, Message::Request(incoming.clone()));
         }
         let latency = LATENCY_MS.0 + self.rng.below(LATENCY_MS.1 - LATENCY_MS.0 + 1);
         let delivery_ms = if delayed && self.has_fault(LinkFault::Delay, from, to) {
@@ -425,7 +384,7 @@ impl Inner {
 
     fn mark_lost(&mut self, message: &Message) {
         let call = match message {
-            Message::Request { incoming, .. } => incoming.call,
+            Message::Request(incoming) => incoming.call,
             Message::Answer { call, .. } => *call,
             Message::ProcessExited { .. } => return,
         };
@@ -441,12 +400,13 @@ impl Inner {
 
     fn deliver_message(&mut self, message: Message) {
         match message {
-            Message::Request { to, incoming, from } => {
-                let call = incoming.call;
+            Message::Request(incoming) => {
+                let Incoming { call, route: Route { from, to, .. }, .. } = incoming;
                 let endpoint = self.endpoints.get(&to);
-                let delivered =
-                    endpoint.and_then(|endpoint| endpoint.listener.as_ref()).map(|to| to.send(incoming));
-                if !matches!(delivered, Some(Ok(()))) {
+                let delivered = endpoint
+                    .and_then(|endpoint| endpoint.listener.as_ref())
+                    .is_some_and(|to| to.send(incoming).is_ok());
+                if !delivered {
                     let outcome = Err(LinkError::Unreachable("connection refused".into()));
                     self.send(to, from, Message::Answer { call, outcome }, true);
                 }
@@ -538,16 +498,6 @@ fn outcome_of_copy(outcome: Result<Vec<u8>, LinkError>, of: InDoubt) -> Result<V
         // The other copy may arrive later, when a process listens.
         Err(LinkError::Unreachable(_)) => Err(LinkError::Lost),
         _ => outcome,
-    }
-}
-
-fn copy_incoming(incoming: &Incoming) -> Incoming {
-    Incoming {
-        call: incoming.call,
-        caller: incoming.caller.clone(),
-        cert_subject: incoming.cert_subject,
-        connection: incoming.connection,
-        request: incoming.request.clone(),
     }
 }
 

@@ -41,16 +41,13 @@ impl Links {
     ) -> Self {
         let absences = Arc::new(PeerAbsences::default());
         network.register_absences(machine, absences.clone());
-        let (network, connections) = (network.clone(), Mutex::default());
-        Self {
-            network,
-            machine,
-            cert_subject,
-            directory,
-            absences,
-            connections,
-            closed: AtomicBool::new(false),
-        }
+        let (connections, closed) = Default::default();
+        Self { network: network.clone(), machine, cert_subject, directory, absences, connections, closed }
+    }
+
+    fn route(&self, to: MachineIndex, connection: ConnectionId) -> Route {
+        let caller = Caller::Member(self.cert_subject.member);
+        Route { from: self.machine, to, caller, cert_subject: Some(self.cert_subject), connection }
     }
 
     /// The machine of a member at this address. An address that no machine has is silent.
@@ -69,36 +66,6 @@ impl Links {
             }
         }
     }
-
-    async fn send_request(
-        &self,
-        to: MemberId,
-        channel: Channel,
-        request: Request,
-        deadline: Duration,
-    ) -> Result<Response, LinkError> {
-        if self.closed.load(Ordering::Relaxed) {
-            return Err(LinkError::Unreachable("this member is stopping".into()));
-        }
-        let Some((address, _)) = self.directory.address(to) else {
-            return Err(LinkError::Unreachable(format!("{to} is not a member of the group")));
-        };
-        let machine = self.connect(to, &address, deadline).await;
-        let machine = machine.map_err(|why| LinkError::Unreachable(why.to_string()))?;
-        let connection =
-            *lock(&self.connections).entry((to, channel)).or_insert_with(|| self.network.connection());
-        let route = Route {
-            from: self.machine,
-            to: machine,
-            caller: Caller::Member(self.cert_subject.member),
-            cert_subject: Some(self.cert_subject),
-            connection,
-        };
-        let request = encode(&request).map_err(|error| LinkError::Refused(error.to_string()))?;
-        let answer = self.network.call(route, request, deadline, false).await?;
-        self.absences.mark_present(to);
-        decode_response(&answer)
-    }
 }
 
 fn decode_response(answer: &[u8]) -> Result<Response, LinkError> {
@@ -113,7 +80,24 @@ impl Peers for Links {
         request: Request,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
-        self.send_request(to, channel, request, deadline).boxed()
+        async move {
+            if self.closed.load(Ordering::Relaxed) {
+                return Err(LinkError::Unreachable("this member is stopping".into()));
+            }
+            let Some((address, _)) = self.directory.address(to) else {
+                return Err(LinkError::Unreachable(format!("{to} is not a member of the group")));
+            };
+            let machine = self.connect(to, &address, deadline).await;
+            let machine = machine.map_err(|why| LinkError::Unreachable(why.to_string()))?;
+            let connection =
+                *lock(&self.connections).entry((to, channel)).or_insert_with(|| self.network.connection());
+            let route = self.route(machine, connection);
+            let request = encode(&request).map_err(|error| LinkError::Refused(error.to_string()))?;
+            let answer = self.network.call(route, request, deadline, false).await?;
+            self.absences.mark_present(to);
+            decode_response(&answer)
+        }
+        .boxed()
     }
 
     fn call_at<'a>(
@@ -125,13 +109,7 @@ impl Peers for Links {
     ) -> BoxFuture<'a, Result<Response, NoContact>> {
         async move {
             let machine = self.connect(to, address, deadline).await?;
-            let route = Route {
-                from: self.machine,
-                to: machine,
-                caller: Caller::Member(self.cert_subject.member),
-                cert_subject: Some(self.cert_subject),
-                connection: self.network.connection(),
-            };
+            let route = self.route(machine, self.network.connection());
             let request = encode(&request).map_err(|error| NoContact::Silent(error.to_string()))?;
             let answer = self.network.call(route, request, deadline, false).await;
             answer.and_then(|answer| decode_response(&answer)).map_err(|error| match error {
@@ -225,9 +203,7 @@ impl JoinTarget for SimJoinTarget {
             match decode_response(&answer)? {
                 Response::Join(answer) => Ok(answer),
                 Response::Failed(failure) => Err(failure),
-                Response::Member(_) | Response::Client(_) => {
-                    Err(ApiError::new(FailureKind::Internal, "the member sent an unexpected answer"))
-                }
+                Response::Member(_) | Response::Client(_) => Err(ApiError::unexpected_answer()),
             }
         }
         .boxed()
@@ -246,7 +222,7 @@ pub async fn serve(
 }
 
 async fn answer(network: Network, handler: Arc<dyn Handler>, incoming: Incoming) {
-    let Incoming { call, caller, cert_subject, connection, request } = incoming;
+    let Incoming { call, route: Route { caller, cert_subject, connection, .. }, request } = incoming;
     if cert_subject.is_some_and(|named| !handler.admits(&CertSubject::Member(named))) {
         return network.answer(call, Err(LinkError::Refused("it is not a member of the group".into())));
     }

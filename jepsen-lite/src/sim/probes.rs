@@ -4,7 +4,7 @@
 use super::network::Network;
 use super::recorder::Recorder;
 use super::shared::lock;
-use super::simulation::{OperatorError, Simulation, send_operator_request};
+use super::simulation::{Simulation, send_operator_request};
 use super::tokens;
 use crate::history::{Event, Function};
 use crate::limits;
@@ -12,7 +12,7 @@ use crate::nemesis::events;
 use crate::observations::{self, KeyEvent, KeyUseResult, ProbeQueue, RecoveryCriteria, objects_at};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{Attributes, LogIndex};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ObjectRow};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupStatus, ObjectRow, typed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -26,13 +26,9 @@ pub struct GroupObserver {
     primary: Mutex<Option<usize>>,
 }
 
-async fn status(network: &Network, index: usize, limit: Duration) -> Result<GroupStatus, String> {
-    match send_operator_request(network.clone(), index, ClientRequest::Status, limit).await {
-        Ok(Answer::Status(status)) => Ok(*status),
-        Ok(_) => Err("it sent an unexpected answer".into()),
-        Err(OperatorError::Failed(failure)) => Err(failure.to_string()),
-        Err(OperatorError::NoAnswer(why)) => Err(why),
-    }
+async fn status(network: &Network, index: usize, limit: Duration) -> Result<GroupStatus, ApiError> {
+    let status = typed::status();
+    (status.read)(send_operator_request(network.clone(), index, status.request, limit).await?)
 }
 
 /// Requests of an operator at one member, each with this limit.
@@ -44,11 +40,7 @@ struct Operator {
 
 impl SendRequest for Operator {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        let answer = send_operator_request(self.network.clone(), self.index, request, self.limit).await;
-        answer.map_err(|error| match error {
-            OperatorError::Failed(failure) => failure,
-            OperatorError::NoAnswer(why) => ApiError::new(FailureKind::Deadline, why),
-        })
+        send_operator_request(self.network.clone(), self.index, request, self.limit).await
     }
 }
 
@@ -82,25 +74,13 @@ impl GroupObserver {
         loop {
             tokio::time::sleep(limits::OBSERVATION_INTERVAL).await;
             if let Ok(status) = status(&network, index, limits::OBSERVATION_TIMEOUT).await {
-                self.record_status(&network, &recorder, index, &status, disk());
+                let machine_of = |member| network.machine_of(member);
+                if let Some(primary) = status.primary.and_then(machine_of) {
+                    *lock(&self.primary) = Some(primary);
+                }
+                recorder.record(observations::status_event(index, &status, disk(), machine_of));
             }
         }
-    }
-
-    fn record_status(
-        &self,
-        network: &Network,
-        recorder: &Recorder,
-        index: usize,
-        status: &GroupStatus,
-        snapshot: bool,
-    ) {
-        let primary = status.primary.and_then(|member| network.machine_of(member));
-        if primary.is_some() {
-            *lock(&self.primary) = primary;
-        }
-        recorder
-            .record(observations::status_event(index, status, snapshot, |member| network.machine_of(member)));
     }
 
     /// Uses each new key at one member just after its creation, sometimes a recent one, and each key just

@@ -18,12 +18,12 @@ use crate::isolation::Mode;
 use crate::limits;
 use crate::nemesis::Fault;
 use crate::rng::Rng;
-use crate::workload::{Workload, WorkloadConfig, is_imported, mark};
+use crate::workload::{WorkloadConfig, is_imported, mark};
 use keyraft_core::domain::{
     Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode,
 };
 use keyraft_engine::member::InitGroup;
-use keyraft_protocol::{Answer, ClientRequest, SecretBytes};
+use keyraft_protocol::{ClientRequest, SecretBytes, typed};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -33,20 +33,12 @@ use tokio::sync::mpsc;
 /// The options of a simulation.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Determines the whole run.
-    pub seed: u64,
-    /// The operations of the clients.
-    pub workload: Workload,
+    /// The clients and their operations, the number of members, and the seed of the whole run.
+    pub config: WorkloadConfig,
     /// The faults among which the seed selects.
     pub faults: Vec<Fault>,
     /// The duration in simulated time.
     pub time: Duration,
-    /// The number of members.
-    pub members: usize,
-    /// The number of clients.
-    pub clients: usize,
-    /// The number of labels.
-    pub labels: usize,
     /// The behaviour of members without a quorum.
     pub mode: Mode,
     /// Which members use keys.
@@ -74,7 +66,7 @@ const LABEL: &str = "jepsen";
 /// # Errors
 /// The group could not be created, or the simulation itself fails.
 pub fn simulate(options: &Options) -> Result<(History, Duration), String> {
-    in_simulation(options.seed, |dir| run(options, dir))
+    in_simulation(options.config.seed, |dir| run(options, dir))
 }
 
 /// Executes a function with simulated time and random numbers, and a directory for the members' files.
@@ -96,9 +88,9 @@ pub fn in_simulation<T: Send>(
 }
 
 fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
-    let mut rng = Rng::new(options.seed);
-    let search = Arc::new(PlaintextSearch::new(mark(options.seed)));
-    let mut simulation = Simulation::new(options.members, dir, &mut rng, &search)?;
+    let mut rng = Rng::new(options.config.seed);
+    let search = Arc::new(PlaintextSearch::new(mark(options.config.seed)));
+    let mut simulation = Simulation::new(options.config.members, dir, &mut rng, &search)?;
     form(&mut simulation, group_options(options))?;
     let client_config = ClientConfig::set_up(&mut simulation, options.access)?;
     let faults = fault_schedule::select_faults(&options.faults, &mut rng);
@@ -107,7 +99,7 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     simulation.recorder = Some(recorder.clone());
     let observer = Arc::new(GroupObserver::default());
     let mut key_events = Vec::new();
-    for index in 0..options.members {
+    for index in 0..options.config.members {
         let (send, receive) = mpsc::unbounded_channel();
         key_events.push(send);
         let (network, disk) = (simulation.network.clone(), simulation.machines[index].disk.clone());
@@ -121,22 +113,15 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
         ));
         simulation.client_host.spawn(GroupObserver::probe_keys(network, recorder.clone(), index, receive));
     }
-    let config = WorkloadConfig {
-        workload: options.workload,
-        clients: options.clients,
-        labels: options.labels,
-        members: options.members,
-        seed: options.seed,
-    };
-    let clients = Clients::new(config, client_config, &recorder, key_events);
-    for index in 0..options.clients {
+    let clients = Arc::new(Clients::new(options.config, client_config, recorder.clone(), key_events));
+    for index in 0..options.config.clients {
         simulation.client_host.spawn(clients.clone().run_client(index));
     }
     if options.access == Access::HostConfig {
         let operator =
             ClientConfig::local(&simulation).client(Duration::from_millis(limits::CALL_TIMEOUT_MS));
         let (network, recorder, clients) = (simulation.network.clone(), recorder.clone(), clients.clone());
-        let (members, rng) = (options.members, Rng::new(rng.below(u64::MAX)));
+        let (members, rng) = (options.config.members, Rng::new(rng.below(u64::MAX)));
         simulation.client_host.spawn(async move {
             let is_running = || clients.are_running();
             host_configs::keep_changing(operator, (&network, members), &recorder, rng, is_running).await;
@@ -159,7 +144,7 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
         if options.service_mode == ServiceMode::ActivePassive {
             // Keys are compared by using them, which a passive member refuses.
             let balanced = ClientRequest::SetOption(GroupOption::ServiceMode(ServiceMode::Balanced));
-            injector.simulation.command("letting all members serve", balanced)?;
+            injector.simulation.command("letting all members serve", typed::change(balanced))?;
         }
         probes::record_final_state(injector.simulation, &recorder)?;
     }
@@ -177,7 +162,7 @@ fn group_options(options: &Options) -> GroupOptions {
     let mut group =
         GroupOptions { isolated_service, service_mode: options.service_mode, ..GroupOptions::default() };
     if options.service_mode == ServiceMode::Distributed {
-        (group.distribution, group.session_pickup) = match options.seed % 4 {
+        (group.distribution, group.session_pickup) = match options.config.seed % 4 {
             0 => (Distribution::Source, false),
             1 => (Distribution::Source, true),
             2 => (Distribution::FewestConnections, false),
@@ -206,7 +191,7 @@ pub fn form_with(simulation: &mut Simulation, group: InitGroup) -> Result<(), St
         .run_task_on(0, init, limits::COMMAND_TIMEOUT)?
         .ok_or_else(timeout_error)?
         .map_err(|error| format!("creating the group: {error}"))?;
-    start(simulation, 0)?;
+    simulation.start_member(0)?;
     for index in 1..simulation.machines.len() {
         let invitation = invitation(simulation)?;
         let join = simulation.machines[index].join_task(invitation);
@@ -214,7 +199,7 @@ pub fn form_with(simulation: &mut Simulation, group: InitGroup) -> Result<(), St
             .run_task_on(index, join, limits::COMMAND_TIMEOUT)?
             .ok_or_else(timeout_error)?
             .map_err(|error| format!("member {index} joins: {error}"))?;
-        start(simulation, index)?;
+        simulation.start_member(index)?;
     }
     wait_healthy(simulation)
 }
@@ -231,22 +216,12 @@ pub fn wait_healthy(simulation: &mut Simulation) -> Result<(), String> {
     }
 }
 
-fn start(simulation: &mut Simulation, index: usize) -> Result<(), String> {
-    let now = simulation.now();
-    simulation.machines[index].start(now)
-}
-
 fn invitation(simulation: &mut Simulation) -> Result<String, String> {
     let end = simulation.now() + limits::COMMAND_TIMEOUT;
     loop {
-        let reply = simulation.operator_request(
-            0,
-            ClientRequest::Invite { life_seconds: 600 },
-            limits::OBSERVATION_TIMEOUT,
-        )?;
-        match reply {
-            Ok(Answer::Invitation(text)) => return Ok(text),
-            Ok(_) => return Err("the member sent an unexpected answer".into()),
+        let invite = typed::invite(600);
+        match simulation.operator_request(0, invite.request, limits::OBSERVATION_TIMEOUT)? {
+            Ok(answer) => return (invite.read)(answer).map_err(|failure| failure.message),
             Err(why) if simulation.now() >= end => return Err(format!("inviting: {why:?}")),
             Err(_) => simulation.advance(FORM_PAUSE)?,
         }
@@ -255,7 +230,7 @@ fn invitation(simulation: &mut Simulation) -> Result<String, String> {
 
 fn describe_group(options: &Options, faults: &[Fault]) -> Value {
     let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let functions = options.workload.functions();
+    let functions = options.config.workload.functions();
     // Changes under each fault, and answers to all kinds of calls, are required of all seeds together.
     let demands = Value::map([
         ("answered", number(options.time.as_secs() * ANSWERS_A_SECOND)),
@@ -272,10 +247,10 @@ fn describe_group(options: &Options, faults: &[Fault]) -> Value {
         ("service-mode", Value::keyword(options.service_mode.name())),
         ("access", Value::keyword(options.access.name())),
         ("tokens", Value::Bool(true)),
-        ("members", number(options.members as u64)),
-        ("clients", number(options.clients as u64)),
-        ("seed", number(options.seed)),
-        ("workload", Value::keyword(options.workload.name())),
+        ("members", number(options.config.members as u64)),
+        ("clients", number(options.config.clients as u64)),
+        ("seed", number(options.config.seed)),
+        ("workload", Value::keyword(options.config.workload.name())),
         ("faults", Value::List(Vec::new())),
         ("drawn", Value::List(faults.iter().map(|fault| Value::keyword(fault.name())).collect())),
         ("demands", demands),

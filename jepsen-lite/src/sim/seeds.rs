@@ -8,6 +8,7 @@ use crate::checker::{NOTHING_CHECKED, check_all};
 use crate::history::Function;
 use crate::linearizability::BUDGET;
 use crate::report;
+use keyraft_core::clock::Clock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;
@@ -107,7 +108,7 @@ pub fn simulate_and_check(options: &Options, out: &Path, keep: bool) -> Result<S
             .collect(),
         calls: answered_calls(&history)?,
     };
-    Ok(SeedResult { seed: options.seed, passes, complaints, blind, counts })
+    Ok(SeedResult { seed: options.config.seed, passes, complaints, blind, counts })
 }
 
 /// The prefix of the complaint if a seed could not be checked.
@@ -214,13 +215,7 @@ fn start(plan: &Plan, scratch: &Path, seed: u64) -> Result<Worker, String> {
     // This program handles Ctrl-C and ends its child processes.
     command.process_group(0).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
     let child = command.spawn().map_err(|error| format!("{}: {error}", plan.program.display()))?;
-    Ok(Worker {
-        seed,
-        child,
-        stdout: stdout_path,
-        stderr: stderr_path,
-        started: keyraft_core::clock::Clock.now(),
-    })
+    Ok(Worker { seed, child, stdout: stdout_path, stderr: stderr_path, started: Clock.now() })
 }
 
 /// The result of a process that has ended. If the seed could not be simulated, it counts as failed.
@@ -264,9 +259,7 @@ pub fn simulate_seeds(
             let has_ended = worker.child.try_wait().map_err(|error| error.to_string())?.is_some();
             let result = if has_ended {
                 read_result(worker)
-            } else if keyraft_core::clock::Clock.now().saturating_duration_since(worker.started)
-                > plan.timeout
-            {
+            } else if Clock.now().saturating_duration_since(worker.started) > plan.timeout {
                 failed_result(worker.seed, &format!("it has not finished after {} s", plan.timeout.as_secs()))
             } else {
                 index += 1;

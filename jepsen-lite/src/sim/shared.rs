@@ -7,7 +7,7 @@ pub type MachineIndex = usize;
 /// The machine of clients and observers.
 pub const OUTSIDE: MachineIndex = usize::MAX;
 
-/// Locks a mutex. There is only one thread, so it cannot be poisoned.
+/// Locks a mutex, even after a panic, which is reported elsewhere.
 pub fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }

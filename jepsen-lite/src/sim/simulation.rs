@@ -6,17 +6,20 @@ use super::leaks::PlaintextSearch;
 use super::machine::Machine;
 use super::network::{Network, Route};
 use super::recorder::Recorder;
-use super::shared::{OUTSIDE, lock};
+use super::shared::OUTSIDE;
 use super::{entropy, member_logs, tokens};
 use crate::limits;
 use crate::rng::Rng;
+use futures::FutureExt;
+use futures::channel::oneshot;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_engine::transport::Caller;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, Request, Response};
+use keyraft_protocol::typed::TypedRequest;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Request, Response};
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The complete simulation.
@@ -37,15 +40,6 @@ pub struct Simulation {
     pub exits: VecDeque<(usize, String)>,
     /// Records the deletions in tokens and the holders of addresses, once it is set.
     pub recorder: Option<Arc<Recorder>>,
-}
-
-/// Why a request of an operator failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OperatorError {
-    /// The member returned an error.
-    Failed(ApiError),
-    /// There was no answer.
-    NoAnswer(String),
 }
 
 impl Simulation {
@@ -76,6 +70,11 @@ impl Simulation {
             exits: VecDeque::new(),
             recorder: None,
         })
+    }
+
+    /// Starts the process of a member.
+    pub(super) fn start_member(&mut self, index: usize) -> Result<(), String> {
+        self.machines[index].start(self.now)
     }
 
     /// The time.
@@ -162,8 +161,9 @@ impl Simulation {
     ///
     /// # Errors
     /// Like [`Simulation::complete`].
-    pub fn command(&mut self, what: &str, request: ClientRequest) -> Result<Answer, String> {
-        self.complete(what, send_operator_request(self.network.clone(), 0, request, limits::COMMAND_TIMEOUT))
+    pub fn command<T>(&mut self, what: &str, typed: TypedRequest<T>) -> Result<T, String> {
+        let reply = send_operator_request(self.network.clone(), 0, typed.request, limits::COMMAND_TIMEOUT);
+        (typed.read)(self.complete(what, reply)?).map_err(|error| format!("{what}: {error}"))
     }
 
     /// Advances the time until a task outside of the members is complete. None if that takes longer than
@@ -176,15 +176,16 @@ impl Simulation {
         task: impl Future<Output = T> + Send + 'static,
         limit: Duration,
     ) -> Result<Option<T>, String> {
-        let (result, deadline) = (Arc::new(Mutex::new(None)), self.now + limit);
-        let output = Arc::clone(&result);
-        self.client_host.spawn(async move {
-            let done = task.await;
-            *lock(&output) = Some(done);
-        });
+        let (output, result) = oneshot::channel();
+        self.client_host.spawn(task.map(|done| drop(output.send(done))));
+        self.wait_for(result, limit)
+    }
+
+    fn wait_for<T>(&mut self, mut task: oneshot::Receiver<T>, limit: Duration) -> Result<Option<T>, String> {
+        let deadline = self.now + limit;
         while self.now < deadline {
             self.step()?;
-            if let Some(done) = lock(&result).take() {
+            if let Ok(Some(done)) = task.try_recv() {
                 return Ok(Some(done));
             }
         }
@@ -201,21 +202,11 @@ impl Simulation {
         task: impl Future<Output = T> + Send + 'static,
         limit: Duration,
     ) -> Result<Option<T>, String> {
-        let (result, deadline) = (Arc::new(Mutex::new(None)), self.now + limit);
-        let output = Arc::clone(&result);
+        let (output, result) = oneshot::channel();
         let machine = self.machines.get_mut(index).ok_or_else(|| format!("there is no machine {index}"))?;
-        machine.run(async move {
-            let done = task.await;
-            *lock(&output) = Some(done);
-        })?;
-        let mut done = None;
-        while done.is_none() && self.now < deadline {
-            self.step()?;
-            done = lock(&result).take();
-        }
-        if let Some(machine) = self.machines.get_mut(index) {
-            machine.kill();
-        }
+        machine.run(task.map(|done| drop(output.send(done))))?;
+        let done = self.wait_for(result, limit)?;
+        self.machines[index].kill();
         Ok(done)
     }
 
@@ -228,9 +219,9 @@ impl Simulation {
         index: usize,
         request: ClientRequest,
         limit: Duration,
-    ) -> Result<Result<Answer, OperatorError>, String> {
+    ) -> Result<Result<Answer, ApiError>, String> {
         let reply = send_operator_request(self.network.clone(), index, request, limit);
-        let no_answer = OperatorError::NoAnswer("no answer in time".into());
+        let no_answer = ApiError::new(FailureKind::Deadline, "no answer in time");
         Ok(self.run_task(reply, limit + TICK)?.unwrap_or(Err(no_answer)))
     }
 }
@@ -244,8 +235,8 @@ pub async fn send_operator_request(
     index: usize,
     request: ClientRequest,
     limit: Duration,
-) -> Result<Answer, OperatorError> {
-    let no_answer = |why: &dyn std::fmt::Display| OperatorError::NoAnswer(why.to_string());
+) -> Result<Answer, ApiError> {
+    let no_answer = |why: &dyn std::fmt::Display| ApiError::new(FailureKind::Deadline, why);
     let caller = Caller::Local { uid: 0, pid: None };
     let route =
         Route { from: OUTSIDE, to: index, caller, cert_subject: None, connection: network.connection() };
@@ -253,7 +244,7 @@ pub async fn send_operator_request(
     let answer = network.call(route, request, limit, true).await.map_err(|error| no_answer(&error))?;
     match decode::<Response>(&answer, FRAME_MAX_BYTES).map_err(|error| no_answer(&error))? {
         Response::Client(answer) => Ok(answer),
-        Response::Failed(failure) => Err(OperatorError::Failed(failure)),
-        Response::Member(_) | Response::Join(_) => Err(no_answer(&"it sent an unexpected answer")),
+        Response::Failed(failure) => Err(failure),
+        Response::Member(_) | Response::Join(_) => Err(ApiError::unexpected_answer()),
     }
 }

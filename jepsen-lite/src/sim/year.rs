@@ -17,7 +17,7 @@ use keyraft_client::failover::GroupClient;
 use keyraft_client::objects::{NewObject, ObjectClient};
 use keyraft_core::domain::{Attributes, KeyAlgorithm, Options, ServiceMode};
 use keyraft_core::limits::OVERALL;
-use keyraft_protocol::{Answer, ClientRequest, SecretBytes};
+use keyraft_protocol::{SecretBytes, typed};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -211,17 +211,13 @@ impl Year {
     }
 
     fn restart(&mut self, member: usize) -> Result<(), String> {
-        let now = self.simulation.now();
-        self.simulation.machines[member].start(now)?;
+        self.simulation.start_member(member)?;
         wait_healthy(&mut self.simulation)?;
         self.wait_steady()
     }
 
     fn leader(&mut self) -> Result<usize, String> {
-        let leader = match self.simulation.command("reading the status", ClientRequest::Status)? {
-            Answer::Status(status) => status.primary,
-            _ => None,
-        };
+        let leader = self.simulation.command("reading the status", typed::status())?.primary;
         leader
             .and_then(|member| self.simulation.network.machine_of(member))
             .ok_or("there is no leader".into())
