@@ -1,7 +1,8 @@
 //! The rate of signatures through the module with and without recorded uses, in alternating rounds.
 
 use crate::members::Group;
-use crate::shares::{PIN, Task, run_measurement};
+use crate::shares::{Task, run_measurement};
+use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use keyraft_node::exit::CommandError;
@@ -9,7 +10,7 @@ use keyraft_node::exit::CommandError;
 /// Prints the table.
 pub async fn run(options: &Options) -> Result<(), CommandError> {
     let (rounds, seconds) = if options.quick { (1, 1) } else { (9, 2) };
-    let group = Group::form(&options.dir, "embedded", 3, options.log.as_deref()).await?;
+    let group = Group::form(options, "embedded", 3).await?;
     group.set_pin(0, PIN).await?;
     // A member that lost records would look faster than it is.
     group.set_option("audit_full", "stop").await?;
@@ -21,7 +22,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
             for (value, rates) in [("false", &mut plain), ("true", &mut recorded)] {
                 group.set_option("audit_uses", value).await?;
                 let task = Task { callers, seconds };
-                rates.push(run_measurement(options, &group, &task, async || Ok(())).await?.mean_rate());
+                rates.push(run_measurement(&group, &task, async || Ok(())).await?.mean_rate());
             }
         }
         let ratio = load::median(recorded.iter().zip(&plain).map(|(with, without)| with / without).collect());

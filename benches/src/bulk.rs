@@ -4,12 +4,11 @@
 use crate::embedded_token::{self, TokenCost};
 use crate::goals::{Goal, Limit};
 use crate::load::Round;
-use crate::members::{Group, KeyCreator, P256, STEP_LIMIT, count_keys};
+use crate::members::{Group, KeyCreator, STEP_LIMIT, count_keys};
 use crate::table::{self, print_progress};
 use crate::{Options, load, pkcs11};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Attributes, ObjectId};
-use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::objects;
 use std::cell::RefCell;
@@ -27,7 +26,7 @@ pub async fn run(options: &Options, module: &str, count: usize) -> Result<(), Co
         _ => None,
     };
     print_progress(format!("{count} keys, {token}: starting three members"));
-    let mut group = Group::form(&options.dir, module, 3, options.log.as_deref()).await?;
+    let mut group = Group::form(options, module, 3).await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let empty = memory(&group)?;
 
@@ -133,11 +132,8 @@ fn record_goals(count: usize, token: &TokenCost, kib_per_key: f64, caught_up: Du
 pub async fn create_keys(group: &Group, count: usize) -> Result<(Round, Vec<ObjectId>), CommandError> {
     print_progress(format!("creating {count} keys"));
     let primary = group.primary().await?;
-    let sockets: Vec<SocketClient> = (0..CALLERS).map(|_| group.connect(primary)).collect();
-    let mut creators = Vec::new();
-    for (index, socket) in sockets.iter().enumerate() {
-        creators.push(KeyCreator::new(socket, P256, format!("k{index}"))?);
-    }
+    let sockets: Vec<_> = (0..CALLERS).map(|_| group.connect(primary)).collect();
+    let mut creators = KeyCreator::for_each(&sockets, "k")?;
     let keys = RefCell::new(Vec::new());
     let callers =
         creators.iter_mut().map(|c| async || c.create().await.map(|key| keys.borrow_mut().push(key)));

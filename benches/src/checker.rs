@@ -5,10 +5,10 @@
 use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::median;
-use crate::members::{TempDirectory, write_private};
+use crate::members::{TempDirectory, built_file, write_private};
 use crate::table::{self, print_progress};
 use keyraft_core::clock::Clock;
-use keyraft_node::exit::{CommandError, Exit};
+use keyraft_node::exit::CommandError;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use tokio::process::Command;
@@ -29,7 +29,7 @@ struct Porcupine {
 
 /// Prints the table, and records the goal.
 pub async fn run(options: &Options) -> Result<(), CommandError> {
-    let jepsen_lite = find_jepsen_lite()?;
+    let jepsen_lite = built_file("jepsen-lite", "keyraft-jepsen-lite")?;
     let dir = TempDirectory::new(&options.dir, "checker", options.log.is_some())?;
     print_progress("checker: building Porcupine");
     let porcupine = build_porcupine(dir.path()).await;
@@ -72,16 +72,6 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
 
 fn format_millis(millis: f64) -> String {
     if millis.is_nan() { "not measured".into() } else { format!("{millis:.1} ms") }
-}
-
-fn find_jepsen_lite() -> Result<PathBuf, CommandError> {
-    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
-    let path = program.with_file_name("jepsen-lite");
-    if path.is_file() {
-        return Ok(path);
-    }
-    let remedy = "build it: cargo build --release --package keyraft-jepsen-lite";
-    Err(CommandError::usage(format!("{} is missing", path.display()), remedy))
 }
 
 /// Downloads Porcupine and builds the program that calls it. The error is one line that says why that failed.
@@ -135,5 +125,5 @@ async fn run_to_end(command: &mut Command) -> Result<Output, CommandError> {
 fn unexpected_output(command: &Command, expected: &str, output: &Output) -> CommandError {
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     let what = format!("{:?} did not print {expected}: {stdout}{stderr}", command.as_std());
-    CommandError::new(Exit::Unexpected, what, "")
+    CommandError::unexpected(what)
 }

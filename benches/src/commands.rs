@@ -5,16 +5,15 @@
 use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::median;
-use crate::members::{Group, TempDirectory, softhsm_conf, write_private};
-use crate::slot::own_module;
+use crate::members::{Group, TempDirectory, write_private};
+use crate::slot::{PIN, own_module};
 use crate::table::{self, print_progress};
 use keyraft_core::clock::Clock;
+use keyraft_node::demo::softhsm_conf;
 use keyraft_node::exit::{CommandError, Exit};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The token's and the group's user PIN.
-const PIN: &str = "1234";
 /// The label of the group's virtual token, and of SoftHSM's.
 const LABEL: &str = "bench";
 /// The measured commands: name, arguments, and whether it logs in. `FOLDER` is replaced by the directory of
@@ -48,12 +47,10 @@ struct ModuleSetup<'a> {
 /// Prints the table.
 pub async fn run(options: &Options) -> Result<(), CommandError> {
     print_progress("commands: starting three members");
-    let group = Group::form(&options.dir, "embedded", 3, options.log.as_deref()).await?;
+    let group = Group::form(options, "embedded", 3).await?;
     group.set_pin(0, PIN).await?;
     let dir = TempDirectory::new(&options.dir, "commands", options.log.is_some())?;
-    let config = dir.path().join("client.toml");
-    let sockets: Vec<&Path> = (0..group.len()).map(|index| group.socket_path(index)).collect();
-    write_private(&config, &format!("[[group]]\nsockets = {sockets:?}\n"))?;
+    let config = group.client_config()?;
     write_private(&dir.path().join("hash"), &"h".repeat(32))?;
     let conf = softhsm_conf(dir.path())?;
     create_token(&conf)?;
@@ -139,5 +136,5 @@ fn run_checked(command: &mut Command, package: &str) -> Result<(), CommandError>
         return Ok(());
     }
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    Err(CommandError::new(Exit::Unexpected, format!("{command:?} failed: {stderr}"), ""))
+    Err(CommandError::unexpected(format!("{command:?} failed: {stderr}")))
 }

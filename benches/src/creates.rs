@@ -4,9 +4,8 @@ use crate::Options;
 use crate::etcd::{Client, Etcd};
 use crate::goals::{Goal, Limit};
 use crate::load::{self, Round, median};
-use crate::members::{Group, KeyCreator, P256};
+use crate::members::{Group, KeyCreator};
 use crate::table::{self, print_progress};
-use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::CommandError;
 use std::time::Duration;
 
@@ -20,13 +19,10 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let (rounds, time) = if options.quick { (3, 1) } else { (5, 6) };
     let time = Duration::from_secs(time);
     print_progress("creates: starting three members and three of etcd's");
-    let group = Group::form(&options.dir, "embedded", 3, options.log.as_deref()).await?;
+    let group = Group::form(options, "embedded", 3).await?;
     let primary = group.primary().await?;
-    let sockets: Vec<SocketClient> = (0..CALLERS).map(|_| group.connect(primary)).collect();
-    let mut creators = Vec::new();
-    for (index, socket) in sockets.iter().enumerate() {
-        creators.push(KeyCreator::new(socket, P256, format!("c{index}"))?);
-    }
+    let sockets: Vec<_> = (0..CALLERS).map(|_| group.connect(primary)).collect();
+    let mut creators = KeyCreator::for_each(&sockets, "c")?;
     let etcd = Etcd::form(&options.etcd, &options.dir, "etcd", &[]).await?;
     let mut putters = Vec::new();
     for index in 0..CALLERS {

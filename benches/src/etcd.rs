@@ -1,9 +1,11 @@
 //! Three local etcd members, and the required calls of their gRPC interface. The messages are defined here,
-//! so that no protocol files have to be compiled.
+//! so that no protocol files have to be compiled. `()` is a message of which no field is used.
 
-use crate::members::{Process, TempDirectory, check_time_limit, free_ports};
+use crate::load::RecoveryTimes;
+use crate::members::{Process, TempDirectory, check_time_limit};
 use futures::future::BoxFuture;
 use keyraft_core::clock::Clock;
+use keyraft_node::demo::free_ports;
 use keyraft_node::exit::{CommandError, Exit};
 use prost::Message;
 use std::os::unix::process::CommandExt;
@@ -22,14 +24,6 @@ struct PutRequest {
     #[prost(bytes = "vec", tag = "2")]
     value: Vec<u8>,
 }
-
-/// etcdserverpb.PutResponse. No field is used.
-#[derive(Clone, PartialEq, Message)]
-struct PutResponse {}
-
-/// etcdserverpb.StatusRequest.
-#[derive(Clone, PartialEq, Message)]
-struct StatusRequest {}
 
 /// etcdserverpb.ResponseHeader with the required fields.
 #[derive(Clone, PartialEq, Message)]
@@ -55,10 +49,6 @@ struct MoveLeaderRequest {
     #[prost(uint64, tag = "1")]
     target: u64,
 }
-
-/// etcdserverpb.MoveLeaderResponse. No field is used.
-#[derive(Clone, PartialEq, Message)]
-struct MoveLeaderResponse {}
 
 /// A client with its own connection.
 pub struct Client(Channel);
@@ -86,7 +76,7 @@ impl Client {
     /// Stores a value.
     pub async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), CommandError> {
         let request = PutRequest { key, value };
-        self.call::<_, PutResponse>("/etcdserverpb.KV/Put", request).await.map(drop)
+        self.call::<_, ()>("/etcdserverpb.KV/Put", request).await
     }
 
     async fn is_leader(&self) -> Result<bool, CommandError> {
@@ -95,12 +85,12 @@ impl Client {
     }
 
     async fn status(&self) -> Result<StatusResponse, CommandError> {
-        self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await
+        self.call("/etcdserverpb.Maintenance/Status", ()).await
     }
 }
 
 fn etcd_error(error: impl std::error::Error) -> CommandError {
-    CommandError::new(Exit::Unexpected, format!("etcd: {error}"), "")
+    CommandError::unexpected(format!("etcd: {error}"))
 }
 
 /// One member.
@@ -204,16 +194,12 @@ impl Etcd {
 
     /// Kills the leader with SIGKILL. Records when another one is elected, and when it has answered a put.
     /// Then restarts the member.
-    pub async fn kill_leader(
-        &mut self,
-        new_leader: &mut Vec<Duration>,
-        first_change: &mut Vec<Duration>,
-    ) -> Result<(), CommandError> {
+    pub async fn kill_leader(&mut self, times: &mut RecoveryTimes) -> Result<(), CommandError> {
         let leader = self.leader(Clock.now()).await?;
         let others = self.others(leader).await?;
         let begin = Clock.now();
         self.members[leader].process = None;
-        measure_leader_change(&others, begin, new_leader, first_change).await?;
+        measure_leader_change(&others, begin, times).await?;
         self.start(leader)?;
         let begin = Clock.now();
         while Client::connect(&self.members[leader].url).await.is_err() {
@@ -224,22 +210,15 @@ impl Etcd {
     }
 
     /// Transfers the leadership, and records the same times.
-    pub async fn move_leader(
-        &self,
-        new_leader: &mut Vec<Duration>,
-        first_change: &mut Vec<Duration>,
-    ) -> Result<(), CommandError> {
+    pub async fn move_leader(&self, times: &mut RecoveryTimes) -> Result<(), CommandError> {
         let leader = self.leader(Clock.now()).await?;
         let others = self.others(leader).await?;
         let to = others[0].status().await?.header.map_or(0, |header| header.member_id);
         let old = Client::connect(&self.members[leader].url).await?;
         let begin = Clock.now();
-        let moved = old.call::<_, MoveLeaderResponse>(
-            "/etcdserverpb.Maintenance/MoveLeader",
-            MoveLeaderRequest { target: to },
-        );
-        let (moved, measured) =
-            tokio::join!(moved, measure_leader_change(&others, begin, new_leader, first_change));
+        let moved =
+            old.call::<_, ()>("/etcdserverpb.Maintenance/MoveLeader", MoveLeaderRequest { target: to });
+        let (moved, measured) = tokio::join!(moved, measure_leader_change(&others, begin, times));
         moved?;
         measured
     }
@@ -249,8 +228,7 @@ impl Etcd {
 async fn measure_leader_change(
     members: &[Client],
     begin: Instant,
-    new_leader: &mut Vec<Duration>,
-    first_change: &mut Vec<Duration>,
+    times: &mut RecoveryTimes,
 ) -> Result<(), CommandError> {
     let leader = 'found: loop {
         for client in members {
@@ -261,11 +239,11 @@ async fn measure_leader_change(
         check_time_limit(begin, "waiting for etcd's next leader")?;
         tokio::time::sleep(Duration::from_millis(1)).await;
     };
-    new_leader.push(Clock.now() - begin);
+    times.new_leader.push(Clock.now() - begin);
     while leader.put(b"failover".to_vec(), b"x".to_vec()).await.is_err() {
         check_time_limit(begin, "waiting for an answered put")?;
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    first_change.push(Clock.now() - begin);
+    times.first_change.push(Clock.now() - begin);
     Ok(())
 }

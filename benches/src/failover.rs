@@ -3,8 +3,8 @@
 
 use crate::Options;
 use crate::etcd::Etcd;
-use crate::load::median;
-use crate::members::{Group, KeyCreator, P256, check_time_limit};
+use crate::load::{RecoveryTimes, median};
+use crate::members::{Group, KeyCreator, check_time_limit};
 use crate::table::{self, print_progress};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::GroupOption;
@@ -23,19 +23,11 @@ const TUNED: [&str; 4] = ["--heartbeat-interval", "50", "--election-timeout", "2
 /// Pause between two rounds, so that each one starts with an idle group.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A series of measurements: the time from the fault or request to each event.
-#[derive(Default)]
-struct RecoveryTimes {
-    new_leader: Vec<Duration>,
-    first_change: Vec<Duration>,
-    first_create: Vec<Duration>,
-}
-
 /// Prints the table.
 pub async fn run(options: &Options) -> Result<(), CommandError> {
     let rounds = if options.quick { 3 } else { 10 };
     print_progress("failover: starting three members, and twice three of etcd's");
-    let mut group = Group::form(&options.dir, "embedded", 3, options.log.as_deref()).await?;
+    let mut group = Group::form(options, "embedded", 3).await?;
     let mut plain = Etcd::form(&options.etcd, &options.dir, "etcd", &[]).await?;
     let mut tuned = Etcd::form(&options.etcd, &options.dir, "tuned", &TUNED).await?;
     let mut kills: [RecoveryTimes; 3] = Default::default();
@@ -43,12 +35,12 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     for round in 1..=rounds {
         tokio::time::sleep(PAUSE).await;
         kill(&mut group, &mut kills[0]).await?;
-        plain.kill_leader(&mut kills[1].new_leader, &mut kills[1].first_change).await?;
-        tuned.kill_leader(&mut kills[2].new_leader, &mut kills[2].first_change).await?;
+        plain.kill_leader(&mut kills[1]).await?;
+        tuned.kill_leader(&mut kills[2]).await?;
         tokio::time::sleep(PAUSE).await;
         step_down(&group, &mut moves[0]).await?;
-        plain.move_leader(&mut moves[1].new_leader, &mut moves[1].first_change).await?;
-        tuned.move_leader(&mut moves[2].new_leader, &mut moves[2].first_change).await?;
+        plain.move_leader(&mut moves[1]).await?;
+        tuned.move_leader(&mut moves[2]).await?;
         let last = |times: &[RecoveryTimes]| {
             let last = times.iter().filter_map(|times| times.first_change.last());
             last.map(|time| table::millis(*time)).collect::<Vec<_>>().join(", ")
@@ -102,11 +94,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
 
 async fn kill(group: &mut Group, times: &mut RecoveryTimes) -> Result<(), CommandError> {
     let primary = group.primary().await?;
-    let others: Vec<SocketClient> =
-        (0..group.len()).filter(|i| *i != primary).map(|index| group.connect(index)).collect();
-    for socket in &others {
-        socket.connect().await?;
-    }
+    let others = connect_others(group, primary).await?;
     let begin = Clock.now();
     group.kill_process(primary);
     measure_recovery(&others, begin, times).await?;
@@ -116,11 +104,7 @@ async fn kill(group: &mut Group, times: &mut RecoveryTimes) -> Result<(), Comman
 
 async fn step_down(group: &Group, times: &mut RecoveryTimes) -> Result<(), CommandError> {
     let primary = group.primary().await?;
-    let others: Vec<SocketClient> =
-        (0..group.len()).filter(|i| *i != primary).map(|index| group.connect(index)).collect();
-    for socket in &others {
-        socket.connect().await?;
-    }
+    let others = connect_others(group, primary).await?;
     let old_primary = group.connect(primary);
     old_primary.connect().await?;
     let begin = Clock.now();
@@ -156,7 +140,13 @@ async fn measure_recovery(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     times.first_change.push(Clock.now() - begin);
-    KeyCreator::new(leader, P256, "f".into())?.create().await?;
+    KeyCreator::new(leader, "f".into())?.create().await?;
     times.first_create.push(Clock.now() - begin);
     Ok(())
+}
+
+async fn connect_others(group: &Group, primary: usize) -> Result<Vec<SocketClient>, CommandError> {
+    let others: Vec<_> = (0..group.len()).filter(|i| *i != primary).map(|i| group.connect(i)).collect();
+    futures::future::try_join_all(others.iter().map(SocketClient::connect)).await?;
+    Ok(others)
 }

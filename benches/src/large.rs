@@ -4,7 +4,7 @@ use crate::Options;
 use crate::bulk::{CALLERS, catch_up, create_keys, restart};
 use crate::goals::{Goal, Limit};
 use crate::load::{self, median};
-use crate::members::{Group, KeyCreator, P256, STEP_LIMIT};
+use crate::members::{Group, KeyCreator, STEP_LIMIT};
 use crate::table::{self, print_progress};
 use cryptoki::mechanism::MechanismType;
 use keyraft_core::domain::{AttributeType, AttributeValue, Mechanism, ObjectId, UseKind};
@@ -76,7 +76,7 @@ pub async fn run(options: &Options, count: usize) -> Result<(), CommandError> {
 
 impl Filled {
     async fn new(options: &Options, count: usize) -> Result<Self, CommandError> {
-        let group = Group::form(&options.dir, "embedded", 3, options.log.as_deref()).await?;
+        let group = Group::form(options, "embedded", 3).await?;
         let (created, keys) = create_keys(&group, count).await?;
         let (rate, longest) = (table::rate(created.rate()), table::millis(created.quantile(1.0)));
         print_progress(format!("created {rate} key pairs a second; the slowest took {longest}"));
@@ -87,7 +87,7 @@ impl Filled {
         let primary = self.group.primary().await?;
         let sockets: Vec<_> = (0..MEASURED_CALLERS).map(|_| self.group.connect(primary)).collect();
         let round = if let Operation::Creates = operation {
-            let creators = sockets.iter().map(|socket| KeyCreator::new(socket, P256, "more".into()));
+            let creators = sockets.iter().map(|socket| KeyCreator::new(socket, "more".into()));
             let mut creators = creators.collect::<Result<Vec<_>, _>>()?;
             load::for_time(ROUND, creators.iter_mut().map(|c| async || c.create().await.map(drop)).collect())
                 .await?

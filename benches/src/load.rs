@@ -89,6 +89,14 @@ pub fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
+/// A series of measurements: the time from the fault or request to each event.
+#[derive(Default)]
+pub struct RecoveryTimes {
+    pub new_leader: Vec<Duration>,
+    pub first_change: Vec<Duration>,
+    pub first_create: Vec<Duration>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

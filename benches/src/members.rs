@@ -1,13 +1,12 @@
 //! A group of members, which are processes of this program.
 
+use crate::Options;
 use crate::table::print_progress;
-use aws_lc_rs::rand;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{
-    AttributeType, AttributeValue, Curve, KeyAlgorithm, MemberId, ObjectClass, ObjectId,
-};
+use keyraft_core::domain::{AttributeType, AttributeValue, Curve, KeyAlgorithm, ObjectClass, ObjectId};
 use keyraft_node::config::Config;
+use keyraft_node::demo::{free_ports, softhsm_conf};
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::{Objects, objects, status};
@@ -16,7 +15,6 @@ use keyraft_protocol::{GroupStatus, MemberStatus, ObjectRow};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -88,18 +86,9 @@ pub fn write_private(path: &Path, text: &str) -> Result<(), CommandError> {
     result.map_err(|e| CommandError::io(format!("writing {}", path.display()), &e))
 }
 
-/// Free ports. All of them are bound until the last one is found, so that they differ.
-pub fn free_ports(count: usize) -> Result<Vec<u16>, CommandError> {
-    let listeners: Result<Vec<TcpListener>, _> =
-        (0..count).map(|_| TcpListener::bind(("127.0.0.1", 0))).collect();
-    let ports = listeners.and_then(|l| l.iter().map(|l| l.local_addr().map(|a| a.port())).collect());
-    ports.map_err(|e| CommandError::io("looking for free ports on 127.0.0.1", &e))
-}
-
 struct Member {
     name: String,
     home: PathBuf,
-    socket_path: PathBuf,
     socket: SocketClient,
     process: Option<Process>,
 }
@@ -119,53 +108,24 @@ pub struct Group {
 
 impl Group {
     /// Creates a group with this number of members, all in sync.
-    pub async fn form(
-        parent: &Path,
-        module: &str,
-        count: usize,
-        log: Option<&str>,
-    ) -> Result<Self, CommandError> {
-        Self::form_with(parent, module, count, log, None, None).await
+    pub async fn form(options: &Options, module: &str, count: usize) -> Result<Self, CommandError> {
+        Self::form_with(options, module, count, None, None).await
     }
 
-    /// The same with tokens whose faults are defined by [`Group::set_token_faults`] and simulated by this
-    /// library.
-    pub async fn form_with_shim(
-        parent: &Path,
+    /// The same with a library that simulates [`Group::set_token_faults`], or with a `token.residency`.
+    pub async fn form_with(
+        options: &Options,
         module: &str,
         count: usize,
-        log: Option<&str>,
-        shim: &Path,
-    ) -> Result<Self, CommandError> {
-        Self::form_with(parent, module, count, log, Some(shim.to_path_buf()), None).await
-    }
-
-    /// Creates a group of one member with an embedded token and this `token.residency`.
-    pub async fn form_with_residency(
-        parent: &Path,
-        log: Option<&str>,
-        residency: Option<&'static str>,
-    ) -> Result<Self, CommandError> {
-        Self::form_with(parent, "embedded", 1, log, None, residency).await
-    }
-
-    async fn form_with(
-        parent: &Path,
-        module: &str,
-        count: usize,
-        log: Option<&str>,
         shim: Option<PathBuf>,
         residency: Option<&'static str>,
     ) -> Result<Self, CommandError> {
-        let dir = TempDirectory::new(parent, "group", log.is_some())?;
+        let dir = TempDirectory::new(&options.dir, "group", options.log.is_some())?;
         let mut secret = [0; 32];
-        rand::fill(&mut secret).map_err(|_| {
-            CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "")
-        })?;
-        let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
-        write_private(&dir.path().join("domain-secret"), &secret)?;
+        keyraft_node::secret::fill_random(&mut secret)?;
+        write_private(&dir.path().join("domain-secret"), &keyraft_node::encoding::hex(&secret))?;
         write_private(&dir.path().join("so-pin"), "12345678")?;
-        let log = log.map(str::to_string);
+        let log = options.log.clone();
         let mut group = Self { members: Vec::new(), dir, module: module.into(), shim, residency, log };
         group.prepare()?;
         group.run(0, &["init", "--label", "bench", "--create-token"]).await?;
@@ -229,15 +189,12 @@ impl Group {
         let path = home.join("keyraft.toml");
         write_private(&path, &file.to_string())?;
         let config = Config::load(&path)?;
-        let socket = SocketClient::new(config.socket.clone());
-        self.members.push(Member { name, home, socket_path: config.socket, socket, process: None });
+        self.members.push(Member { name, home, socket: SocketClient::new(config.socket), process: None });
         Ok(index)
     }
 
     fn command(&self, index: usize) -> Result<Command, CommandError> {
-        let program =
-            std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(keyraft_node::process::own_path()?);
         command.env(AS_MEMBER, "1").arg("--config").arg(self.members[index].home.join("keyraft.toml"));
         command.env_remove("KEYRAFT_MEMBER_CONFIG").env_remove("KEYRAFT_SOCKET").env_remove("NOTIFY_SOCKET");
         command.process_group(0).stdin(Stdio::null());
@@ -258,9 +215,9 @@ impl Group {
             let stderr = String::from_utf8_lossy(&output.stderr);
             let what =
                 format!("'keyraft {}' failed ({}):\n{}", arguments[0], output.status, stderr.trim_end());
-            return Err(CommandError::new(Exit::Unexpected, what, ""));
+            return Err(CommandError::unexpected(what));
         }
-        serde_json::from_slice(&output.stdout).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))
+        serde_json::from_slice(&output.stdout).map_err(CommandError::unexpected)
     }
 
     /// Adds a member: creates its token and joins the group, without starting it. Returns its index.
@@ -286,11 +243,11 @@ impl Group {
         let child = command.spawn().map_err(|e| CommandError::io("starting a member", &e))?;
         let member = &mut self.members[index];
         let process = member.process.insert(Process(child));
-        member.socket = SocketClient::new(member.socket_path.clone());
+        member.socket = SocketClient::new(member.socket.path().into());
         while member.socket.connect().await.is_err() {
             if let Ok(Some(status)) = process.0.try_wait() {
                 let what = format!("member {} ended: {status}", member.name);
-                return Err(CommandError::new(Exit::Unexpected, what, ""));
+                return Err(CommandError::unexpected(what));
             }
             check_time_limit(begin, "waiting for a member's first answer")?;
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -326,21 +283,17 @@ impl Group {
 
     /// Kills a member, and waits until the group has detected it.
     pub async fn kill(&mut self, index: usize) -> Result<(), CommandError> {
-        let id = self.id(index).await?;
+        let id = self.status(index).await?.answered_by;
         self.kill_process(index);
         let begin = Clock.now();
         loop {
-            let status = self.primary_status().await?;
+            let status = self.status(self.primary().await?).await?;
             if status.members.iter().any(|m| m.member == id && !m.in_sync) {
                 return Ok(());
             }
             check_time_limit(begin, "waiting until the group has detected a lost member")?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-    }
-
-    async fn id(&self, index: usize) -> Result<MemberId, CommandError> {
-        Ok(self.status(index).await?.answered_by)
     }
 
     /// The status of the group, according to a member.
@@ -361,10 +314,6 @@ impl Group {
             check_time_limit(begin, "waiting for a primary")?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-    }
-
-    async fn primary_status(&self) -> Result<GroupStatus, CommandError> {
-        self.status(self.primary().await?).await
     }
 
     /// Waits until a member is in sync according to the primary.
@@ -388,7 +337,7 @@ impl Group {
 
     /// A new connection to a member.
     pub fn connect(&self, index: usize) -> SocketClient {
-        SocketClient::new(self.members[index].socket_path.clone())
+        SocketClient::new(self.members[index].socket.path().into())
     }
 
     /// A member's directory.
@@ -396,9 +345,11 @@ impl Group {
         &self.members[index].home
     }
 
-    /// A member's socket.
-    pub fn socket_path(&self, index: usize) -> &Path {
-        &self.members[index].socket_path
+    /// Writes the module's configuration for this group, and returns its path.
+    pub fn client_config(&self) -> Result<PathBuf, CommandError> {
+        let path = self.dir.path().join("client.toml");
+        let sockets: Vec<&Path> = self.members.iter().map(|member| member.socket.path()).collect();
+        write_private(&path, &format!("[[group]]\nsockets = {sockets:?}\n")).map(|()| path)
     }
 
     /// Sets the PIN of the group's user.
@@ -459,19 +410,6 @@ pub fn processor_time(process: u32) -> Result<Duration, CommandError> {
     Ok(Duration::from_millis(10 * fields.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>()))
 }
 
-/// A SoftHSM configuration, with its tokens in the same directory.
-pub fn softhsm_conf(home: &Path) -> Result<PathBuf, CommandError> {
-    let tokens = home.join("softhsm");
-    create_directory(&tokens)?;
-    let conf = home.join("softhsm2.conf");
-    let text = format!(
-        "directories.tokendir = {}\nobjectstore.backend = file\nlog.level = ERROR\n",
-        tokens.display()
-    );
-    write_private(&conf, &text)?;
-    Ok(conf)
-}
-
 /// An error if a step has taken too long.
 pub fn check_time_limit(begin: Instant, what: &str) -> Result<(), CommandError> {
     if Clock.now() - begin < STEP_LIMIT {
@@ -483,31 +421,29 @@ pub fn check_time_limit(begin: Instant, what: &str) -> Result<(), CommandError> 
 /// A caller that creates keys over one connection.
 pub struct KeyCreator<'a> {
     objects: Objects<'a>,
-    key: NewObject,
     name: String,
     count: usize,
 }
 
 impl<'a> KeyCreator<'a> {
     /// Does not connect yet.
-    pub fn new(
-        socket: &'a SocketClient,
-        algorithm: KeyAlgorithm,
-        name: String,
-    ) -> Result<Self, CommandError> {
-        let objects = objects(socket, STEP_LIMIT)?;
-        Ok(Self { objects, key: NewObject::Generated(algorithm), name, count: 0 })
+    pub fn new(socket: &'a SocketClient, name: String) -> Result<Self, CommandError> {
+        Ok(Self { objects: objects(socket, STEP_LIMIT)?, name, count: 0 })
+    }
+
+    /// One for each socket, named by this prefix and its index.
+    pub fn for_each(sockets: &'a [SocketClient], prefix: &str) -> Result<Vec<Self>, CommandError> {
+        sockets.iter().zip(0..).map(|(socket, index)| Self::new(socket, format!("{prefix}{index}"))).collect()
     }
 
     /// Creates a key, and returns its private or secret object.
     pub async fn create(&mut self) -> Result<ObjectId, CommandError> {
         self.count += 1;
         let label = AttributeValue::Bytes(format!("{}-{}", self.name, self.count).into_bytes());
-        let rows = self.objects.create(&self.key, &[(AttributeType::LABEL, label)].into()).await?;
+        let rows =
+            self.objects.create(&NewObject::Generated(P256), &[(AttributeType::LABEL, label)].into()).await?;
         let key = rows.iter().find(|row| row.class != ObjectClass::PublicKey).map(|row| row.object);
-        key.ok_or_else(|| {
-            CommandError::new(Exit::Unexpected, "the member answered a creation without a key", "")
-        })
+        key.ok_or_else(|| CommandError::unexpected("the member answered a creation without a key"))
     }
 }
 
@@ -517,4 +453,14 @@ pub const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 /// The number of keys among these objects. A pair counts once.
 pub fn count_keys(rows: &[ObjectRow]) -> usize {
     rows.iter().filter(|row| row.class != ObjectClass::PublicKey).count()
+}
+
+/// A file of this package, in the same directory as this program.
+pub fn built_file(name: &str, package: &str) -> Result<PathBuf, CommandError> {
+    let path = keyraft_node::process::own_path()?.with_file_name(name);
+    if path.is_file() {
+        return Ok(path);
+    }
+    let remedy = format!("build it: cargo build --release --package {package}");
+    Err(CommandError::usage(format!("{} is missing", path.display()), remedy))
 }

@@ -1,8 +1,9 @@
 //! The rate of signatures with one hot key, at a member whose keys are all resident and at one with residency
 //! "on-demand", in alternating rounds. A second caller may use cold keys, each of which that member has to import.
 
-use crate::members::{Group, P256, STEP_LIMIT, TempDirectory};
-use crate::shares::{PIN, Task, run_measurement};
+use crate::members::{Group, P256, STEP_LIMIT};
+use crate::shares::{Task, run_measurement};
+use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use cryptoki::mechanism::MechanismType;
@@ -17,11 +18,10 @@ use keyraft_protocol::SecretBytes;
 /// More than the token holds. They are used in turn, so each one is evicted before its next use.
 const COLD_KEYS: usize = 4 * ON_DEMAND_KEYS_DEFAULT as usize;
 
-/// One side of the comparison. The fields are dropped in their order.
+/// One side of the comparison.
 struct Side {
     group: Group,
     cold_keys: Vec<ObjectId>,
-    _dir: TempDirectory,
 }
 
 /// Signatures per second in one round.
@@ -42,8 +42,8 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
         print_progress(format!("on demand: {callers} callers, second caller: {second_caller}"));
         let (task, mut pairs) = (Task { callers, seconds }, Vec::new());
         for _ in 0..rounds {
-            let first = resident.measure(options, &task, uses_cold_keys).await?;
-            pairs.push([first, on_demand.measure(options, &task, uses_cold_keys).await?]);
+            let first = resident.measure(&task, uses_cold_keys).await?;
+            pairs.push([first, on_demand.measure(&task, uses_cold_keys).await?]);
         }
         let median = |value: fn(&[Rates; 2]) -> f64| load::median(pairs.iter().map(value).collect());
         rows.push(vec![
@@ -66,8 +66,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
 
 impl Side {
     async fn form(options: &Options, residency: Option<&'static str>) -> Result<Self, CommandError> {
-        let dir = TempDirectory::new(&options.dir, residency.unwrap_or("resident"), options.log.is_some())?;
-        let group = Group::form_with_residency(dir.path(), options.log.as_deref(), residency).await?;
+        let group = Group::form_with(options, "embedded", 1, None, residency).await?;
         group.set_pin(0, PIN).await?;
         let socket = group.connect(0);
         let (objects, mut cold_keys) = (objects(&socket, STEP_LIMIT)?, Vec::new());
@@ -76,18 +75,13 @@ impl Side {
             let private = pair.iter().filter(|row| row.class == ObjectClass::PrivateKey);
             cold_keys.extend(private.map(|row| row.object));
         }
-        Ok(Self { group, cold_keys, _dir: dir })
+        Ok(Self { group, cold_keys })
     }
 
-    async fn measure(
-        &self,
-        options: &Options,
-        task: &Task,
-        uses_cold_keys: bool,
-    ) -> Result<Rates, CommandError> {
+    async fn measure(&self, task: &Task, uses_cold_keys: bool) -> Result<Rates, CommandError> {
         let (start, mut cold_uses) = (Clock.now(), 0);
         let hot = tokio::select! {
-            measured = run_measurement(options, &self.group, task, async || Ok(())) => measured?.mean_rate(),
+            measured = run_measurement( &self.group, task, async || Ok(())) => measured?.mean_rate(),
             Err(error) = self.use_cold_keys(&mut cold_uses), if uses_cold_keys => return Err(error),
         };
         Ok(Rates { hot, cold: f64::from(cold_uses) / (Clock.now() - start).as_secs_f64() })

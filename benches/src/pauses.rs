@@ -6,7 +6,8 @@ use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::median;
 use crate::members::Group;
-use crate::shares::{Measurement, PIN, Task, run_measurement};
+use crate::shares::{Measurement, Task, run_measurement};
+use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use keyraft_node::exit::CommandError;
 use std::sync::Arc;
@@ -24,10 +25,10 @@ const BUSY_THREADS: usize = 30;
 pub async fn run(options: &Options) -> Result<(), CommandError> {
     let rounds = if options.quick { 3 } else { 10 };
     print_progress("pauses: starting three members");
-    let mut group = Group::form(&options.dir, "embedded", 3, options.log.as_deref()).await?;
+    let mut group = Group::form(options, "embedded", 3).await?;
     group.set_pin(0, PIN).await?;
     let task = Task { callers: CALLERS, seconds: SECONDS };
-    let without_fault = run_measurement(options, &group, &task, async || Ok(())).await?.pause_ms;
+    let without_fault = run_measurement(&group, &task, async || Ok(())).await?.pause_ms;
     let mut rows = vec![row("no fault", &[without_fault])];
     let (mut killed_ms, mut stopped_ms) = (0.0f64, 0.0f64);
     for (name, is_killed, is_primary) in [
@@ -40,7 +41,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
         for round in 1..=rounds {
             let primary_index = group.primary().await?;
             let index = if is_primary { primary_index } else { (primary_index + 1) % group.len() };
-            let measurement = run_measurement(options, &group, &task, async || {
+            let measurement = run_measurement(&group, &task, async || {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 if is_killed { group.kill_now(index) } else { group.set_paused(index, true) }
             })
@@ -82,7 +83,7 @@ async fn count_false_alarms(options: &Options, group: &Group) -> Result<usize, C
     let task = Task { callers: CALLERS, seconds: if options.quick { 10 } else { 60 } };
     print_progress(format!("pauses: {} s with {BUSY_THREADS} busy threads", task.seconds));
     let busy_threads = BusyThreads::start();
-    let measurement = run_measurement(options, group, &task, async || Ok(())).await?;
+    let measurement = run_measurement(group, &task, async || Ok(())).await?;
     drop(busy_threads);
     let rate = measurement.mean_rate();
     let Measurement { pause_ms, messages, .. } = measurement;

@@ -1,12 +1,13 @@
 //! How fast a token imports keys by itself, which is the limit for everything that uses it.
 
-use crate::members::{TempDirectory, softhsm_conf};
+use crate::members::TempDirectory;
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::mechanism::Mechanism;
 use cryptoki::object::{Attribute, KeyType, ObjectClass};
 use cryptoki::session::UserType;
 use cryptoki::types::AuthPin;
 use keyraft_core::clock::Clock;
+use keyraft_node::demo::softhsm_conf;
 use keyraft_node::exit::{CommandError, Exit};
 use std::path::Path;
 use std::process::Command;
@@ -15,8 +16,7 @@ use std::process::Command;
 pub fn imports_per_second(parent: &Path, library: &Path, count: usize) -> Result<f64, CommandError> {
     let dir = TempDirectory::new(parent, "token", false)?;
     let conf = softhsm_conf(dir.path())?;
-    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
-    let mut command = Command::new(program);
+    let mut command = Command::new(keyraft_node::process::own_path()?);
     command.arg("--token-limit").arg(count.to_string()).arg("--softhsm").arg(library);
     let output = command.env("SOFTHSM2_CONF", conf).output();
     let output = output.map_err(|e| CommandError::io("measuring the token", &e))?;

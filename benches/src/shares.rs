@@ -1,18 +1,16 @@
 //! The throughput of a group compared with that of a single member, with tokens that take a fixed time per
 //! operation and execute one at a time. Also the cost of one slow member in a group of three.
 
-use crate::members::{Group, TempDirectory, write_private};
+use crate::members::{Group, built_file};
+use crate::slot::{PIN, log_in, own_module};
 use crate::table::{self, print_progress};
 use crate::{Options, load};
-use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
+use cryptoki::error::Error;
 use cryptoki::mechanism::Mechanism;
-use cryptoki::object::{Attribute, ObjectHandle};
-use cryptoki::session::UserType;
-use cryptoki::types::AuthPin;
+use cryptoki::object::Attribute;
 use keyraft_core::clock::Clock;
 use keyraft_node::exit::{CommandError, Exit};
 use serde::{Deserialize, Serialize};
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -22,8 +20,6 @@ const SERVICE_MS: u64 = 5;
 const SLOW_MS: u64 = 50;
 /// Concurrent callers per member.
 const CALLERS: usize = 16;
-/// The user's PIN.
-pub const PIN: &str = "1234";
 
 /// The environment variable with the [`Task`] of the measuring process, as JSON.
 pub const TASK: &str = "KEYRAFT_BENCH_SHARES";
@@ -76,7 +72,7 @@ async fn measure_scaling(options: &Options) -> Result<(), CommandError> {
         print_progress(format!("throughput: {count} members"));
         let group = group_with_slow_tokens(options, count).await?;
         let task = Task { callers: CALLERS * count, seconds };
-        let measured = run_measurement(options, &group, &task, async || Ok(())).await?.seconds;
+        let measured = run_measurement(&group, &task, async || Ok(())).await?.seconds;
         // In the first second, the module finds out which members are running.
         let rates: Vec<f64> = measured.iter().skip(1).map(|second| second.rate).collect();
         let rate = load::median(rates);
@@ -106,7 +102,7 @@ async fn measure_slow_member(options: &Options) -> Result<(), CommandError> {
     print_progress("one slow member of three");
     let group_of_three = group_with_slow_tokens(options, 3).await?;
     let task = Task { callers: 6, seconds };
-    let measured = run_measurement(options, &group_of_three, &task, async || {
+    let measured = run_measurement(&group_of_three, &task, async || {
         tokio::time::sleep(Duration::from_secs(slow_from)).await;
         group_of_three.set_token_faults(2, &format!("C_Sign serve {SLOW_MS}\n"))?;
         tokio::time::sleep(Duration::from_secs(slow_until - slow_from)).await;
@@ -117,8 +113,7 @@ async fn measure_slow_member(options: &Options) -> Result<(), CommandError> {
     drop(group_of_three);
     let group_of_two = group_with_slow_tokens(options, 2).await?;
     let two_members =
-        run_measurement(options, &group_of_two, &Task { callers: 6, seconds: seconds / 4 }, async || Ok(()))
-            .await?;
+        run_measurement(&group_of_two, &Task { callers: 6, seconds: seconds / 4 }, async || Ok(())).await?;
     let two_members = two_members.seconds;
     let row = |name: &str, seconds: &[Second]| {
         let rate = load::median(seconds.iter().map(|second| second.rate).collect());
@@ -146,8 +141,8 @@ async fn measure_slow_member(options: &Options) -> Result<(), CommandError> {
 /// A group with slow tokens.
 async fn group_with_slow_tokens(options: &Options, count: usize) -> Result<Group, CommandError> {
     let library = options.softhsm.display().to_string();
-    let group =
-        Group::form_with_shim(&options.dir, &library, count, options.log.as_deref(), &shim()?).await?;
+    let shim = built_file("libkeyraft_shim.so", "keyraft-shim")?;
+    let group = Group::form_with(options, &library, count, Some(shim), None).await?;
     group.set_pin(0, PIN).await?;
     for index in 0..count {
         group.set_token_faults(index, &format!("C_Sign serve {SERVICE_MS}\n"))?;
@@ -155,30 +150,15 @@ async fn group_with_slow_tokens(options: &Options, count: usize) -> Result<Group
     Ok(group)
 }
 
-/// The library that simulates slow tokens, in the same directory as this program.
-fn shim() -> Result<std::path::PathBuf, CommandError> {
-    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
-    let shim = program.parent().unwrap_or(Path::new(".")).join("libkeyraft_shim.so");
-    if shim.is_file() {
-        return Ok(shim);
-    }
-    let what = format!("{} is missing", shim.display());
-    Err(CommandError::new(Exit::Usage, what, "build it: cargo build --release --package keyraft-shim"))
-}
-
 /// Executes a task in a separate process, and a future at the same time.
 pub async fn run_measurement(
-    options: &Options,
     group: &Group,
     task: &Task,
     concurrent: impl AsyncFnOnce() -> Result<(), CommandError>,
 ) -> Result<Measurement, CommandError> {
-    let dir = TempDirectory::new(&options.dir, "shares", options.log.is_some())?;
-    let config = dir.path().join("client.toml");
-    let sockets: Vec<_> = (0..group.len()).map(|index| group.socket_path(index)).collect();
-    write_private(&config, &format!("[[group]]\nsockets = {sockets:?}\n"))?;
-    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
-    let text = serde_json::to_string(task).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))?;
+    let config = group.client_config()?;
+    let program = keyraft_node::process::own_path()?;
+    let text = serde_json::to_string(task).map_err(CommandError::unexpected)?;
     let mut command = tokio::process::Command::new(program);
     command.env(TASK, text).env("KEYRAFT_CONFIG", &config).kill_on_drop(true).stdin(Stdio::null());
     command.env("KEYRAFT_DEBUG", "1");
@@ -186,14 +166,9 @@ pub async fn run_measurement(
     let (output, ()) = futures::future::try_join(running, concurrent()).await?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
-        return Err(CommandError::new(
-            Exit::Unexpected,
-            format!("measuring shares failed: {}", stderr.trim_end()),
-            "",
-        ));
+        return Err(CommandError::unexpected(format!("measuring shares failed: {}", stderr.trim_end())));
     }
-    let measurement =
-        serde_json::from_slice(&output.stdout).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))?;
+    let measurement = serde_json::from_slice(&output.stdout).map_err(CommandError::unexpected)?;
     Ok(Measurement { messages: stderr.lines().map(String::from).collect(), ..measurement })
 }
 
@@ -201,24 +176,20 @@ pub async fn run_measurement(
 pub fn measure(task: &str) -> Result<(), CommandError> {
     let task: Task = serde_json::from_str(task).map_err(|e| CommandError::new(Exit::Usage, e, ""))?;
     let measurement = sign(&task).map_err(|e| CommandError::new(Exit::Token, e, ""))?;
-    let text = serde_json::to_string(&measurement).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))?;
+    let text = serde_json::to_string(&measurement).map_err(CommandError::unexpected)?;
     println!("{text}");
     Ok(())
 }
 
-fn sign(task: &Task) -> Result<Measurement, cryptoki::error::Error> {
-    let module = Pkcs11::new(crate::slot::own_module())?;
-    module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
-    let slot = module.get_slots_with_initialized_token()?[0];
-    let session = module.open_rw_session(slot)?;
-    session.login(UserType::User, Some(&AuthPin::new(PIN.into())))?;
+fn sign(task: &Task) -> Result<Measurement, Error> {
+    let (module, slot, session) = log_in(&own_module())?;
     let curve = Attribute::EcParams(vec![0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07]);
     let public = [Attribute::Token(true), curve];
     let private = [Attribute::Token(true), Attribute::Private(true), Attribute::Sign(true)];
     let (_, key) = session.generate_key_pair(&Mechanism::EccKeyPairGen, &public, &private)?;
     let test_start = Clock.now();
     let seconds = usize::try_from(task.seconds).unwrap_or(usize::MAX);
-    let worker = || -> Result<Signatures, cryptoki::error::Error> {
+    let worker = || -> Result<Signatures, Error> {
         let session = module.open_ro_session(slot)?;
         let mut signatures = Vec::new();
         loop {
@@ -226,7 +197,7 @@ fn sign(task: &Task) -> Result<Measurement, cryptoki::error::Error> {
             if (start - test_start).as_secs() >= task.seconds {
                 return Ok(signatures);
             }
-            sign_once(&session, key)?;
+            session.sign(&Mechanism::Ecdsa, key, &[7; 32])?;
             let end = Clock.now();
             signatures.push(((end - test_start).as_secs() as usize, end - start));
         }
@@ -253,7 +224,3 @@ fn sign(task: &Task) -> Result<Measurement, cryptoki::error::Error> {
 
 /// For each signature, the second in which it was created, and its duration.
 type Signatures = Vec<(usize, Duration)>;
-
-fn sign_once(session: &cryptoki::session::Session, key: ObjectHandle) -> Result<(), cryptoki::error::Error> {
-    session.sign(&Mechanism::Ecdsa, key, &[7; 32]).map(drop)
-}

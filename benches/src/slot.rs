@@ -6,6 +6,7 @@ use crate::members::{Group, Process, TempDirectory, check_time_limit, write_priv
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
+use cryptoki::error::Error;
 use cryptoki::mechanism::Mechanism;
 use cryptoki::mechanism::aead::GcmParams;
 use cryptoki::object::{Attribute, ObjectClass, ObjectHandle};
@@ -23,7 +24,7 @@ const P11_KIT: &str = "p11-kit remoting";
 /// The number of keys among which one is searched for.
 const KEY_COUNT: usize = 1_000;
 /// The user's PIN of the token and of the group.
-const PIN: &str = "1234";
+pub const PIN: &str = "1234";
 
 /// The environment variable of the measuring process. It names the file for the rates of HMAC with one thread.
 pub const MODULES: &str = "KEYRAFT_BENCH_MODULES";
@@ -32,15 +33,13 @@ pub const MODULES: &str = "KEYRAFT_BENCH_MODULES";
 pub async fn run(options: &Options) -> Result<(), CommandError> {
     print_progress("the module: starting a group of one");
     let library = options.softhsm.display().to_string();
-    let group = Group::form(&options.dir, &library, 1, options.log.as_deref()).await?;
+    let group = Group::form(options, &library, 1).await?;
     let dir = TempDirectory::new(&options.dir, "module", options.log.is_some())?;
     group.set_pin(0, PIN).await?;
-    let config = dir.path().join("client.toml");
-    write_private(&config, &format!("[[group]]\nsockets = [{:?}]\n", group.socket_path(0)))?;
+    let config = group.client_config()?;
     let conf = group.home(0).join("softhsm2.conf");
     let (_server, address) = p11_kit(&options.softhsm, &conf, dir.path())?;
-    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
-    let mut command = tokio::process::Command::new(program);
+    let mut command = tokio::process::Command::new(keyraft_node::process::own_path()?);
     let rates_file = dir.path().join("hmac-rates.json");
     command.env(MODULES, &rates_file).env("SOFTHSM2_CONF", conf).env("KEYRAFT_CONFIG", config);
     command.env("P11_KIT_SERVER_ADDRESS", address).kill_on_drop(true).stdin(Stdio::null());
@@ -50,11 +49,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     }
     let status = command.status().await.map_err(|e| CommandError::io("measuring the module", &e))?;
     if !status.success() {
-        return Err(CommandError::new(
-            Exit::Unexpected,
-            format!("measuring the module failed: {status}"),
-            "",
-        ));
+        return Err(CommandError::unexpected(format!("measuring the module failed: {status}")));
     }
     drop(group);
     record_goal(&rates_file)
@@ -62,8 +57,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
 
 fn record_goal(rates_file: &Path) -> Result<(), CommandError> {
     let rates = std::fs::read(rates_file).map_err(|e| CommandError::io("reading the rates of HMAC", &e))?;
-    let [softhsm, _, keyraft]: [f64; 3] =
-        serde_json::from_slice(&rates).map_err(|e| CommandError::new(Exit::Unexpected, e, ""))?;
+    let [softhsm, _, keyraft]: [f64; 3] = serde_json::from_slice(&rates).map_err(CommandError::unexpected)?;
     Goal {
         what: "HMAC-SHA256 through the module, one thread".into(),
         measured: format!("{} /s: {:.2}", table::rate(keyraft), keyraft / softhsm),
@@ -146,7 +140,7 @@ pub fn measure(options: &Options, rates_file: &Path) -> Result<(), CommandError>
 }
 
 /// Prints the tables. Returns the rate of each module for HMAC with one thread.
-fn compare_modules(options: &Options) -> Result<Vec<f64>, cryptoki::error::Error> {
+fn compare_modules(options: &Options) -> Result<Vec<f64>, Error> {
     let own_module_path = own_module();
     let client = PathBuf::from("/usr/lib/x86_64-linux-gnu/pkcs11/p11-kit-client.so");
     print_progress(format!("the module: creating {KEY_COUNT} keys and more"));
@@ -213,16 +207,18 @@ pub fn own_module() -> PathBuf {
     program.parent().unwrap_or(Path::new(".")).join("libkeyraft_pkcs11.so")
 }
 
-fn open(
-    name: &'static str,
-    library: &Path,
-    keys: Option<Keys>,
-) -> Result<TestedModule, cryptoki::error::Error> {
+/// Loads a module, and logs in to its first token.
+pub fn log_in(library: &Path) -> Result<(Pkcs11, Slot, Session), Error> {
     let module = Pkcs11::new(library)?;
     module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
     let slot = module.get_slots_with_initialized_token()?[0];
-    let session = session(&module, slot)?;
+    let session = module.open_rw_session(slot)?;
     session.login(UserType::User, Some(&AuthPin::new(PIN.into())))?;
+    Ok((module, slot, session))
+}
+
+fn open(name: &'static str, library: &Path, keys: Option<Keys>) -> Result<TestedModule, Error> {
+    let (module, slot, session) = log_in(library)?;
     let keys = match keys {
         None => create_keys(&session)?,
         Some(_) => find_keys(&session)?,
@@ -232,15 +228,11 @@ fn open(
     Ok(TestedModule { name, library: module, slot, keys })
 }
 
-fn session(module: &Pkcs11, slot: Slot) -> Result<Session, cryptoki::error::Error> {
-    module.open_rw_session(slot)
-}
-
 fn label(name: &str) -> Attribute {
     Attribute::Label(name.into())
 }
 
-fn create_keys(session: &Session) -> Result<Keys, cryptoki::error::Error> {
+fn create_keys(session: &Session) -> Result<Keys, Error> {
     let token = Attribute::Token(true);
     let curve = Attribute::EcParams(vec![0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07]);
     let sign = || vec![token.clone(), Attribute::Private(true), Attribute::Sign(true)];
@@ -270,10 +262,10 @@ fn create_keys(session: &Session) -> Result<Keys, cryptoki::error::Error> {
     Ok(Keys { ec, hmac, rsa, aes })
 }
 
-fn find_keys(session: &Session) -> Result<Keys, cryptoki::error::Error> {
+fn find_keys(session: &Session) -> Result<Keys, Error> {
     let one = |name: &str, class| {
         let found = session.find_objects(&[label(name), Attribute::Class(class)])?;
-        Ok::<_, cryptoki::error::Error>(found[0])
+        Ok::<_, Error>(found[0])
     };
     Ok(Keys {
         ec: one("bench-ec", ObjectClass::PRIVATE_KEY)?,
@@ -284,8 +276,8 @@ fn find_keys(session: &Session) -> Result<Keys, cryptoki::error::Error> {
 }
 
 /// Creates keys of the group. They are in the token too, so all modules search among the same number of keys.
-fn create_extra_keys(module: &TestedModule) -> Result<(), cryptoki::error::Error> {
-    let session = session(&module.library, module.slot)?;
+fn create_extra_keys(module: &TestedModule) -> Result<(), Error> {
+    let session = module.library.open_rw_session(module.slot)?;
     for index in 0..KEY_COUNT {
         let name = format!("other-{index}");
         let template =
@@ -301,17 +293,17 @@ fn round(
     operation: BenchOperation,
     threads: usize,
     length: Duration,
-) -> Result<load::Round, cryptoki::error::Error> {
+) -> Result<load::Round, Error> {
     let begin = Clock.now();
     let end = begin + length;
     let latencies = std::thread::scope(|scope| {
         let run = || {
-            let session = session(&module.library, module.slot)?;
+            let session = module.library.open_rw_session(module.slot)?;
             let mut times = Vec::new();
             loop {
                 let start = Clock.now();
                 if start >= end {
-                    return Ok::<_, cryptoki::error::Error>(times);
+                    return Ok::<_, Error>(times);
                 }
                 run_operation(&session, module.keys, operation)?;
                 times.push(Clock.now() - start);
@@ -325,11 +317,7 @@ fn round(
     Ok(load::Round::new(latencies, Clock.now() - begin))
 }
 
-fn run_operation(
-    session: &Session,
-    keys: Keys,
-    operation: BenchOperation,
-) -> Result<(), cryptoki::error::Error> {
+fn run_operation(session: &Session, keys: Keys, operation: BenchOperation) -> Result<(), Error> {
     match operation {
         BenchOperation::Ecdsa => session.sign(&Mechanism::Ecdsa, keys.ec, &[7; 32]).map(drop),
         BenchOperation::Hmac => session.sign(&Mechanism::Sha256Hmac, keys.hmac, &[7; 32]).map(drop),

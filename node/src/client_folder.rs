@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::encoding::authority_pem;
 use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, objects, request};
+use crate::member_client::Requests;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::config::{ClientFile, with_members};
 use keyraft_client::operator_folder::AUTHORITY;
@@ -36,21 +36,18 @@ fn addresses(topology: &Topology) -> Vec<&str> {
 }
 
 /// The members and the CA as a member knows them, which may be out of date.
-async fn local_topology(client: &dyn MemberClient, limit: Duration) -> Result<Topology, CommandError> {
-    let signed = request(client, limit, typed::topology(None)).await?;
+async fn local_topology(client: Requests<'_>) -> Result<Topology, CommandError> {
+    let signed = client.request(typed::topology(None)).await?;
     // The connection has authenticated the signer.
     codec::decode(&signed.body, limits::TOPOLOGY_MAX_BYTES)
         .map_err(|error| CommandError::new(Exit::Unexpected, error, "use the keyraft version of the member"))
 }
 
 /// The members and the CA after all committed changes. Needs a quorum.
-pub(crate) async fn committed_topology(
-    client: &dyn MemberClient,
-    limit: Duration,
-) -> Result<Topology, CommandError> {
+pub(crate) async fn committed_topology(client: Requests<'_>) -> Result<Topology, CommandError> {
     // This waits for the read index, so that the member has applied every removal.
-    objects(client, limit)?.settings().await?;
-    local_topology(client, limit).await
+    client.objects()?.settings().await?;
+    local_topology(client).await
 }
 
 /// Updates the configured folder, if there is one, until the future is dropped. A problem is logged once.
@@ -59,7 +56,7 @@ pub(crate) async fn keep_updated(config: &Config) -> Infallible {
     let client = SocketClient::new(config.socket.clone());
     let mut is_logged = false;
     loop {
-        let result = update(folder, &client).await;
+        let result = update(folder, Requests::new(&client, limits::OVERALL)).await;
         if let (Err(problem), false) = (&result, is_logged) {
             tracing::warn!(
                 code = Event::ClientFolderNotUpdated.code(),
@@ -73,13 +70,13 @@ pub(crate) async fn keep_updated(config: &Config) -> Infallible {
 }
 
 /// Only problems with the files are errors. A member that is starting or has no quorum reports that itself.
-async fn update(folder: &Path, client: &SocketClient) -> Result<(), CommandError> {
-    let Ok(known) = local_topology(client, limits::OVERALL).await else { return Ok(()) };
+async fn update(folder: &Path, client: Requests<'_>) -> Result<(), CommandError> {
+    let Ok(known) = local_topology(client).await else { return Ok(()) };
     if outdated_files(folder, &known)?.is_empty() {
         return Ok(());
     }
     // A member that is catching up must not make applications trust a removed member again.
-    let Ok(committed) = committed_topology(client, limits::OVERALL).await else { return Ok(()) };
+    let Ok(committed) = committed_topology(client).await else { return Ok(()) };
     let folder = folder.to_path_buf();
     let write = tokio::task::spawn_blocking(move || {
         let access = Access { user: None, group: None, mode: 0o640 };
@@ -87,7 +84,7 @@ async fn update(folder: &Path, client: &SocketClient) -> Result<(), CommandError
             .iter()
             .try_for_each(|(path, text)| replace_file(path, text, access))
     });
-    write.await.map_err(|error| CommandError::new(Exit::Unexpected, error, ""))?
+    write.await.map_err(CommandError::unexpected)?
 }
 
 /// The files that differ from a topology, with their new content. The keys of members come before their addresses.

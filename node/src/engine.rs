@@ -58,13 +58,7 @@ pub fn replace_token(config: &Config, so_pin: &str) -> Result<(), CommandError> 
     let earlier =
         setup_attempt::load(&config.data).map_err(data_dir_error)?.filter(|attempt| attempt.recovered_member);
     let attempt = earlier.unwrap_or(SetupAttempt { recovered_member: true, ..SetupAttempt::default() });
-    let token = TokenConfig {
-        source: module_source(config),
-        slot: SlotChoice::Only,
-        pin: Some(pin),
-        residency: config.token.residency,
-        fips: config.token.fips,
-    };
+    let token = token_config(config, SlotChoice::Only, Some(pin));
     let created = setup::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
     created.map_err(new_member::setup_error)
 }
@@ -279,6 +273,11 @@ fn module_source(config: &Config) -> ModuleSource {
     }
 }
 
+fn token_config(config: &Config, slot: SlotChoice, pin: Option<Pin>) -> TokenConfig {
+    let source = module_source(config);
+    TokenConfig { source, slot, pin, residency: config.token.residency, fips: config.token.fips }
+}
+
 fn slot_choice(config: &Config) -> SlotChoice {
     match (&config.token.label, &config.token.serial) {
         (_, Some(serial)) => SlotChoice::Serial(serial.clone()),
@@ -297,7 +296,7 @@ fn member_config(config: &Config) -> Result<MemberConfig, CommandError> {
     let mut inputs = Inputs::default();
     let member = read_member(config, &mut inputs);
     inputs.check()?;
-    member.ok_or_else(|| CommandError::new(Exit::Unexpected, "the configuration cannot be read", ""))
+    member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))
 }
 
 fn read_cloning_domain(config: &Config) -> Result<Domain, CommandError> {
@@ -312,7 +311,6 @@ fn read_cloning_domain(config: &Config) -> Result<Domain, CommandError> {
 fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
     let (pin, domain) = (inputs.take(read_token_pin(config)), inputs.take(read_cloning_domain(config)));
     let (pin, domain) = (pin?, domain?);
-    let slot = slot_choice(config);
     Some(MemberConfig {
         dir: config.data.clone(),
         name: config.name.clone(),
@@ -320,13 +318,7 @@ fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
         advertise: config.advertise.clone(),
         socket: config.socket.clone(),
         socket_users: config.socket_users.clone(),
-        token: TokenConfig {
-            source: module_source(config),
-            slot,
-            pin,
-            residency: config.token.residency,
-            fips: config.token.fips,
-        },
+        token: token_config(config, slot_choice(config), pin),
         domain,
         timings: Timings {
             heartbeat: config.timings.heartbeat,

@@ -98,6 +98,11 @@ impl CommandError {
         Self::new(Exit::Usage, what, remedy)
     }
 
+    /// An unexpected error without a solution.
+    pub fn unexpected(what: impl fmt::Display) -> Self {
+        Self::new(Exit::Unexpected, what, "")
+    }
+
     /// An error of a file or a system call.
     pub fn io(doing: impl fmt::Display, error: &std::io::Error) -> Self {
         Self::new(Exit::Unexpected, format!("{doing}: {error}"), "")

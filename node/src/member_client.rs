@@ -1,8 +1,8 @@
 //! Sends requests to a member, and retries them with the same request id if the error allows that, until the
 //! deadline.
 
-use crate::exit::{CommandError, Exit};
-use aws_lc_rs::rand;
+use crate::exit::CommandError;
+use crate::secret::fill_random;
 use futures::future::BoxFuture;
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
@@ -53,40 +53,86 @@ pub async fn request<T>(
     read(client.call_with_retries(request, limit).await?)
 }
 
-/// The same, with None if this caller does not have the permission, or if a release in the group is too old.
-pub async fn request_if_allowed<T>(
-    client: &dyn MemberClient,
-    limit: Duration,
-    group: &GroupStatus,
-    typed: TypedRequest<T>,
-) -> Result<Option<T>, CommandError> {
-    if typed.request.check_level(group.feature_level).is_err() {
-        return Ok(None);
-    }
-    match request(client, limit, typed).await {
-        Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => Ok(None),
-        result => Ok(Some(result?)),
-    }
-}
-
 /// The token objects of the group.
 pub type Objects<'a> = ObjectClient<Requests<'a>>;
 
 /// The token objects of the group, with requests to this member that are retried until `limit`.
 pub fn objects(client: &dyn MemberClient, limit: Duration) -> Result<Objects<'_>, CommandError> {
     let mut nonce = [0; 8];
-    rand::fill(&mut nonce).map_err(|_| {
-        CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
-    })?;
-    Ok(ObjectClient::new(Requests(client, limit), u64::from_be_bytes(nonce)))
+    fill_random(&mut nonce)?;
+    Ok(ObjectClient::new(Requests::new(client, limit), u64::from_be_bytes(nonce)))
 }
 
-/// Retries each request until this limit.
-pub struct Requests<'a>(&'a dyn MemberClient, Duration);
+/// The requests of one command.
+#[derive(Clone, Copy, derive_new::new)]
+pub struct Requests<'a> {
+    /// Receives them.
+    pub member: &'a dyn MemberClient,
+    /// How long each one is retried.
+    pub limit: Duration,
+}
+
+impl<'a> Requests<'a> {
+    /// See [`objects`].
+    pub fn objects(self) -> Result<Objects<'a>, CommandError> {
+        objects(self.member, self.limit)
+    }
+
+    /// See [`status`].
+    pub async fn status(self) -> Result<GroupStatus, CommandError> {
+        status(self.member, self.limit).await
+    }
+
+    /// Executes a change without a result.
+    pub async fn change(self, change: ClientRequest) -> Result<(), CommandError> {
+        Ok(self.request(typed::change(change)).await?)
+    }
+
+    /// See [`request`].
+    pub async fn request<T>(self, typed: TypedRequest<T>) -> Result<T, ApiError> {
+        request(self.member, self.limit, typed).await
+    }
+
+    /// The same, with None if this caller does not have the permission, or if a release in the group is too old.
+    pub async fn request_if_allowed<T>(
+        self,
+        group: &GroupStatus,
+        typed: TypedRequest<T>,
+    ) -> Result<Option<T>, CommandError> {
+        if typed.request.check_level(group.feature_level).is_err() {
+            return Ok(None);
+        }
+        match self.request(typed).await {
+            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
+                Ok(None)
+            }
+            result => Ok(Some(result?)),
+        }
+    }
+
+    /// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
+    /// without a quorum.
+    pub async fn places(self, group: &GroupStatus) -> Result<Places, CommandError> {
+        if group.feature_level >= FeatureLevel::THIRD {
+            return Ok(self.request_if_allowed(group, typed::places()).await?.unwrap_or_default());
+        }
+        let weights = group.members.iter().map(|row| (row.member, row.weight)).collect();
+        let mut places = Places { weights, ..Places::default() };
+        let limit = self.limit.min(limits::PLACES_READ_TIMEOUT);
+        if group.primary.is_some()
+            && let Ok(settings) = request(self.member, limit, typed::settings()).await
+            && let Ok(addresses) = request(self.member, limit, typed::addresses()).await
+        {
+            places.host_configs = settings.host_configs;
+            places.orders = addresses.into_iter().map(|address| (address.ip, address.order)).collect();
+        }
+        Ok(places)
+    }
+}
 
 impl SendRequest for Requests<'_> {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        self.0.call_with_retries(request, self.1).await
+        self.member.call_with_retries(request, self.limit).await
     }
 }
 
@@ -119,29 +165,6 @@ pub async fn delete_all(objects: &Objects<'_>, ids: &[ObjectId]) -> Result<(), A
 /// The status of the group, according to the member.
 pub async fn status(client: &dyn MemberClient, limit: Duration) -> Result<GroupStatus, CommandError> {
     Ok(request(client, limit, typed::status()).await?)
-}
-
-/// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
-/// without a quorum.
-pub async fn places(
-    client: &dyn MemberClient,
-    limit: Duration,
-    group: &GroupStatus,
-) -> Result<Places, CommandError> {
-    if group.feature_level >= FeatureLevel::THIRD {
-        return Ok(request_if_allowed(client, limit, group, typed::places()).await?.unwrap_or_default());
-    }
-    let weights = group.members.iter().map(|row| (row.member, row.weight)).collect();
-    let mut places = Places { weights, ..Places::default() };
-    let limit = limit.min(limits::PLACES_READ_TIMEOUT);
-    if group.primary.is_some()
-        && let Ok(settings) = request(client, limit, typed::settings()).await
-        && let Ok(addresses) = request(client, limit, typed::addresses()).await
-    {
-        places.host_configs = settings.host_configs;
-        places.orders = addresses.into_iter().map(|address| (address.ip, address.order)).collect();
-    }
-    Ok(places)
 }
 
 #[cfg(test)]

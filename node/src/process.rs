@@ -156,7 +156,7 @@ pub fn apply_environment(config: &Config) -> Result<(), CommandError> {
     if changes.is_empty() {
         return Ok(());
     }
-    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
+    let program = own_path()?;
     let mut command = Command::new(program);
     command.args(std::env::args_os().skip(1));
     for (name, value) in changes {
@@ -233,6 +233,11 @@ pub async fn stop_signal() -> &'static str {
             std::future::pending().await
         }
     }
+}
+
+/// The path of this program.
+pub fn own_path() -> Result<std::path::PathBuf, CommandError> {
+    std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
 use crate::exit::{CommandError, Exit};
 use crate::exit_pipe::ExitSender;
 use crate::inputs::{Inputs, recovery_key};
-use crate::member_client::MemberClient;
+use crate::member_client::{MemberClient, Requests};
 use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use crate::secret::{self, SecretPurpose, SecretSource};
@@ -123,13 +123,11 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             "stop the member, then run this command again",
         )),
         Command::ForceQuorum(options) => {
-            let config = load_stopped_member_config(cli)?;
-            start_quiet_log()?;
+            let config = prepare_offline_command(cli)?;
             print(cli, &runtime(true)?.block_on(command::force_quorum::run(&config, options))?)
         }
         Command::Migrate(options) => {
-            let config = load_stopped_member_config(cli)?;
-            start_quiet_log()?;
+            let config = prepare_offline_command(cli)?;
             print(cli, &runtime(true)?.block_on(engine::migrate::run(&config, options))?)
         }
         Command::Status(options) if options.watch => {
@@ -141,7 +139,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             ))
         }
         _ => runtime(false)?.block_on(async {
-            match command::run(&*connect(cli).await?, cli).await? {
+            match command::run(Requests::new(&*connect(cli).await?, cli.global.deadline()), cli).await? {
                 Some(output) => print(cli, &output),
                 None => Ok(()),
             }
@@ -222,8 +220,11 @@ fn load_stopped_member_config(cli: &Cli) -> Result<Config, CommandError> {
     Ok(config)
 }
 
-fn start_quiet_log() -> Result<(), CommandError> {
-    serve::start_log(&LogSection { json: false, filter: "warn".into() })
+/// The same, with a log that only shows warnings.
+fn prepare_offline_command(cli: &Cli) -> Result<Config, CommandError> {
+    let config = load_stopped_member_config(cli)?;
+    serve::start_log(&LogSection { json: false, filter: "warn".into() })?;
+    Ok(config)
 }
 
 fn socket_path(cli: &Cli) -> Result<PathBuf, CommandError> {
@@ -246,8 +247,7 @@ fn created_member_json(created: &engine::CreatedMember) -> serde_json::Value {
 
 /// `recover` for a member that is not running.
 fn recover(cli: &Cli, options: &Recover) -> Result<(), CommandError> {
-    let config = load_stopped_member_config(cli)?;
-    start_quiet_log()?;
+    let config = prepare_offline_command(cli)?;
     let runtime = runtime(true)?;
     if let Some(key) = &options.recovery_key {
         let restore =
@@ -309,8 +309,7 @@ fn new_token_so_pin(options: &CreateToken) -> Result<Option<Zeroizing<String>>, 
 }
 
 fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
-    let config = load_stopped_member_config(cli)?;
-    start_quiet_log()?;
+    let config = prepare_offline_command(cli)?;
     let created = match engine::already_created(&config, false)? {
         Some(created) => CreatedMember { recoverable: options.recovery_key.is_some(), ..created },
         None => {
@@ -384,13 +383,16 @@ fn client_config(cli: &Cli, sockets: &[PathBuf]) -> Result<(), CommandError> {
 fn invite_with_secrets(cli: &Cli, life: u64) -> Result<(), CommandError> {
     let config = Config::load(&cli.global.config)?;
     runtime(false)?.block_on(async {
-        print(cli, &setup::invite(&*connect(cli).await?, cli.global.deadline(), &config, life).await?)
+        print(
+            cli,
+            &setup::invite(Requests::new(&*connect(cli).await?, cli.global.deadline()), &config, life)
+                .await?,
+        )
     })
 }
 
 fn join(cli: &Cli, options: &Join) -> Result<(), CommandError> {
-    let config = load_stopped_member_config(cli)?;
-    start_quiet_log()?;
+    let config = prepare_offline_command(cli)?;
     let created = match engine::already_created(&config, true)? {
         Some(created) => created,
         None => {
@@ -426,16 +428,14 @@ fn run_join<T>(
 }
 
 fn restore_backup(cli: &Cli, options: &BackupRestore) -> Result<(), CommandError> {
-    let config = load_stopped_member_config(cli)?;
-    start_quiet_log()?;
+    let config = prepare_offline_command(cli)?;
     let so_pin = new_token_so_pin(&options.token)?;
     let restore = command::backup::restore(&config, options, so_pin.as_ref().map(|pin| pin.as_str()));
     print(cli, &runtime(true)?.block_on(restore)?)
 }
 
 fn check(cli: &Cli) -> Result<(), CommandError> {
-    let config = load_stopped_member_config(cli)?;
-    start_quiet_log()?;
+    let config = prepare_offline_command(cli)?;
     let findings = runtime(true)?.block_on(engine::check_stopped(&config))?;
     let notes = findings.notes.iter().map(|n| format!("note: {n}"));
     let lines: Vec<String> = findings.errors.iter().map(|e| format!("error: {e}")).chain(notes).collect();

@@ -89,24 +89,17 @@ pub fn shell_quote(path: &Path) -> String {
 }
 
 /// The source of a secret. Contains no secret itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum SecretSource {
     /// A file that only its owner can read, or a pipe.
+    #[display("file {}", _0.display())]
     File(PathBuf),
     /// An environment variable.
+    #[display("environment variable {_0}")]
     Environment(String),
     /// A file in systemd's $CREDENTIALS_DIRECTORY.
+    #[display("systemd credential {_0}")]
     Credential(String),
-}
-
-impl fmt::Display for SecretSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => write!(f, "file {}", path.display()),
-            Self::Environment(name) => write!(f, "environment variable {name}"),
-            Self::Credential(name) => write!(f, "systemd credential {name}"),
-        }
-    }
 }
 
 /// The first specified source.
@@ -219,6 +212,13 @@ fn read_text(
         ));
     }
     Ok(text)
+}
+
+/// Fills a buffer with random bytes.
+pub fn fill_random(bytes: &mut [u8]) -> Result<(), CommandError> {
+    aws_lc_rs::rand::fill(bytes).map_err(|_| {
+        CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
+    })
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub fn start_log(log: &LogSection) -> Result<(), CommandError> {
         .with(lines.with_filter(filter))
         .with(event_recorder::layer())
         .try_init();
-    started.map_err(|e| CommandError::new(Exit::Unexpected, format!("the log cannot start: {e}"), ""))
+    started.map_err(|e| CommandError::unexpected(format!("the log cannot start: {e}")))
 }
 
 /// Locks the member's memory before any secret is read, or logs why it cannot.

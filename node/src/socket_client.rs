@@ -14,18 +14,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A member at a Unix socket. No other member could take over, so a call waits for it even while it is silent.
-#[derive(Clone)]
+#[derive(Clone, derive_new::new)]
 pub struct SocketClient {
     path: PathBuf,
+    #[new(default)]
     idle: Arc<Mutex<Vec<Connection>>>,
 }
 
 impl SocketClient {
-    /// Does not connect yet.
-    pub fn new(path: PathBuf) -> Self {
-        Self { path, idle: Arc::default() }
-    }
-
     /// The path of the socket.
     pub fn path(&self) -> &Path {
         &self.path

@@ -5,7 +5,7 @@ use super::{found, print, write_out};
 use crate::cli::{AuditExport, AuditFormat, AuditVerify, Global};
 use crate::config::Config;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request};
+use crate::member_client::Requests;
 use crate::output;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
@@ -50,12 +50,12 @@ pub(crate) fn verify_offline(global: &Global, options: &AuditVerify) -> Result<(
 
 /// `audit verify`.
 pub(super) async fn verify(
-    client: &dyn MemberClient,
+    client: Requests<'_>,
     global: &Global,
     options: &AuditVerify,
 ) -> Result<(), CommandError> {
     let (dir, member) = (directory(global, options.dir.as_ref())?, author(client, global, options).await?);
-    let (mut result, holders) = verify_with_heads(client, global, &dir, member).await?;
+    let (mut result, holders) = verify_with_heads(client, &dir, member).await?;
     let mut held_by = Vec::new();
     for (holder, answer) in holders.iter().filter(|(holder, _)| *holder != member) {
         match answer {
@@ -86,8 +86,7 @@ pub(super) async fn verify(
 
 /// Asks for the heads before it reads the files, so that a growing log contains all of them.
 async fn verify_with_heads(
-    client: &dyn MemberClient,
-    global: &Global,
+    client: Requests<'_>,
     dir: &Path,
     member: MemberId,
 ) -> Result<(Verification, Holders), CommandError> {
@@ -96,7 +95,7 @@ async fn verify_with_heads(
     let mut retries = 0..limits::AUDIT_VERIFY_RETRIES;
     loop {
         let oldest = oldest_file()?;
-        let holders = request(client, global.deadline(), typed::audit_heads(member)).await?;
+        let holders = client.request(typed::audit_heads(member)).await?;
         let heads: Vec<_> = holders
             .iter()
             .filter_map(|(holder, held)| Some((*holder, held.as_ref().ok()?.latest?)))
@@ -116,7 +115,7 @@ fn report(global: &Global, result: &Verification, held_by: &[(MemberId, u64)]) -
 
 /// The member that wrote the log. The records are not trusted to say it.
 async fn author(
-    client: &dyn MemberClient,
+    client: Requests<'_>,
     global: &Global,
     options: &AuditVerify,
 ) -> Result<MemberId, CommandError> {
@@ -124,7 +123,7 @@ async fn author(
         let missing = || {
             CommandError::usage("--dir needs the member that wrote this log", "add --member, or --offline")
         };
-        return find_member(client, global.deadline(), options.member.as_ref().ok_or_else(missing)?).await;
+        return find_member(client, options.member.as_ref().ok_or_else(missing)?).await;
     }
     let identity = data_dir::load(&Config::load(&global.config)?.data);
     Ok(identity.map_err(|error| CommandError::new(Exit::Refused, error, ""))?.member)

@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::engine::{self, NewMember};
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
-use crate::member_client::{MemberClient, request};
+use crate::member_client::Requests;
 use crate::output::CommandOutput;
 use crate::time_format::format_utc;
 use keyraft_core::events::Event;
@@ -16,14 +16,9 @@ use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
-use std::time::Duration;
 
 /// Writes a backup. The file gets its name when it is complete and on disk.
-pub(super) async fn create(
-    client: &dyn MemberClient,
-    limit: Duration,
-    path: &Path,
-) -> Result<CommandOutput, CommandError> {
+pub(super) async fn create(client: Requests<'_>, path: &Path) -> Result<CommandOutput, CommandError> {
     if path.exists() {
         let what = format!("{} exists, and a backup never replaces a file", path.display());
         return Err(CommandError::usage(what, "use another name, for example with the date"));
@@ -31,10 +26,10 @@ pub(super) async fn create(
     let failed = |error: io::Error| CommandError::io(format!("writing {}", path.display()), &error);
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new().prefix(".keyraft-backup.").tempfile_in(dir).map_err(failed)?;
-    let (id, summary) = request(client, limit, typed::begin_backup()).await?;
-    let copied = copy_pages(client, limit, id, |bytes| file.write_all(bytes).map_err(failed)).await;
+    let (id, summary) = client.request(typed::begin_backup()).await?;
+    let copied = copy_pages(client, id, |bytes| file.write_all(bytes).map_err(failed)).await;
     // If this is lost, the member closes the backup by itself later.
-    let _ = client.call(ClientRequest::Backup(BackupRequest::End(id)), limits::ATTEMPT).await;
+    let _ = client.member.call(ClientRequest::Backup(BackupRequest::End(id)), limits::ATTEMPT).await;
     copied?;
     file.as_file().sync_all().map_err(failed)?;
     file.persist_noclobber(path).map_err(|error| failed(error.error))?;
@@ -44,14 +39,13 @@ pub(super) async fn create(
 }
 
 async fn copy_pages(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     id: BackupId,
     mut write: impl FnMut(&[u8]) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     let mut next = Some(0);
     while let Some(from) = next {
-        let page = request(client, limit, typed::backup_page(id, from)).await?;
+        let page = client.request(typed::backup_page(id, from)).await?;
         if page.next.is_some_and(|next| next <= from) {
             return Err(keyraft_protocol::ApiError::unexpected_answer().into());
         }
@@ -70,8 +64,7 @@ pub async fn restore(
     let mut inputs = Inputs::default();
     let member = NewMember::read(config, so_pin, &mut inputs);
     inputs.check()?;
-    let member =
-        member.ok_or_else(|| CommandError::new(Exit::Unexpected, "the configuration cannot be read", ""))?;
+    let member = member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))?;
     let report = member.restore(verify(options)?).await?;
     engine::clear_attempt(config)?;
     if let Some((object, reason)) = report.unsupported.first_key_value() {

@@ -2,19 +2,17 @@
 
 use crate::cli::DomainCommand;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, request, status};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_protocol::{DomainChange, SecretBytes, typed};
-use std::time::Duration;
 
 pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     command: &DomainCommand,
 ) -> Result<CommandOutput, CommandError> {
     let (change, text) = match command {
-        DomainCommand::List => return Ok(output::domains(&status(client, limit).await?)),
+        DomainCommand::List => return Ok(output::domains(&client.status().await?)),
         DomainCommand::Add { name, secret_file } => {
             let secret = SecretSource::File(secret_file.clone()).read(SecretPurpose::AddedDomainSecret)?;
             let secret = SecretBytes(secret.as_bytes().to_vec().into());
@@ -28,5 +26,5 @@ pub(super) async fn run(
             format!("the cloning domain {name} was removed from this member"),
         ),
     };
-    Ok(CommandOutput::done(text).with_warnings(&request(client, limit, typed::change_domain(change)).await?))
+    Ok(CommandOutput::done(text).with_warnings(&client.request(typed::change_domain(change)).await?))
 }

@@ -6,7 +6,7 @@ mod report; // the result
 use crate::cli::Drill;
 use crate::command::key_lookup::with_label;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, Objects, objects, request, status};
+use crate::member_client::{MemberClient, Objects, Requests};
 use crate::output::CommandOutput;
 use crate::process;
 use keyraft_client::objects::NewObject;
@@ -24,20 +24,19 @@ const SIGNERS: usize = 4;
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     options: &Drill,
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
-    let before = status(client, limit).await?;
+    let before = client.status().await?;
     if !options.force {
         check_healthy(&before)?;
     }
-    let objects = objects(client, limit)?;
+    let objects = client.objects()?;
     let label = format!("keyraft-drill-{:016x}", objects.nonce());
     let pair = NewObject::Generated(KeyAlgorithm::Ec(Curve::P256));
     let key = objects.create(&pair, &with_label(&label)).await?;
-    let result = drill(client, limit, options, json, &before, (&objects, &label), &key).await;
+    let result = drill(client, options, json, &before, (&objects, &label), &key).await;
     // The keys of the test are deleted in any case.
     let leftover_keys = delete_test_keys(&objects, &label).await;
     let report = DrillReport { leftover_keys: leftover_keys?, ..result? };
@@ -59,12 +58,9 @@ fn check_healthy(status: &GroupStatus) -> Result<(), CommandError> {
         "it has no primary".to_string()
     } else if !out_of_sync.is_empty() {
         format!(
-            "{} out of sync",
-            if out_of_sync.len() == 1 {
-                format!("{} is", out_of_sync[0])
-            } else {
-                format!("{} are", out_of_sync.join(", "))
-            }
+            "{} {} out of sync",
+            out_of_sync.join(", "),
+            if out_of_sync.len() == 1 { "is" } else { "are" }
         )
     } else if status.members.iter().filter(|m| m.voter).count() < 2 {
         "there is no other voter that can take over as primary".to_string()
@@ -86,8 +82,7 @@ async fn delete_test_keys(objects: &Objects<'_>, label: &str) -> Result<usize, C
 
 /// Runs the load, and transfers the leadership in the meantime.
 async fn drill(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     options: &Drill,
     json: bool,
     before: &GroupStatus,
@@ -96,12 +91,12 @@ async fn drill(
 ) -> Result<DrillReport, CommandError> {
     let start = Clock.now();
     let duration = Duration::from_secs(options.seconds);
-    let load = Load::new(client, limit, start + duration, key)?;
+    let load = Load::new(client, start + duration, key)?;
     let bar = progress_bar(options.seconds, json);
     let signers = futures::future::join_all((0..SIGNERS).map(|_| load.sign()));
     let changes = load.change(objects, label);
-    let primaries = record_primaries(client, start + duration, &load, &bar, start);
-    let transfer = transfer_leadership(client, limit, start + duration / 3, &load);
+    let primaries = record_primaries(client.member, start + duration, &load, &bar, start);
+    let transfer = transfer_leadership(client, start + duration / 3, &load);
     let stop = async {
         tokio::select! {
             signal = process::stop_signal() => {
@@ -118,7 +113,7 @@ async fn drill(
         return Err(CommandError::new(Exit::Interrupted, format!("the drill was stopped by {signal}"), ""));
     }
     let (requested, answered) = transferred?;
-    let after = status(client, limit).await?;
+    let after = client.status().await?;
     Ok(DrillReport {
         seconds: options.seconds,
         signatures: signs.into_iter().fold(LoadStats::new(start), LoadStats::merge),
@@ -144,8 +139,7 @@ fn progress_bar(seconds: u64, json: bool) -> indicatif::ProgressBar {
 
 /// Transfers the leadership. Returns the times of the request and of its answer.
 async fn transfer_leadership(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     at: Instant,
     load: &Load<'_>,
 ) -> Result<(Instant, Instant), CommandError> {
@@ -160,7 +154,7 @@ async fn transfer_leadership(
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     let requested = Clock.now();
-    request(client, limit, typed::change(ClientRequest::StepDown { to: None })).await?;
+    client.request(typed::change(ClientRequest::StepDown { to: None })).await?;
     Ok((requested, Clock.now()))
 }
 

@@ -1,49 +1,50 @@
 //! Commands for the group and its members.
 
 use super::member_lookup::{find_member, find_optional_member};
+use super::member_roles;
 use super::places::{forget_member, remove_member};
-use super::{member_roles, run_change};
 use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, places, request, request_if_allowed, status};
+use crate::member_client::Requests;
 use crate::option_warning::option_warning;
 use crate::output::{self, CommandOutput, Risks};
 use crate::secret;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, WeakKeys};
+use keyraft_core::domain::{
+    DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, ServingRole, WeakKeys,
+};
 use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::time::Duration;
 
 pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     command: &Command,
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
     match command {
         Command::Invite { life, .. } => {
-            Ok(member_roles::invitation(&request(client, limit, typed::invite(*life)).await?))
+            Ok(member_roles::invitation(&client.request(typed::invite(*life)).await?))
         }
-        Command::Check => findings(&request(client, limit, typed::check()).await?, json),
+        Command::Check => findings(&client.request(typed::check()).await?, json),
         Command::Synchronize => {
             let spinner = spinner("comparing the group's state with every member's token", json);
-            let answer = request(client, limit, typed::synchronize()).await;
+            let answer = client.request(typed::synchronize()).await;
             spinner.finish_and_clear();
             member_roles::synchronized(answer?, json)
         }
-        Command::Coverage => Ok(output::coverage(&coverage(client, limit, json).await?)),
+        Command::Coverage => Ok(output::coverage(&coverage(client, json).await?)),
         Command::StepDown { to } => {
-            let to = find_optional_member(client, limit, to.as_ref()).await?;
-            run_change(client, limit, ClientRequest::StepDown { to }).await?;
-            let primary = status(client, limit).await?.primary.map(|m| m.to_string());
+            let to = find_optional_member(client, to.as_ref()).await?;
+            client.change(ClientRequest::StepDown { to }).await?;
+            let primary = client.status().await?.primary.map(|m| m.to_string());
             let text = primary
                 .as_ref()
                 .map_or("the primary has stepped down".into(), |m| format!("the primary is now {m}"));
             Ok(CommandOutput::line(text, json!({"done": true, "primary": primary})))
         }
-        Command::Recover(_) => match request(client, limit, typed::recover()).await? {
+        Command::Recover(_) => match client.request(typed::recover()).await? {
             None => Ok(CommandOutput::done("this member rejoins as soon as it has caught up")),
             Some(lines) if lines.is_empty() => {
                 Ok(CommandOutput::done("the token works: there is nothing to recover"))
@@ -56,37 +57,29 @@ pub(super) async fn run(
 }
 
 /// The output of `status`.
-pub(super) async fn status_view(
-    client: &dyn MemberClient,
-    limit: Duration,
-) -> Result<CommandOutput, CommandError> {
-    let group = status(client, limit).await?;
+pub(super) async fn status_view(client: Requests<'_>) -> Result<CommandOutput, CommandError> {
+    let group = client.status().await?;
     // At the same time, because each waits for silent members.
     let (reports, callers, risks) = tokio::try_join!(
-        request_if_allowed(client, limit, &group, typed::health_reports()),
-        request_if_allowed(client, limit, &group, typed::callers()),
-        risks(client, limit, &group)
+        client.request_if_allowed(&group, typed::health_reports()),
+        client.request_if_allowed(&group, typed::callers()),
+        risks(client, &group)
     )?;
     let callers = callers.unwrap_or_default();
-    let addresses =
-        if reports.is_some() { request(client, limit, typed::addresses()).await? } else { Vec::new() };
+    let addresses = if reports.is_some() { client.request(typed::addresses()).await? } else { Vec::new() };
     Ok(output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix()))
 }
 
 /// Without what this caller has no permission for, or what a release is too old for.
-pub(crate) async fn risks(
-    client: &dyn MemberClient,
-    limit: Duration,
-    group: &GroupStatus,
-) -> Result<Risks, CommandError> {
+pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<Risks, CommandError> {
     let copies = async {
         let (is_copy, copies) =
-            request_if_allowed(client, limit, group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
+            client.request_if_allowed(group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
         // A copy refuses the other requests, which would be repeated until their deadline.
         if is_copy { Err(Ok(Risks { is_copy, copies, ..Risks::default() })) } else { Ok(copies) }
     };
-    let dependents = request_if_allowed(client, limit, group, typed::dependent_applications());
-    let others = async { Ok(tokio::join!(dependents, places(client, limit, group))) };
+    let dependents = client.request_if_allowed(group, typed::dependent_applications());
+    let others = async { Ok(tokio::join!(dependents, client.places(group))) };
     let (copies, (dependents, places)) = match tokio::try_join!(copies, others) {
         Ok(all) => all,
         Err(result) => return result,
@@ -116,17 +109,13 @@ fn spinner(text: &str, json: bool) -> indicatif::ProgressBar {
 }
 
 /// All rows of `coverage`, requested in several pages.
-pub(crate) async fn coverage(
-    client: &dyn MemberClient,
-    limit: Duration,
-    json: bool,
-) -> Result<Vec<CoverageRow>, CommandError> {
-    let total = status(client, limit).await?.objects;
+pub(crate) async fn coverage(client: Requests<'_>, json: bool) -> Result<Vec<CoverageRow>, CommandError> {
+    let total = client.status().await?.objects;
     let progress = spinner("asking every member", json);
     let mut all: Vec<CoverageRow> = Vec::new();
     loop {
         let after: Option<ObjectId> = all.last().map(|row| row.object);
-        let (rows, more) = request(client, limit, typed::coverage(after)).await?;
+        let (rows, more) = client.request(typed::coverage(after)).await?;
         let end = rows.is_empty() || !more;
         all.extend(rows);
         progress.set_message(format!("{} of {total} objects", all.len()));
@@ -137,46 +126,61 @@ pub(crate) async fn coverage(
     }
 }
 
-pub(super) async fn member(
-    client: &dyn MemberClient,
-    limit: Duration,
-    command: &Member,
-) -> Result<CommandOutput, CommandError> {
+pub(super) async fn member(client: Requests<'_>, command: &Member) -> Result<CommandOutput, CommandError> {
     match command {
-        Member::List => Ok(output::members(&status(client, limit).await?)),
-        Member::Remove { member } => remove_member(client, limit, member).await,
-        Member::Forget { member } => forget_member(client, limit, member).await,
+        Member::List => Ok(output::members(&client.status().await?)),
+        Member::Remove { member } => remove_member(client, member).await,
+        Member::Forget { member } => forget_member(client, member).await,
         Member::Priority { member, priority } => {
-            let member = find_member(client, limit, member).await?;
+            let member = find_member(client, member).await?;
             let change = ClientRequest::SetPriority { member, priority: *priority };
-            run_change(client, limit, change).await?;
+            client.change(change).await?;
             Ok(CommandOutput::done(format!("{member} has priority {priority}")))
         }
         Member::SetAddress { member, address } => {
-            let member = find_member(client, limit, member).await?;
-            let warnings = request(client, limit, typed::set_member_address(member, address.clone())).await?;
+            let member = find_member(client, member).await?;
+            let warnings = client.request(typed::set_member_address(member, address.clone())).await?;
             Ok(CommandOutput::done(format!("{member} is looked for at {address}")).with_warnings(&warnings))
         }
         Member::Weight { member, weight } => {
-            let member = find_member(client, limit, member).await?;
-            run_change(client, limit, ClientRequest::SetWeight { member, weight: *weight }).await?;
+            let member = find_member(client, member).await?;
+            client.change(ClientRequest::SetWeight { member, weight: *weight }).await?;
             Ok(CommandOutput::done(format!("{member} has weight {weight}")))
         }
-        other => member_roles::member(client, limit, other).await,
+        Member::AddStandby(options) => {
+            Ok(member_roles::invitation(&client.request(typed::invite_standby(options.life)).await?))
+        }
+        Member::Activate(one) => {
+            let member = find_member(client, &one.member).await?;
+            client
+                .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Active })
+                .await?;
+            Ok(CommandOutput::done(format!("{member} is active: it serves while it is in sync")))
+        }
+        Member::Standby(one) => {
+            let member = find_member(client, &one.member).await?;
+            client
+                .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Standby })
+                .await?;
+            Ok(CommandOutput::done(format!(
+                "{member} is a standby: it serves only while no active member does"
+            )))
+        }
+        Member::Recover(one) => {
+            let member = find_member(client, &one.member).await?;
+            client.change(ClientRequest::RecoverMember(member)).await?;
+            Ok(CommandOutput::done(format!("{member} rejoins as soon as it is reachable and has caught up")))
+        }
     }
 }
 
-pub(super) async fn option(
-    client: &dyn MemberClient,
-    limit: Duration,
-    command: &Options,
-) -> Result<CommandOutput, CommandError> {
+pub(super) async fn option(client: Requests<'_>, command: &Options) -> Result<CommandOutput, CommandError> {
     match command {
-        Options::Show => Ok(output::options(&status(client, limit).await?)),
+        Options::Show => Ok(output::options(&client.status().await?)),
         Options::Set { name, value } => {
             let option = parse_option(name, value)?;
-            let group = status(client, limit).await?;
-            run_change(client, limit, ClientRequest::SetOption(option)).await?;
+            let group = client.status().await?;
+            client.change(ClientRequest::SetOption(option)).await?;
             let text = format!("{name} is {value}{}", option_note(option));
             Ok(match option_warning(option, group.options, group.members.len()) {
                 Some(warning) => CommandOutput::line(
@@ -189,11 +193,7 @@ pub(super) async fn option(
     }
 }
 
-pub(super) async fn pin(
-    client: &dyn MemberClient,
-    limit: Duration,
-    command: &PinCommand,
-) -> Result<CommandOutput, CommandError> {
+pub(super) async fn pin(client: Requests<'_>, command: &PinCommand) -> Result<CommandOutput, CommandError> {
     let PinCommand::Set(options) = command;
     let (role, name) = match options.role {
         PinRole::User => (Role::User, "user's"),
@@ -205,7 +205,7 @@ pub(super) async fn pin(
             CommandError::usage("no PIN was specified", "use --pin-file, --pin-env or --pin-credential")
         })?;
     let pin = crate::engine::group_pin(&source, secret::SecretPurpose::NewPin)?;
-    run_change(client, limit, ClientRequest::SetPin { role, pin }).await?;
+    client.change(ClientRequest::SetPin { role, pin }).await?;
     Ok(CommandOutput::done(format!("the {name} PIN was set")))
 }
 

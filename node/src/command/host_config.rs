@@ -3,31 +3,29 @@
 use super::places::vacant_places;
 use crate::cli::{HostConfigCommand, HostServer};
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, objects};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use keyraft_core::domain::{
     HostConfig, HostConfigEdit, HostSettings, HostSettingsUpdate, ManagementChange, Name, Place, Server,
 };
-use std::time::Duration;
 
 pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     command: &HostConfigCommand,
 ) -> Result<CommandOutput, CommandError> {
-    let group = objects(client, limit)?;
+    let group = client.objects()?;
     let (name, edit) = match command {
         HostConfigCommand::List => {
             let view = output::host_configs(&group.settings().await?);
-            let places = vacant_places(client, limit).await?;
+            let places = vacant_places(client).await?;
             return Ok(view.with_vacancies(&places, |place| matches!(place, Place::Server { .. })));
         }
-        HostConfigCommand::Show { name } => return show(client, limit, name).await,
+        HostConfigCommand::Show { name } => return show(client, name).await,
         HostConfigCommand::Create(options) => {
             let settings = options.update().applied_to(HostSettings::default());
             let config = HostConfig { settings, ..HostConfig::default() };
             let change = ManagementChange::CreateHostConfig { name: options.name.clone(), config };
-            return change_and_show(client, limit, &options.name, change).await;
+            return change_and_show(client, &options.name, change).await;
         }
         HostConfigCommand::Delete { name } => {
             group.manage(ManagementChange::DeleteHostConfig(name.clone())).await?;
@@ -57,7 +55,7 @@ pub(super) async fn run(
             let server = match group.settings().await?.find_server(server) {
                 Ok(server) => server,
                 Err(unknown) => {
-                    Server::Member(vacant_places(client, limit).await?.former_named(server).ok_or(unknown)?)
+                    Server::Member(vacant_places(client).await?.former_named(server).ok_or(unknown)?)
                 }
             };
             (name, HostConfigEdit::RemoveServer { cluster: cluster.clone(), server })
@@ -65,23 +63,22 @@ pub(super) async fn run(
         HostConfigCommand::RemoveClusters { name } => (name, HostConfigEdit::RemoveClusters),
         HostConfigCommand::RemoveServers { name } => (name, HostConfigEdit::RemoveServers),
     };
-    change_and_show(client, limit, name, ManagementChange::EditHostConfig { name: name.clone(), edit }).await
+    change_and_show(client, name, ManagementChange::EditHostConfig { name: name.clone(), edit }).await
 }
 
 async fn change_and_show(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     name: &Name,
     change: ManagementChange,
 ) -> Result<CommandOutput, CommandError> {
-    objects(client, limit)?.manage(change).await.map_err(|failure| {
+    client.objects()?.manage(change).await.map_err(|failure| {
         if failure.may_have_happened() {
             let help = format!("the change may still happen: check 'keyraft host-config show {name}'");
             return CommandError { help, ..failure.into() };
         }
         failure.into()
     })?;
-    show(client, limit, name).await.map_err(|error| {
+    show(client, name).await.map_err(|error| {
         CommandError::new(
             error.exit,
             format!("the change was made, but cannot be shown: {}", error.message),
@@ -90,13 +87,9 @@ async fn change_and_show(
     })
 }
 
-async fn show(
-    client: &dyn MemberClient,
-    limit: Duration,
-    name: &Name,
-) -> Result<CommandOutput, CommandError> {
-    let settings = objects(client, limit)?.settings().await?;
+async fn show(client: Requests<'_>, name: &Name) -> Result<CommandOutput, CommandError> {
+    let settings = client.objects()?.settings().await?;
     let view = output::host_config(&settings, name, settings.host_config(name)?);
     let is_shown = |place: &Place| matches!(place, Place::Server { host_config, .. } if host_config == name);
-    Ok(view.with_vacancies(&vacant_places(client, limit).await?, is_shown))
+    Ok(view.with_vacancies(&vacant_places(client).await?, is_shown))
 }

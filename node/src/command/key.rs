@@ -5,21 +5,19 @@ use super::{key_copy, key_csr, key_encapsulation, key_import, key_operations};
 use crate::cli::{Key, KeyTraits, Usage};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, Objects, delete_all, objects};
+use crate::member_client::{Objects, Requests, delete_all};
 use crate::output::{self, CommandOutput};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
 use keyraft_protocol::ObjectRow;
 use serde_json::json;
-use std::time::Duration;
 
 pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     command: &Key,
     json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
-    let objects = objects(client, limit)?;
+    let objects = client.objects()?;
     let lookup = KeyLookup::new(&objects);
     let view = match command {
         Key::Create(create) => {
@@ -30,7 +28,7 @@ pub(super) async fn run(
             let (object, warnings) = key_import::read(import)?;
             create_object(&objects, &object, &import.traits, warnings).await?
         }
-        Key::Adopt { label } => super::key_adoption::run(client, limit, label.as_deref()).await?,
+        Key::Adopt { label } => super::key_adoption::run(client, label.as_deref()).await?,
         Key::List { label, limit: max } => {
             let template = label.as_deref().map(with_label).unwrap_or_default();
             let (rows, more) = objects.list(&template, *max as usize).await?;
@@ -51,23 +49,23 @@ pub(super) async fn run(
             let deleted: Vec<u64> = found.iter().map(|object| object.0).collect();
             CommandOutput::line(format!("deleted {}", ids.join(" and ")), json!({"deleted": deleted}))
         }
-        Key::Copy { key, to } => key_copy::run(&objects, key, to, limit).await?,
+        Key::Copy { key, to } => key_copy::run(&objects, key, to, client.limit).await?,
         Key::Release { key, to } => {
             let object = lookup.find(key, KeyRole::Private).await?.object;
             objects.release_key(object, to).await?;
             let text = format!("key {object} was released to the client {to}: no other client can fetch it");
             CommandOutput::line(text, json!({"released": object.0, "client": to.to_string()}))
         }
-        Key::Csr(options) => key_csr::run(client, limit, options).await?,
-        Key::Sign(sign) => return key_operations::sign(client, limit, sign, json).await,
-        Key::Verify(verify) => return key_operations::verify(client, limit, verify).await,
-        Key::Encrypt(cipher) => return key_operations::encrypt(client, limit, cipher, json).await,
-        Key::Decrypt(cipher) => return key_operations::decrypt(client, limit, cipher, json).await,
+        Key::Csr(options) => key_csr::run(client, options).await?,
+        Key::Sign(sign) => return key_operations::sign(client, sign, json).await,
+        Key::Verify(verify) => return key_operations::verify(client, verify).await,
+        Key::Encrypt(cipher) => return key_operations::encrypt(client, cipher, json).await,
+        Key::Decrypt(cipher) => return key_operations::decrypt(client, cipher, json).await,
         Key::Encapsulate(options) => {
-            return key_encapsulation::encapsulate(client, limit, options, json).await;
+            return key_encapsulation::encapsulate(client, options, json).await;
         }
         Key::Decapsulate(options) => {
-            return key_encapsulation::decapsulate(client, limit, options, json).await;
+            return key_encapsulation::decapsulate(client, options, json).await;
         }
     };
     Ok(Some(view))

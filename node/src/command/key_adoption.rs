@@ -1,17 +1,12 @@
 //! `key adopt`: one request for each object, so that the deadline does not depend on their number.
 
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use keyraft_protocol::typed;
-use std::time::Duration;
 
-pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
-    label: Option<&str>,
-) -> Result<CommandOutput, CommandError> {
-    let objects = request(client, limit, typed::foreign_objects(label.map(str::to_string))).await?;
+pub(super) async fn run(client: Requests<'_>, label: Option<&str>) -> Result<CommandOutput, CommandError> {
+    let objects = client.request(typed::foreign_objects(label.map(str::to_string))).await?;
     if let Some(label) = label.filter(|_| objects.is_empty()) {
         let what =
             format!("the member's token has no key or certificate of its own with the label '{label}'");
@@ -19,7 +14,7 @@ pub(super) async fn run(
     }
     let (count, mut rows) = (objects.len(), Vec::new());
     for object in objects {
-        match request(client, limit, typed::adopt_key(object)).await {
+        match client.request(typed::adopt_key(object)).await {
             Ok(row) => rows.push(row),
             Err(failure) => {
                 let help =

@@ -5,8 +5,8 @@ use super::key_operations::{SignatureMethod, choose_mechanism, signature};
 use super::streams;
 use crate::cli::{Format, KeyCsr};
 use crate::encoding::to_pem;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, objects};
+use crate::exit::CommandError;
+use crate::member_client::Requests;
 use crate::output::CommandOutput;
 use const_oid::db::rfc5912;
 use keyraft_client::objects::{NamedMechanism, Purpose};
@@ -18,14 +18,9 @@ use spki::AlgorithmIdentifierRef;
 use spki::der::asn1::{AnyRef, BitStringRef};
 use spki::der::{self, Decode, Encode, Tag};
 use std::fmt::Display;
-use std::time::Duration;
 
-pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
-    options: &KeyCsr,
-) -> Result<CommandOutput, CommandError> {
-    let row = KeyLookup::new(&objects(client, limit)?).find(&options.with.key, KeyRole::Private).await?;
+pub(super) async fn run(client: Requests<'_>, options: &KeyCsr) -> Result<CommandOutput, CommandError> {
+    let row = KeyLookup::new(&client.objects()?).find(&options.with.key, KeyRole::Private).await?;
     let public = row.bytes(AttributeType::PUBLIC_KEY_INFO).and_then(PublicKey::parse).ok_or_else(|| {
         CommandError::usage(
             format!("object {} has no public key", row.object),
@@ -46,7 +41,7 @@ pub(super) async fn run(
     let template = KeyPair::generate().and_then(|key| params.serialize_request(&key)).map_err(failed)?;
     let info = request_info(template.der(), public.spki()).map_err(failed)?;
     let method = SignatureMethod { named, context: &[], format: Format::Der };
-    let (signed, _) = signature(client, limit, &options.with, &row, method, &info).await?;
+    let (signed, _) = signature(client, &options.with, &row, method, &info).await?;
     let pem = to_pem("CERTIFICATE REQUEST", &request(info, algorithm, &signed).map_err(failed)?);
 
     let json = json!({"csr": pem, "mechanism": named.name()});
@@ -60,7 +55,7 @@ pub(super) async fn run(
 }
 
 fn failed(error: impl Display) -> CommandError {
-    CommandError::new(Exit::Unexpected, format!("encoding the request: {error}"), "")
+    CommandError::unexpected(format!("encoding the request: {error}"))
 }
 
 /// None if this combination is not supported.

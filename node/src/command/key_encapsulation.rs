@@ -6,15 +6,13 @@ use super::streams;
 use crate::cli::{KeyDecapsulate, KeyEncapsulate, KeyKem};
 use crate::encoding::Encoding;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, objects};
+use crate::member_client::Requests;
 use crate::output::CommandOutput;
 use keyraft_client::objects::SharedSecret;
 use serde_json::{Value, json};
-use std::time::Duration;
 
 pub(super) async fn encapsulate(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     options: &KeyEncapsulate,
     json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
@@ -26,9 +24,9 @@ pub(super) async fn encapsulate(
             "use --out FILE for the ciphertext, and another file or standard output for --secret",
         ));
     }
-    let objects = objects(client, limit)?;
+    let objects = client.objects()?;
     let row = KeyLookup::new(&objects).find(&with.key, KeyRole::Public).await?;
-    let at = find_optional_member(client, limit, with.at.as_ref()).await?;
+    let at = find_optional_member(client, with.at.as_ref()).await?;
     let shared = objects.at(at).encapsulate(row.object, row.algorithm).await?;
     // The secret is first: if two paths name one file, the file that is sent to the other side does not contain it.
     let mut fields = write_secret(with, &shared, json)?;
@@ -40,17 +38,16 @@ pub(super) async fn encapsulate(
 }
 
 pub(super) async fn decapsulate(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     options: &KeyDecapsulate,
     json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
     let with = &options.with;
-    let objects = objects(client, limit)?;
+    let objects = client.objects()?;
     let row = KeyLookup::new(&objects).find(&with.key, KeyRole::Private).await?;
     let input = streams::read(options.input.as_deref())?;
     let ciphertext = Encoding::decode_or_raw(with.encoding, &input, "the ciphertext")?;
-    let at = find_optional_member(client, limit, with.at.as_ref()).await?;
+    let at = find_optional_member(client, with.at.as_ref()).await?;
     let shared = objects.at(at).decapsulate(row.object, row.algorithm, &ciphertext).await?;
     let fields = write_secret(with, &shared, json)?;
     Ok(json.then(|| CommandOutput::line("", fields)))

@@ -43,14 +43,10 @@ fn parse(name: &str) -> KeyName {
 }
 
 /// Finds keys.
+#[derive(derive_new::new)]
 pub struct KeyLookup<'a, 'c>(&'a Objects<'c>);
 
-impl<'a, 'c> KeyLookup<'a, 'c> {
-    /// Finds keys among the objects of the group.
-    pub fn new(objects: &'a Objects<'c>) -> Self {
-        Self(objects)
-    }
-
+impl KeyLookup<'_, '_> {
     /// The only object with this name.
     pub async fn find(&self, name: &str, role: KeyRole) -> Result<ObjectRow, CommandError> {
         let label = match parse(name) {

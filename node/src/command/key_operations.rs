@@ -7,15 +7,14 @@ use crate::cli::{Format, KeyCipher, KeySign, KeyUse, KeyVerify, Streams};
 use crate::encoding::Encoding;
 use crate::exit::{CommandError, Exit};
 use crate::mechanism;
-use crate::member_client::{MemberClient, objects};
+use crate::member_client::Requests;
 use crate::output::CommandOutput;
-use aws_lc_rs::rand;
+use crate::secret::fill_random;
 use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
 use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{ObjectRow, SecretBytes};
 use serde_json::json;
-use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// An operation with a key.
@@ -29,12 +28,8 @@ pub(crate) struct KeyOperation {
 
 impl KeyOperation {
     /// Executes it. Returns the output and the member that executed it.
-    pub async fn run(
-        &self,
-        client: &dyn MemberClient,
-        limit: Duration,
-    ) -> Result<(Zeroizing<Vec<u8>>, MemberId), CommandError> {
-        let objects = objects(client, limit)?.at(self.at);
+    pub async fn run(&self, client: Requests<'_>) -> Result<(Zeroizing<Vec<u8>>, MemberId), CommandError> {
+        let objects = client.objects()?.at(self.at);
         let (kind, mechanism) = (self.kind.clone(), self.mechanism.clone());
         let data = SecretBytes(self.data.clone());
         let (output, by) = objects.use_key(self.object, kind, mechanism, data).await?;
@@ -73,8 +68,7 @@ pub(super) struct SignatureMethod<'a> {
 
 /// Signs data with a key. Returns the signature and the member that made it.
 pub(super) async fn signature(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     with: &KeyUse,
     key: &ObjectRow,
     method: SignatureMethod<'_>,
@@ -86,9 +80,9 @@ pub(super) async fn signature(
         kind: UseKind::Sign,
         mechanism: named.with_context(key.algorithm, context)?,
         data: Zeroizing::new(named.token_input(data.to_vec())),
-        at: find_optional_member(client, limit, with.at.as_ref()).await?,
+        at: find_optional_member(client, with.at.as_ref()).await?,
     };
-    let (raw, by) = operation.run(client, limit).await?;
+    let (raw, by) = operation.run(client).await?;
     Ok((if named.is_ecdsa() && format == Format::Der { ecdsa::to_der(&raw) } else { raw.to_vec() }, by))
 }
 
@@ -114,27 +108,25 @@ impl OperationResult<'_> {
 }
 
 pub(super) async fn sign(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     sign: &KeySign,
     json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
-    let row = KeyLookup::new(&objects(client, limit)?).find(&sign.with.key, KeyRole::Private).await?;
+    let row = KeyLookup::new(&client.objects()?).find(&sign.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&sign.with, &row, Purpose::Sign)?;
     let data = streams::read(sign.streams.input.as_deref())?;
     let context = sign.context.as_deref().unwrap_or_default().as_bytes();
     let method = SignatureMethod { named, context, format: sign.format };
-    let (bytes, by) = signature(client, limit, &sign.with, &row, method, &data).await?;
+    let (bytes, by) = signature(client, &sign.with, &row, method, &data).await?;
     let encoding = sign.encoding.unwrap_or_else(|| streams::default_encoding(sign.streams.out.as_deref()));
     OperationResult { name: "signature", bytes: &bytes, encoding, named, by }.write(&sign.streams, json)
 }
 
 pub(super) async fn verify(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     verify: &KeyVerify,
 ) -> Result<Option<CommandOutput>, CommandError> {
-    let row = KeyLookup::new(&objects(client, limit)?).find(&verify.with.key, KeyRole::Public).await?;
+    let row = KeyLookup::new(&client.objects()?).find(&verify.with.key, KeyRole::Public).await?;
     let named = choose_mechanism(&verify.with, &row, Purpose::Sign)?;
     let input = streams::read(Some(&verify.signature))?;
     let mut signature = Encoding::decode_or_raw(verify.encoding, &input, "the signature")?;
@@ -148,9 +140,9 @@ pub(super) async fn verify(
         kind: UseKind::Verify(signature),
         mechanism: named.with_context(row.algorithm, context)?,
         data: Zeroizing::new(named.token_input(data.to_vec())),
-        at: find_optional_member(client, limit, verify.with.at.as_ref()).await?,
+        at: find_optional_member(client, verify.with.at.as_ref()).await?,
     };
-    match operation.run(client, limit).await {
+    match operation.run(client).await {
         Ok((_, by)) => {
             let json = json!({"good": true, "by": by.to_string(), "mechanism": named.name()});
             Ok(Some(CommandOutput::line(format!("the signature is valid ({}, {by})", named.name()), json)))
@@ -164,14 +156,6 @@ pub(super) async fn verify(
     }
 }
 
-fn random(count: usize) -> Result<Vec<u8>, CommandError> {
-    let mut bytes = vec![0; count];
-    rand::fill(&mut bytes).map_err(|_| {
-        CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
-    })?;
-    Ok(bytes)
-}
-
 /// The request for an encryption, and the nonce or IV that precedes the ciphertext.
 pub(crate) fn encryption(
     object: ObjectId,
@@ -180,7 +164,8 @@ pub(crate) fn encryption(
     aad: &[u8],
     at: Option<MemberId>,
 ) -> Result<(KeyOperation, Vec<u8>), CommandError> {
-    let prefix = random(named.prefix_bytes())?;
+    let mut prefix = vec![0; named.prefix_bytes()];
+    fill_random(&mut prefix)?;
     let mechanism = named.mechanism(&prefix, aad);
     Ok((KeyOperation { object, kind: UseKind::Encrypt, mechanism, data, at }, prefix))
 }
@@ -211,37 +196,35 @@ pub(crate) fn decryption(
 }
 
 pub(super) async fn encrypt(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     cipher: &KeyCipher,
     json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
-    let row = KeyLookup::new(&objects(client, limit)?).find(&cipher.with.key, KeyRole::Public).await?;
+    let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Public).await?;
     let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
     check_aad(named, cipher)?;
     let data = streams::read(cipher.streams.input.as_deref())?;
-    let at = find_optional_member(client, limit, cipher.with.at.as_ref()).await?;
+    let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
     let (operation, prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
-    let (ciphertext, by) = operation.run(client, limit).await?;
+    let (ciphertext, by) = operation.run(client).await?;
     let bytes = &[&prefix[..], &ciphertext].concat();
     OperationResult { name: "ciphertext", bytes, encoding: cipher.encoding, named, by }
         .write(&cipher.streams, json)
 }
 
 pub(super) async fn decrypt(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     cipher: &KeyCipher,
     json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
-    let row = KeyLookup::new(&objects(client, limit)?).find(&cipher.with.key, KeyRole::Private).await?;
+    let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
     check_aad(named, cipher)?;
     let input = streams::read_up_to(cipher.streams.input.as_deref(), limits::CIPHERTEXT_FILE_MAX_BYTES)?;
     let ciphertext = cipher.encoding.decode(&input, "the ciphertext")?;
-    let at = find_optional_member(client, limit, cipher.with.at.as_ref()).await?;
+    let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
     let operation = decryption(row.object, named, &ciphertext, cipher.aad.as_bytes(), at)?;
-    let (bytes, by) = operation.run(client, limit).await?;
+    let (bytes, by) = operation.run(client).await?;
     OperationResult { name: "plaintext", bytes: &bytes, encoding: Encoding::Raw, named, by }
         .write(&cipher.streams, json)
 }

@@ -2,21 +2,16 @@
 
 use crate::cli::MemberName;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, status};
+use crate::member_client::Requests;
 use keyraft_core::domain::MemberId;
-use std::time::Duration;
 
 /// The id of a member. It needs no quorum. An id is not checked, because it may belong to a removed member.
-pub(super) async fn find_member(
-    client: &dyn MemberClient,
-    limit: Duration,
-    member: &MemberName,
-) -> Result<MemberId, CommandError> {
+pub(super) async fn find_member(client: Requests<'_>, member: &MemberName) -> Result<MemberId, CommandError> {
     let name = match member {
         MemberName::Id(id) => return Ok(*id),
         MemberName::Name(name) => name,
     };
-    let members = status(client, limit).await?.members;
+    let members = client.status().await?.members;
     members.iter().find(|row| row.name == *name).map(|row| row.member).ok_or_else(|| {
         let remedy = "'keyraft member list' shows the names and ids of the members";
         CommandError::new(Exit::NotFound, format!("there is no member '{name}'"), remedy)
@@ -25,12 +20,11 @@ pub(super) async fn find_member(
 
 /// The same for an argument that may be omitted.
 pub(super) async fn find_optional_member(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     member: Option<&MemberName>,
 ) -> Result<Option<MemberId>, CommandError> {
     match member {
-        Some(member) => find_member(client, limit, member).await.map(Some),
+        Some(member) => find_member(client, member).await.map(Some),
         None => Ok(None),
     }
 }

@@ -1,49 +1,12 @@
-//! Commands for the roles and the recovery of members, and `synchronize`.
+//! Invitations, `recovery-mode` and `synchronize`.
 
-use super::member_lookup::find_member;
-use super::run_change;
-use crate::cli::{Member, RecoveryKind, RecoveryMode};
+use crate::cli::{RecoveryKind, RecoveryMode};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
-use keyraft_core::domain::{AutoRecovery, GroupOption, ServingRole};
+use keyraft_core::domain::{AutoRecovery, GroupOption};
 use keyraft_protocol::{ClientRequest, typed};
 use serde_json::json;
-use std::time::Duration;
-
-/// Executes the commands of `member`, except for its list and removal.
-pub(super) async fn member(
-    client: &dyn MemberClient,
-    limit: Duration,
-    command: &Member,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        Member::AddStandby(options) => {
-            let life_seconds = options.life;
-            Ok(invitation(&request(client, limit, typed::invite_standby(life_seconds)).await?))
-        }
-        Member::Activate(one) => {
-            let (member, serving_role) =
-                (find_member(client, limit, &one.member).await?, ServingRole::Active);
-            run_change(client, limit, ClientRequest::SetServingRole { member, serving_role }).await?;
-            Ok(CommandOutput::done(format!("{member} is active: it serves while it is in sync")))
-        }
-        Member::Standby(one) => {
-            let (member, serving_role) =
-                (find_member(client, limit, &one.member).await?, ServingRole::Standby);
-            run_change(client, limit, ClientRequest::SetServingRole { member, serving_role }).await?;
-            Ok(CommandOutput::done(format!(
-                "{member} is a standby: it serves only while no active member does"
-            )))
-        }
-        Member::Recover(one) => {
-            let member = find_member(client, limit, &one.member).await?;
-            run_change(client, limit, ClientRequest::RecoverMember(member)).await?;
-            Ok(CommandOutput::done(format!("{member} rejoins as soon as it is reachable and has caught up")))
-        }
-        other => Err(CommandError::usage(format!("{other:?} is handled by another function"), "")),
-    }
-}
 
 /// The output of an invitation.
 pub(super) fn invitation(text: &str) -> CommandOutput {
@@ -52,8 +15,7 @@ pub(super) fn invitation(text: &str) -> CommandOutput {
 
 /// `recovery-mode`.
 pub(super) async fn recovery_mode(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     options: &RecoveryMode,
 ) -> Result<CommandOutput, CommandError> {
     let retries = match options.mode {
@@ -65,7 +27,7 @@ pub(super) async fn recovery_mode(
         RecoveryKind::Auto => options.retries,
     };
     let recovery = AutoRecovery { retries, interval_seconds: options.interval };
-    run_change(client, limit, ClientRequest::SetOption(GroupOption::AutoRecovery(recovery))).await?;
+    client.change(ClientRequest::SetOption(GroupOption::AutoRecovery(recovery))).await?;
     Ok(CommandOutput::line(output::recovery_text(&recovery), output::recovery_json(&recovery)))
 }
 

@@ -7,7 +7,6 @@ mod client; // applications with a certificate
 mod credentials; // writes the folder of an application or an operator
 mod domain; // cloning domains
 mod drill; // `drill`
-mod explain; // `explain`
 pub(crate) mod force_quorum; // `force-quorum`
 mod group; // the group and its members
 pub(crate) use group::{coverage, risks};
@@ -21,7 +20,7 @@ mod key_import; // reads the file of `key import`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod member_lookup; // finds a member by id or name
-mod member_roles; // roles and recovery of members
+mod member_roles; // invitations, `recovery-mode` and `synchronize`
 mod operator; // operators with a certificate
 mod places; // `member remove` and `member forget`
 mod quotas; // quotas of clients
@@ -36,40 +35,39 @@ pub(crate) use key_lookup::with_label;
 
 use crate::cli::{AuditCommand, BackupCommand, Cli, Command};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request};
-use crate::output::CommandOutput;
-use keyraft_protocol::{ClientRequest, typed};
+use crate::member_client::Requests;
+use crate::output::{self, CommandOutput};
+use keyraft_protocol::typed;
 use std::io::Write;
-use std::time::Duration;
 
 /// Executes a command at a member, and returns its output. None if the command has printed it.
-pub async fn run(client: &dyn MemberClient, cli: &Cli) -> Result<Option<CommandOutput>, CommandError> {
-    let limit = cli.global.deadline();
+pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput>, CommandError> {
     match &cli.command {
-        Command::Address(command) => addresses::run(client, limit, command).await.map(Some),
-        Command::Domain(command) => domain::run(client, limit, command).await.map(Some),
-        Command::Key(command) => key::run(client, limit, command, cli.global.json).await,
+        Command::Address(command) => addresses::run(client, command).await.map(Some),
+        Command::Domain(command) => domain::run(client, command).await.map(Some),
+        Command::Key(command) => key::run(client, command, cli.global.json).await,
         Command::Status(_) => status::show(client, &cli.global).await.map(|()| None),
-        Command::Smk(command) => smk::run(client, limit, command).await.map(Some),
-        Command::Member(command) => group::member(client, limit, command).await.map(Some),
-        Command::Client(command) => client::run(client, limit, command).await.map(Some),
-        Command::HostConfig(command) => host_config::run(client, limit, command).await.map(Some),
+        Command::Smk(command) => smk::run(client, command).await.map(Some),
+        Command::Member(command) => group::member(client, command).await.map(Some),
+        Command::Client(command) => client::run(client, command).await.map(Some),
+        Command::HostConfig(command) => host_config::run(client, command).await.map(Some),
         Command::Operator(command) => {
-            operator::run(client, limit, command, cli.global.operator.as_deref()).await.map(Some)
+            operator::run(client, command, cli.global.operator.as_deref()).await.map(Some)
         }
-        Command::Settings(command) => settings::run(client, limit, command).await.map(Some),
-        Command::Backup(BackupCommand::Create { file }) => {
-            backup::create(client, limit, file).await.map(Some)
+        Command::Settings(command) => settings::run(client, command).await.map(Some),
+        Command::Backup(BackupCommand::Create { file }) => backup::create(client, file).await.map(Some),
+        Command::Explain(options) => {
+            let (rows, silent) = client.request(typed::explain(options.client.clone(), options.last)).await?;
+            Ok(Some(output::operations(&rows, &silent)))
         }
-        Command::Explain(options) => explain::run(client, limit, options).await.map(Some),
         Command::Audit(AuditCommand::Verify(options)) => {
             audit::verify(client, &cli.global, options).await.map(|()| None)
         }
-        Command::Drill(options) => drill::run(client, limit, options, cli.global.json).await.map(Some),
-        Command::Pin(command) => group::pin(client, limit, command).await.map(Some),
-        Command::RecoveryMode(options) => member_roles::recovery_mode(client, limit, options).await.map(Some),
-        Command::GroupOption(command) => group::option(client, limit, command).await.map(Some),
-        other => group::run(client, limit, other, cli.global.json).await.map(Some),
+        Command::Drill(options) => drill::run(client, options, cli.global.json).await.map(Some),
+        Command::Pin(command) => group::pin(client, command).await.map(Some),
+        Command::RecoveryMode(options) => member_roles::recovery_mode(client, options).await.map(Some),
+        Command::GroupOption(command) => group::option(client, command).await.map(Some),
+        other => group::run(client, other, cli.global.json).await.map(Some),
     }
 }
 
@@ -88,15 +86,6 @@ pub fn write_out(bytes: &[u8]) -> Result<(), CommandError> {
         }
         _ => Ok(()),
     }
-}
-
-/// Executes a change without a result.
-async fn run_change(
-    client: &dyn MemberClient,
-    limit: Duration,
-    change: ClientRequest,
-) -> Result<(), CommandError> {
-    Ok(request(client, limit, typed::change(change)).await?)
 }
 
 /// The error of a check that found problems.

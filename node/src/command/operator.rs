@@ -3,7 +3,7 @@
 use super::credentials::NewCredentials;
 use crate::cli::OperatorCommand;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, objects, request};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
@@ -11,20 +11,18 @@ use keyraft_core::domain::ManagementChange;
 use keyraft_protocol::typed;
 use serde_json::json;
 use std::path::Path;
-use std::time::Duration;
 
 pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     command: &OperatorCommand,
     own_folder: Option<&Path>,
 ) -> Result<CommandOutput, CommandError> {
     match command {
         OperatorCommand::Add { name, out } => {
-            let members = format_members(&objects(client, limit)?.settings().await?);
+            let members = format_members(&client.objects()?.settings().await?);
             let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
             let add = typed::add_operator(name.clone(), new.signing_request()?);
-            new.finish(request(client, limit, add).await, &members)?;
+            new.finish(client.request(add).await, &members)?;
             let folder = out.display().to_string();
             let text = format!(
                 "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
@@ -35,14 +33,14 @@ pub(super) async fn run(
         OperatorCommand::Refresh => {
             let folder = own_folder
                 .ok_or_else(|| CommandError::usage("no folder was specified", "add --operator FOLDER"))?;
-            let members = format_members(&objects(client, limit)?.settings().await?);
+            let members = format_members(&client.objects()?.settings().await?);
             let path = folder.join(MEMBERS);
             replace_file(&path, &members, Access::PUBLIC)?;
             Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
         }
-        OperatorCommand::List => Ok(output::operators(&request(client, limit, typed::operators()).await?)),
+        OperatorCommand::List => Ok(output::operators(&client.request(typed::operators()).await?)),
         OperatorCommand::Remove { name } => {
-            objects(client, limit)?.manage(ManagementChange::RemoveOperator(name.clone())).await?;
+            client.objects()?.manage(ManagementChange::RemoveOperator(name.clone())).await?;
             Ok(CommandOutput::done(format!(
                 "the operator {name} was removed, and open invitations were revoked"
             )))

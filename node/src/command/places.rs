@@ -1,30 +1,27 @@
 //! `member remove` and `member forget`, which leave and drop vacant places.
 
 use super::member_lookup::find_member;
-use super::run_change;
 use crate::cli::MemberName;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, objects, places, request, status};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput, SingleMember};
 use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, Places};
 use keyraft_protocol::{ClientRequest, typed};
-use std::time::Duration;
 
 /// `member remove`.
 pub(super) async fn remove_member(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     member: &MemberName,
 ) -> Result<CommandOutput, CommandError> {
-    let member = find_member(client, limit, member).await?;
-    let mut rest = status(client, limit).await?;
+    let member = find_member(client, member).await?;
+    let mut rest = client.status().await?;
     let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
     // Asked before the removal, because this member may be the removed one.
-    let mut places = places(client, limit, &rest).await?;
+    let mut places = client.places(&rest).await?;
     rest.members.retain(|row| row.member != member);
-    let mut addresses = request(client, limit, typed::addresses()).await?;
+    let mut addresses = client.request(typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
-    run_change(client, limit, ClientRequest::RemoveMember(member)).await?;
+    client.change(ClientRequest::RemoveMember(member)).await?;
 
     let mut view = CommandOutput::done(format!(
         "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
@@ -48,11 +45,10 @@ pub(super) async fn remove_member(
 
 /// `member forget`.
 pub(super) async fn forget_member(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     member: &MemberName,
 ) -> Result<CommandOutput, CommandError> {
-    let places = vacant_places(client, limit).await?;
+    let places = vacant_places(client).await?;
     let (former, text) = match member {
         MemberName::Id(id) => (Some(*id).filter(|id| places.is_former(*id)), id.to_string()),
         MemberName::Name(name) => (places.former_named(name), format!("'{name}'")),
@@ -61,7 +57,7 @@ pub(super) async fn forget_member(
         let what = format!("there is no former member {text} with a vacant place");
         CommandError::new(Exit::NotFound, what, "'keyraft status' shows the vacant places")
     })?;
-    objects(client, limit)?.manage(ManagementChange::ForgetMember(former)).await?;
+    client.objects()?.manage(ManagementChange::ForgetMember(former)).await?;
     Ok(CommandOutput::done(format!(
         "the vacant places of {text} were dropped: {}",
         Place::list(&places.of(former))
@@ -69,13 +65,10 @@ pub(super) async fn forget_member(
 }
 
 /// The places, if the group's level has vacant ones.
-pub(super) async fn vacant_places(
-    client: &dyn MemberClient,
-    limit: Duration,
-) -> Result<Places, CommandError> {
-    let group = status(client, limit).await?;
+pub(super) async fn vacant_places(client: Requests<'_>) -> Result<Places, CommandError> {
+    let group = client.status().await?;
     if group.feature_level < FeatureLevel::THIRD {
         return Ok(Places::default());
     }
-    places(client, limit, &group).await
+    client.places(&group).await
 }

@@ -2,28 +2,23 @@
 
 use crate::cli::{QuotaCommand, QuotaTarget};
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, objects, request};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use keyraft_core::domain::{ManagementChange, Resource};
 use keyraft_protocol::typed;
-use std::time::Duration;
 
-pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
-    command: &QuotaCommand,
-) -> Result<CommandOutput, CommandError> {
+pub(super) async fn run(client: Requests<'_>, command: &QuotaCommand) -> Result<CommandOutput, CommandError> {
     match command {
-        QuotaCommand::List => Ok(output::quotas(&request(client, limit, typed::quotas()).await?)),
+        QuotaCommand::List => Ok(output::quotas(&client.request(typed::quotas()).await?)),
         QuotaCommand::Set { target, objects: count, bytes, connections, calls } => {
             let given = Resource::ALL.into_iter().zip([*count, *bytes, *connections, *calls]);
             let quotas = given.filter_map(|(resource, quota)| Some((resource, quota?))).collect();
             let change = ManagementChange::SetQuotas { client: target.client.clone(), quotas };
-            objects(client, limit)?.manage(change).await?;
+            client.objects()?.manage(change).await?;
             Ok(CommandOutput::done(format!("{} were set", describe(target))))
         }
         QuotaCommand::Reset(target) => {
-            objects(client, limit)?.manage(ManagementChange::ResetQuotas(target.client.clone())).await?;
+            client.objects()?.manage(ManagementChange::ResetQuotas(target.client.clone())).await?;
             Ok(CommandOutput::done(format!("{} were reset", describe(target))))
         }
     }

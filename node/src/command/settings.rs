@@ -1,25 +1,23 @@
 //! `settings push`: reads the settings of two groups, and executes the plan at the second one.
 
-use super::run_change;
 use crate::cli::SettingsCommand;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, objects};
+use crate::member_client::Requests;
 use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use crate::settings_plan::{Step, plan};
 use keyraft_core::domain::ManagementChange;
 use keyraft_protocol::ClientRequest;
-use std::time::Duration;
 
 pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     command: &SettingsCommand,
 ) -> Result<CommandOutput, CommandError> {
     let SettingsCommand::Push { to, mirror, dry_run } = command;
-    let source = objects(client, limit)?.settings().await?;
-    let other = OperatorClient::connect(to, None, limit).await?;
-    let other_group = objects(&other, limit)?;
+    let source = client.objects()?.settings().await?;
+    let other = OperatorClient::connect(to, None, client.limit).await?;
+    let other = Requests::new(&other, client.limit);
+    let other_group = other.objects()?;
     let target = other_group.settings().await?;
     let plan = plan(&source, &target, *mirror).map_err(|why| CommandError::new(Exit::Refused, why, ""))?;
     let steps = if *dry_run { &[] } else { &plan.steps[..] };
@@ -28,9 +26,7 @@ pub(super) async fn run(
         let result = match step.clone() {
             Step::Delete(name) => manage(ManagementChange::DeleteHostConfig(name)).await,
             Step::Put(name, config) => manage(ManagementChange::PutHostConfig { name, config }).await,
-            Step::SetOption { option, .. } => {
-                run_change(&other, limit, ClientRequest::SetOption(option)).await
-            }
+            Step::SetOption { option, .. } => other.change(ClientRequest::SetOption(option)).await,
         };
         result.map_err(|error| {
             let what = format!("the push stopped after {done} of {} changes: {}", steps.len(), error.message);

@@ -1,34 +1,28 @@
 //! Commands for the storage master key.
 
-use super::run_change;
 use crate::cli::SmkCommand;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, request, status};
+use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use keyraft_protocol::{ClientRequest, SmkStatus, typed};
-use std::time::Duration;
 
 /// Executes the commands of `smk`.
-pub(super) async fn run(
-    client: &dyn MemberClient,
-    limit: Duration,
-    command: &SmkCommand,
-) -> Result<CommandOutput, CommandError> {
+pub(super) async fn run(client: Requests<'_>, command: &SmkCommand) -> Result<CommandOutput, CommandError> {
     let smk = match command {
-        SmkCommand::Status => status(client, limit).await?.smk,
-        SmkCommand::Rotate { wait } => rotate(client, limit, *wait).await?,
+        SmkCommand::Status => client.status().await?.smk,
+        SmkCommand::Rotate { wait } => rotate(client, *wait).await?,
     };
     Ok(output::smk(&smk))
 }
 
-async fn rotate(client: &dyn MemberClient, limit: Duration, wait: bool) -> Result<SmkStatus, CommandError> {
-    let deadline = Clock.now() + limit;
-    let after = latest_status(client, limit).await?.current;
-    run_change(client, limit, ClientRequest::RotateSmk { after }).await?;
+async fn rotate(client: Requests<'_>, wait: bool) -> Result<SmkStatus, CommandError> {
+    let deadline = Clock.now() + client.limit;
+    let after = latest_status(client).await?.current;
+    client.change(ClientRequest::RotateSmk { after }).await?;
     loop {
-        let smk = latest_status(client, limit).await?;
+        let smk = latest_status(client).await?;
         if !wait || smk.generations.iter().all(|row| row.generation > after) {
             return Ok(smk);
         }
@@ -45,6 +39,6 @@ async fn rotate(client: &dyn MemberClient, limit: Duration, wait: bool) -> Resul
 }
 
 /// With an outdated generation, the request would count as the repetition of an earlier one.
-async fn latest_status(client: &dyn MemberClient, limit: Duration) -> Result<SmkStatus, CommandError> {
-    Ok(request(client, limit, typed::status_at_read_index()).await?.smk)
+async fn latest_status(client: Requests<'_>) -> Result<SmkStatus, CommandError> {
+    Ok(client.request(typed::status_at_read_index()).await?.smk)
 }

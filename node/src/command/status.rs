@@ -3,7 +3,7 @@
 use super::group::status_view;
 use crate::cli::Global;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::MemberClient;
+use crate::member_client::{MemberClient, Requests};
 use crate::output::{self, CommandOutput};
 use crate::time_format::format_utc;
 use keyraft_core::clock::Clock;
@@ -14,8 +14,8 @@ use std::time::Duration;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Prints the status. An error if the group is degraded or down.
-pub(super) async fn show(client: &dyn MemberClient, global: &Global) -> Result<(), CommandError> {
-    let view = status_view(client, global.deadline()).await?;
+pub(super) async fn show(client: Requests<'_>, global: &Global) -> Result<(), CommandError> {
+    let view = status_view(client).await?;
     super::print(&view, global.json)?;
     match output::status_exit(&view) {
         Exit::Done => Ok(()),
@@ -32,7 +32,7 @@ pub(crate) async fn watch(
     let mut out = std::io::stdout();
     loop {
         // A new connection shows at once that the member has stopped. A request would be retried until the deadline.
-        let result = async { status_view(&*connect().await?, global.deadline()).await }.await;
+        let result = async { status_view(Requests::new(&*connect().await?, global.deadline())).await }.await;
         let mut view = match result {
             Ok(view) => view,
             // Waiting does not help with these.

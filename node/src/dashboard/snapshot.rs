@@ -2,7 +2,7 @@
 
 use crate::command;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{self, MemberClient, request};
+use crate::member_client::{self, MemberClient, Requests, request};
 use crate::output::Risks;
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{MemberId, VirtualAddress};
@@ -35,7 +35,7 @@ impl Snapshot {
         // At the same time, because each waits for silent members.
         let status_and_risks = async {
             let status = member_client::status(client, limit).await?;
-            let risks = command::risks(client, limit, &status).await;
+            let risks = command::risks(Requests::new(client, limit), &status).await;
             Ok::<_, CommandError>((status, risks.map_err(|error| error.message)))
         };
         let (status, reports, addresses, activity, gaps) = tokio::join!(

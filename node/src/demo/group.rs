@@ -5,9 +5,10 @@ use crate::cli::Demo;
 use crate::encoding::hex;
 use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit};
+use crate::member_client::Requests;
 use crate::output;
 use crate::process::kill_member;
-use aws_lc_rs::rand;
+use crate::secret::fill_random;
 use keyraft_core::clock::Clock;
 use std::fs::{self, File};
 use std::io::Write;
@@ -18,6 +19,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+/// The timeout of one step, such as an import on a slow machine, an election, or the return of a member.
+pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// The maximum time from a member's start to its first answer. Testing the token takes one or two seconds.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
@@ -32,6 +35,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Requests to it, each of which is one step.
+    pub fn requests(&self) -> Requests<'_> {
+        Requests::new(&self.socket, STEP_LIMIT)
+    }
+
     /// Its configuration file.
     pub fn config(&self) -> PathBuf {
         self.dir.join("keyraft.toml")
@@ -61,8 +69,7 @@ pub struct Group {
 impl Group {
     /// Creates directories, configurations and secrets without starting anything.
     pub fn prepare(options: &Demo, kind: &TokenKind) -> Result<Self, CommandError> {
-        let program =
-            std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
+        let program = crate::process::own_path()?;
         let dir = options
             .dir
             .clone()
@@ -73,9 +80,7 @@ impl Group {
         let mut group = Self { program, dir, remove: !options.keep, keep: options.keep, members: Vec::new() };
         let secret = group.dir.join("domain-secret");
         let mut random = [0; 32];
-        rand::fill(&mut random).map_err(|_| {
-            CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
-        })?;
+        fill_random(&mut random)?;
         write_private(&secret, &hex(&random))?;
         write_private(&group.dir.join("so-pin"), &options.so_pin)?;
         write_private(&group.dir.join("pin"), &options.pin)?;
@@ -123,9 +128,8 @@ impl Group {
         if !output.status.success() {
             return Err(failed_command(subcommand, &self.members[index].name, &output));
         }
-        serde_json::from_slice(&output.stdout).map_err(|e| {
-            CommandError::new(Exit::Unexpected, format!("'keyraft {subcommand}' printed no JSON: {e}"), "")
-        })
+        serde_json::from_slice(&output.stdout)
+            .map_err(|e| CommandError::unexpected(format!("'keyraft {subcommand}' printed no JSON: {e}")))
     }
 
     /// Starts a member's process, and waits until it answers.
@@ -156,11 +160,7 @@ impl Group {
             let ended = member.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
             if let Some(status) = ended {
                 member.child = None;
-                return Err(CommandError::new(
-                    Exit::Unexpected,
-                    format!("member {} exited: {status}", member.name),
-                    "",
-                ));
+                return Err(CommandError::unexpected(format!("member {} exited: {status}", member.name)));
             }
             if Clock.now() >= end {
                 return Err(CommandError::new(
@@ -224,11 +224,7 @@ const LOG_LINES_MAX: usize = 8;
 
 impl Drop for Group {
     fn drop(&mut self) {
-        for member in &mut self.members {
-            if let Some(child) = member.child.take() {
-                kill_member(child);
-            }
-        }
+        self.members.iter_mut().filter_map(|member| member.child.take()).for_each(kill_member);
         if self.remove
             && let Err(error) = fs::remove_dir_all(&self.dir)
         {
@@ -266,7 +262,7 @@ fn write_private(path: &Path, text: &str) -> Result<(), CommandError> {
 }
 
 /// Free ports. All of them are bound until the last one is found, so that they differ.
-fn free_ports(count: usize) -> Result<Vec<u16>, CommandError> {
+pub fn free_ports(count: usize) -> Result<Vec<u16>, CommandError> {
     let listeners: Result<Vec<TcpListener>, _> =
         (0..count).map(|_| TcpListener::bind(("127.0.0.1", 0))).collect();
     let ports = listeners.and_then(|l| l.iter().map(|l| l.local_addr().map(|a| a.port())).collect());
@@ -281,27 +277,15 @@ fn prepare_member(
     kind: &TokenKind,
 ) -> Result<Member, CommandError> {
     let member_dir = dir.join(name);
-    let tokens = member_dir.join("softhsm");
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&tokens)
-        .map_err(|e| CommandError::io(format!("creating {}", tokens.display()), &e))?;
+    create_dir(&member_dir)?;
     write_private(&member_dir.join("pin"), &options.pin)?;
     let mut token = toml::Table::new();
     token.insert("module".into(), kind.module().into());
     token.insert("label".into(), format!("demo-{name}").into());
     token.insert("pin_file".into(), "pin".into());
     if let TokenKind::Library(_) = kind {
-        let conf = member_dir.join("softhsm2.conf");
-        let text = format!(
-            "directories.tokendir = {}\nobjectstore.backend = file\nlog.level = ERROR\n",
-            tokens.display()
-        );
-        write_private(&conf, &text)?;
-        let mut environment = toml::Table::new();
-        environment.insert("SOFTHSM2_CONF".into(), conf.display().to_string().into());
-        token.insert("environment".into(), environment.into());
+        let conf = softhsm_conf(&member_dir)?.display().to_string();
+        token.insert("environment".into(), toml::toml! { SOFTHSM2_CONF = conf }.into());
     }
     let mut member = toml::Table::new();
     member.insert("name".into(), name.into());
@@ -319,6 +303,16 @@ fn prepare_member(
     // Loading the configuration detects invalid values, such as a socket's path that is too long.
     let config = crate::config::Config::load(&member_dir.join("keyraft.toml"))?;
     Ok(Member { name: name.into(), socket: SocketClient::new(config.socket), dir: member_dir, child: None })
+}
+
+/// Writes a SoftHSM configuration, with its tokens in the same directory.
+pub fn softhsm_conf(home: &Path) -> Result<PathBuf, CommandError> {
+    let (tokens, conf) = (home.join("softhsm"), home.join("softhsm2.conf"));
+    create_dir(&tokens)?;
+    let tokens = tokens.display();
+    let text = format!("directories.tokendir = {tokens}\nobjectstore.backend = file\nlog.level = ERROR\n");
+    write_private(&conf, &text)?;
+    Ok(conf)
 }
 
 #[cfg(test)]

@@ -1,20 +1,22 @@
 //! Uses each key of the demo at a member. Signatures are verified outside of the tokens. Ciphertexts and MACs
 //! of one token are checked by another one.
 
-use super::STEP_LIMIT;
 use super::group::Group;
 use super::report::DemoReport;
 use super::signature_check;
 use crate::command::key_operations::{KeyOperation, decryption, encryption, public_key_object};
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::mechanism;
-use crate::member_client::{MemberClient, objects};
+use crate::member_client::Requests;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::{KeyAlgorithm, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_protocol::ObjectRow;
 use zeroize::Zeroizing;
 
 const DATA: &[u8] = b"data of keyraft demo";
+
+/// Whether a check has passed, and its description.
+type Checked = Result<(bool, String), CommandError>;
 
 /// A key of the demo: the secret or private key, and the public key.
 #[derive(Clone)]
@@ -33,9 +35,9 @@ impl DemoKey {
     /// The private or secret key.
     fn private_object(&self) -> Result<ObjectId, CommandError> {
         let inner = self.rows.iter().find(|row| row.class != ObjectClass::PublicKey);
-        inner.map(|row| row.object).ok_or_else(|| {
-            CommandError::new(Exit::Unexpected, "a key pair was returned without its two objects", "")
-        })
+        inner
+            .map(|row| row.object)
+            .ok_or_else(|| CommandError::unexpected("a key pair was returned without its two objects"))
     }
 }
 
@@ -48,20 +50,20 @@ pub(super) async fn use_all_at(
     members: &[MemberId],
     at: usize,
 ) -> Result<(), CommandError> {
-    let client: &dyn MemberClient = &group.members[at].socket;
+    let client = group.members[at].requests();
     let count = members.len();
     let next = (1..count).map(|step| (at + step) % count).find(|other| group.members[*other].is_running());
     let (this_member, other_member) = (members[at], members[next.unwrap_or(at)]);
     for key in keys {
-        match key.algorithm {
-            KeyAlgorithm::Aes { .. } => {
-                check_encryption(client, report, key, other_member, this_member).await?
+        let (is_correct, description) = match key.algorithm {
+            KeyAlgorithm::Aes { .. } => check_encryption(client, key, other_member, this_member).await?,
+            KeyAlgorithm::GenericSecret { .. } => check_mac(client, key, other_member, this_member).await?,
+            _ => {
+                report.verified += 1;
+                check_signature(client, key, this_member).await?
             }
-            KeyAlgorithm::GenericSecret { .. } => {
-                check_mac(client, report, key, other_member, this_member).await?
-            }
-            _ => check_signature(client, report, key, this_member).await?,
-        }
+        };
+        report.check(is_correct, description)?;
     }
     Ok(())
 }
@@ -78,63 +80,43 @@ pub(super) fn key_operation(
     Ok(KeyOperation { object: key.private_object()?, kind, mechanism, data, at })
 }
 
-async fn check_signature(
-    client: &dyn MemberClient,
-    report: &mut DemoReport,
-    key: &DemoKey,
-    at: MemberId,
-) -> Result<(), CommandError> {
+async fn check_signature(client: Requests<'_>, key: &DemoKey, at: MemberId) -> Checked {
     let named = mechanism::default_for(Some(key.algorithm), Purpose::Sign)?;
-    let (signature, by) = key_operation(key, UseKind::Sign, named, Some(at))?.run(client, STEP_LIMIT).await?;
+    let (signature, by) = key_operation(key, UseKind::Sign, named, Some(at))?.run(client).await?;
     let public = public_key_object(&key.rows).ok_or_else(|| {
-        CommandError::new(Exit::Unexpected, format!("'{}' was returned without a public key", key.label), "")
+        CommandError::unexpected(format!("'{}' was returned without a public key", key.label))
     })?;
     // The answer to a creation may lack attributes, so the object is requested separately.
-    let public = objects(client, STEP_LIMIT)?.read(public.object).await?;
+    let public = client.objects()?.read(public.object).await?;
     let is_valid = signature_check::is_valid_signature(&public, named, DATA, &signature)
         && !signature_check::is_valid_signature(&public, named, b"something else", &signature);
     let name = named.name();
-    report.check(
+    Ok((
         by == at && is_valid,
         format!("signed by {by} with '{}' ({name}), verified outside the tokens", key.label),
-    )?;
-    report.verified += 1;
-    Ok(())
+    ))
 }
 
-async fn check_encryption(
-    client: &dyn MemberClient,
-    report: &mut DemoReport,
-    key: &DemoKey,
-    from: MemberId,
-    to: MemberId,
-) -> Result<(), CommandError> {
+async fn check_encryption(client: Requests<'_>, key: &DemoKey, from: MemberId, to: MemberId) -> Checked {
     let data = Zeroizing::new(DATA.to_vec());
     let (operation, mut sealed) =
         encryption(key.private_object()?, NamedMechanism::AesGcm, data, b"", Some(from))?;
-    let (ciphertext, encrypted_by) = operation.run(client, STEP_LIMIT).await?;
+    let (ciphertext, encrypted_by) = operation.run(client).await?;
     sealed.extend_from_slice(&ciphertext);
     let operation = decryption(key.private_object()?, NamedMechanism::AesGcm, &sealed, b"", Some(to))?;
-    let (plaintext, decrypted_by) = operation.run(client, STEP_LIMIT).await?;
+    let (plaintext, decrypted_by) = operation.run(client).await?;
     let is_correct = encrypted_by == from
         && decrypted_by == to
         && plaintext.as_slice() == DATA
         && !ciphertext.starts_with(DATA);
-    report.check(is_correct, format!("encrypted by {from} with '{}', decrypted by {to}", key.label))
+    Ok((is_correct, format!("encrypted by {from} with '{}', decrypted by {to}", key.label)))
 }
 
-async fn check_mac(
-    client: &dyn MemberClient,
-    report: &mut DemoReport,
-    key: &DemoKey,
-    from: MemberId,
-    to: MemberId,
-) -> Result<(), CommandError> {
-    let (mac, signed_by) = key_operation(key, UseKind::Sign, NamedMechanism::HmacSha256, Some(from))?
-        .run(client, STEP_LIMIT)
-        .await?;
+async fn check_mac(client: Requests<'_>, key: &DemoKey, from: MemberId, to: MemberId) -> Checked {
+    let (mac, signed_by) =
+        key_operation(key, UseKind::Sign, NamedMechanism::HmacSha256, Some(from))?.run(client).await?;
     let verify = key_operation(key, UseKind::Verify(mac.to_vec()), NamedMechanism::HmacSha256, Some(to))?;
-    let verified = verify.run(client, STEP_LIMIT).await;
+    let verified = verify.run(client).await;
     let is_correct = signed_by == from && verified.is_ok_and(|(_, by)| by == to);
-    report.check(is_correct, format!("MAC by {from} with '{}', verified by {to}", key.label))
+    Ok((is_correct, format!("MAC by {from} with '{}', verified by {to}", key.label)))
 }

@@ -8,16 +8,14 @@ pub mod signature_check; // verifies signatures outside of the tokens
 mod steps; // the steps
 mod token; // the members' tokens
 
+pub use group::{free_ports, softhsm_conf};
+
 use crate::cli::Demo;
 use crate::exit::{CommandError, Exit};
 use crate::process;
 use group::Group;
 use report::DemoReport;
-use std::time::Duration;
 use token::TokenKind;
-
-/// The timeout of one step, such as an import on a slow machine, an election, or the return of a member.
-const STEP_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs the demo. After an error or Ctrl-C, all processes are ended and the directory is deleted, unless the
 /// user wants to keep it.

@@ -1,7 +1,6 @@
 //! The steps of the demo.
 
-use super::STEP_LIMIT;
-use super::group::Group;
+use super::group::{Group, STEP_LIMIT};
 use super::key_checks::{self, DemoKey};
 use super::report::{DemoReport, format_time};
 use super::token::TokenKind;
@@ -9,7 +8,7 @@ use crate::cli::Demo;
 use crate::command::{coverage, with_label};
 use crate::exit::{CommandError, Exit};
 use crate::mechanism;
-use crate::member_client::{MemberClient, delete_all, objects, status};
+use crate::member_client::{Requests, delete_all};
 use keyraft_client::objects::NewObject;
 use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
@@ -69,13 +68,14 @@ fn other_index(index: usize) -> usize {
 }
 
 fn position(members: &[MemberId], member: MemberId) -> Result<usize, CommandError> {
-    members.iter().position(|m| *m == member).ok_or_else(|| {
-        CommandError::new(Exit::Unexpected, format!("{member} is not a member of the demo"), "")
-    })
+    members
+        .iter()
+        .position(|m| *m == member)
+        .ok_or_else(|| CommandError::unexpected(format!("{member} is not a member of the demo")))
 }
 
 async fn group_status(group: &Group, index: usize) -> Result<GroupStatus, CommandError> {
-    status(&group.members[index].socket, STEP_LIMIT).await
+    group.members[index].requests().status().await
 }
 
 async fn primary(group: &Group, index: usize) -> Result<MemberId, CommandError> {
@@ -184,12 +184,11 @@ async fn supported_key_types(
 }
 
 async fn create(
-    client: &dyn MemberClient,
+    client: Requests<'_>,
     label: String,
     algorithm: KeyAlgorithm,
 ) -> Result<DemoKey, CommandError> {
-    let rows =
-        objects(client, STEP_LIMIT)?.create(&NewObject::Generated(algorithm), &with_label(&label)).await?;
+    let rows = client.objects()?.create(&NewObject::Generated(algorithm), &with_label(&label)).await?;
     Ok(DemoKey { label, algorithm, rows })
 }
 
@@ -199,7 +198,7 @@ async fn create_each_key_type(group: &Group, report: &mut DemoReport) -> Result<
     for (turn, (label, algorithm)) in supported_key_types(group, report, 0).await?.into_iter().enumerate() {
         let member = &group.members[turn % group.members.len()];
         let start = Clock.now();
-        let key = create(&member.socket, label.to_string(), algorithm).await?;
+        let key = create(member.requests(), label.to_string(), algorithm).await?;
         let took = format_time(Clock.now() - start);
         report.print_step(format!(
             "key '{}' ({algorithm}), created through member {}: {took}",
@@ -217,7 +216,7 @@ async fn check_coverage(
     index: usize,
     count: usize,
 ) -> Result<(), CommandError> {
-    let rows = coverage(&group.members[index].socket, STEP_LIMIT, true).await?;
+    let rows = coverage(group.members[index].requests(), true).await?;
     let complete = rows
         .iter()
         .filter(|row| {
@@ -249,7 +248,7 @@ async fn lose_primary(
         format_time(Clock.now() - killed)
     ));
     let mut new_keys = Vec::new();
-    let socket = &group.members[survivor].socket;
+    let socket = group.members[survivor].requests();
     let (first, elected) =
         tokio::try_join!(create(socket, "while away 1".into(), KeyAlgorithm::Ec(Curve::P256)), async {
             loop {
@@ -273,8 +272,9 @@ async fn lose_primary(
     report.check(primary != members[lost], format!("{primary} took over from {}", members[lost]))?;
     new_keys.push(first);
     for (label, algorithm) in supported_key_types(group, report, survivor).await?.into_iter().take(2) {
-        new_keys
-            .push(create(&group.members[survivor].socket, format!("{label} while away"), algorithm).await?);
+        new_keys.push(
+            create(group.members[survivor].requests(), format!("{label} while away"), algorithm).await?,
+        );
     }
     report.print_step(format!("{} keys are created while it is down", new_keys.len()));
     for at in (0..members.len()).filter(|at| *at != lost) {
@@ -291,19 +291,18 @@ async fn delete(
     count: usize,
 ) -> Result<(), CommandError> {
     let Some(key) = keys.first() else { return Ok(()) };
-    let client: &dyn MemberClient = &group.members[0].socket;
+    let client = group.members[0].requests();
     let ids = key.ids();
-    delete_all(&objects(client, STEP_LIMIT)?, &ids).await?;
+    delete_all(&client.objects()?, &ids).await?;
     report.print_step(format!("key '{}' is deleted", key.label));
     let named = mechanism::default_for(Some(key.algorithm), Purpose::Sign)?;
     let mut refused = 0;
     for member in &group.members {
-        let result =
-            key_checks::key_operation(key, UseKind::Sign, named, None)?.run(&member.socket, STEP_LIMIT).await;
+        let result = key_checks::key_operation(key, UseKind::Sign, named, None)?.run(member.requests()).await;
         refused += usize::from(result.is_err_and(|problem| problem.exit == Exit::NotFound));
     }
     report.check(refused == count, format!("{refused} of {count} members refuse to use it"))?;
-    let rows = coverage(client, STEP_LIMIT, true).await?;
+    let rows = coverage(client, true).await?;
     report.check(!rows.iter().any(|row| ids.contains(&row.object)), "it is gone from coverage")?;
     check_coverage(group, report, 0, count).await?;
     report.add_summary_line("deleted key", format!("gone from {count} of {count} members"));

@@ -82,10 +82,10 @@ fn to_json(summary: &Summary, is_migrated: bool) -> Value {
 
 fn migrate_error(error: MigrateError) -> CommandError {
     let problem = match error {
-        MigrateError::Unfinished { .. } => return CommandError::new(Exit::Unexpected, error, ""),
+        MigrateError::Unfinished { .. } => return CommandError::unexpected(error),
         MigrateError::Member(error) => start_error(error),
         MigrateError::Storage(error) => storage_error(error),
-        MigrateError::Io { .. } => CommandError::new(Exit::Unexpected, error, ""),
+        MigrateError::Io { .. } => CommandError::unexpected(error),
         MigrateError::InUse(_)
         | MigrateError::OtherMemberRuns { .. }
         | MigrateError::Damaged(_)

@@ -6,14 +6,13 @@ use super::files::USER_PIN;
 use crate::config::Config;
 use crate::engine::Invitation;
 use crate::exit::CommandError;
-use crate::member_client::{MemberClient, request};
+use crate::member_client::Requests;
 use crate::output::CommandOutput;
 use crate::secret::SecretPurpose;
 use data_encoding::BASE64URL_NOPAD;
 use keyraft_protocol::typed;
 use serde_json::json;
 use std::io::{ErrorKind, IsTerminal};
-use std::time::Duration;
 use zeroize::Zeroizing;
 
 const PREFIX: &str = "krs1.";
@@ -71,8 +70,7 @@ impl SetupInvitation {
 
 /// `invite --with-secrets`. The secrets come from the files of the member on this machine.
 pub(crate) async fn invite(
-    client: &dyn MemberClient,
-    limit: Duration,
+    client: Requests<'_>,
     config: &Config,
     life_seconds: u64,
 ) -> Result<CommandOutput, CommandError> {
@@ -86,7 +84,7 @@ pub(crate) async fn invite(
         }
         Err(error) => return Err(CommandError::io(format_args!("reading {}", path.display()), &error)),
     };
-    let invitation = &request(client, limit, typed::invite(life_seconds)).await?;
+    let invitation = &client.request(typed::invite(life_seconds)).await?;
     if std::io::stdout().is_terminal() {
         eprintln!("warning: this line gives access to all keys, and the secrets in it do not expire");
     }

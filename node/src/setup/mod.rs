@@ -85,15 +85,16 @@ async fn add_client(
 ) -> Result<GroupStatus, CommandError> {
     let client = SocketClient::new(config.socket.clone());
     let status = wait_until_in_sync(&client, &config.socket, member).await?;
+    let client = member_client::Requests::new(&client, limit);
     let staged = installation.staged_client();
     if !staged.join(keyraft_client::operator_folder::KEY).exists() {
         let name = client_name(&config.name, status.answered_by)?;
-        command::add_client(&client, limit, &name, &staged, None).await.map_err(|problem| CommandError {
+        command::add_client(client, &name, &staged, None).await.map_err(|problem| CommandError {
             help: "check 'keyraft status', then run 'keyraft setup' again".into(),
             ..problem
         })?;
     }
-    installation.install_client(&client_folder::committed_topology(&client, limit).await?)?;
+    installation.install_client(&client_folder::committed_topology(client).await?)?;
     Ok(status)
 }
 
@@ -129,7 +130,7 @@ fn client_name(member_name: &str, member: MemberId) -> Result<ApplicationName, C
     let name: String =
         member_name.chars().map(allowed).take(limits::APPLICATION_NAME_MAX_BYTES - suffix.len()).collect();
     let name = format!("{name}{suffix}");
-    name.trim_start_matches('-').parse().map_err(|error| CommandError::new(Exit::Unexpected, error, ""))
+    name.trim_start_matches('-').parse().map_err(CommandError::unexpected)
 }
 
 /// What was set up, and the next steps.

@@ -17,7 +17,7 @@ const JOURNAL: &str = "'journalctl -u keyraft'";
 
 /// This program as the member's user, with the member's configuration.
 fn keyraft(installation: &Installation) -> Result<Command, CommandError> {
-    let program = std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))?;
+    let program = crate::process::own_path()?;
     let mut command = Command::new(&program);
     if installation.has_own_user() {
         // Unlike the standard library, setpriv sets the user's other groups, which a token may require.

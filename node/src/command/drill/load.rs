@@ -2,8 +2,8 @@
 
 use crate::command::key_lookup::with_label;
 use crate::command::key_operations::KeyOperation;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, Objects};
+use crate::exit::CommandError;
+use crate::member_client::{Objects, Requests};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use keyraft_client::objects::NamedMechanism;
 use keyraft_client::objects::NewObject;
@@ -70,8 +70,7 @@ impl LoadStats {
 
 /// A load that runs until its end, or until it is stopped.
 pub(super) struct Load<'a> {
-    member: &'a dyn MemberClient,
-    limit: Duration,
+    member: Requests<'a>,
     end: Instant,
     key: ObjectId,
     public: Vec<u8>,
@@ -81,32 +80,15 @@ pub(super) struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    pub fn new(
-        client: &'a dyn MemberClient,
-        limit: Duration,
-        end: Instant,
-        pair: &[ObjectRow],
-    ) -> Result<Self, CommandError> {
+    pub fn new(client: Requests<'a>, end: Instant, pair: &[ObjectRow]) -> Result<Self, CommandError> {
         let object = |class| pair.iter().find(|row| row.class == class);
         let spki = object(ObjectClass::PublicKey).and_then(|row| row.bytes(AttributeType::PUBLIC_KEY_INFO));
         let public = spki.and_then(PublicKey::parse).map(|key| key.key().to_vec());
         let (Some(private), Some(public)) = (object(ObjectClass::PrivateKey), public) else {
-            return Err(CommandError::new(
-                Exit::Unexpected,
-                "the drill's key was returned without its two objects",
-                "",
-            ));
+            return Err(CommandError::unexpected("the drill's key was returned without its two objects"));
         };
-        Ok(Self {
-            member: client,
-            limit,
-            end,
-            key: private.object,
-            public,
-            stopped: AtomicBool::new(false),
-            signed: AtomicU64::new(0),
-            changed: AtomicU64::new(0),
-        })
+        let (stopped, signed, changed) = Default::default();
+        Ok(Self { member: client, end, key: private.object, public, stopped, signed, changed })
     }
 
     /// Stops the load early.
@@ -145,8 +127,7 @@ impl<'a> Load<'a> {
             data: Zeroizing::new(NamedMechanism::EcdsaSha256.token_input(DATA.to_vec())),
             at: None,
         };
-        let (signature, by) =
-            operation.run(self.member, self.limit).await.map_err(|problem| problem.message)?;
+        let (signature, by) = operation.run(self.member).await.map_err(|problem| problem.message)?;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &self.public)
             .verify(DATA, &signature)
             .map_err(|_| format!("a signature of {by} is wrong"))

@@ -11,7 +11,7 @@ pub(super) fn effect(applications: &[DependentApplication]) -> Option<String> {
 }
 
 fn name(application: &DependentApplication) -> &str {
-    application.client.0.strip_prefix("client:").unwrap_or(&application.client.0)
+    application.client.application_name().unwrap_or(&application.client.0)
 }
 
 /// The problem and its remedy.

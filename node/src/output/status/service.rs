@@ -111,7 +111,7 @@ fn client_sites(
         (0, _) => format!("{count} processes at {place}"),
         _ => format!("{count} at {place}"),
     };
-    let name = client.client.0.strip_prefix("client:").unwrap_or(&client.client.0);
+    let name = client.client.application_name().unwrap_or(&client.client.0);
     let mut text = format!(
         "{}: {}",
         printable(name),
