@@ -372,7 +372,7 @@ pub fn findings(lines: &[String]) -> CommandOutput {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use keyraft_core::domain::Release;
     use keyraft_core::domain::{LeaveReason, Options, RecoveryCopy, ServingRole, *};

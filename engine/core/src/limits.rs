@@ -190,7 +190,7 @@ pub const IN_FLIGHT_MAX: usize = 1024;
 /// ([`TOKEN_QUEUE_MAX`]).
 pub const IN_FLIGHT_APPLICATION_MAX: usize = 3;
 /// File descriptors that a member's process may have open. A connection of an application takes three.
-pub const OPEN_FILES: u64 = 8192;
+pub const OPEN_FILES: u64 = 9216;
 /// Open connections from members.
 pub const CONNECTIONS_MEMBERS_MAX: usize = 1024;
 /// Open connections from applications on each listener. They do not count against any other limit.
@@ -199,7 +199,8 @@ pub const CONNECTIONS_APPLICATIONS_MAX: usize = 1024;
 pub const CONNECTIONS_EACH_APPLICATION_MAX: usize = 256;
 /// Open connections from operators: root and the member's own user, except for their requests to the virtual
 /// slot. A new connection replaces the oldest one.
-pub const CONNECTIONS_OPERATORS_MAX: usize = 64;
+/// Enough for 64 `status` commands, each of which sends five requests at once, on one connection each.
+pub const CONNECTIONS_OPERATORS_MAX: usize = 64 * 5;
 /// Open connections on one listener whose callers have not identified themselves yet. A new connection
 /// replaces the oldest one.
 pub const CONNECTIONS_UNIDENTIFIED_MAX: usize = 128;

@@ -55,3 +55,38 @@ pub(crate) async fn watch(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::future::{BoxFuture, FutureExt};
+    use keyraft_core::domain::Release;
+    use keyraft_core::limits::{CONNECTIONS_OPERATORS_MAX, OVERALL};
+    use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupStatus};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    /// Answers only with its status, and counts the other requests, each of which occupies a connection.
+    struct SlowMember(AtomicUsize);
+
+    impl MemberClient for SlowMember {
+        fn call(&self, request: ClientRequest, _: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
+            if matches!(request, ClientRequest::Status) {
+                let group =
+                    GroupStatus { feature_level: Release::BUILT.newest_level, ..output::tests::group() };
+                return async { Ok(Answer::Status(group.into())) }.boxed();
+            }
+            self.0.fetch_add(1, Ordering::Relaxed);
+            std::future::pending().boxed()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn member_has_connections_for_64_simultaneous_commands() {
+        let member = SlowMember(AtomicUsize::new(0));
+        let commands =
+            futures::future::join_all((0..64).map(|_| status_view(Requests::new(&member, OVERALL))));
+        assert!(tokio::time::timeout(OVERALL / 2, commands).await.is_err());
+        let connections = member.0.into_inner();
+        assert!((64..=CONNECTIONS_OPERATORS_MAX).contains(&connections), "{connections}");
+    }
+}
