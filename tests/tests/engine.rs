@@ -242,7 +242,6 @@ async fn copied_identity_is_refused_but_new_members_are_accepted() {
     }
 
     group.make_primary(1).await;
-    // Its identity file lists only the primary. A follower would be asked again until the deadline.
     let refused = recover_elsewhere(&mut group, 2).await;
     assert!(refused.contains("is still running with its token"), "{refused}");
 

@@ -11,6 +11,7 @@ pub struct OwnProcess {
     advertised: String,
     #[new(default)]
     machine_address: Option<String>,
+    /// Set if this process, or an earlier one in its data directory, was a copy.
     original_at: Option<String>,
     #[new(default)]
     verdicts: BTreeMap<MemberId, ProcessVerdict>,
