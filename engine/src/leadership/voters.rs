@@ -56,6 +56,11 @@ impl ClusterView {
         voters.iter().filter(|member| self.is_alive(**member)).count() > voters.len() / 2
     }
 
+    /// True if the live voters are a quorum once this member and those that were removed have lost their votes.
+    pub fn has_quorum_without(&self, member: MemberId) -> bool {
+        self.is_quorate(&(&self.without(member) & &self.roster))
+    }
+
     /// A step needs a quorum of live voters before and after it.
     fn keeps_quorum(&self, after: &BTreeSet<MemberId>) -> bool {
         self.is_quorate(&self.voters) && self.is_quorate(after)

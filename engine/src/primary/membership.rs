@@ -28,18 +28,14 @@ impl Primary {
         let _voter_change = self.voter_change.lock().await;
         // Members that were removed a moment ago may still be voters. Together with this one, they could leave the
         // others without a quorum.
-        let (voters, removed): (Vec<_>, Vec<_>) = self
-            .cx
-            .consensus
-            .voters()
-            .into_iter()
-            .partition(|id| self.cx.state.read(|state| state.member(*id).is_some()));
-        for removed in removed {
-            self.cx.consensus.demote(removed).await.map_err(|e| consensus_failure(&e))?;
+        let view = self.cluster_view();
+        for removed in view.voters.difference(&view.roster) {
+            self.cx.consensus.demote(*removed).await.map_err(|e| consensus_failure(&e))?;
         }
-        // One of two voters can only lose its vote with its own acknowledgement, which is no longer accepted once
-        // it has left the member list. If the removal fails after this, it gets its vote back.
-        if voters.len() == 2 {
+        // Taking its vote can need its own acknowledgement, which is no longer accepted once it has left the member
+        // list. If the removal fails after this, it gets its vote back. If the others are no quorum, only one of the
+        // two steps can be committed, and that must be the one that ends its access.
+        if view.has_quorum_without(member) {
             self.cx.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
         }
         self.cx

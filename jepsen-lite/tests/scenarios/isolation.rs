@@ -3,7 +3,7 @@
 
 use crate::harness::*;
 use keyraft_client::objects::create_request;
-use keyraft_core::domain::{GroupOption, IsolatedService, LogIndex};
+use keyraft_core::domain::{AttributeType, AttributeValue, GroupOption, IsolatedService, LogIndex};
 use keyraft_core::limits::*;
 use keyraft_protocol::{ClientRequest, FailureKind, SlotCall, SlotRequest};
 use std::time::Duration;
@@ -159,13 +159,14 @@ fn keys_stay_usable_without_a_quorum() {
 fn survivor_serves_clients_that_saw_later_changes() {
     for survivor in [1, 0] {
         scenario(3, |group| {
-            let key = group.create(0, "kept");
-            let login =
-                group.socket(0).login(keyraft_protocol::Role::User, keyraft_jepsen_lite::sim::parts::PIN, 1);
-            let ticket = group.run(login).expect("logs in");
+            let (objects, public) =
+                (group.socket(0).objects(), [(AttributeType::PRIVATE, AttributeValue::Bool(false))]);
+            let key =
+                group.run(async move { objects.create(&AES, &public.into()).await }).expect("is created")[0]
+                    .object;
             group.wait_in_sync();
             let seen = LogIndex(group.status(survivor).applied.0 + 100);
-            let call = |request| SlotCall { seen, ..first_attempt(Some(&ticket), request) };
+            let call = |request| SlotCall { seen, ..first_attempt(None, request) };
             group.kill(1 - survivor);
             group.kill(2);
             let time = group

@@ -50,8 +50,6 @@ fn quorum_shrinks_with_each_removed_member() {
         remove(group, 1, 0);
         assert_eq!(voters(group, 1), [1, 2, 3]);
         group.kill(0);
-        // Raft counts its vote until the primary's next heartbeat.
-        group.advance(MEMBER_HEARTBEAT + 2 * COMMIT);
         group.kill(3);
         keys.push(group.create(2, "two of three are a quorum"));
         remove(group, 2, 3);
@@ -67,6 +65,21 @@ fn quorum_shrinks_with_each_removed_member() {
         assert_eq!(group.status(1).term, term);
         group.assert_usable(&keys);
         group.assert_keys(&keys);
+    });
+}
+
+#[test]
+fn running_member_is_removed_while_another_is_down() {
+    scenario(4, |group| {
+        group.kill(3);
+        group.advance(MEMBER_DEAD);
+        remove(group, 0, 2);
+        group.kill(2);
+        let key = group.create(0, "two of three are a quorum");
+        group.assert_usable(&[key]);
+        // Its access ends even at the price of the quorum.
+        remove(group, 0, 1);
+        assert_eq!(voters(group, 0), [0, 3]);
     });
 }
 
@@ -94,6 +107,7 @@ fn member_with_a_restored_old_disk_is_detected_and_removed() {
         assert_within(group.wait_until(|group| group.status(1).members.len() == 2), ..=RECONNECT_MAX);
         assert_eq!(group.logged("backup or a snapshot: it acknowledged entry"), 1);
         assert_eq!(group.logged("empty its data directory and let it join as a new member"), 1);
+        group.run(group.socket(2).create("refused".into())).expect_err("is refused");
         keys.push(group.create(0, "continues"));
         let (former, invitation) = (group.id(2), group.invite(0));
         group.kill(2);
