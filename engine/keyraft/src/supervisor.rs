@@ -12,19 +12,22 @@ use tokio::sync::{oneshot, watch};
 
 /// Starts the member. The token's library may have lost its connection since an earlier start.
 pub(crate) async fn start_engine(config: &MemberConfig) -> Result<Engine, SetupError> {
-    match start_once(config).await {
+    match start_once(config.clone()).await {
         Err(SetupError::Start(error)) if error.is_token_unavailable() => {
             let source = config.token.source.clone();
             spawn_blocking(move || reconnect(&source)).await;
-            start_once(config).await
+            start_once(config.clone()).await
         }
         result => result,
     }
 }
 
-async fn start_once(config: &MemberConfig) -> Result<Engine, SetupError> {
-    let storage = Storage::open(&config.dir)?;
-    Ok(Box::pin(Engine::start(config.clone(), storage.log, storage.store)).await?)
+/// Boxed, so that the member is compiled here, and not again in every program that awaits it.
+fn start_once(config: MemberConfig) -> BoxFuture<Result<Engine, SetupError>> {
+    Box::pin(async move {
+        let storage = Storage::open(&config.dir)?;
+        Ok(Engine::start(config, storage.log, storage.store).await?)
+    })
 }
 
 /// Runs the member until `stop`. If it cannot continue, `failure` receives the reason.

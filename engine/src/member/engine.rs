@@ -50,10 +50,8 @@ pub struct Engine {
 }
 
 impl SendRequest for Engine {
-    /// The future is boxed, because its type is too deep for the compiler in other programs.
     fn send(&self, request: ClientRequest) -> impl Future<Output = ApiResult<Answer>> + Send {
-        let answer: BoxFuture<'_, _> = Box::pin(self.call(request));
-        answer
+        self.service.call(request)
     }
 }
 

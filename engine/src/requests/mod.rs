@@ -42,10 +42,11 @@ use std::sync::Arc;
 pub struct Service(pub(crate) Arc<Dispatcher>);
 
 impl Service {
-    /// Executes a client's request, here or at another member.
-    pub async fn call(&self, request: ClientRequest) -> ApiResult<Answer> {
+    /// Executes a client's request, here or at another member. Unboxed, the future would be compiled again, with all
+    /// handlers, in every crate that awaits it.
+    pub fn call(&self, request: ClientRequest) -> BoxFuture<'_, ApiResult<Answer>> {
         let client = Principal::of_user(rustix::process::geteuid().as_raw());
-        self.0.execute_and_record(client, request).await
+        Box::pin(self.0.execute_and_record(client, request))
     }
 
     async fn respond(
