@@ -4,7 +4,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The program and the module without test hooks.
 SHIPPED := $(TARGET)/shipped
 # The other scripts predate these checks.
-CHECKED_SHELL := dev/outside.sh dev/test.sh packaging/test/manual.sh
+CHECKED_SHELL := dev/outside.sh dev/rustc dev/test.sh packaging/test/manual.sh
 CHECKED_PYTHON := tests/tests/group/kmip_owner.py tests/tests/group/round_trips.py
 
 .PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
