@@ -51,6 +51,10 @@ async fn unauthenticated_caller_needs_an_open_invitation() {
 
 #[tokio::test]
 async fn applications_do_not_use_up_operator_connections() {
+    use rustix::process::{Resource::Nofile, Rlimit, getrlimit, setrlimit};
+    // Both ends of all connections exceed the usual soft limit of 1,024 files.
+    let maximum = getrlimit(Nofile).maximum;
+    setrlimit(Nofile, Rlimit { current: maximum, maximum }).expect("is permitted");
     let (path, _, stop) = serve_socket();
 
     let mut applications = Vec::new();
