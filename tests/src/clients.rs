@@ -1,9 +1,9 @@
 //! Runs programs that load a PKCS#11 module step by step, first with SoftHSM, then with the module of a
 //! group. Everything that works with SoftHSM must work with a group.
 
-use crate::group::{CommandOutput, SOFTHSM, write_private};
+use crate::group::{CommandOutput, SOFTHSM, configure_softhsm, create_token, write_private};
 use crate::machine::memory_directory;
-use crate::{Group, STEP_LIMIT, TokenKind, acquire_group_permit};
+use crate::{Group, STEP_LIMIT, TokenKind};
 use keyraft_core::clock::Clock;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -44,26 +44,16 @@ impl Target {
         assert!(Path::new(SOFTHSM).is_file(), "{SOFTHSM} is missing: run 'make deps-test'");
         let tokens = dir.join("tokens");
         fs::create_dir_all(&tokens).expect("creates a directory");
-        let conf = dir.join("softhsm2.conf");
-        write_private(
-            &conf,
-            &format!(
-                "directories.tokendir = {}\nobjectstore.backend = file\nlog.level = ERROR\n",
-                tokens.display()
-            ),
-        );
-        let target = Self {
+        let conf = configure_softhsm(&tokens);
+        create_token(&conf, "clients");
+        Self {
             name: "SoftHSM itself",
             module: SOFTHSM.into(),
             environment: vec![("SOFTHSM2_CONF".into(), conf.display().to_string())],
             label: "clients".into(),
             pin: PIN.into(),
             so_pin: SO_PIN.into(),
-        };
-        let runner = StepRunner::new(&target);
-        let arguments = ["--init-token", "--free", "--label", "clients", "--pin", PIN, "--so-pin", SO_PIN];
-        runner.run("softhsm2-util", arguments).unwrap_or_else(|error| panic!("a fresh token: {error}"));
-        target
+        }
     }
 
     /// The module of a group, with the sockets of all its members.
@@ -156,8 +146,10 @@ impl<'a> StepRunner<'a> {
         succeeded
     }
 
-    /// Adds the steps of a script, which has printed `ok NAME` or `failed NAME: reason` for each.
-    pub fn add_script_steps(&mut self, output: &CommandOutput) {
+    /// Runs a script, and adds its steps. It prints `ok NAME` or `failed NAME: reason` for each.
+    pub fn run_script(&mut self, script: Command) {
+        let failed = |stderr| CommandOutput { code: -1, stdout: String::new(), stderr };
+        let output = finish(script).unwrap_or_else(failed);
         for line in output.stdout.lines() {
             let step = if let Some(name) = line.strip_prefix("ok ") {
                 Step { name: name.into(), outcome: Ok(()) }
@@ -343,14 +335,18 @@ fn tail(text: &str) -> String {
 /// Every step that succeeds with SoftHSM must succeed with a group.
 pub async fn compare(client: &str, steps: fn(&mut StepRunner<'_>)) {
     let dir = tempfile::tempdir_in(memory_directory()).expect("creates a directory");
-    let _permit = acquire_group_permit().await;
+    let run_steps = |target: Target| {
+        let mut runner = StepRunner::new(&target);
+        steps(&mut runner);
+        runner.into_steps()
+    };
     let run_with_group = async |name: &'static str, kind: TokenKind| {
         let group = group(kind).await;
         // The search for the primes of an RSA key takes a random time.
         let target = Target::group_as(name, &group, "client.toml", 0..3, "timeout_ms = 55000");
-        (name, run_steps(steps, target).await)
+        (name, run_steps(target))
     };
-    let direct = run_steps(steps, Target::softhsm(dir.path())).await;
+    let direct = run_steps(Target::softhsm(dir.path()));
     let softhsm = run_with_group("a group on SoftHSM", TokenKind::SoftHsm).await;
     let embedded = run_with_group("a group on embedded", TokenKind::Embedded).await;
     let mut problems = Vec::new();
@@ -363,16 +359,6 @@ pub async fn compare(client: &str, steps: fn(&mut StepRunner<'_>)) {
     }
     print!("{table}");
     assert!(problems.is_empty(), "{table}\n{}", problems.join("\n"));
-}
-
-/// Runs the steps on a thread that may block.
-async fn run_steps(steps: fn(&mut StepRunner<'_>), target: Target) -> Vec<Step> {
-    let results = tokio::task::spawn_blocking(move || {
-        let mut runner = StepRunner::new(&target);
-        steps(&mut runner);
-        runner.into_steps()
-    });
-    results.await.expect("the steps do not panic")
 }
 
 fn passed(steps: &[Step]) -> usize {

@@ -51,3 +51,8 @@ pub async fn form_with_spare(count: usize) -> Group {
     group.members.push(spare);
     group
 }
+
+/// Runs a command line at the first member. It must succeed. Returns its JSON output.
+pub async fn run_json(group: &Group, line: &str) -> serde_json::Value {
+    group.json(0, &line.split(' ').collect::<Vec<_>>()).await
+}

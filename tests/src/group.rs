@@ -1,6 +1,6 @@
 //! A group of real processes.
 
-use crate::machine::memory_directory;
+use crate::machine::{group_permit, memory_directory};
 use crate::replication::replication;
 use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
@@ -18,9 +18,11 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
+pub use crate::output::CommandOutput;
 pub use crate::ports::free_port;
 
 /// The path of SoftHSM in Debian.
@@ -112,7 +114,8 @@ impl Member {
         self.edit_config("environment = {", &format!("environment = {{ {name} = {value:?},"));
     }
 
-    fn edit_config(&self, old: &str, new: &str) {
+    /// Replaces a text in its configuration, from its next start.
+    pub fn edit_config(&self, old: &str, new: &str) {
         let path = self.dir.join("keyraft.toml");
         write_private(&path, &fs::read_to_string(&path).expect("is there").replace(old, new));
     }
@@ -135,24 +138,7 @@ pub struct Group {
     pub environment: Vec<(String, String)>,
     /// The members, ordered by name.
     pub members: Vec<Member>,
-}
-
-/// The result of a command.
-#[derive(Debug)]
-pub struct CommandOutput {
-    /// The exit code, or -1 after a signal.
-    pub code: i32,
-    /// Standard output.
-    pub stdout: String,
-    /// Standard error.
-    pub stderr: String,
-}
-
-impl CommandOutput {
-    /// The complete output.
-    pub fn text(&self) -> String {
-        format!("{}{}", self.stdout, self.stderr)
-    }
+    _permit: Arc<File>,
 }
 
 /// A PKCS#11 module of the workspace. Cargo builds it in the directory of the test binaries, because it is their dependency.
@@ -199,8 +185,9 @@ impl Group {
         // The path of a socket must be short, whatever TMPDIR contains.
         let parent = if is_as_shipped { "/tmp" } else { memory_directory() };
         let dir = tempfile::Builder::new().prefix("kr").tempdir_in(parent).expect("creates a directory");
-        let (environment, members) = Default::default();
-        let mut group = Self { program: program(), dir, is_as_shipped, label: "test", environment, members };
+        let ((environment, members), _permit) = (Default::default(), group_permit());
+        let (program, label) = (program(), "test");
+        let mut group = Self { program, dir, is_as_shipped, label, environment, members, _permit };
         write_private(&group.path("domain-secret"), "a secret of the tests, long enough");
         write_private(&group.path("so-pin"), "so-pin-5678");
         for (index, kind) in kinds.iter().enumerate() {
@@ -234,8 +221,7 @@ impl Group {
             .await;
         self.start(0).await;
         for index in 1..self.members.len() {
-            let joined = self.join(index, 0, token(&self.members[index])).await;
-            assert_eq!(joined.code, 0, "member {} joins: {}", self.members[index].name, joined.text());
+            self.join(index, 0, token(&self.members[index])).await.assert_success();
             self.start(index).await;
         }
         self.wait_in_sync().await;
@@ -284,12 +270,7 @@ impl Group {
         let environment = match kind {
             TokenKind::Embedded => String::new(),
             TokenKind::SoftHsm | TokenKind::Shim | TokenKind::Protected => {
-                let conf = dir.join("softhsm2.conf");
-                let text = format!(
-                    "directories.tokendir = {}\nobjectstore.backend = file\nlog.level = ERROR\n",
-                    tokens.display()
-                );
-                write_private(&conf, &text);
+                let conf = configure_softhsm(&tokens);
                 if kind == TokenKind::Protected {
                     create_token(&conf, &format!("token-{name}"));
                 }
@@ -362,10 +343,7 @@ impl Group {
         make_accessible(self.dir.path()).expect("changes the permissions");
         for member in &self.members {
             make_accessible(&member.dir).expect("changes the permissions");
-            let path = member.dir.join("keyraft.toml");
-            let text = fs::read_to_string(&path).expect("is there");
-            let section = format!("[member]\nsocket_users = [{user}]\n");
-            write_private(&path, &text.replace("[member]\n", &section));
+            member.edit_config("[member]\n", &format!("[member]\nsocket_users = [{user}]\n"));
         }
     }
 
@@ -579,8 +557,16 @@ fn environment(conf: &Path, rules: &Path, kind: TokenKind) -> String {
     format!("environment = {{ {} }}\n", pairs.join(", "))
 }
 
+/// Writes SoftHSM's configuration beside the directory of its tokens, and returns its path.
+pub(crate) fn configure_softhsm(tokens: &Path) -> PathBuf {
+    let conf = tokens.with_file_name("softhsm2.conf");
+    let options = "objectstore.backend = file\nlog.level = ERROR\n";
+    write_private(&conf, &format!("directories.tokendir = {}\n{options}", tokens.display()));
+    conf
+}
+
 /// Creates a token with SoftHSM's own tool.
-fn create_token(conf: &Path, label: &str) {
+pub(crate) fn create_token(conf: &Path, label: &str) {
     let mut command = Command::new("softhsm2-util");
     command.args(["--init-token", "--free", "--label", label, "--pin", PIN, "--so-pin", "so-pin-5678"]);
     let output =

@@ -14,6 +14,7 @@ mod machine; // limits the groups that run at once
 pub mod member_faults; // faults that programs must not notice
 pub mod monitoring; // the monitoring ports of members
 pub mod network; // network namespaces
+mod output; // the result of a command
 pub mod packet_capture; // captures network traffic
 mod ports; // ports for servers
 pub mod releases; // what earlier releases wrote
@@ -30,7 +31,6 @@ pub mod token; // inspects the token of a stopped member
 pub mod wall_clock; // changes the wall clock of processes
 
 pub use group::{Group, TokenKind};
-pub use machine::acquire_group_permit;
 pub use root::root;
 
 use keyraft_core::clock::Clock;
@@ -51,23 +51,20 @@ pub fn copy_folder(from: &Path, to: &Path) {
 }
 
 /// Repeats `check` until it succeeds. Panics with its last error after [`STEP_LIMIT`].
-pub async fn eventually<T, F: Future<Output = Result<T, String>>>(check: impl FnMut() -> F) -> T {
-    eventually_within(STEP_LIMIT, check).await
-}
-
-/// The same with another limit.
-pub async fn eventually_within<T, F: Future<Output = Result<T, String>>>(
-    limit: Duration,
-    mut check: impl FnMut() -> F,
-) -> T {
-    let end = Clock.now() + limit;
+pub async fn eventually<T, F: Future<Output = Result<T, String>>>(mut check: impl FnMut() -> F) -> T {
+    let end = Clock.now() + STEP_LIMIT;
     loop {
         match check().await {
             Ok(value) => return value,
-            Err(error) => assert!(Clock.now() < end, "after {limit:?}: {error}"),
+            Err(error) => assert!(Clock.now() < end, "after {STEP_LIMIT:?}: {error}"),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The number in an environment variable that makes a test longer, or the default.
+pub fn number_from_env<T: std::str::FromStr>(name: &str, default: T) -> T {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is no number")))
 }
 
 /// A small random number generator (splitmix64). A seed always gives the same sequence.

@@ -2,15 +2,28 @@
 
 use crate::POLL_INTERVAL;
 use rustix::fs::{StatVfsMountFlags, statvfs};
+use std::cell::RefCell;
 use std::fs::{File, TryLockError};
+use std::sync::{Arc, Weak};
 
 /// Groups spend most of their time waiting.
 const GROUPS_PER_PROCESSOR: usize = 2;
 const FREE_MEMORY_MIN_BYTES: u64 = 2 << 30;
 
+thread_local! {
+    static PERMIT: RefCell<Weak<File>> = const { RefCell::new(Weak::new()) };
+}
+
+/// The permit that the groups of a test share. Tests that each waited for a second one would block each other.
+pub(crate) fn group_permit() -> Arc<File> {
+    let permit = PERMIT.with_borrow(Weak::upgrade).unwrap_or_else(|| Arc::new(acquire_permit()));
+    PERMIT.set(Arc::downgrade(&permit));
+    permit
+}
+
 /// Waits until the machine has room for another group. With too many, members wait for the processor, and take each
 /// other for lost. The permit is a file lock, so it counts in all processes, and ends with its own.
-pub async fn acquire_group_permit() -> File {
+fn acquire_permit() -> File {
     let permits = GROUPS_PER_PROCESSOR * std::thread::available_parallelism().map_or(1, usize::from);
     loop {
         for number in 0..permits {
@@ -23,7 +36,7 @@ pub async fn acquire_group_permit() -> File {
                 Err(TryLockError::Error(error)) => panic!("locking {path}: {error}"),
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -14,10 +14,7 @@ pub async fn group_with_monitoring(kinds: &[TokenKind]) -> (Group, Vec<SocketAdd
     let ports: Vec<SocketAddr> =
         kinds.iter().map(|_| SocketAddr::from(([127, 0, 0, 1], free_port()))).collect();
     for (member, port) in group.members.iter().zip(&ports) {
-        let path = member.dir.join("keyraft.toml");
-        let text = std::fs::read_to_string(&path).expect("reads the configuration");
-        let text = text.replace("[token]", &format!("metrics = \"{port}\"\n[token]"));
-        std::fs::write(&path, text).expect("writes the configuration");
+        member.edit_config("[token]", &format!("metrics = \"{port}\"\n[token]"));
     }
     group.create_group().await;
     (group, ports)

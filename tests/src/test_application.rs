@@ -49,6 +49,11 @@ impl TestApplication {
         Self { child, input, answers }
     }
 
+    /// Starts it with this configuration.
+    pub fn with_config(config: &Path) -> Self {
+        Self::start(client_command_with_config(Command::new(program()), config, "commands"))
+    }
+
     /// Sends a command.
     pub fn send(&mut self, command: &str) {
         writeln!(self.input, "{command}").expect("the application reads commands");
@@ -122,8 +127,7 @@ pub fn config_with(client: &Path, name: &str, line: &str) -> PathBuf {
 
 /// A process that is logged in, and its session.
 pub fn log_in(config: &Path) -> (TestApplication, String) {
-    let mut process =
-        TestApplication::start(client_command_with_config(Command::new(program()), config, "commands"));
+    let mut process = TestApplication::with_config(config);
     let session = process.login();
     (process, session)
 }

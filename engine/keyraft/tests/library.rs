@@ -35,6 +35,13 @@ fn example(name: &str) -> Command {
     Command::new(path)
 }
 
+/// The member "a" in this process, and the directory that contains its own.
+async fn one_member() -> (tempfile::TempDir, Member) {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    (dir, member)
+}
+
 /// Three members in this process.
 async fn three_members(dir: &Path) -> Vec<Member> {
     let first = options(dir, "a").create_group("test").await.expect("creates a group");
@@ -55,8 +62,7 @@ fn sockets(dir: &Path) -> [PathBuf; 3] {
 #[tokio::test]
 async fn what_was_encrypted_around_the_limit_is_decrypted() {
     const LIMIT: usize = keyraft_client::limits::OPERATION_DATA_MAX_BYTES;
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let (_dir, member) = one_member().await;
     let key = member.group().generate(KeySpec::aes(256)).await.expect("generates");
     for length in [0, 1, LIMIT - 16, LIMIT - 15, LIMIT - 1, LIMIT] {
         let encrypted = key.encrypt(vec![7; length]).await.expect("encrypts");
@@ -112,8 +118,7 @@ async fn keys_of_all_types_are_generated_used_found_and_deleted() {
 
 #[tokio::test]
 async fn digests_of_large_messages_are_signed() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let (_dir, member) = one_member().await;
     let message = vec![7; 1000];
     let digest = Sha256::digest(&message).to_vec();
     let cases = [
@@ -141,8 +146,7 @@ async fn digests_of_large_messages_are_signed() {
 
 #[tokio::test]
 async fn usages_of_a_key_are_restricted() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let (_dir, member) = one_member().await;
     let signs = member.group().generate(KeySpec::rsa(2048).sign_only()).await.expect("generates");
     signs.sign("message").await.expect("signs");
     assert!(signs.encrypt(b"secret".to_vec()).await.is_err());
@@ -155,8 +159,7 @@ async fn usages_of_a_key_are_restricted() {
 /// Functions of other libraries call a key inside async functions, where blocking on a runtime would panic.
 #[tokio::test]
 async fn libraries_sign_with_a_key() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let (_dir, member) = one_member().await;
     for spec in [KeySpec::ec_p256(), KeySpec::ed25519(), KeySpec::rsa(2048)] {
         let key = member.group().generate(spec).await.expect("generates");
         let key = SigningKey::try_from(key.blocking().clone()).expect("is a pair");
@@ -176,8 +179,7 @@ async fn libraries_sign_with_a_key() {
 
 #[tokio::test]
 async fn user_logs_in_and_a_wrong_pin_is_tried_once() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let (dir, member) = one_member().await;
     member.group().generate(KeySpec::ed25519().label("web")).await.expect("generates");
     let options = ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).pin("no PIN is set");
     let group = Group::connect_with(options).expect("has random numbers");
@@ -290,8 +292,7 @@ fn request(address: &str) -> String {
 
 #[tokio::test]
 async fn certificate_authority_signs_with_a_key_of_the_group() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let _member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let (dir, _member) = one_member().await;
     let run = || {
         let mut authority = example("certificate_authority");
         authority.arg(dir.path().join("a/keyraft.sock")).arg("www.example.com").output().expect("runs")
@@ -313,8 +314,7 @@ async fn certificate_authority_signs_with_a_key_of_the_group() {
 
 #[tokio::test]
 async fn host_config_example_moves_a_shop_to_two_sites() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let (dir, member) = one_member().await;
     let output = example("host_config").arg(dir.path().join("a/keyraft.sock")).output().expect("runs");
     assert!(output.status.success(), "{output:?}");
     let expected = [
@@ -340,8 +340,7 @@ async fn host_config_example_moves_a_shop_to_two_sites() {
 
 #[tokio::test]
 async fn host_configuration_is_changed_and_read() -> Result<(), Error> {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let member = options(dir.path(), "a").create_group("test").await?;
+    let (_dir, member) = one_member().await;
     let web = member.group().create_host_config("web", HostSettings::default()).await?;
     let request_timeout = Duration::from_secs(3);
     web.set_enable_failover(false).await?;

@@ -1,21 +1,16 @@
 //! Special cases of PKCS#11. See tests/src/bin/pkcs11-client/edge_cases.rs.
 
 use crate::rust;
+use keyraft_tests::TokenKind;
 use keyraft_tests::clients::{PIN, StepRunner, Target, finish, group, module};
-use keyraft_tests::{TokenKind, acquire_group_permit};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn special_cases_of_pkcs11_behave_correctly() {
-    let _permit = acquire_group_permit().await;
     let group = group(TokenKind::Embedded).await;
     let target = Target::group("a group on embedded", &group);
-    let steps = tokio::task::spawn_blocking(move || {
-        let mut t = StepRunner::new(&target);
-        let output = finish(rust::program(&t, "edge-cases")).unwrap_or_else(|error| panic!("{error}"));
-        t.add_script_steps(&output);
-        t.into_steps()
-    });
-    let steps = steps.await.expect("does not panic");
+    let mut t = StepRunner::new(&target);
+    t.run_script(rust::program(&t, "edge-cases"));
+    let steps = t.into_steps();
     assert!(steps.len() > 30, "only {} steps were run", steps.len());
     let failed: Vec<String> =
         steps.iter().filter_map(|s| Some(format!("{}: {}", s.name, s.outcome.as_ref().err()?))).collect();

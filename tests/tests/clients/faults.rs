@@ -6,52 +6,21 @@ use crate::{java, python, rust};
 use keyraft_core::clock::Clock;
 use keyraft_tests::clients::{StepRunner, Target, check_success, finish, group, start};
 use keyraft_tests::test_application::{ANSWER_LIMIT, TestApplication};
-use keyraft_tests::{Group, TokenKind, acquire_group_permit};
+use keyraft_tests::{Group, TokenKind};
 use std::io::Write;
-use std::ops::{Deref, DerefMut};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
-use tempfile::TempDir;
 
-/// A running application that executes commands, with its own directory.
-pub struct Application {
-    process: TestApplication,
-    _folder: TempDir,
-}
-
-impl Application {
-    pub fn start(target: &Target) -> Self {
-        let dir = tempfile::tempdir().expect("creates a directory");
-        let mut command = rust::program(&StepRunner::new(target), "commands");
-        command.current_dir(dir.path());
-        Self { process: TestApplication::start(command), _folder: dir }
-    }
-}
-
-impl Deref for Application {
-    type Target = TestApplication;
-
-    fn deref(&self) -> &TestApplication {
-        &self.process
-    }
-}
-
-impl DerefMut for Application {
-    fn deref_mut(&mut self) -> &mut TestApplication {
-        &mut self.process
-    }
-}
-
-/// Runs blocking code while the members continue.
-pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(value) => value,
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
-    }
+/// Starts an application that executes commands.
+pub fn start_application(target: &Target) -> TestApplication {
+    let mut command = rust::program(&StepRunner::new(target), "commands");
+    // The runner's directory is gone, and the application writes no file there.
+    command.current_dir("/");
+    TestApplication::start(command)
 }
 
 /// A program that runs until `stop` is set, and prints the number of rounds at its end. `loaded` is notified
@@ -161,14 +130,12 @@ fn short_programs(target: &Target, stop: &AtomicBool) -> Result<(), String> {
 /// Every member is killed and restarted while the programs are running, so the primary and the member that
 /// each program uses are affected as well.
 async fn kill_members_during_programs(kind: TokenKind) {
-    let _permit = acquire_group_permit().await;
     let mut group = group(kind).await;
     let target = Target::group("a group whose members are killed", &group);
-    let mut first = Application::start(&target);
+    let mut first = start_application(&target);
     let (slot, serial) = (first.request_ok("slot"), first.request_ok("serial"));
     // The key for the Java program.
-    let java_target = target.clone();
-    run_blocking(move || java::prepare(&StepRunner::new(&java_target))).await.expect("a key for Java");
+    java::prepare(&StepRunner::new(&target)).expect("a key for Java");
     let stop = Arc::new(AtomicBool::new(false));
     let run = |program| {
         let (loaded, is_loaded) = channel();
@@ -179,7 +146,7 @@ async fn kill_members_during_programs(kind: TokenKind) {
     // between. So it runs first, and the programs that delete objects are started when it has ended, which
     // closes the channel.
     let (java, is_loaded) = run("Java");
-    run_blocking(move || is_loaded.recv()).await.expect_err("nothing is sent");
+    is_loaded.recv().expect_err("nothing is sent");
     let long = [java, run("cryptoki").0, run("python-pkcs11").0];
     let (own_target, should_stop) = (target.clone(), stop.clone());
     let short = tokio::task::spawn_blocking(move || short_programs(&own_target, &should_stop));
@@ -196,7 +163,7 @@ async fn kill_members_during_programs(kind: TokenKind) {
     }
     short.await.expect("does not panic").unwrap_or_else(|error| panic!("{error}"));
     // The slot and the serial number are the same, in this and in a new process.
-    let mut second = Application::start(&target);
+    let mut second = start_application(&target);
     for application in [&mut first, &mut second] {
         assert_eq!(
             (application.request_ok("slot"), application.request_ok("serial")),
@@ -224,10 +191,9 @@ async fn applications_survive_killed_members_on_embedded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn application_continues_after_all_members_were_down() {
-    let _permit = acquire_group_permit().await;
     let mut group = group(TokenKind::Embedded).await;
     let target = Target::group_as("a group that goes down", &group, "client.toml", 0..3, "timeout_ms = 6000");
-    let mut application = Application::start(&target);
+    let mut application = start_application(&target);
     let session = application.login();
     let stored = application.request_ok(&format!("ec {session} token stays"));
     let session_key = application.request_ok(&format!("aes {session} session fleeting"));
@@ -258,7 +224,7 @@ async fn application_continues_after_all_members_were_down() {
         "the session key has changed"
     );
     assert_eq!(application.request_ok(&format!("state {session}")), "3", "CKS_RW_USER_FUNCTIONS");
-    let mut other = Application::start(&target);
+    let mut other = start_application(&target);
     let session = other.login();
     other.request_ok(&format!("sign {session} {stored}"));
 }
@@ -266,19 +232,15 @@ async fn application_continues_after_all_members_were_down() {
 /// Applications do not influence each other while all members are running.
 #[tokio::test(flavor = "multi_thread")]
 async fn applications_do_not_affect_each_other() {
-    let _permit = acquire_group_permit().await;
     let group = group(TokenKind::Embedded).await;
     let target = Target::group("a group with several applications", &group);
-    run_blocking(move || {
-        check_separate_logins(&target);
-        check_kill_while_logged_in(&target);
-        check_forked_child(&target);
-    })
-    .await;
+    check_separate_logins(&target);
+    check_kill_while_logged_in(&target);
+    check_forked_child(&target);
 }
 
 fn check_separate_logins(target: &Target) {
-    let (mut first, mut second) = (Application::start(target), Application::start(target));
+    let (mut first, mut second) = (start_application(target), start_application(target));
     let (first_session, second_session) = (first.login(), second.request_ok("open"));
     assert_eq!(first.request_ok(&format!("state {first_session}")), "3", "CKS_RW_USER_FUNCTIONS");
     assert_eq!(second.request_ok(&format!("state {second_session}")), "2", "CKS_RW_PUBLIC_SESSION");
@@ -311,13 +273,13 @@ fn check_separate_logins(target: &Target) {
 }
 
 fn check_kill_while_logged_in(target: &Target) {
-    let (mut first, mut second) = (Application::start(target), Application::start(target));
+    let (mut first, mut second) = (start_application(target), start_application(target));
     let (first_session, second_session) = (first.login(), second.login());
     first.request_ok(&format!("aes {first_session} session fleeting"));
     let key = first.request_ok(&format!("ec {first_session} token outlives"));
     first.kill();
     second.request_ok(&format!("sign {second_session} {key}"));
-    let mut third = Application::start(target);
+    let mut third = start_application(target);
     let session = third.request_ok("open");
     assert_eq!(third.request_ok(&format!("state {session}")), "2", "a new application is not logged in");
     third.request_ok(&format!("login {session}"));
@@ -331,7 +293,7 @@ fn check_kill_while_logged_in(target: &Target) {
 }
 
 fn check_forked_child(target: &Target) {
-    let mut application = Application::start(target);
+    let mut application = start_application(target);
     let session = application.login();
     let key = application.request_ok(&format!("ec {session} token forks"));
     assert_eq!(
@@ -344,58 +306,50 @@ fn check_forked_child(target: &Target) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_threads_and_sessions_work_at_once() {
-    let _permit = acquire_group_permit().await;
     let group = group(TokenKind::Embedded).await;
     let target = Target::group("a group with many sessions", &group);
-    run_blocking(move || {
-        let mut application = Application::start(&target);
-        let session = application.login();
-        let key = application.request_ok(&format!("ec {session} token busy"));
-        assert_eq!(application.request_ok(&format!("threads 64 5 {key}")), "64");
-        assert_eq!(application.request_ok(&format!("many-sessions 10000 {key}")), "101");
-        application.request_ok(&format!("sign {session} {key}"));
-    })
-    .await;
+    let mut application = start_application(&target);
+    let session = application.login();
+    let key = application.request_ok(&format!("ec {session} token busy"));
+    assert_eq!(application.request_ok(&format!("threads 64 5 {key}")), "64");
+    assert_eq!(application.request_ok(&format!("many-sessions 10000 {key}")), "101");
+    application.request_ok(&format!("sign {session} {key}"));
 }
 
 /// Invalid data on the socket affects neither the member nor other connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_data_on_the_socket_affects_no_other_client() {
-    let _permit = acquire_group_permit().await;
     let group = group(TokenKind::Embedded).await;
     let target = Target::group("a group that is sent garbage", &group);
     let sockets: Vec<_> = group.members.iter().map(|member| member.dir.join("sock")).collect();
-    run_blocking(move || {
-        let mut application = Application::start(&target);
-        let session = application.login();
-        let key = application.request_ok(&format!("ec {session} token unharmed"));
-        let mut rng = keyraft_tests::Rng::new(7);
-        let mut open = Vec::new();
-        for round in 0..60 {
-            for socket in &sockets {
-                let mut stream = UnixStream::connect(socket).expect("a member listens");
-                stream.set_write_timeout(Some(Duration::from_secs(5))).expect("is a timeout");
-                let length = [1, 4, 64, 100_000][round % 4];
-                let mut bytes: Vec<u8> = (0..length).map(|_| rng.below(256) as u8).collect();
-                match round % 3 {
-                    // The length of a frame that is too long, and of one that never arrives.
-                    0 => bytes.iter_mut().take(4).for_each(|byte| *byte = 0xff),
-                    1 => bytes.iter_mut().take(4).zip([0, 0, 1, 0]).for_each(|(byte, length)| *byte = length),
-                    _ => {}
-                }
-                // The member may close the connection at any time.
-                let _ = stream.write_all(&bytes);
-                open.push(stream);
+    let mut application = start_application(&target);
+    let session = application.login();
+    let key = application.request_ok(&format!("ec {session} token unharmed"));
+    let mut rng = keyraft_tests::Rng::new(7);
+    let mut open = Vec::new();
+    for round in 0..60 {
+        for socket in &sockets {
+            let mut stream = UnixStream::connect(socket).expect("a member listens");
+            stream.set_write_timeout(Some(Duration::from_secs(5))).expect("is a timeout");
+            let length = [1, 4, 64, 100_000][round % 4];
+            let mut bytes: Vec<u8> = (0..length).map(|_| rng.below(256) as u8).collect();
+            match round % 3 {
+                // The length of a frame that is too long, and of one that never arrives.
+                0 => bytes.iter_mut().take(4).for_each(|byte| *byte = 0xff),
+                1 => bytes.iter_mut().take(4).zip([0, 0, 1, 0]).for_each(|(byte, length)| *byte = length),
+                _ => {}
             }
-            application.request_ok(&format!("sign {session} {key}"));
+            // The member may close the connection at any time.
+            let _ = stream.write_all(&bytes);
+            open.push(stream);
         }
-        drop(open);
-        application.request_ok(&format!("aes {session} token after"));
-        let mut other = Application::start(&target);
-        let session = other.login();
-        other.request_ok(&format!("sign {session} {key}"));
-    })
-    .await;
+        application.request_ok(&format!("sign {session} {key}"));
+    }
+    drop(open);
+    application.request_ok(&format!("aes {session} token after"));
+    let mut other = start_application(&target);
+    let session = other.login();
+    other.request_ok(&format!("sign {session} {key}"));
     for index in 0..3 {
         group.primary(index).await;
     }

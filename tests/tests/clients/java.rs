@@ -1,6 +1,6 @@
 //! Java: keytool, and a program that uses SunPKCS11.
 
-use keyraft_tests::clients::{StepRunner, check_output, compare, finish};
+use keyraft_tests::clients::{StepRunner, check_output, compare};
 use keyraft_tests::group::CommandOutput;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,12 +65,7 @@ fn run_steps(t: &mut StepRunner<'_>) {
     });
     let mut command = t.command("java");
     command.args(arguments);
-    let output = finish(command).unwrap_or_else(|error| CommandOutput {
-        code: -1,
-        stdout: String::new(),
-        stderr: error,
-    });
-    t.add_script_steps(&output);
+    t.run_script(command);
     t.step("keytool shows what the program stored", |t| {
         check_output(&keytool(t, "-list")?, "stored, PrivateKeyEntry")
     });

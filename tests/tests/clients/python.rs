@@ -1,12 +1,11 @@
 //! A script that uses python-pkcs11 from PyPI.
 
-use keyraft_tests::clients::{StepRunner, compare, finish, tool};
-use keyraft_tests::group::CommandOutput;
+use keyraft_tests::clients::{StepRunner, compare, tool};
 use std::process::Command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn python() {
-    compare("python-pkcs11", run_steps).await;
+    compare("python-pkcs11", |t| t.run_script(program(t, "steps"))).await;
 }
 
 /// The command that runs the script. `mode` is "steps" or "rounds".
@@ -15,13 +14,4 @@ pub fn program(t: &StepRunner<'_>, mode: &str) -> Command {
     command.arg(t.file("client.py", include_str!("client.py")));
     command.arg(&t.target.module).args([&t.target.label, &t.target.pin, &t.target.so_pin, mode]);
     command
-}
-
-fn run_steps(t: &mut StepRunner<'_>) {
-    let output = finish(program(t, "steps")).unwrap_or_else(|error| CommandOutput {
-        code: -1,
-        stdout: String::new(),
-        stderr: error,
-    });
-    t.add_script_steps(&output);
 }

@@ -30,8 +30,7 @@ pub fn memory_max_bytes(input: usize) -> usize {
 /// One runner of this many inputs, with a fixed seed. With $KEYRAFT_FUZZ_SECONDS, runners with random seeds follow
 /// until that time is over.
 pub fn runners(cases: u32) -> impl Iterator<Item = TestRunner> {
-    let seconds = std::env::var("KEYRAFT_FUZZ_SECONDS")
-        .map_or(0, |text| text.parse().expect("KEYRAFT_FUZZ_SECONDS is a number of seconds"));
+    let seconds = keyraft_tests::number_from_env("KEYRAFT_FUZZ_SECONDS", 0);
     let end = Clock.now() + Duration::from_secs(seconds);
     let random = std::iter::from_fn(move || (Clock.now() < end).then_some(RngSeed::Random));
     std::iter::once(RngSeed::Fixed(1)).chain(random).map(move |rng_seed| {

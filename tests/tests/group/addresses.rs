@@ -7,11 +7,11 @@ use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::address_listener::AddressListener;
 use keyraft_tests::clients::add_client;
 use keyraft_tests::commands::{make_primary, remove_member, wait_until_selected};
-use keyraft_tests::group::write_private;
+use keyraft_tests::logs::wait_logged;
 use keyraft_tests::network::{Network, PORT};
 use keyraft_tests::signers::{Signers, set_members};
 use keyraft_tests::test_application::program;
-use keyraft_tests::{Group, acquire_group_permit, eventually, root};
+use keyraft_tests::{Group, eventually, root};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::net::{SocketAddr, UdpSocket};
@@ -31,24 +31,18 @@ struct Site {
 
 impl Site {
     /// The first member listens on all IPv4 addresses, the second on its own, and the third on all addresses.
-    async fn form() -> Self {
+    /// None if the test is skipped, because it lacks root.
+    async fn form() -> Option<Self> {
+        root("virtual addresses").then_some(())?;
         let mut group = Group::prepare_as_shipped(&[Embedded; 3]);
         let network = Network::for_group(&mut group);
         for (index, wildcard) in [(0, "0.0.0.0"), (2, "[::]")] {
-            let path = group.members[index].dir.join("keyraft.toml");
-            let text = std::fs::read_to_string(&path).expect("is there");
-            write_private(
-                &path,
-                &text.replace("listen = ", &format!("listen = \"{wildcard}:{PORT}\"\nadvertise = ")),
-            );
+            group.members[index]
+                .edit_config("listen = ", &format!("listen = \"{wildcard}:{PORT}\"\nadvertise = "));
         }
         group.create_group().await;
-        Self {
-            applications: Vec::new(),
-            listener: AddressListener::start(&network, &[V4, V6]),
-            group,
-            network,
-        }
+        let listener = AddressListener::start(&network, &[V4, V6]);
+        Some(Self { applications: Vec::new(), listener, group, network })
     }
 
     async fn add(&self, ip: &str, options: &str) -> Value {
@@ -76,8 +70,7 @@ impl Site {
     }
 
     async fn wait_for_log(&self, index: usize, text: &str) {
-        let has_text = || self.group.members[index].log().contains(text);
-        eventually(async || has_text().then_some(()).ok_or(format!("{index} has not logged '{text}'"))).await;
+        wait_logged([&self.group.members[index]], &[text]).await;
     }
 
     async fn wait_until_absent(&self, index: usize, command: &str) {
@@ -99,11 +92,7 @@ impl Site {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_takes_the_address_over_under_every_fault() {
-    let _permit = acquire_group_permit().await;
-    if !root("virtual addresses") {
-        return;
-    }
-    let mut site = Site::form().await;
+    let Some(mut site) = Site::form().await else { return };
     tokio::join!(site.add(V4, "--order m2,m3,m1"), site.add(V6, "--order m2,m1,m3"));
     site.start_applications(&[V4, V6]).await;
     site.expect("the start", 1, 1).await;
@@ -153,11 +142,7 @@ async fn backup_takes_the_address_over_under_every_fault() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_member_serves_its_own_address_by_order_role_and_preemption() {
-    let _permit = acquire_group_permit().await;
-    if !root("virtual addresses") {
-        return;
-    }
-    let mut site = Site::form().await;
+    let Some(mut site) = Site::form().await else { return };
     tokio::join!(site.add(V4, "--order m1,m2"), site.add(V6, "--order m3 --no-preempt"));
     site.start_applications(&[V4, V6]).await;
     site.expect("the start", 0, 2).await;
@@ -185,11 +170,7 @@ async fn each_member_serves_its_own_address_by_order_role_and_preemption() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn address_is_given_up_without_a_quorum_unless_it_may_be_taken() {
-    let _permit = acquire_group_permit().await;
-    if !root("virtual addresses") {
-        return;
-    }
-    let mut site = Site::form().await;
+    let Some(mut site) = Site::form().await else { return };
     site.group.json(0, &["member", "standby", "m3"]).await;
     tokio::join!(site.add(V4, "--order m3,m1,m2 --without-quorum take"), site.add(V6, "--order m2,m3"));
     site.start_applications(&[V4]).await;
@@ -210,11 +191,7 @@ async fn address_is_given_up_without_a_quorum_unless_it_may_be_taken() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_that_still_runs_takes_no_address() {
-    let _permit = acquire_group_permit().await;
-    if !root("virtual addresses") {
-        return;
-    }
-    let mut site = Site::form().await;
+    let Some(mut site) = Site::form().await else { return };
     make_primary(&site.group, 0).await;
     site.add(V4, "--order m3 --without-quorum take").await;
     site.expect("the start", 2, None).await;
@@ -229,11 +206,7 @@ async fn removed_member_that_still_runs_takes_no_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_capabilities_suffice_and_members_without_them_are_passed_over() {
-    let _permit = acquire_group_permit().await;
-    if !root("virtual addresses") {
-        return;
-    }
-    let mut site = Site::form().await;
+    let Some(mut site) = Site::form().await else { return };
     (0..3).for_each(|index| site.group.kill(index));
     let chown = Command::new("chown").args(["-R", "65534"]).arg(site.group.path("")).status();
     assert!(chown.expect("runs").success());
@@ -314,7 +287,6 @@ fn check_kernel_timers(ip: &str, own: &str, neighbour: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interface_of_an_address_counts_when_the_primary_is_selected() {
-    let _permit = acquire_group_permit().await;
     if !root("virtual addresses") {
         return;
     }

@@ -15,7 +15,7 @@ use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
 use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};
 use keyraft_tests::signers::Signers;
 use keyraft_tests::slot_calls::login;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root, test_application};
+use keyraft_tests::{Group, STEP_LIMIT, eventually, root, test_application};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::PathBuf;
@@ -72,7 +72,6 @@ async fn set_pin(group: &Group, index: usize) {
 
 #[tokio::test]
 async fn requests_are_recorded_and_changes_to_the_files_are_found() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     logins_changes_and_uses_are_recorded(&group).await;
     idle_group_writes_nothing(&group).await;
@@ -209,7 +208,6 @@ fn with_new_hashes(text: &str) -> String {
 #[tokio::test]
 async fn crashes_power_failures_and_rotation_raise_no_alarm() {
     let Some(drive) = power::Drive::new(128) else { return };
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 2]);
     fs::create_dir(group.members[1].data()).expect("creates");
     std::os::unix::fs::symlink(drive.path(), directory(&group, 1)).expect("links");
@@ -278,7 +276,6 @@ async fn full_disk_does_what_the_option_says() {
     if !root("mounting a small file system") {
         return;
     }
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 2]);
     fs::create_dir_all(directory(&group, 1)).expect("creates");
     let disk = TestDisk::mount(&directory(&group, 1), 40);

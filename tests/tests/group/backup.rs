@@ -16,7 +16,7 @@ use keyraft_tests::clients::{StepRunner, Target, module, set_user_pin};
 use keyraft_tests::group::{PIN, program, write_private};
 use keyraft_tests::keys::{self, CreatedKey, check_usable, create_at, list, objects, wait_replicated};
 use keyraft_tests::stores::write_checkpoints;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const RESTORE_TIME: Duration = Duration::from_secs(120);
 
 /// Keys of several types, the first of them AES, and enough data objects for several pages.
 async fn fill(group: &Group) -> Vec<CreatedKey> {
-    let count: usize = std::env::var("KEYRAFT_BACKUP_KEYS").map_or(20, |n| n.parse().expect("is a number"));
+    let count: usize = keyraft_tests::number_from_env("KEYRAFT_BACKUP_KEYS", 20);
     let socket = &group.members[0].socket;
     let client = objects(socket, STEP_LIMIT);
     for _ in 0..=limits::BACKUP_PAGE_BYTES / limits::ATTRIBUTE_MAX_BYTES {
@@ -98,7 +98,6 @@ async fn run_documented_drill(dir: &Path) -> String {
 
 #[tokio::test]
 pub async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
-    let _permit = acquire_group_permit().await;
     let (mut old, mut new) = (Group::prepare(&[Embedded; 2]), Group::prepare(&[Embedded; 2]));
     let (public, private) = new_key(&new, "recovery");
     old.create_group_with(&["--recovery-key", &public]).await;
@@ -129,8 +128,7 @@ pub async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
     let login = format!("--module {} --login --pin {PIN} --generate-random 1", module().display());
     let target = Target::group_as("the restored group", &new, "client.toml", 0..1, "");
     StepRunner::new(&target).run_line("pkcs11-tool", &login).expect("logs in");
-    let joined = new.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    new.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
     new.start(1).await;
     new.wait_in_sync().await;
     let (socket, second) = (&new.members[1].socket, new.status(1).await.answered_by);
@@ -186,7 +184,6 @@ async fn check_altered_files_are_refused(group: &Group, file: &[u8], key: &str) 
 
 #[tokio::test]
 async fn backup_during_a_rotation_is_one_point_in_time_and_is_refused_if_altered() {
-    let _permit = acquire_group_permit().await;
     let (mut old, mut new) = (Group::prepare(&[Embedded; 2]), Group::prepare(&[SoftHsm]));
     let (public, private) = new_key(&new, "recovery");
     old.environment.push(("KEYRAFT_PAUSE_DIR".into(), old.path("").display().to_string()));

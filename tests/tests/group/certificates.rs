@@ -24,7 +24,7 @@ use keyraft_tests::group::{Member, PIN, write_private};
 use keyraft_tests::signers::set_members;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
 use keyraft_tests::wall_clock::WallClock;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig};
 use std::cell::RefCell;
 use std::fs;
@@ -150,7 +150,6 @@ async fn check_is_no_server(group: &Group, identity: Identity) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_with_the_old_ca_key_is_neither_server_nor_caller() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let dir = add_client(&group).await;
     run(&group, 0, "client add unused --out unused", Exit::Done).await;
@@ -201,7 +200,6 @@ async fn removed_member_with_the_old_ca_key_is_neither_server_nor_caller() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_certificates_and_those_of_an_earlier_ca_are_renewed_without_an_outage() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 2]);
     let mut clock = WallClock::new(&group.path(""));
     group.environment = clock.environment();

@@ -4,8 +4,8 @@
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::add_client;
-use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::test_application::{client_command, log_in, program};
+use keyraft_tests::{Group, eventually};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
@@ -22,7 +22,6 @@ async fn group_with_client() -> (Group, std::path::PathBuf) {
 
 #[tokio::test]
 async fn remote_application_survives_the_loss_of_the_primary() {
-    let _permit = acquire_group_permit().await;
     let (mut group, dir) = group_with_client().await;
     let mut process =
         client_command(Command::new(program()), &dir, "rounds").current_dir(&dir).spawn().expect("starts");
@@ -37,7 +36,6 @@ async fn remote_application_survives_the_loss_of_the_primary() {
 
 #[tokio::test]
 async fn removed_application_is_refused_at_once_and_permanently() {
-    let _permit = acquire_group_permit().await;
     let (group, dir) = group_with_client().await;
     let mode =
         |name: &str| std::fs::metadata(dir.join(name)).expect("was written").permissions().mode() & 0o777;
@@ -46,16 +44,13 @@ async fn removed_application_is_refused_at_once_and_permanently() {
     // A name can only have one key.
     let other_dir = group.path("other");
     let duplicate = group.run(0, &["client", "add", "web", "--out", &other_dir.display().to_string()]).await;
-    assert_eq!(duplicate.code, i32::from(Exit::Refused.code()), "{}", duplicate.text());
-    assert!(duplicate.stderr.contains("a client 'web' already exists"), "{}", duplicate.text());
+    duplicate.assert_error(Exit::Refused, "a client 'web' already exists");
     assert!(!other_dir.join("key.pem").exists(), "no key is written without a certificate");
     let invalid =
         group.run(0, &["client", "add", "No Name", "--out", &other_dir.display().to_string()]).await;
     assert_eq!(invalid.code, i32::from(Exit::Usage.code()), "{}", invalid.text());
 
-    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
-    let session = application.request_ok("open");
-    application.request_ok(&format!("login {session}"));
+    let (mut application, session) = log_in(&dir.join("client.toml"));
     let key = application.request_ok(&format!("ec {session} token web-key"));
     let sign = format!("sign {session} {key}");
     application.request_ok(&sign);
@@ -90,16 +85,13 @@ async fn removed_application_is_refused_at_once_and_permanently() {
     let new_dir = group.path("fresh");
     group.json(0, &["client", "add", "web", "--out", &new_dir.display().to_string()]).await;
     group.wait_applied().await;
-    let mut returned = TestApplication::start(client_command(Command::new(program()), &new_dir, "commands"));
-    let session = returned.request_ok("open");
-    returned.request_ok(&format!("login {session}"));
+    let (mut returned, session) = log_in(&new_dir.join("client.toml"));
     returned.request_ok(&format!("sign {session} {key}"));
     assert!(application.request(&sign).contains(REJECTED));
 }
 
 #[tokio::test]
 async fn library_connects_with_the_file_of_client_add() -> Result<(), keyraft::Error> {
-    let _permit = acquire_group_permit().await;
     let (group, dir) = group_with_client().await;
     let options = keyraft::ConnectOptions::from_file(dir.join("client.toml"))?;
     let with_pin = keyraft::Group::connect_with(options.clone().pin(keyraft_tests::clients::PIN))?;

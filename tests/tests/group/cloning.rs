@@ -24,11 +24,10 @@ use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::replication::with_cloning;
 use keyraft_tests::rotation::wait_for_generations;
 use keyraft_tests::stores::{altered, open_store};
-use keyraft_tests::test_application::{TestApplication, client_command, program};
+use keyraft_tests::test_application::log_in;
 use keyraft_tests::token::{embedded_objects, softhsm_objects};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use std::fs;
-use std::process::Command;
 
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
@@ -61,28 +60,22 @@ async fn form(kinds: &[TokenKind], replication: &str) -> Group {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_token_is_in_sync_only_after_every_key_is_cloned_for_it() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[SoftHsm, Embedded]);
     let late = group.members.pop().expect("is prepared");
     // Such a member imports nothing, so no failed import would keep it out of the in-sync set.
-    let config = late.dir.join("keyraft.toml");
-    let text = fs::read_to_string(&config).expect("reads");
-    write_private(&config, &text.replace("[token]\n", "[token]\nresidency = \"on-demand\"\n"));
+    late.edit_config("[token]\n", "[token]\nresidency = \"on-demand\"\n");
     group.environment.push(("KEYRAFT_PAUSE_DIR".into(), group.path("").display().to_string()));
     group.create_group_with(&["--replication", "cloning"]).await;
     let mut keys = vec![create_at(&group.members[0].socket, "before", P256).await.expect("is created")];
 
     write_private(&group.path("rotation.rewrapped"), "");
     group.members.push(late);
-    let joined = group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
     group.members[1].id = MemberId(2);
     set_user_pin(&group).await;
     let folder = group.path("web");
     group.json(0, &["client", "add", "web", "--out", &folder.display().to_string()]).await;
-    let mut application =
-        TestApplication::start(client_command(Command::new(program()), &folder, "commands"));
-    let session = application.login();
+    let (mut application, session) = log_in(&folder.join("client.toml"));
     let encrypt =
         format!("encrypt {session} {}", application.request_ok(&format!("aes {session} session old")));
     let ciphertext = application.request_ok(&encrypt);
@@ -124,7 +117,6 @@ async fn new_token_is_in_sync_only_after_every_key_is_cloned_for_it() {
 
 #[tokio::test]
 async fn recovery_key_leaves_the_token_and_an_edited_store_redirects_no_key() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded]);
     let (public, private) = new_key(&group, "recovery");
     group.create_group_with(&["--replication", "cloning", "--recovery-key", &public]).await;
@@ -191,7 +183,6 @@ async fn check_copy(group: &Group, original: &CreatedKey) {
 
 #[tokio::test]
 async fn keys_are_copied_to_another_group_and_back() {
-    let _permit = acquire_group_permit().await;
     let (home, remote) = tokio::join!(form(&[SoftHsm], "smk"), form(&[Embedded, SoftHsm], "cloning"));
     let (to_home, to_remote) = (operator_folder(&home).await, operator_folder(&remote).await);
     for (name, algorithm) in [("web", P256), ("disk", AES)] {
@@ -238,7 +229,6 @@ async fn assert_refused_and_logged(group: &Group, step: KeyCopyRequest) {
 #[tokio::test]
 async fn operator_cannot_redirect_alter_or_replay_a_copy() {
     const SECRET: &str = "the secret of another domain";
-    let _permit = acquire_group_permit().await;
     let (mut source, mut other) = (Group::prepare(&[Embedded]), Group::prepare(&[Embedded]));
     write_private(&other.path("domain-secret"), "a secret that the source lacks");
     tokio::join!(source.create_group(), other.create_group());

@@ -11,7 +11,7 @@ use keyraft_tests::keys::{
 };
 use keyraft_tests::replication::{expected_smks, replication};
 use keyraft_tests::token::{embedded_objects, softhsm_objects};
-use keyraft_tests::{Group, Rng, STEP_LIMIT, TokenKind, acquire_group_permit, eventually};
+use keyraft_tests::{Group, Rng, STEP_LIMIT, TokenKind, eventually, number_from_env};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,30 +32,15 @@ struct Acknowledged {
     deleted: Vec<CreatedKey>,
 }
 
-fn runs() -> u64 {
-    match std::env::var("KEYRAFT_CRASH_RUNS") {
-        Ok(text) => text.parse().expect("KEYRAFT_CRASH_RUNS is a number"),
-        Err(_) => 20,
-    }
-}
-
-fn seed() -> u64 {
-    match std::env::var("KEYRAFT_CRASH_SEED") {
-        Ok(text) => text.parse().expect("KEYRAFT_CRASH_SEED is a number"),
-        Err(_) => 1,
-    }
-}
-
 #[tokio::test]
 async fn no_acknowledged_change_is_lost_or_undone() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare_as_shipped(&KINDS);
     group.create_group().await;
     let mut live: BTreeMap<ObjectId, CreatedKey> = BTreeMap::new();
     let mut deleted: Vec<CreatedKey> = Vec::new();
     let mut created_count = 0;
-    for run in 0..runs() {
-        let seed = seed().wrapping_mul(1_000_003).wrapping_add(run);
+    for run in 0..number_from_env("KEYRAFT_CRASH_RUNS", 20) {
+        let seed = number_from_env("KEYRAFT_CRASH_SEED", 1_u64).wrapping_mul(1_000_003).wrapping_add(run);
         let (victim, acknowledged) = run_with_kill(&mut group, run, seed, &live).await;
         eprintln!(
             "run {run} (seed {seed}): member {} killed; {} created, {} deleted",
@@ -260,7 +245,6 @@ async fn check_token_contents(group: &mut Group, live: &BTreeMap<ObjectId, Creat
 /// The scenarios do this with a secret key, because the simulated token has no pairs.
 #[tokio::test]
 async fn pair_is_created_once_wherever_the_primary_is_killed() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; MEMBERS]);
     let pauses = group.path("pauses");
     std::fs::create_dir(&pauses).expect("is created");

@@ -8,7 +8,7 @@ use keyraft_protocol::{FailureKind, JoinAnswer, JoinRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{make_primary, remove_member_at, run, wait_until_selected};
 use keyraft_tests::group::{CommandOutput, write_private};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT};
 use std::fs;
 
 const EAST_SECRET: &str = "the secret of the domain east";
@@ -22,7 +22,6 @@ async fn join(group: &Group, index: usize) -> CommandOutput {
 
 #[tokio::test]
 async fn member_joins_only_through_a_member_with_a_common_domain() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 3]);
     let third = group.members.pop().expect("has three");
     group.create_group().await;
@@ -77,7 +76,6 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
 
 #[tokio::test]
 async fn replayed_and_altered_admissions_are_refused() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let invitation = group.json(0, &["invite"]).await;
     let invitation = Invitation::parse(invitation["invitation"].as_str().expect("is text")).expect("parses");

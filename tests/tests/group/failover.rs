@@ -5,8 +5,8 @@ use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{Target, add_client, group};
 use keyraft_tests::monitoring::{group_with_monitoring, signs};
 use keyraft_tests::signers::Signers;
-use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
-use keyraft_tests::{Group, TokenKind, acquire_group_permit, eventually};
+use keyraft_tests::test_application::{log_in, program};
+use keyraft_tests::{Group, TokenKind, eventually};
 use std::net::SocketAddr;
 use std::process::Command;
 
@@ -42,7 +42,6 @@ async fn continue_without(lost: usize, ports: &[SocketAddr], applications: &mut 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_leave_a_stopped_member_and_return() {
-    let _permit = acquire_group_permit().await;
     let (group, ports, mut applications) = group_in_use(&[Embedded; 3]).await;
     let primary = group.primary(0).await;
     for index in [(primary + 1) % 3, primary] {
@@ -58,7 +57,6 @@ async fn calls_leave_a_stopped_member_and_return() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_leave_a_killed_member_and_return() {
-    let _permit = acquire_group_permit().await;
     let (mut group, ports, mut applications) = group_in_use(&[Embedded; 3]).await;
     let primary = group.primary(0).await;
     for index in [(primary + 1) % 3, primary] {
@@ -74,7 +72,6 @@ async fn calls_leave_a_killed_member_and_return() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_leave_a_token_that_hangs_or_fails_and_return() {
-    let _permit = acquire_group_permit().await;
     let (group, ports, mut applications) = group_in_use(&[Embedded, TokenKind::Shim, Embedded]).await;
     for rules in ["C_Sign hang", "C_Sign fail 0x30"] {
         group.members[1].set_token_faults(rules);
@@ -90,7 +87,6 @@ async fn calls_leave_a_token_that_hangs_or_fails_and_return() {
 /// There is no quorum, but keys can still be used.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_survivor_of_two_members_serves() {
-    let _permit = acquire_group_permit().await;
     let (mut group, ports, mut applications) = group_in_use(&[Embedded; 2]).await;
     group.kill(0);
     tokio::time::sleep(keyraft_core::limits::QUORUM_WAIT).await;
@@ -102,12 +98,9 @@ async fn one_survivor_of_two_members_serves() {
 /// any member.
 #[tokio::test(flavor = "multi_thread")]
 async fn multi_part_operation_survives_the_loss_of_each_member() {
-    let _permit = acquire_group_permit().await;
     let mut group = group(Embedded).await;
     Target::group("a group that loses members between parts", &group);
-    let command = client_command_with_config(Command::new(program()), &group.path("client.toml"), "commands");
-    let mut process = TestApplication::start(command);
-    let session = process.login();
+    let (mut process, session) = log_in(&group.path("client.toml"));
     let key = process.request_ok(&format!("aes {session} token parts"));
     let (begin, part, last) = (
         format!("encrypt-init {session} {key}"),

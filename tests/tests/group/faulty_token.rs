@@ -23,7 +23,7 @@ use keyraft_tests::logs::wait_logged;
 use keyraft_tests::signers::Signers;
 use keyraft_tests::test_application::program;
 use keyraft_tests::token::softhsm_objects;
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -140,25 +140,21 @@ async fn recover_after_fault(rules: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_recovers_after_its_token_hung() {
-    let _permit = acquire_group_permit().await;
     recover_after_fault("C_Sign hang").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_recovers_after_its_token_returned_errors() {
-    let _permit = acquire_group_permit().await;
     recover_after_fault("C_Sign fail 0x30").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_recovers_after_its_token_was_removed() {
-    let _permit = acquire_group_permit().await;
     recover_after_fault("* fail 0x32").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn permanently_hung_token_restarts_only_its_member() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, Shim, Embedded]).await;
     let key = create_at(&group.members[0].socket, "used", EC).await.expect("is created");
     let process = group.members[FAULTY].process().expect("runs");
@@ -182,7 +178,6 @@ async fn permanently_hung_token_restarts_only_its_member() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crashing_pkcs11_library_restarts_only_its_member() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, Shim, Embedded]).await;
     let key = create_at(&group.members[0].socket, "used", EC).await.expect("is created");
     make_primary(&group, FAULTY).await;
@@ -207,7 +202,6 @@ async fn crashing_pkcs11_library_restarts_only_its_member() {
 /// An operator's request that crashes every primary is not retried forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn request_that_crashes_members_crashes_at_most_two() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, Shim, Shim, Shim, Shim]).await;
     // The member that receives the request is the last candidate for primary.
     let first = &group.members[0];
@@ -231,7 +225,6 @@ async fn request_that_crashes_members_crashes_at_most_two() {
 /// restarts it if it was killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn member_exits_with_its_supervisor_but_not_vice_versa() {
-    let _permit = acquire_group_permit().await;
     let (mut group, config) = group_with(&[Embedded, SoftHsm, Embedded]).await;
     let mut application = Signers::start(Command::new(program()), &config, 8);
     let process = group.members[FAULTY].process().expect("runs");
@@ -255,7 +248,6 @@ async fn member_exits_with_its_supervisor_but_not_vice_versa() {
 /// Another process, such as `keyraft check`, uses the data directory when the member's process is restarted.
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_member_waits_for_its_data_directory() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let data = group.members[0].data();
     let storage = eventually(async || {
@@ -275,7 +267,6 @@ async fn restarted_member_waits_for_its_data_directory() {
 /// Keys are created before the regular health check has noticed that the token is broken.
 #[tokio::test(flavor = "multi_thread")]
 async fn broken_token_refuses_no_key_whatever_it_returns() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, Shim, Embedded]).await;
     // CKR_OBJECT_HANDLE_INVALID and CKR_TEMPLATE_INCONSISTENT, which healthy tokens return too.
     for (primary, rule) in [(FAULTY, "C_GenerateKeyPair fail 0x82"), (0, "C_UnwrapKey fail 0xd1")] {
@@ -292,7 +283,6 @@ async fn broken_token_refuses_no_key_whatever_it_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_token_generates_no_key() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Shim]).await;
     let member = &group.members[0];
     let process = member.process().expect("runs");
@@ -305,7 +295,6 @@ async fn failed_token_generates_no_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_that_cannot_be_read_are_not_taken_for_missing_or_incomplete() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Shim]).await;
     let key = create_at(&group.members[0].socket, "kept", EC).await.expect("is created");
     group.members[0].set_token_faults("C_GetAttributeValue fail 0x30");
@@ -328,7 +317,6 @@ async fn objects_that_cannot_be_read_are_not_taken_for_missing_or_incomplete() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn import_falsely_reported_as_failed_is_not_repeated() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, Shim, Embedded]).await;
     // For each key, a session copy and a token object are unwrapped. Both calls fail in turn.
     for (name, rules) in
@@ -352,7 +340,6 @@ async fn import_falsely_reported_as_failed_is_not_repeated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_token_does_not_count_as_failed() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, Shim, Embedded]).await;
     let key = create_at(&group.members[0].socket, "used", EC).await.expect("is created");
     let load = Load::begin(&group, &key, true).await;
@@ -370,7 +357,6 @@ async fn slow_token_does_not_count_as_failed() {
 /// attempt. All of them wait, and none receives the error that the token has failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequential_token_does_not_count_as_failed() {
-    let _permit = acquire_group_permit().await;
     let (group, config) = group_with(&[Shim]).await;
     let mut application = Signers::start(Command::new(program()), &config, 8);
     group.members[0].set_token_faults("C_Sign serve 300");
@@ -387,7 +373,6 @@ async fn sequential_token_does_not_count_as_failed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_logs_in_by_protected_authentication_path() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Protected, SoftHsm, Protected]).await;
     let key = create_at(&group.members[1].socket, "used", EC).await.expect("is created");
     for member in &group.members {

@@ -21,7 +21,7 @@ use keyraft_tests::keys::{DATA, coverage, create_at, list, objects};
 use keyraft_tests::rotation::wait_for_rotation;
 use keyraft_tests::slot_calls::call;
 use keyraft_tests::token::softhsm_objects;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 
 const WEAK: KeyAlgorithm = KeyAlgorithm::Rsa { bits: 1024 };
 /// The member whose token shows a FIPS validation, and the other one.
@@ -60,7 +60,6 @@ async fn wait_excluded(group: &Group, key: ObjectId, expected: [bool; 2]) {
 
 #[tokio::test]
 async fn what_is_not_approved_never_reaches_a_token_in_fips_mode() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Shim, SoftHsm]);
     group.members[FIPS].set_shim_variable("KEYRAFT_SHIM_FIPS", "1");
     group.create_group().await;
@@ -129,7 +128,6 @@ async fn what_is_not_approved_never_reaches_a_token_in_fips_mode() {
 
 #[tokio::test]
 async fn module_warns_once_of_keys_that_a_member_does_not_get() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[SoftHsm; 2]);
     group.members[FIPS].set_token_option("fips", "\"on\"");
     group.create_group().await;

@@ -6,14 +6,13 @@ use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::disk::TestDisk;
 use keyraft_tests::keys::{check_usable, create_at, list};
-use keyraft_tests::{Group, acquire_group_permit, eventually, root};
+use keyraft_tests::{Group, eventually, root};
 
 #[tokio::test]
 async fn a_full_token_refuses_the_key_and_stays_in_service() {
     if !root("mounting a small file system") {
         return;
     }
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded, SoftHsm, Embedded]);
     let small = TestDisk::mount(&group.members[1].token(SoftHsm), 1);
     std::fs::create_dir(group.members[DISK].data()).expect("is created");

@@ -16,7 +16,7 @@ use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::restore;
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{label, list, objects};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT};
 
 /// A backup by a release that did not parse certificates, and its recovery key. Its certificate objects are
 /// 'good', and 'pfx' with a PKCS#12 file.
@@ -25,7 +25,6 @@ const RECOVERY_KEY: &str = include_str!("imports/recovery.pem");
 
 #[tokio::test]
 async fn stored_object_that_is_no_certificate_is_named_and_no_new_one_is_accepted() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded]);
     write_private(&group.path("recovery.pem"), RECOVERY_KEY);
     group.json(0, &restore(BACKUP, "recovery.pem")).await;
@@ -70,7 +69,6 @@ async fn check_value_must_be_that_of_the_key_however_it_is_created() {
     const ZEROS: [u8; 16] = [0; 16];
     const ENCRYPTED: [u8; 16] = 0x66e9_4bd4_ef8a_2c3b_884c_fa59_ca34_2b2e_u128.to_be_bytes();
     let hash = |value: &[u8]| digest(&SHA1_FOR_LEGACY_USE_ONLY, value).as_ref()[..3].to_vec();
-    let _permit = acquire_group_permit().await;
     for kind in [Embedded, SoftHsm] {
         let group = Group::form(&[kind]).await;
         let client = objects(&group.members[0].socket, STEP_LIMIT);

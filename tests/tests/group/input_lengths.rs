@@ -17,7 +17,7 @@ use keyraft_tests::TokenKind::{self, Embedded, SoftHsm};
 use keyraft_tests::clients::{PIN, finish_within, module, set_user_pin, tool};
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::objects;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -355,7 +355,6 @@ impl Sweep {
 }
 
 async fn sweep_all_mechanisms(kind: TokenKind) {
-    let _permit = acquire_group_permit().await;
     let sweep = Sweep { group: Group::form(&[kind]).await, problems: RefCell::default() };
     sweep.group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
     let process = sweep.group.members[0].process();
@@ -430,7 +429,6 @@ async fn softhsm_member_checks_the_lengths_for_all_mechanisms() {
 /// With SoftHSM, which does not refuse the last value of a counter by itself.
 #[tokio::test]
 async fn module_kmip_and_command_line_decrypt_what_they_encrypt() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[SoftHsm]);
     let (port, path) = (free_port(), group.members[0].dir.join("keyraft.toml"));
     let config = std::fs::read_to_string(&path).expect("is there");
@@ -444,5 +442,5 @@ async fn module_kmip_and_command_line_decrypt_what_they_encrypt() {
     script.args([&group.program, &module(), &group.path("")]).args([PIN, &port.to_string()]);
     script.env("XDG_CACHE_HOME", group.path("cache"));
     let output = finish_within(script, Duration::from_secs(600)).expect("ends");
-    assert_eq!(output.code, 0, "{}", output.text());
+    output.assert_success();
 }

@@ -5,11 +5,10 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{create_at, list};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, eventually};
 
 #[tokio::test]
 async fn invalid_input_is_reported_and_changes_nothing() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let socket = &group.members[0].socket;
     create_at(socket, "twice", KeyAlgorithm::Aes { bits: 256 }).await.expect("is created");
@@ -119,7 +118,6 @@ async fn invalid_input_is_reported_and_changes_nothing() {
 
 #[tokio::test]
 async fn commands_succeed_on_a_healthy_group() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     // A member that has just started waits until a quorum has confirmed its state.
     eventually(async || match group.run(0, &["check"]).await {
@@ -143,12 +141,10 @@ async fn commands_succeed_on_a_healthy_group() {
 
 #[tokio::test]
 async fn existing_token_is_not_replaced_and_advice_is_given() {
-    let _permit = acquire_group_permit().await;
     let group = Group::prepare(&[Embedded, SoftHsm]);
-    let so_pin = group.path("so-pin").display().to_string();
     for (index, kind) in [Embedded, SoftHsm].into_iter().enumerate() {
         let member = &group.members[index];
-        let init = ["init", "--create-token", "--so-pin-file", &so_pin];
+        let init = ["init", "--create-token", "--so-pin-file", "so-pin"];
         group.json(index, &init).await;
         // The first attempt has left a token and possibly a damaged store. The user starts again.
         for entry in std::fs::read_dir(member.data()).expect("lists") {

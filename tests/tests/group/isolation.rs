@@ -6,7 +6,7 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, wait_replicated};
 use keyraft_tests::logs::wait_logged;
-use keyraft_tests::{Group, acquire_group_permit, copy_folder};
+use keyraft_tests::{Group, copy_folder};
 use std::fs;
 
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
@@ -30,7 +30,6 @@ const FORCE: [&str; 2] = ["force-quorum", "--discard-other-members"];
 
 #[tokio::test]
 async fn survivor_continues_alone_and_others_rejoin_as_new_members() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[SoftHsm, Embedded, Embedded]).await;
     let keys = [create_key(&group, 0, "old").await, create_key(&group, 1, "older").await];
     check_refused(&group, 0, &FORCE, Exit::Refused, "in use").await;
@@ -103,8 +102,7 @@ async fn rejoin_as_new(group: &mut Group, keys: &[CreatedKey]) {
             _ => fs::remove_file(entry.path()).expect("is removed"),
         }
     }
-    let joined = group.join(1, 0, &[]).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.join(1, 0, &[]).await.assert_success();
     group.start(1).await;
     group.wait_members_report(&[0, 1], 2).await;
     group.members[1].id = group.status(1).await.answered_by;

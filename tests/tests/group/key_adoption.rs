@@ -1,12 +1,12 @@
 //! `key adopt` with keys that `pkcs11-tool` created in a SoftHSM token.
 
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyAlgorithm};
+use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{StepRunner, Target, set_user_pin};
 use keyraft_tests::group::{PIN, SOFTHSM};
 use keyraft_tests::keys::{create_at, label, list, wait_replicated};
 use keyraft_tests::token::{StoredObject, softhsm_objects};
-use keyraft_tests::{Group, acquire_group_permit};
 use std::collections::BTreeMap;
 
 /// The label of a key, the arguments that create it, its result, and a part of the reason.
@@ -101,7 +101,6 @@ fn originals(group: &Group) -> Vec<StoredObject> {
 
 #[tokio::test]
 pub(super) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, SoftHsm]).await;
     set_user_pin(&group).await;
     let taken = KeyAlgorithm::GenericSecret { bytes: 32 };

@@ -16,7 +16,7 @@ use keyraft_tests::clients::{
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::objects;
 use keyraft_tests::logs::wait_logged;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::fs;
@@ -37,9 +37,7 @@ async fn group_with_kmip(environment: &[(&str, &str)]) -> (Group, [u16; 3]) {
     let ports = [(); 3].map(|()| free_port());
     let more = ["", "", "kmip_certificate = '../kmip.pem'\nkmip_key = '../kmip-key.pem'\n"];
     for ((member, port), more) in group.members.iter().zip(ports).zip(more) {
-        let path = member.dir.join("keyraft.toml");
-        let text = fs::read_to_string(&path).expect("is there");
-        write_private(&path, &text.replace("[token]", &format!("kmip = '127.0.0.1:{port}'\n{more}[token]")));
+        member.edit_config("[token]", &format!("kmip = '127.0.0.1:{port}'\n{more}[token]"));
     }
     group.create_group().await;
     add_client(&group).await;
@@ -50,7 +48,6 @@ async fn group_with_kmip(environment: &[(&str, &str)]) -> (Group, [u16; 3]) {
 
 #[tokio::test]
 async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
-    let _permit = acquire_group_permit().await;
     let (group, ports) = group_with_kmip(&[]).await;
     let mut script = Command::new(tool("python/bin/python"));
     script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/group/kmip_client.py"));
@@ -60,7 +57,7 @@ async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
         .args(ports.map(|port| port.to_string()));
     script.env("XDG_CACHE_HOME", group.path("cache"));
     let output = finish_within(script, Duration::from_secs(180)).expect("ends");
-    assert_eq!(output.code, 0, "{}", output.text());
+    output.assert_success();
 
     for action in ["login", "generate", "create", "set-attributes", "wrap", "destroy"] {
         wait_for_record(&group, "client:web", action, Outcome::Ok).await;
@@ -76,7 +73,6 @@ async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
 
 #[tokio::test]
 async fn port_refuses_clients_while_a_member_would_ignore_the_states_of_keys() {
-    let _permit = acquire_group_permit().await;
     let (group, ports) = group_with_kmip(&[("KEYRAFT_FIRST_RELEASE", "1")]).await;
     let mut openssl = Command::new("openssl");
     let arguments =
@@ -89,9 +85,7 @@ async fn port_refuses_clients_while_a_member_would_ignore_the_states_of_keys() {
 /// A member that has a KMIP port, and is not started yet.
 fn single_member() -> (Group, u16) {
     let (group, port) = (Group::prepare(&[Embedded]), free_port());
-    let path = group.members[0].dir.join("keyraft.toml");
-    let text = fs::read_to_string(&path).expect("is there");
-    write_private(&path, &text.replace("[token]", &format!("kmip = '127.0.0.1:{port}'\n[token]")));
+    group.members[0].edit_config("[token]", &format!("kmip = '127.0.0.1:{port}'\n[token]"));
     (group, port)
 }
 
@@ -128,7 +122,6 @@ async fn register_as_at_level_2(group: &Group) {
 
 #[tokio::test]
 async fn registered_key_is_fetched_by_its_client_and_by_no_other() {
-    let _permit = acquire_group_permit().await;
     let ((mut group, port), (mut restored, restored_port)) = (single_member(), single_member());
     let (public, private) = new_key(&restored, "recovery");
     group.create_group_with(&["--recovery-key", &public]).await;
@@ -169,7 +162,6 @@ impl Drop for OpenBao {
 /// docs/recipes/openbao.md covers AES, and the faults that leave a member running.
 #[tokio::test]
 async fn openbao_unseals_itself_after_a_restart_of_everything() {
-    let _permit = acquire_group_permit().await;
     let (mut group, ports) = group_with_kmip(&[]).await;
     let key = group.json(0, &["key", "create", "rsa:2048", "--label", "seal"]).await;
     let (dir, address) = (group.path(""), format!("127.0.0.1:{}", free_port()));

@@ -8,7 +8,7 @@ use keyraft_tests::commands::make_primary;
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::Network;
 use keyraft_tests::test_application::{config_with, log_in};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually, root};
+use keyraft_tests::{Group, STEP_LIMIT, eventually, root};
 use std::fs;
 use std::path::Path;
 
@@ -17,7 +17,6 @@ async fn isolated_member_hides_neither_new_keys_nor_a_new_pin() {
     if !root("cutting a member's network") {
         return;
     }
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 3]);
     let network = Network::for_group(&mut group);
     group.create_group().await;
@@ -51,7 +50,6 @@ async fn isolated_member_hides_neither_new_keys_nor_a_new_pin() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn search_without_a_quorum_has_the_result_of_the_newest_state() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 4]).await;
     set_user_pin(&group).await;
     group.json(0, &["key", "create", "aes:256", "--label", "deleted"]).await;
@@ -89,7 +87,6 @@ fn refusal(address: &str, client: &Path) -> Option<FailureKind> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_client_is_refused_for_good_only_with_a_quorum() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let address = group.status(0).await.members[2].address.clone();
     group.stop(2).await;
@@ -114,7 +111,6 @@ async fn unknown_client_is_refused_for_good_only_with_a_quorum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_that_joins_after_force_quorum_ends_no_login() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 2]).await;
     set_user_pin(&group).await;
     Target::group_as("both", &group, "client.toml", 0..2, "timeout_ms = 5000");
@@ -127,9 +123,7 @@ async fn member_that_joins_after_force_quorum_ends_no_login() {
     group.wait_count_in_sync(1).await;
     fs::remove_dir_all(group.members[1].data()).expect("is removed");
     let _ = fs::remove_dir_all(group.members[1].token(Embedded));
-    let so_pin = group.path("so-pin").display().to_string();
-    let joined = group.join(1, 0, &["--create-token", "--so-pin-file", &so_pin]).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
     group.kill(0);
     group.start(1).await;
     assert_eq!(process.request_error(&sign), "0x30", "CKR_DEVICE_ERROR, because the new member has no state");

@@ -27,15 +27,15 @@ use keyraft_state::store::Store;
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, StepRunner, Target, check_success, finish, module, set_user_pin};
+use keyraft_tests::commands::run_json;
 use keyraft_tests::group::Member;
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::search::SecretPatterns;
-use keyraft_tests::test_application::{TestApplication, client_command, program};
+use keyraft_tests::test_application::TestApplication;
 use keyraft_tests::token::open_embedded;
-use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, eventually};
 use serde_json::Value;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -52,7 +52,7 @@ struct Client {
 impl Client {
     async fn add(group: &Group, name: &str) -> Self {
         let dir = group.path(&format!("client-{name}-{}", change().request.sequence));
-        let added = run(group, &format!("client add {name} --out {}", dir.display())).await;
+        let added = run_json(group, &format!("client add {name} --out {}", dir.display())).await;
         let [certificate, key, authority] =
             [CERTIFICATE, KEY, AUTHORITY].map(|file| std::fs::read(dir.join(file)).expect("was written"));
         let credentials = Credentials::from_pem(&certificate, &key, &authority).expect("are valid");
@@ -121,7 +121,7 @@ impl Client {
 
     /// A program that loads the module as this client.
     fn start_application(&self) -> TestApplication {
-        TestApplication::start(client_command(Command::new(program()), &self.dir, "commands"))
+        TestApplication::with_config(&self.dir.join("client.toml"))
     }
 }
 
@@ -149,12 +149,8 @@ fn create_public_data(bytes: usize) -> SlotRequest {
     SlotRequest::Create { change: change(), keep: Persistence::Replicated, by }
 }
 
-async fn run(group: &Group, line: &str) -> Value {
-    group.json(0, &line.split(' ').collect::<Vec<_>>()).await
-}
-
 async fn used_objects(group: &Group, client: &str) -> Value {
-    run(group, "client quota list").await["quotas"][client]["used"]["objects"].clone()
+    run_json(group, "client quota list").await["quotas"][client]["used"]["objects"].clone()
 }
 
 /// Opens connections until the member refuses one.
@@ -175,7 +171,6 @@ fn open_all(connect: impl Fn() -> Result<Connection, CallError>, expected: usize
 
 #[tokio::test]
 async fn client_changes_nothing_without_a_login_or_beyond_its_quotas() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded]).await;
     set_user_pin(&group).await;
     let (mut web, mut other) = (Client::add(&group, "web").await, Client::add(&group, "other").await);
@@ -187,17 +182,17 @@ async fn client_changes_nothing_without_a_login_or_beyond_its_quotas() {
     }
     wait_logged(&group.members, &[Event::ChangeWithoutLogin.code(), "client:web"]).await;
     assert_eq!(group.status(0).await.objects, 1);
-    run(&group, "option set login_for_changes optional").await;
+    run_json(&group, "option set login_for_changes optional").await;
     let own = web.create(10).expect("needs no login");
-    run(&group, "option set login_for_changes required").await;
+    run_json(&group, "option set login_for_changes required").await;
 
     web.login(Role::User, PIN).expect("logs in");
-    run(&group, "client quota set web --bytes 250").await;
+    run_json(&group, "client quota set web --bytes 250").await;
     for result in [web.create(250).map(drop), web.set_label(own, 250), web.set_label(foreign, 250)] {
         assert_eq!(result, Err(CKR_DEVICE_MEMORY));
     }
     wait_logged(&group.members, &[Event::QuotaReached.code(), "quota of 250 bytes"]).await;
-    run(&group, "client quota set web --objects 4 --bytes 5000").await;
+    run_json(&group, "client quota set web --objects 4 --bytes 5000").await;
     let results = std::thread::scope(|scope| {
         [(); 12].map(|()| scope.spawn(|| web.create(10))).map(|thread| thread.join().expect("ends"))
     });
@@ -212,28 +207,27 @@ async fn client_changes_nothing_without_a_login_or_beyond_its_quotas() {
     other.destroy(own).expect("is destroyed");
     web.create(10).expect("fits again");
 
-    run(&group, "client quota set --default --objects 0").await;
+    run_json(&group, "client quota set --default --objects 0").await;
     assert_eq!(other.create(10), Err(CKR_DEVICE_MEMORY));
-    run(&group, "key create ec:p256 --label by-operator").await;
-    run(&group, "client quota reset --default").await;
+    run_json(&group, "key create ec:p256 --label by-operator").await;
+    run_json(&group, "client quota reset --default").await;
     other.create(10).expect("has the initial quota");
     assert_eq!(group.status(0).await.objects, 9);
 }
 
 #[tokio::test]
 async fn client_that_takes_all_its_connections_and_calls_locks_nobody_out() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let (web, other) = (Client::add(&group, "web").await, Client::add(&group, "other").await);
-    run(&group, "client quota set web --connections 3 --calls 5").await;
+    run_json(&group, "client quota set web --connections 3 --calls 5").await;
     let mut remote = open_all(|| web.connect(), 3);
     wait_logged(&group.members, &[Event::ConnectionRefused.code(), "3 connections of client 'web'"]).await;
     // These applications run as the same user as the operator.
     let socket = group.members[0].dir.join("sock");
     let mut local = open_all(|| Connection::open(&socket, STEP_LIMIT), CONNECTIONS_EACH_APPLICATION_MAX);
     let user = format!("uid:{}", rustix::process::geteuid().as_raw());
-    run(&group, &format!("client quota set {user} --calls 5")).await;
-    run(&group, "key create ec:p256 --label by-operator").await;
+    run_json(&group, &format!("client quota set {user} --calls 5")).await;
+    run_json(&group, "key create ec:p256 --label by-operator").await;
     other.call(SlotRequest::Info).expect("is served");
 
     for (connection, name) in [(&mut remote[0], "client:web"), (&mut local[0], user.as_str())] {
@@ -267,16 +261,15 @@ fn run_programs_without_a_pin(group: &Group, client: &Client) {
 
 #[tokio::test]
 async fn certificate_replaces_the_pin_only_for_the_chosen_client_and_only_as_the_user() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let (mut web, mut other) = (Client::add(&group, "web").await, Client::add(&group, "other").await);
-    run(&group, "client set web --login certificate").await;
-    assert_eq!(run(&group, "client list").await["clients"][1]["login"], "certificate");
+    run_json(&group, "client set web --login certificate").await;
+    assert_eq!(run_json(&group, "client list").await["clients"][1]["login"], "certificate");
     run_programs_without_a_pin(&group, &web);
 
     web.login(Role::User, "a placeholder").expect("logs in");
     set_user_pin(&group).await;
-    run(&group, &format!("pin set --role so --pin-file {}", group.path("so-pin").display())).await;
+    run_json(&group, &format!("pin set --role so --pin-file {}", group.path("so-pin").display())).await;
     web.create(1).expect("a new PIN does not end this login");
     assert_eq!(web.login(Role::SecurityOfficer, ""), Err(CKR_PIN_INCORRECT));
     let set_pin = SlotRequest::SetPin { change: change(), old: secret("unknown"), new: secret("stolen") };
@@ -295,10 +288,10 @@ async fn certificate_replaces_the_pin_only_for_the_chosen_client_and_only_as_the
         assert_eq!(other.create(1), Err(CKR_USER_NOT_LOGGED_IN));
     }
 
-    run(&group, "client set web --login pin").await;
+    run_json(&group, "client set web --login pin").await;
     assert_eq!(web.create(1), Err(CKR_USER_NOT_LOGGED_IN));
-    run(&group, "client set web --login certificate").await;
-    run(&group, "client remove web").await;
+    run_json(&group, "client set web --login certificate").await;
+    run_json(&group, "client remove web").await;
     let successor = Client { ticket: Some(ticket), ..Client::add(&group, "web").await };
     assert_eq!(successor.create(1), Err(CKR_USER_NOT_LOGGED_IN));
     assert_eq!(group.status(0).await.objects, 3);
@@ -306,10 +299,9 @@ async fn certificate_replaces_the_pin_only_for_the_chosen_client_and_only_as_the
 
 #[tokio::test]
 async fn login_by_certificate_is_recorded_although_the_client_sends_none() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let mut web = Client::add(&group, "web").await;
-    run(&group, "client set web --login certificate").await;
+    run_json(&group, "client set web --login certificate").await;
     let who = Principal("client:web".into());
     web.ticket = Some(Ticket { client: change().request.client, who, role: Role::User, pin: None });
     let mut connection = web.connect().expect("connects");
@@ -346,7 +338,6 @@ async fn wait_for_only_generation(group: &Group, generation: u32) {
 
 #[tokio::test]
 async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     set_user_pin(&group).await;
     let (web, mut thief) = (Client::add(&group, "web").await, Client::add(&group, "thief").await);
@@ -368,8 +359,8 @@ async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() 
         Some(with_proof(&keys, ticket, mark, &verifier, &key).expect("has the old ticket key"))
     };
 
-    run(&group, "member remove m3").await;
-    run(&group, "client list").await;
+    run_json(&group, "member remove m3").await;
+    run_json(&group, "client list").await;
     thief.ticket = forge("a guess", 2);
     let refused = thief.connect().expect("is a client").call(&thief.request(SlotRequest::Renew), STEP_LIMIT);
     assert!(
@@ -384,7 +375,7 @@ async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() 
     thief.create(1).expect("nothing but the PIN was missing");
 
     wait_for_only_generation(&group, 2).await;
-    run(&group, "smk rotate").await;
+    run_json(&group, "smk rotate").await;
     wait_for_only_generation(&group, 3).await;
     // 40 days later, and without the retired keys in memory.
     for member in 0..2 {
@@ -403,9 +394,7 @@ async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() 
 /// One attacker guesses until it is locked. `KEYRAFT_PIN_STORM_GUESSES` sets the guesses of the 100 others.
 #[tokio::test]
 async fn others_are_served_during_a_pin_storm_from_100_clients() {
-    let guesses =
-        std::env::var("KEYRAFT_PIN_STORM_GUESSES").map_or(2, |text| text.parse().expect("a number"));
-    let _permit = acquire_group_permit().await;
+    let guesses = keyraft_tests::number_from_env("KEYRAFT_PIN_STORM_GUESSES", 2);
     let group = Group::form(&[Embedded; 3]).await;
     set_user_pin(&group).await;
     let guess = |mut client: Client, guesses: u32| {
@@ -427,7 +416,7 @@ async fn others_are_served_during_a_pin_storm_from_100_clients() {
     let attackers: Vec<Client> =
         stream::iter(&names).map(|name| Client::add(&group, name)).buffered(4).collect().await;
     // Afterwards the first member knows all of them.
-    run(&group, "client list").await;
+    run_json(&group, "client list").await;
 
     let storm: Vec<_> = attackers.into_iter().map(|client| guess(client, guesses)).collect();
     let (mut rounds, mut slowest) = (0, Duration::ZERO);
@@ -438,7 +427,7 @@ async fn others_are_served_during_a_pin_storm_from_100_clients() {
         application.request_ok(&format!("sign {session} {key}"));
         application.request_ok(&format!("aes {session} token round-{rounds}"));
         (rounds, slowest) = (rounds + 1, slowest.max(start.elapsed()));
-        run(&group, "client quota list").await;
+        run_json(&group, "client quota list").await;
     }
     println!("{rounds} rounds of login, signature and new key during the storm, the slowest in {slowest:?}");
     for thread in storm {

@@ -6,8 +6,8 @@ use keyraft_tests::group::free_port;
 use keyraft_tests::haproxy::{HAPROXY, HaProxy};
 use keyraft_tests::monitoring::{group_with_monitoring, health, readiness};
 use keyraft_tests::signers::{Signers, set_members};
-use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::test_application::{log_in, program};
+use keyraft_tests::{Group, eventually};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
@@ -40,7 +40,6 @@ async fn wait_until_ready(group: &Group, monitoring: &[SocketAddr], mode: &str) 
 /// In each mode, kills and restarts each member, and then makes a rolling restart. An application signs all the
 /// time, and no call may fail.
 async fn check_members_are_replaced_under_load(members: usize) {
-    let _permit = acquire_group_permit().await;
     let (mut group, monitoring) = group_with_monitoring(&vec![Embedded; members]).await;
     let config = add_client(&group).await.join("client.toml");
     let (_haproxy, address) = start_haproxy(&group, &monitoring).await;
@@ -79,7 +78,6 @@ async fn pair_of_members_behind_a_load_balancer_survives_the_loss_of_either() {
 /// In this mode, a health check reads the leadership several times, while Raft updates it with each heartbeat.
 #[tokio::test(flavor = "multi_thread")]
 async fn health_checks_never_block_an_active_passive_primary() {
-    let _permit = acquire_group_permit().await;
     let (group, monitoring) = group_with_monitoring(&[Embedded; 2]).await;
     group.json(0, &["option", "set", "service_mode", "active-passive"]).await;
     let port = monitoring[group.primary(0).await];
@@ -91,13 +89,11 @@ async fn health_checks_never_block_an_active_passive_primary() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn call_crashes_at_most_two_members_behind_a_load_balancer() {
-    let _permit = acquire_group_permit().await;
     let (group, monitoring) = group_with_monitoring(&[Shim; 3]).await;
     let dir = add_client(&group).await;
     let (_haproxy, address) = start_haproxy(&group, &monitoring).await;
     set_members(&dir.join("client.toml"), &[&address]);
-    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
-    let session = application.login();
+    let (mut application, session) = log_in(&dir.join("client.toml"));
     group.members.iter().for_each(|member| member.set_token_faults("C_GenerateKeyPair abort"));
     application.request_error(&format!("ec {session} session crashes"));
     group.members.iter().for_each(|member| member.set_token_faults(""));

@@ -6,8 +6,8 @@ use keyraft_core::limits;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{Target, add_client, group, set_user_pin};
 use keyraft_tests::group::write_private;
-use keyraft_tests::test_application::{TestApplication, client_command, client_command_with_config, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually, root};
+use keyraft_tests::test_application::{TestApplication, client_command_with_config, log_in, program};
+use keyraft_tests::{Group, eventually, root};
 use std::process::Command;
 use std::time::Duration;
 
@@ -31,11 +31,9 @@ async fn restart(group: &mut Group, clocks: &[(usize, &'static str)]) {
 
 #[tokio::test]
 async fn a_login_lasts_as_long_as_its_session() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let dir = add_client(&group).await;
-    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
-    let session = application.login();
+    let (mut application, session) = log_in(&dir.join("client.toml"));
     let key = application.request_ok(&format!("ec {session} token months"));
     let sign = format!("sign {session} {key}");
     let signs_everywhere =
@@ -68,9 +66,7 @@ async fn a_login_lasts_as_long_as_its_session() {
     let late_dir = group.path("late");
     group.json(0, &["client", "add", "late", "--out", &late_dir.display().to_string()]).await;
     group.wait_applied().await;
-    let mut late_application =
-        TestApplication::start(client_command(Command::new(program()), &late_dir, "commands"));
-    let session = late_application.login();
+    let (mut late_application, session) = log_in(&late_dir.join("client.toml"));
     late_application.request_ok(&format!("sign {session} {key}"));
     // Apache finalizes the module before it forks its workers.
     assert_eq!(late_application.request_ok("fork-as-other-user finalized"), "5");
@@ -78,17 +74,10 @@ async fn a_login_lasts_as_long_as_its_session() {
 
 #[tokio::test]
 async fn unanswered_login_is_executed_later() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 2]).await;
     set_user_pin(&group).await;
     let target = Target::group_as("short waits", &group, "client.toml", 0..2, "timeout_ms = 3000");
-    let start = || {
-        TestApplication::start(client_command_with_config(
-            Command::new(program()),
-            &config_of(&target),
-            "commands",
-        ))
-    };
+    let start = || TestApplication::with_config(&config_of(&target));
     let mut first = start();
     let session = first.login();
     let key = first.request_ok(&format!("ec {session} token later"));
@@ -143,16 +132,9 @@ async fn set_pin(group: &Group, role: &str, pin: &str) {
 
 #[tokio::test]
 async fn pin_change_by_another_application_ends_the_login() {
-    let _permit = acquire_group_permit().await;
     let group = group(Embedded).await;
     let target = Target::group("changed PINs", &group);
-    let start = || {
-        TestApplication::start(client_command_with_config(
-            Command::new(program()),
-            &config_of(&target),
-            "commands",
-        ))
-    };
+    let start = || TestApplication::with_config(&config_of(&target));
     let (mut changing, mut idle, mut officer) = (start(), start(), start());
     let (changing_session, idle_session, officer_session) =
         (changing.login(), idle.login(), officer.request_ok("open"));
@@ -181,16 +163,10 @@ async fn pin_change_by_another_application_ends_the_login() {
 /// With fencing, searches are not answered without a quorum, because they could return deleted objects.
 #[tokio::test]
 async fn fenced_group_refuses_searches_without_a_quorum() {
-    let _permit = acquire_group_permit().await;
     let mut group = group(Embedded).await;
     group.json(0, &["option", "set", "isolated_service", "fence"]).await;
     let target = Target::group_as("a fenced group", &group, "client.toml", 0..3, "timeout_ms = 3000");
-    let mut application = TestApplication::start(client_command_with_config(
-        Command::new(program()),
-        &config_of(&target),
-        "commands",
-    ));
-    let session = application.login();
+    let (mut application, session) = log_in(&config_of(&target));
     let key = application.request_ok(&format!("ec {session} token fenced"));
     application.request_ok(&format!("sign {session} {key}"));
     (1..3).for_each(|index| group.kill(index));
@@ -203,10 +179,9 @@ async fn fenced_group_refuses_searches_without_a_quorum() {
 /// Programs query all tokens several times, including those that they do not use.
 #[tokio::test]
 async fn token_info_is_returned_quickly_without_members() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 2]).await;
     let dir = add_client(&group).await;
-    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
+    let mut application = TestApplication::with_config(&dir.join("client.toml"));
     let serial = application.request_ok("serial");
     (0..2).for_each(|index| group.kill(index));
     // Until then the module returns the previous answer without asking a member.
@@ -226,11 +201,10 @@ async fn token_info_is_returned_quickly_without_members() {
 /// A program that gets no token information does not find the token at all.
 #[tokio::test]
 async fn new_process_finds_the_token_after_its_first_connection_timed_out() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded; 2]).await;
     let dir = add_client(&group).await;
     (0..2).for_each(|index| group.pause(index));
-    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
+    let mut application = TestApplication::with_config(&dir.join("client.toml"));
     application.send("serial");
     tokio::time::sleep(limits::CONNECT + Duration::from_millis(800)).await;
     (0..2).for_each(|index| group.resume(index));
@@ -239,7 +213,6 @@ async fn new_process_finds_the_token_after_its_first_connection_timed_out() {
 
 #[tokio::test]
 async fn user_without_socket_access_is_refused_at_once() {
-    let _permit = acquire_group_permit().await;
     if !root("becoming another user") {
         return;
     }
@@ -257,16 +230,9 @@ async fn user_without_socket_access_is_refused_at_once() {
 
 #[tokio::test]
 async fn new_process_works_without_a_quorum() {
-    let _permit = acquire_group_permit().await;
     let mut group = group(Embedded).await;
     let target = Target::group("a lost quorum", &group);
-    let start = || {
-        TestApplication::start(client_command_with_config(
-            Command::new(program()),
-            &config_of(&target),
-            "commands",
-        ))
-    };
+    let start = || TestApplication::with_config(&config_of(&target));
     let mut first = start();
     let session = first.login();
     let key = first.request_ok(&format!("ec {session} token new"));

@@ -8,7 +8,7 @@ use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, wait_replicated};
 use keyraft_tests::logs::wait_logged;
-use keyraft_tests::{Group, acquire_group_permit, eventually, root};
+use keyraft_tests::{Group, eventually, root};
 use std::fs;
 
 async fn create_keys(group: &Group, at: usize, prefix: &str) -> Vec<CreatedKey> {
@@ -46,7 +46,6 @@ async fn check_refused(group: &Group, at: usize, serve: Exit, expected: &[&str])
 
 #[tokio::test]
 async fn token_of_another_group_is_refused_and_left_unchanged() {
-    let _permit = acquire_group_permit().await;
     for kind in [Embedded, SoftHsm] {
         let mut ours = Group::form(&[kind, Embedded, Embedded]).await;
         let mut others = Group::form(&[kind]).await;
@@ -82,7 +81,6 @@ async fn token_of_another_group_is_refused_and_left_unchanged() {
 
 #[tokio::test]
 async fn lost_data_directory_does_not_destroy_keys_in_the_token() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, SoftHsm, Embedded]).await;
     let keys = create_keys(&group, 0, "kept").await;
     group.stop(1).await;
@@ -126,7 +124,6 @@ async fn lost_data_directory_does_not_destroy_keys_in_the_token() {
 
 #[tokio::test]
 async fn check_reports_what_would_prevent_a_start() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded]).await;
     group.stop(0).await;
     let check_finds = async |exit: Exit, text: &str| {
@@ -158,7 +155,6 @@ async fn check_reports_what_would_prevent_a_start() {
 
 #[tokio::test]
 pub async fn token_lost_by_a_running_member_is_detected_and_replaced() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[SoftHsm, Embedded, Embedded]).await;
     let keys = create_keys(&group, 0, "before").await;
     let tokens = group.members[0].token(SoftHsm);
@@ -191,9 +187,8 @@ pub async fn token_lost_by_a_running_member_is_detected_and_replaced() {
     }
 
     group.kill(0);
-    let so_pin = group.path("so-pin").display().to_string();
     // The first member has never joined another one. It learns the addresses of the others from its store.
-    group.json(0, &["recover", "--create-token", "--so-pin-file", &so_pin]).await;
+    group.json(0, &["recover", "--create-token", "--so-pin-file", "so-pin"]).await;
     group.start(0).await;
     group.wait_in_sync().await;
     check_keys(&group, 0, &[keys, meanwhile].concat()).await;

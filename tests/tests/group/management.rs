@@ -8,16 +8,11 @@ use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{ClientRequest, FailureKind};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::remove_member;
+use keyraft_tests::commands::{remove_member, run_json};
 use keyraft_tests::logs::wait_for_event;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT};
 use serde_json::{Value, json};
 use std::fs;
-
-/// Runs a command that must succeed at the first member.
-async fn run(group: &Group, line: &str) -> Value {
-    group.json(0, &line.split(' ').collect::<Vec<_>>()).await
-}
 
 async fn assert_fails(group: &Group, line: &str, exit: Exit, why: &str) {
     let output = group.run(0, &line.split(' ').collect::<Vec<_>>()).await;
@@ -27,15 +22,14 @@ async fn assert_fails(group: &Group, line: &str, exit: Exit, why: &str) {
 /// Runs `client add` or `operator add`, and returns the new folder.
 async fn add(group: &Group, line: &str, folder: &str) -> String {
     let folder = group.path(folder).display().to_string();
-    run(group, &format!("{line} --out {folder}")).await;
+    run_json(group, &format!("{line} --out {folder}")).await;
     folder
 }
 
 #[tokio::test]
 async fn host_configuration_is_managed_with_commands() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded; 2]).await;
-    let created = run(&group, "host-config create web --deadline 7s --enable-failover off").await;
+    let created = run_json(&group, "host-config create web --deadline 7s --enable-failover off").await;
     assert_eq!(created["warnings"], json!(["no server is named, so the whole group serves"]));
     for change in [
         "add-cluster web paris",
@@ -48,10 +42,10 @@ async fn host_configuration_is_managed_with_commands() {
         "move-cluster web berlin 1",
         "set web --failback-delay 1m --connections-min 2 --description shops",
     ] {
-        run(&group, &format!("host-config {change}")).await;
+        run_json(&group, &format!("host-config {change}")).await;
     }
     add(&group, "client add shop --host-config web", "shop").await;
-    assert_eq!(run(&group, "client list").await["clients"][0]["host_config"], "web");
+    assert_eq!(run_json(&group, "client list").await["clients"][0]["host_config"], "web");
     for (change, exit, why) in [
         ("create web", Exit::Refused, "already exists"),
         ("add-server web m9", Exit::NotFound, "no member 'm9'"),
@@ -81,30 +75,29 @@ warning: the servers without a cluster are unused until 'keyraft host-config rem
     assert_eq!(group.run(1, &["host-config", "show", "web"]).await.stdout, expected);
 
     remove_member(&group, "m2").await;
-    let shown = run(&group, "host-config remove-servers web").await;
+    let shown = run_json(&group, "host-config remove-servers web").await;
     assert_eq!(shown["warnings"], json!(["the cluster 'berlin' has no server, so it is never chosen"]));
-    assert_eq!(run(&group, "host-config remove-clusters web").await["clusters"], json!([]));
-    run(&group, "client set shop --no-host-config").await;
-    run(&group, "host-config delete web").await;
-    assert_eq!(run(&group, "host-config list").await, json!({"host_configs": []}));
+    assert_eq!(run_json(&group, "host-config remove-clusters web").await["clusters"], json!([]));
+    run_json(&group, "client set shop --no-host-config").await;
+    run_json(&group, "host-config delete web").await;
+    assert_eq!(run_json(&group, "host-config list").await, json!({"host_configs": []}));
 }
 
 #[tokio::test]
 async fn operator_manages_the_group_until_it_is_removed() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let ann = add(&group, "operator add ann", "ann").await;
     let members = group.status(0).await.members;
     // The first member must know this operator when it returns.
-    assert_eq!(run(&group, "operator list").await["operators"][0]["operator"], "ann");
+    assert_eq!(run_json(&group, "operator list").await["operators"][0]["operator"], "ann");
     group.stop(0).await;
     for command in
         ["status", "option set weak_keys allow", "key create aes:256 --label k", "host-config create web"]
     {
-        run(&group, &format!("--operator {ann} {command}")).await;
+        run_json(&group, &format!("--operator {ann} {command}")).await;
     }
     let bob = add(&group, &format!("--operator {ann} operator add bob"), "bob").await;
-    let explained = run(&group, &format!("--operator {bob} explain --client operator:ann")).await;
+    let explained = run_json(&group, &format!("--operator {bob} explain --client operator:ann")).await;
     assert!(explained.to_string().contains("host-config create"), "{explained}");
     assert_fails(&group, &format!("--operator {ann} check"), Exit::Usage, "--via").await;
     let options = keyraft::ConnectOptions::new().operator(&ann).expect("reads the folder");
@@ -117,13 +110,13 @@ async fn operator_manages_the_group_until_it_is_removed() {
     fs::write(list, second).expect("writes");
     let at_third = format!("--operator {bob} --via {} status", members[2].address);
     assert_fails(&group, &format!("{at_third} --deadline 2"), Exit::Unreachable, "not in the list").await;
-    run(&group, &format!("--operator {bob} operator refresh")).await;
-    run(&group, &at_third).await;
+    run_json(&group, &format!("--operator {bob} operator refresh")).await;
+    run_json(&group, &at_third).await;
 
     // An open connection is refused from the next request on.
     let credentials = OperatorFolder::read(ann.as_ref()).expect("reads the folder").credentials;
     let mut open = Connection::open_remote(&members[1].address, &credentials, STEP_LIMIT).expect("connects");
-    run(&group, &format!("--operator {bob} operator remove ann")).await;
+    run_json(&group, &format!("--operator {bob} operator remove ann")).await;
     match open.call(&ClientRequest::Clients, STEP_LIMIT).expect_err("was removed") {
         CallError::Failed(failure) => assert_eq!(failure.kind, FailureKind::Forbidden),
         error => assert!(matches!(error, CallError::Lost(_)), "{error}"),
@@ -140,7 +133,7 @@ async fn operator_manages_the_group_until_it_is_removed() {
     let status = group.run(0, &format!("{stale} status").split(' ').collect::<Vec<_>>()).await;
     assert!(status.stdout.contains("1 of 3 voters answer"), "{}", status.text());
     group.start(1).await;
-    run(&group, "operator list").await;
+    run_json(&group, "operator list").await;
     assert_fails(&group, &format!("{stale} status"), Exit::Refused, "the operator 'ann'").await;
 }
 
@@ -152,7 +145,7 @@ async fn group_with_a_member_that_knows_of_its_removal() -> (Group, String, Stri
         let ann = add(&group, "operator add ann", "ann").await;
         let address = group.status(0).await.members[2].address.clone();
         remove_member(&group, "m3").await;
-        run(&group, &format!("--operator {ann} operator list")).await;
+        run_json(&group, &format!("--operator {ann} operator list")).await;
         if group.status(2).await.members.len() == 2 {
             return (group, ann, address);
         }
@@ -162,13 +155,12 @@ async fn group_with_a_member_that_knows_of_its_removal() -> (Group, String, Stri
 
 #[tokio::test]
 async fn member_that_knows_of_its_removal_does_not_answer_operators() {
-    let _permit = acquire_group_permit().await;
     let (group, ann, address) = group_with_a_member_that_knows_of_its_removal().await;
     let at_removed = format!("--operator {ann} --via {address} --deadline 3 status");
     assert_fails(&group, &at_removed, Exit::Unreachable, "operator refresh").await;
     // Each command begins at a random member of the folder.
     for _ in 0..6 {
-        let status = run(&group, &format!("--operator {ann} status")).await;
+        let status = run_json(&group, &format!("--operator {ann} status")).await;
         assert!(status["answered_by"] == "m1" || status["answered_by"] == "m2", "{status}");
         assert_eq!(status["can_change"], true, "{status}");
     }
@@ -176,11 +168,10 @@ async fn member_that_knows_of_its_removal_does_not_answer_operators() {
 
 #[tokio::test]
 async fn other_certificates_do_not_make_an_operator() {
-    let _permit = acquire_group_permit().await;
     let (group, other) = (Group::form(&[Embedded]).await, Group::form(&[Embedded]).await);
     // All four have the same name.
     let former = add(&group, "operator add ann", "former").await;
-    run(&group, "operator remove ann").await;
+    run_json(&group, "operator remove ann").await;
     let current = add(&group, "operator add ann", "current").await;
     let application = add(&group, "client add ann", "application").await;
     let foreign = add(&other, "operator add ann", "foreign").await;
@@ -197,12 +188,11 @@ async fn other_certificates_do_not_make_an_operator() {
     wait_for_event(&group, 0, Event::CertificateRefused, "is not one that this member knows").await;
     wait_for_event(&group, 0, Event::RequestRefused, "ann").await;
     wait_for_record(&group, "client:ann", "operator request", Outcome::Refused).await;
-    run(&group, &format!("--operator {current} operator list")).await;
+    run_json(&group, &format!("--operator {current} operator list")).await;
 }
 
 #[tokio::test]
 async fn settings_are_pushed_to_another_group() {
-    let _permit = acquire_group_permit().await;
     let (mut source, target) = (Group::form(&[Embedded; 2]).await, Group::form(&[Embedded]).await);
     let folder = add(&target, "operator add ann", "ann").await;
     // The variable selects the group, unless the command line names a member, as all further commands do.
@@ -211,13 +201,13 @@ async fn settings_are_pushed_to_another_group() {
     assert!(by_variable.output().expect("runs").status.success());
     source.environment.push(("KEYRAFT_OPERATOR".into(), folder.clone()));
     for change in ["create db", "create web --deadline 9s", "add-server web b", "add-server web a"] {
-        run(&source, &format!("host-config {change}")).await;
+        run_json(&source, &format!("host-config {change}")).await;
     }
-    run(&source, "option set weak_keys allow").await;
-    run(&target, "host-config create web").await;
+    run_json(&source, "option set weak_keys allow").await;
+    run_json(&target, "host-config create web").await;
     add(&target, "client add shop --host-config old", "shop").await;
     let names = async |group| {
-        let listed = run(group, "host-config list").await;
+        let listed = run_json(group, "host-config list").await;
         listed["host_configs"]
             .as_array()
             .expect("a list")
@@ -229,18 +219,18 @@ async fn settings_are_pushed_to_another_group() {
     let push = format!("settings push --to {folder}");
     assert_fails(&target, &push, Exit::Refused, "belongs to this group").await;
     assert_fails(&source, &format!("{push} --mirror"), Exit::Refused, "the client 'shop' uses it").await;
-    let planned = run(&source, &format!("{push} --dry-run")).await;
+    let planned = run_json(&source, &format!("{push} --dry-run")).await;
     assert_eq!(planned["changes"][1]["new"], json!(["deadline: 9s", "plain servers: m1 ('a')"]));
     assert!(planned["warnings"].to_string().contains("has no member 'b'"), "{planned}");
     assert_eq!(names(&target).await, json!(["old", "web"]));
 
-    assert_eq!(run(&source, &push).await["changes"], planned["changes"]);
-    assert_eq!(run(&source, &push).await["changes"], json!([]));
-    assert_eq!(run(&target, "option show").await["weak_keys"], "allow");
+    assert_eq!(run_json(&source, &push).await["changes"], planned["changes"]);
+    assert_eq!(run_json(&source, &push).await["changes"], json!([]));
+    assert_eq!(run_json(&target, "option show").await["weak_keys"], "allow");
     assert_eq!(names(&target).await, json!(["db", "old", "web"]));
     assert_eq!(names(&source).await, json!(["db", "web"]));
 
-    run(&target, "client set shop --host-config web").await;
-    run(&source, &format!("{push} --mirror")).await;
+    run_json(&target, "client set shop --host-config web").await;
+    run_json(&source, &format!("{push} --mirror")).await;
     assert_eq!(names(&target).await, json!(["db", "web"]));
 }

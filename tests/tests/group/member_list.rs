@@ -6,11 +6,10 @@ use keyraft_tests::clients::{Target, add_client, set_user_pin};
 use keyraft_tests::commands::form_with_spare;
 use keyraft_tests::group::free_port;
 use keyraft_tests::test_application::{config_with, log_in};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_status() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let web = add_client(&group).await;
     let address = group.status(0).await.members[0].address.clone();
@@ -62,7 +61,6 @@ async fn applications_that_know_one_member_survive_its_loss_or_are_named_by_stat
 
 #[tokio::test(flavor = "multi_thread")]
 async fn application_that_is_idle_while_the_group_grows_is_named_until_its_next_call() {
-    let _permit = acquire_group_permit().await;
     let mut group = form_with_spare(1).await;
     set_user_pin(&group).await;
     group.json(0, &["client", "add", "web", "--out", &group.path("web").display().to_string()]).await;

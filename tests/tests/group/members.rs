@@ -1,21 +1,18 @@
 //! The TLS connections of removed members are refused, and their commands say so.
 
 use keyraft_node::exit::Exit;
+use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::remove_member;
 use keyraft_tests::keys::list;
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::logs::wait_logged;
 
 /// The remaining members refuse a removed one: it cannot execute changes, and reports the reason.
 async fn check_refused(group: &Group, index: usize, other: usize) {
     let member = &group.members[index];
     let message =
         format!("{} with this certificate is not a member of this group as this member knows it", member.id);
-    eventually(async || {
-        let log = member.log();
-        if log.contains(&message) { Ok(()) } else { Err(log) }
-    })
-    .await;
+    wait_logged([member], &[&message]).await;
     let before = list(&group.members[other].socket).await.len();
     let arguments = ["--deadline", "1", "key", "create", "aes:256", "--label", "from outside"];
     let output = group.run(index, &arguments).await;
@@ -31,7 +28,6 @@ async fn check_refused(group: &Group, index: usize, other: usize) {
 
 #[tokio::test]
 async fn removed_members_are_refused() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 4]).await;
     remove_member(&group, "m4").await;
     let repeated = group.run(0, &["member", "remove", "m4"]).await;
@@ -42,12 +38,7 @@ async fn removed_members_are_refused() {
     assert!(logged.iter().any(|count| *count > 0) && logged.iter().all(|count| *count <= 2), "{logged:?}");
     group.kill(3);
     let recovered = group.run(3, &["recover"]).await;
-    assert_eq!(recovered.code, i32::from(Exit::Unreachable.code()), "{}", recovered.text());
-    assert!(
-        recovered.stderr.contains("is not a member of this group as this member knows it"),
-        "{}",
-        recovered.text()
-    );
+    recovered.assert_error(Exit::Unreachable, "is not a member of this group as this member knows it");
 
     // This one has not learned of its removal.
     group.kill(2);

@@ -9,7 +9,7 @@ use keyraft_tests::clients::module;
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::logs::wait_audit_confirmed;
 use keyraft_tests::test_application::{self, TestApplication};
-use keyraft_tests::{Group, acquire_group_permit, copy_folder, eventually};
+use keyraft_tests::{Group, copy_folder, eventually};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,6 @@ async fn check_recorded_group(group: &mut Group) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_of_25d98fc3_keeps_its_keys_handles_pin_and_client() {
-    let _permit = acquire_group_permit().await;
     let mut group = unpack("25d98fc3/directory.tar.gz");
     assert_eq!(group.json(0, &["migrate"]).await["migrated"], false);
     group.start(0).await;
@@ -114,7 +113,6 @@ async fn directory_of_25d98fc3_keeps_its_keys_handles_pin_and_client() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_of_b75852a_keeps_its_keys_handles_pin_and_client() {
-    let _permit = acquire_group_permit().await;
     let mut group = unpack(UNMIGRATED);
     assert_eq!(group.json(0, &["migrate"]).await["migrated"], true);
     assert_eq!(group.json(0, &["migrate"]).await["migrated"], false);
@@ -160,7 +158,6 @@ async fn refused_migration_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn migration_that_was_killed_after_its_commit_is_finished_by_the_next_start() {
-    let _permit = acquire_group_permit().await;
     let mut group = unpack(UNMIGRATED);
     let (data, old) = (group.members[0].data(), group.path("old"));
     copy_folder(&data, &old);
@@ -179,7 +176,6 @@ async fn migration_that_was_killed_after_its_commit_is_finished_by_the_next_star
 
 #[tokio::test(flavor = "multi_thread")]
 async fn so_pin_unlocks_a_token_before_its_migration() {
-    let _permit = acquire_group_permit().await;
     let mut group = unpack(UNMIGRATED);
     write_private(&group.path("a/pin"), "another-pin");
     expect(&group, 0, "migrate", 8, "PIN").await;

@@ -10,6 +10,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, Change, CreateMethod, FailureKind, Persistence, SecretBytes, SlotAnswer, SlotRequest,
 };
+use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{Target, set_user_pin};
 use keyraft_tests::commands::{make_primary, remove_member};
@@ -18,15 +19,12 @@ use keyraft_tests::keys::{
     wait_replicated,
 };
 use keyraft_tests::slot_calls::call;
-use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
-use keyraft_tests::{Group, acquire_group_permit};
-use std::process::Command;
+use keyraft_tests::test_application::TestApplication;
 
 const MECHANISM_INVALID: &str = "0x70";
 
 #[tokio::test]
 pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, SoftHsm, Embedded]).await;
     let members: Vec<_> = group.members.iter().map(|m| m.id).collect();
     let unsupported: Vec<KeyAlgorithm> =
@@ -59,7 +57,6 @@ pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
 
 #[tokio::test]
 async fn key_type_unsupported_by_one_member_is_refused_or_partial() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, SoftHsm, Embedded]).await;
     let softhsm = group.members[1].id;
     let before = create_at(&group.members[0].socket, "before", KeyAlgorithm::Aes { bits: 256 }).await;
@@ -104,7 +101,6 @@ async fn key_type_unsupported_by_one_member_is_refused_or_partial() {
 /// same error.
 #[tokio::test]
 async fn members_refuse_a_mechanism_that_one_of_them_lacks() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded, SoftHsm]).await;
     let template = [AttributeType::PRIVATE, AttributeType::ENCRYPT].into_iter().zip([false, true]);
     let template = template.map(|(attribute, flag)| (attribute, AttributeValue::Bool(flag)));
@@ -148,7 +144,6 @@ async fn check_all_usable(group: &Group, keys: &[CreatedKey]) {
 
 #[tokio::test]
 async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[SoftHsm, Embedded]).await;
     let ed = KeyAlgorithm::Ed25519;
     // 33 bytes are sufficient for HMAC in SoftHSM, 21 are not.
@@ -215,17 +210,14 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
 /// when such a member joins or leaves.
 #[tokio::test]
 async fn applications_see_mechanisms_of_the_current_members() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded, SoftHsm]);
-    let so_pin = group.path("so-pin").display().to_string();
-    let create_token = ["--create-token", "--so-pin-file", &so_pin];
+    let create_token = ["--create-token", "--so-pin-file", "so-pin"];
     group.json(0, &[&["init", "--label", "test"][..], &create_token].concat()).await;
     group.start(0).await;
     set_user_pin(&group).await;
     let target = Target::group("changing members", &group);
     let config = group.path("client.toml");
-    let start =
-        || TestApplication::start(client_command_with_config(Command::new(program()), &config, "commands"));
+    let start = || TestApplication::with_config(&config);
     let mut first = start();
     let session = first.login();
     let key = first.request_ok(&format!("ec {session} token shared"));
@@ -234,8 +226,7 @@ async fn applications_see_mechanisms_of_the_current_members() {
         assert_eq!(first.request_ok(command), "64", "{command} on {}", target.name);
     }
 
-    let joined = group.join(1, 0, &create_token).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.join(1, 0, &create_token).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
     assert_eq!(first.request_ok(&sha2), "64", "the module computes the hash");

@@ -9,7 +9,7 @@ use keyraft_tests::commands::{form_with_spare, make_primary};
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::{check_usable, create_at, sign_once};
 use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, copy_folder, eventually};
 use std::net::TcpListener;
 
 const KEY: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
@@ -57,7 +57,6 @@ async fn wait_listed(group: &Group, count: usize) {
 
 #[tokio::test]
 async fn group_recovers_when_one_two_or_all_members_move() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
 
     // The primary crashes, and its old address stays silent, as after a power cut.
@@ -122,7 +121,6 @@ async fn wait_for_status(group: &Group, index: usize, exit: Exit, text: &str) {
 
 #[tokio::test]
 async fn copy_of_a_running_member_is_refused_for_good() {
-    let _permit = acquire_group_permit().await;
     let mut group = form_with_spare(3).await;
     let key = create_at(&group.members[0].socket, "key", KEY).await.expect("is created");
     copy_member(&mut group, 2, 3).await;
@@ -155,7 +153,6 @@ async fn copy_of_a_running_member_is_refused_for_good() {
 
 #[tokio::test]
 async fn copy_of_the_only_member_is_refused_although_it_advertises_the_same_address() {
-    let _permit = acquire_group_permit().await;
     let mut group = form_with_spare(1).await;
     copy_member(&mut group, 0, 1).await;
     let advertise = format!("[member]\nadvertise = \"{}\"\n", address(&group, 0));
@@ -169,7 +166,6 @@ async fn copy_of_the_only_member_is_refused_although_it_advertises_the_same_addr
 
 #[tokio::test]
 async fn original_that_was_removed_for_its_outdated_copy_serves_no_deleted_key() {
-    let _permit = acquire_group_permit().await;
     let mut group = form_with_spare(3).await;
     let key = create_at(&group.members[0].socket, "key", KEY).await.expect("is created");
     copy_member(&mut group, 2, 3).await;

@@ -10,7 +10,7 @@ use keyraft_protocol::{ApiError, SecretBytes};
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::keys::{check_usable, create, create_at, objects};
 use keyraft_tests::rotation::wait_for_rotation;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT};
 use std::time::Duration;
 
 /// The member with the small token.
@@ -54,9 +54,7 @@ async fn create_keys(group: &Group, count: usize) -> Vec<Key> {
 
 #[tokio::test]
 async fn token_for_100_objects_serves_all_keys() {
-    let _permit = acquire_group_permit().await;
-    let count =
-        std::env::var("KEYRAFT_ON_DEMAND_KEYS").map_or(300, |count| count.parse().expect("is a number"));
+    let count = keyraft_tests::number_from_env("KEYRAFT_ON_DEMAND_KEYS", 300);
     let mut group = Group::prepare(&[Embedded, Shim]);
     group.members[SMALL].set_shim_variable("KEYRAFT_SHIM_OBJECTS", "100");
     group.members[SMALL].set_token_option("residency", "\"on-demand\"");

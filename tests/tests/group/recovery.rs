@@ -7,13 +7,12 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key};
 use keyraft_tests::keys::{check_usable, create_at, wait_replicated};
-use keyraft_tests::{Group, acquire_group_permit, copy_folder};
+use keyraft_tests::{Group, copy_folder};
 use std::fs;
 use std::path::Path;
 
 #[tokio::test]
 async fn offline_key_restores_every_key_without_a_token() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[SoftHsm, Embedded]);
     let (public, private) = new_key(&group, "recovery");
     let (_, other_key) = new_key(&group, "another");
@@ -26,11 +25,8 @@ async fn offline_key_restores_every_key_without_a_token() {
 
     // While another member is running, its token may be intact.
     group.stop(0).await;
-    let so_pin = group.path("so-pin").display().to_string();
-    let restore = |key| ["recover", "--recovery-key", key, "--create-token", "--so-pin-file", &so_pin];
-    let refused = group.run(0, &restore(&private)).await;
-    assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
-    assert!(refused.stderr.contains("still running"), "{}", refused.text());
+    let restore = |key| ["recover", "--recovery-key", key, "--create-token", "--so-pin-file", "so-pin"];
+    group.run(0, &restore(&private)).await.assert_error(Exit::Refused, "still running");
 
     group.stop(1).await;
     for (index, kind) in [(0, SoftHsm), (1, Embedded)] {
@@ -41,8 +37,7 @@ async fn offline_key_restores_every_key_without_a_token() {
         }
     }
     let refused = group.run(0, &restore(&other_key)).await;
-    assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
-    assert!(refused.stderr.contains("does not belong to the recovery key"), "{}", refused.text());
+    refused.assert_error(Exit::Refused, "does not belong to the recovery key");
     let restored = group.json(0, &restore(&private)).await;
     assert_eq!((&restored["member"], &restored["epoch"]), (&"m1".into(), &2.into()), "{restored}");
     group.start(0).await;
@@ -53,8 +48,7 @@ async fn offline_key_restores_every_key_without_a_token() {
 
     // The others join again.
     fs::remove_dir_all(group.members[1].data()).expect("is cleared");
-    let joined = group.join(1, 0, &["--create-token", "--so-pin-file", &so_pin]).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
     let second = group.status(1).await.answered_by;
@@ -66,7 +60,6 @@ async fn offline_key_restores_every_key_without_a_token() {
 /// member is started.
 #[tokio::test]
 async fn interrupted_restore_is_finished_by_the_same_command() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded]);
     let (public, private) = new_key(&group, "recovery");
     group.create_group_with(&["--recovery-key", &public]).await;
@@ -76,8 +69,7 @@ async fn interrupted_restore_is_finished_by_the_same_command() {
     fs::remove_dir_all(group.members[0].token(Embedded)).expect("the token is lost");
     let (data, before) = (group.members[0].data(), group.path("before"));
     copy_folder(&data, &before);
-    let so_pin = group.path("so-pin").display().to_string();
-    let restore = ["recover", "--recovery-key", &private, "--create-token", "--so-pin-file", &so_pin];
+    let restore = ["recover", "--recovery-key", &private, "--create-token", "--so-pin-file", "so-pin"];
     group.json(0, &restore).await;
 
     let after = group.path("after");
@@ -93,9 +85,7 @@ async fn interrupted_restore_is_finished_by_the_same_command() {
         ..SetupAttempt::default()
     };
     setup_attempt::save(&data, &attempt).expect("is written");
-    let refused = group.run(0, &["serve"]).await;
-    assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
-    assert!(refused.stderr.contains("was interrupted"), "{}", refused.text());
+    group.run(0, &["serve"]).await.assert_error(Exit::Refused, "was interrupted");
 
     group.json(0, &restore).await;
     group.start(0).await;
@@ -105,11 +95,9 @@ async fn interrupted_restore_is_finished_by_the_same_command() {
 
 #[tokio::test]
 async fn missing_recovery_key_is_reported() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded]);
-    let so_pin = group.path("so-pin").display().to_string();
-    let output = group.run(0, &["init", "--create-token", "--so-pin-file", &so_pin]).await;
-    assert_eq!(output.code, 0, "{}", output.text());
+    let output = group.run(0, &["init", "--create-token", "--so-pin-file", "so-pin"]).await;
+    output.assert_success();
     assert!(output.stderr.contains("no --recovery-key was specified"), "{}", output.text());
     group.start(0).await;
     assert_eq!(group.json(0, &["status"]).await["recovery"], serde_json::json!([]));
@@ -119,9 +107,6 @@ async fn missing_recovery_key_is_reported() {
     group.stop(0).await;
     let (_, private) = new_key(&group, "recovery");
     let refused = group.run(0, &["recover", "--recovery-key", &private]).await;
-    assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
-    assert!(refused.stderr.contains("created without"), "{}", refused.text());
-    let output = group.run(0, &["recover"]).await;
-    assert_eq!(output.code, i32::from(Exit::Refused.code()), "{}", output.text());
-    assert!(output.stderr.contains("the group's only member"), "{}", output.text());
+    refused.assert_error(Exit::Refused, "created without");
+    group.run(0, &["recover"]).await.assert_error(Exit::Refused, "the group's only member");
 }

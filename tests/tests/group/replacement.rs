@@ -4,30 +4,24 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::backups::{new_key, restore};
 use keyraft_tests::clients::add_client;
-use keyraft_tests::commands::remove_member_at;
-use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::commands::{remove_member_at, run_json};
+use keyraft_tests::test_application::log_in;
+use keyraft_tests::{Group, eventually};
 use serde_json::{Value, json};
-use std::process::Command;
 
 const CREATE_TOKEN: [&str; 3] = ["--create-token", "--so-pin-file", "so-pin"];
 
-/// Runs a command that must succeed at the first member.
-async fn run(group: &Group, line: &str) -> Value {
-    group.json(0, &line.split(' ').collect::<Vec<_>>()).await
-}
-
 async fn create_site(group: &Group, members: &[&str]) {
-    run(group, "host-config create site").await;
-    run(group, "host-config add-cluster site one").await;
+    run_json(group, "host-config create site").await;
+    run_json(group, "host-config add-cluster site one").await;
     for member in members {
-        run(group, &format!("host-config add-server site --cluster one {member}")).await;
+        run_json(group, &format!("host-config add-server site --cluster one {member}")).await;
     }
 }
 
 /// The names of the members in the cluster.
 async fn site(group: &Group) -> Value {
-    let shown = run(group, "host-config show site").await;
+    let shown = run_json(group, "host-config show site").await;
     shown["clusters"][0]["servers"]
         .as_array()
         .expect("is a list")
@@ -38,14 +32,12 @@ async fn site(group: &Group) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn application_survives_the_next_failure_after_a_replacement() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let web = add_client(&group).await;
     create_site(&group, &["c", "a"]).await;
-    run(&group, "client set web --host-config site").await;
+    run_json(&group, "client set web --host-config site").await;
     group.wait_applied().await;
-    let mut application = TestApplication::start(client_command(Command::new(program()), &web, "commands"));
-    let session = application.login();
+    let (mut application, session) = log_in(&web.join("client.toml"));
     let sign = format!("sign {session} {}", application.request_ok(&format!("ec {session} token key")));
 
     let place = "server 1 in cluster 'one' of host configuration 'site'";
@@ -73,13 +65,12 @@ async fn application_survives_the_next_failure_after_a_replacement() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn places_outlast_a_restore_from_an_older_level_and_a_forced_quorum() {
-    let _permit = acquire_group_permit().await;
     let (mut old, mut new) = (Group::prepare(&[Embedded; 2]), Group::prepare(&[Embedded; 2]));
     let (public, private) = new_key(&new, "recovery");
     old.environment.push(("KEYRAFT_FIRST_RELEASE".into(), "1".into()));
     old.create_group_with(&["--recovery-key", &public]).await;
     create_site(&old, &["b", "a"]).await;
-    run(&old, "member weight b 40").await;
+    run_json(&old, "member weight b 40").await;
     let file = new.path("keys.backup").display().to_string();
     old.json(1, &["backup", "create", &file]).await;
     let removed = remove_member_at(&old, 0, "b").await;
@@ -92,8 +83,7 @@ async fn places_outlast_a_restore_from_an_older_level_and_a_forced_quorum() {
     // b has written the backup, and a restores it.
     new.json(0, &restore(&file, &private)).await;
     new.start(0).await;
-    let joined = new.join(1, 0, &CREATE_TOKEN).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    new.join(1, 0, &CREATE_TOKEN).await.assert_success();
     new.start(1).await;
     new.wait_in_sync().await;
     assert_eq!(site(&new).await, json!(["b", "a"]));
@@ -105,16 +95,16 @@ async fn places_outlast_a_restore_from_an_older_level_and_a_forced_quorum() {
 
     new.kill(1);
     new.stop(0).await;
-    let forced = run(&new, "force-quorum --discard-other-members").await;
+    let forced = run_json(&new, "force-quorum --discard-other-members").await;
     assert!(forced["warnings"].to_string().contains("a member that joins as 'b'"), "{forced}");
     new.start(0).await;
-    let shown = run(&new, "host-config show site").await;
+    let shown = run_json(&new, "host-config show site").await;
     assert_eq!(
         shown["vacant_places"][0]["places"],
         json!([{"host_config": "site", "cluster": "one", "position": 1}])
     );
     assert_eq!(
-        run(&new, "host-config remove-server site --cluster one b").await["vacant_places"],
+        run_json(&new, "host-config remove-server site --cluster one b").await["vacant_places"],
         Value::Null
     );
     assert!(new.run(0, &["member", "forget", "b"]).await.stdout.contains("were dropped: weight 40"));

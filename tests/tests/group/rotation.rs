@@ -27,9 +27,9 @@ use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::replication::expected_smks;
 use keyraft_tests::rotation::wait_for_generations;
 use keyraft_tests::stores::{altered, open_store};
-use keyraft_tests::test_application::{TestApplication, client_command, program};
+use keyraft_tests::test_application::{TestApplication, log_in, program};
 use keyraft_tests::token::{embedded_objects, open_embedded, softhsm_objects};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use std::fs;
 use std::process::Command;
 use std::sync::Arc;
@@ -84,7 +84,6 @@ fn number_in(variable: &str) -> Option<u64> {
 /// `make soak` runs this with 10,000 keys and a limit for the pause.
 #[tokio::test(flavor = "multi_thread")]
 async fn rotation_under_load_fails_no_operation() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let (first, next) = first_generations(&group).await;
     let dir = add_client(&group).await;
@@ -95,8 +94,7 @@ async fn rotation_under_load_fails_no_operation() {
         let creations = stream::iter(0..count).map(|_| create(&client, "bulk", AES)).buffered(16);
         creations.for_each(async |created| drop(created.expect("is created"))).await;
     }
-    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
-    let session = application.login();
+    let (mut application, session) = log_in(&dir.join("client.toml"));
     let key = application.request_ok(&format!("ec {session} token signs"));
     let idle_key = application.request_ok(&format!("aes {session} session idle"));
     let encrypt = format!("encrypt {session} {idle_key}");
@@ -152,7 +150,6 @@ const STEPS: [&str; 9] = [
 
 #[tokio::test(flavor = "multi_thread")]
 pub async fn rotation_continues_after_a_kill_at_every_step() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded, SoftHsm, Embedded, Embedded]);
     let pauses = group.path("pauses");
     fs::create_dir(&pauses).expect("is created");
@@ -198,7 +195,6 @@ pub async fn rotation_continues_after_a_kill_at_every_step() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn real_tokens_follow_rotations_and_are_replaced_during_them() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[SoftHsm, Embedded, Embedded]);
     let (public, private) = new_key(&group, "recovery");
     // With cloning, a token that joins late adds a generation: cloning.rs tests that.
@@ -237,8 +233,7 @@ async fn real_tokens_follow_rotations_and_are_replaced_during_them() {
         wait_for_event(&group, member, Event::GenerationDestroyed, "g1").await;
     }
 
-    let so_pin = group.path("so-pin").display().to_string();
-    let create_token = ["--create-token", "--so-pin-file", &so_pin];
+    let create_token = ["--create-token", "--so-pin-file", "so-pin"];
     // Its token is lost, and replaced during the next rotation.
     group.stop(2).await;
     group.json(1, &["smk", "rotate"]).await;
@@ -328,7 +323,6 @@ async fn reseal_forged(
 
 #[tokio::test(flavor = "multi_thread")]
 pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 3]);
     group.environment.push(("KEYRAFT_PAUSE_DIR".into(), group.path("").display().to_string()));
     group.create_group().await;
@@ -382,7 +376,6 @@ pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn edited_store_neither_redirects_nor_plants_a_generation() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded]);
     let (public, _) = new_key(&group, "recovery");
     group.create_group_with(&["--recovery-key", &public]).await;

@@ -10,7 +10,7 @@ use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::group::write_private;
 use keyraft_tests::packet_capture::{Capture, Traffic};
 use keyraft_tests::search::SecretPatterns;
-use keyraft_tests::{Group, acquire_group_permit, root};
+use keyraft_tests::{Group, root};
 use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::io::{Read, Write};
@@ -18,7 +18,6 @@ use std::net::{TcpListener, TcpStream};
 
 #[tokio::test]
 async fn imported_value_is_never_stored_or_sent_unencrypted() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, SoftHsm, Embedded]).await;
     let value: [u8; 32] = std::array::from_fn(|i| (i as u8).wrapping_mul(73) ^ 0xA5);
     let patterns = SecretPatterns::of(&value);
@@ -71,7 +70,6 @@ async fn imported_value_is_never_stored_or_sent_unencrypted() {
 
 #[tokio::test]
 async fn memory_is_locked_or_the_member_says_that_it_is_not() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let member = &group.members[0];
     let status =
@@ -101,7 +99,6 @@ fn may_lock_memory() -> bool {
 /// A key that cannot be unwrapped by SoftHSM is stored by value in its envelope.
 #[tokio::test]
 async fn value_imported_in_memory_is_never_stored_unencrypted() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, SoftHsm]).await;
     group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
     let secret: [u8; 33] = std::array::from_fn(|i| (i as u8).wrapping_mul(57) ^ 0x3C);

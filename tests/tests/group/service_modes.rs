@@ -3,10 +3,9 @@
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::clients::group_with;
 use keyraft_tests::group::write_private;
-use keyraft_tests::test_application::{TestApplication, client_command_with_config, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::test_application::log_in;
+use keyraft_tests::{Group, eventually};
 use serde_json::json;
-use std::process::Command;
 
 /// CKR_DEVICE_ERROR
 const DEVICE_ERROR: &str = "0x30";
@@ -14,7 +13,6 @@ const DEVICE_ERROR: &str = "0x30";
 /// The second member that crashes is the one that distributes, which cannot report its count any more.
 #[tokio::test(flavor = "multi_thread")]
 async fn distributed_call_crashes_at_most_two_members() {
-    let _permit = acquire_group_permit().await;
     let (group, config) = group_with(&[Shim; 3]).await;
     for command in ["option set service_mode distributed", "member weight m2 1000", "member weight m3 0"] {
         group.json(0, &Vec::from_iter(command.split(' '))).await;
@@ -24,9 +22,7 @@ async fn distributed_call_crashes_at_most_two_members() {
         &config,
         &format!("[[group]]\nslot = 0\nsockets = [{:?}]\n", group.members[0].socket.path()),
     );
-    let mut application =
-        TestApplication::start(client_command_with_config(Command::new(program()), &config, "commands"));
-    let session = application.login();
+    let (mut application, session) = log_in(&config);
     group.members.iter().for_each(|member| member.set_token_faults("C_GenerateKeyPair abort"));
     assert_eq!(application.request_error(&format!("ec {session} session crashes")), DEVICE_ERROR);
     // A third attempt would have crashed a member that was restarted meanwhile.
@@ -41,7 +37,6 @@ async fn distributed_call_crashes_at_most_two_members() {
 
 #[tokio::test]
 async fn status_shows_who_serves_in_each_mode() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded; 2]).await;
     for (mode, serving) in [("distributed", json!(["m1", "m2"])), ("active-passive", json!(["m1"]))] {
         group.json(0, &["option", "set", "service_mode", mode]).await;

@@ -6,13 +6,12 @@ use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, objects};
 use keyraft_tests::token::softhsm_objects;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 
 const KIND: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 
 #[tokio::test]
 async fn commands_set_roles_and_the_recovery_mode() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 2]);
     let (so_pin, path) = (group.path("so-pin").display().to_string(), group.path("invitation"));
     let token = ["--create-token", "--so-pin-file", &so_pin];
@@ -65,7 +64,6 @@ async fn wait_until_out_of_sync(group: &Group, of: usize) {
 /// removed.
 #[tokio::test]
 async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
-    let _permit = acquire_group_permit().await;
     let kinds = [Embedded, SoftHsm, Embedded];
     let mut group = Group::form(&kinds).await;
     group.json(0, &["recovery-mode", "manual"]).await;
@@ -118,7 +116,6 @@ async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
 
 #[tokio::test]
 async fn synchronize_reports_successes_and_failures() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let key = create_at(&group.members[0].socket, "pay", KIND).await.expect("is created");
     let report = group.json(1, &["synchronize"]).await;

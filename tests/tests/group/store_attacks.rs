@@ -12,7 +12,7 @@ use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, list, objects, sign_once};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::stores::write_checkpoints;
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit, copy_folder};
+use keyraft_tests::{Group, STEP_LIMIT, copy_folder};
 use std::fs;
 
 async fn create(group: &Group, label: &str) -> CreatedKey {
@@ -21,7 +21,6 @@ async fn create(group: &Group, label: &str) -> CreatedKey {
 
 #[tokio::test]
 async fn altered_and_swapped_records_are_never_used() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 3]);
     let (public, _) = new_key(&group, "recovery");
     group.create_group_with(&["--recovery-key", &public]).await;
@@ -62,7 +61,6 @@ async fn altered_and_swapped_records_are_never_used() {
 
 #[tokio::test]
 async fn store_that_lacks_an_envelope_of_its_checkpoint_is_refused() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded]).await;
     let lost = create(&group, "lost").await.token_object();
     write_checkpoints(&group).await;
@@ -78,7 +76,6 @@ async fn store_that_lacks_an_envelope_of_its_checkpoint_is_refused() {
 
 #[tokio::test]
 async fn rolled_back_store_is_expelled_and_brings_no_key_back() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let deleted = create(&group, "deleted").await;
     let (data, copy, attacked) = (group.members[2].data(), group.path("copy"), group.members[2].id);

@@ -15,8 +15,8 @@ use keyraft_tests::clients::{PIN, add_client, module};
 use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::monitoring::{group_with_monitoring, health, http_request, readiness, scrape, signs};
 use keyraft_tests::slot_calls::call;
-use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::test_application::log_in;
+use keyraft_tests::{Group, eventually};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::process::Command;
@@ -33,8 +33,7 @@ async fn wait_for_one_primary(ports: &[SocketAddr]) {
 async fn sign(group: &Group, at: usize, key: &str) {
     let data = group.path("data");
     std::fs::write(&data, "data").expect("writes");
-    let output = group.run(at, &["key", "sign", key, "--in", &data.display().to_string()]).await;
-    assert_eq!(output.code, 0, "{}", output.text());
+    group.run(at, &["key", "sign", key, "--in", &data.display().to_string()]).await.assert_success();
 }
 
 /// A caller that wants to join with an invitation of this id, but does not know its secret.
@@ -66,7 +65,6 @@ pub(super) fn unauthenticated_join(invite: InviteId) -> JoinRequest {
 #[tokio::test]
 async fn repeated_caller_errors_do_not_fill_the_log() {
     const TIMES: u8 = 30;
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let member = &group.members[0];
     let count_in_log = |code| member.log().matches(code).count();
@@ -93,7 +91,6 @@ async fn repeated_caller_errors_do_not_fill_the_log() {
 
 #[tokio::test]
 async fn metrics_and_health_endpoints_report_the_state() {
-    let _permit = acquire_group_permit().await;
     let (mut group, ports) = group_with_monitoring(&[Embedded, SoftHsm, Embedded]).await;
     group.json(0, &["key", "create", "ec:p256", "--label", "secret-label"]).await;
     let before = signs(ports[1]);
@@ -178,12 +175,9 @@ async fn metrics_and_health_endpoints_report_the_state() {
 
 #[tokio::test]
 async fn explain_shows_the_last_operations() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded; 3]).await;
     let dir = add_client(&group).await;
-    let mut application = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
-    let session = application.request_ok("open");
-    application.request_ok(&format!("login {session}"));
+    let (mut application, session) = log_in(&dir.join("client.toml"));
     let primary = group.members[group.primary(0).await].id.to_string();
     let key = application.request_ok(&format!("ec {session} token web-key"));
     application.request_ok(&format!("sign {session} {key}"));
@@ -248,7 +242,6 @@ async fn explain_shows_the_last_operations() {
 
 #[tokio::test]
 async fn drill_loses_no_operation() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let before = group.status(0).await;
     let report = group.json(0, &["drill", "--seconds", "6"]).await;
@@ -277,7 +270,6 @@ async fn drill_loses_no_operation() {
 /// Raft keeps naming the last leader, but the alert and the log must show that there is none.
 #[tokio::test]
 async fn primary_without_a_quorum_is_not_reported_as_one() {
-    let _permit = acquire_group_permit().await;
     let (mut group, ports) = group_with_monitoring(&[Embedded; 2]).await;
     let primary = group.primary(0).await;
     let logged_before = group.members[primary].log().len();

@@ -8,13 +8,12 @@ use keyraft_tests::TokenKind::{Embedded, Protected, Shim};
 use keyraft_tests::group::{PIN, free_port, write_private};
 use keyraft_tests::keys::{check_usable, create_at};
 use keyraft_tests::logs::wait_logged;
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, eventually};
 
 const EC: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_outlasts_a_missing_token_and_an_exit_of_its_library() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Shim]).await;
     let key = create_at(&group.members[0].socket, "kept", EC).await.expect("is created");
     group.stop(0).await;
@@ -42,7 +41,6 @@ async fn member_outlasts_a_missing_token_and_an_exit_of_its_library() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn error_of_the_device_during_the_start_has_no_lasting_effect() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Shim]).await;
     let key = create_at(&group.members[0].socket, "kept", EC).await.expect("is created");
     write_private(&group.path("second-secret"), "the secret of a second cloning domain");
@@ -74,7 +72,6 @@ async fn error_of_the_device_during_the_start_has_no_lasting_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_pin_is_not_tried_again_and_the_so_pin_unlocks() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded]).await;
     let key = create_at(&group.members[0].socket, "kept", EC).await.expect("is created");
     group.stop(0).await;
@@ -100,7 +97,6 @@ async fn refused_pin_is_not_tried_again_and_the_so_pin_unlocks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_keeps_running_while_its_token_is_away_and_then_reconnects() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Shim]).await;
     let member = &group.members[0];
     let key = create_at(&member.socket, "kept", EC).await.expect("is created");
@@ -124,7 +120,6 @@ async fn member_keeps_running_while_its_token_is_away_and_then_reconnects() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn start_logs_in_once_with_the_configured_pin_and_ignores_other_slots() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Protected]).await;
     group.stop(0).await;
     let member = &group.members[0];
@@ -155,7 +150,6 @@ async fn start_logs_in_once_with_the_configured_pin_and_ignores_other_slots() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_is_created_while_a_slot_that_may_have_it_fails() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Shim]).await;
     group.stop(0).await;
     // The member's slot is the first of two.
@@ -171,7 +165,6 @@ async fn no_token_is_created_while_a_slot_that_may_have_it_fails() {
 #[tokio::test(flavor = "multi_thread")]
 async fn member_in_a_program_reconnects_to_its_token() {
     let Some(rules) = std::env::var_os("KEYRAFT_SHIM_RULES") else {
-        let _permit = acquire_group_permit().await;
         let group = Group::prepare(&[Protected]);
         let dir = &group.members[0].dir;
         let mut test = tokio::process::Command::new(std::env::current_exe().expect("has a path"));

@@ -5,7 +5,7 @@ use keyraft_tests::clients::add_client;
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::Network;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually, root};
+use keyraft_tests::{Group, eventually, root};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
@@ -65,7 +65,6 @@ impl Application {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_applications_follow_their_own_host_configurations() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded; 3]).await;
     let (web_dir, mail_dir) = (add_client(&group).await, group.path("mail"));
     let mut web = Application::start(&web_dir);
@@ -125,7 +124,6 @@ async fn start_proxy(target: &str) -> (u16, Arc<AtomicU32>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_port_gets_its_calls_on_the_configured_number_of_connections() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded; 2]).await;
     let dir = add_client(&group).await;
     let member = group.status(0).await.members[0].address.clone();
@@ -141,7 +139,7 @@ async fn each_port_gets_its_calls_on_the_configured_number_of_connections() {
     // The first process fills the cache.
     let key = Application::start(&dir).key;
     [&az, &auth, &acct].iter().for_each(|(_, count)| count.store(0, Ordering::Relaxed));
-    let mut process = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
+    let mut process = TestApplication::with_config(&dir.join("client.toml"));
     process.request_ok("serial");
     assert_eq!(connections(), [0, 0, 2]);
     let session = process.login();
@@ -162,7 +160,6 @@ async fn cut_off_site_serves_its_keys_until_its_member_is_removed() {
     if !root("cutting a member's network") {
         return;
     }
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded; 3]);
     let network = Network::for_group(&mut group);
     group.create_group().await;

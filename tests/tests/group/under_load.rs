@@ -7,7 +7,7 @@ use keyraft_tests::disk::TestDisk;
 use keyraft_tests::keys::{list, wait_replicated};
 use keyraft_tests::network::Network;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, acquire_group_permit, root};
+use keyraft_tests::{Group, number_from_env, root};
 use std::time::Duration;
 
 /// Threads that use keys.
@@ -36,15 +36,6 @@ const FAULTS: [Fault; 6] =
 /// The member with the faulty token and the full disk.
 const FAULTY: usize = 1;
 const FULL: usize = 2;
-
-/// The duration of each fault, and the number of repetitions. `make soak` increases both.
-fn schedule() -> (Duration, usize) {
-    let number = |name: &str, default: u64| match std::env::var(name) {
-        Ok(text) => text.parse().unwrap_or_else(|e| panic!("{name} is a number: {e}")),
-        Err(_) => default,
-    };
-    (Duration::from_secs(number("KEYRAFT_FAULT_SECONDS", 5)), number("KEYRAFT_FAULT_ROUNDS", 1) as usize)
-}
 
 /// A group whose members have network namespaces. One member has a token with the shim and a separate disk.
 /// Also returns the directory of an application.
@@ -103,16 +94,15 @@ async fn no_operation_fails_under_any_fault_of_a_member() {
     if !root("a network namespace and a small file system") {
         return;
     }
-    let _permit = acquire_group_permit().await;
-    let (duration, rounds) = schedule();
+    // `make soak` increases the duration of each fault, and the number of rounds.
+    let duration = Duration::from_secs(number_from_env("KEYRAFT_FAULT_SECONDS", 5));
     let (mut group, network, disk, dir) = prepare_group().await;
     let mut application =
         TestApplication::start(client_command(network.command(&program()), &dir, "commands"));
-    let session = application.request_ok("open");
-    application.request_ok(&format!("login {session}"));
+    let session = application.login();
     let key = application.request_ok(&format!("ec {session} token signs"));
     application.request_ok(&format!("start-load {THREADS} {key}"));
-    for _ in 0..rounds {
+    for _ in 0..number_from_env("KEYRAFT_FAULT_ROUNDS", 1) {
         for fault in FAULTS {
             let index = match fault {
                 Fault::DiskFull => FULL,

@@ -14,7 +14,7 @@ use keyraft_tests::keys::{list, wait_replicated};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::releases::{recorded, recording};
 use keyraft_tests::test_application::{self, TestApplication};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, eventually};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -105,7 +105,6 @@ async fn wait_for_signatures(applications: &mut [TestApplication]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
-    let _permit = acquire_group_permit().await;
     let (old, new, new_release) = Build::pair();
     let mut group = old.create_group(3).await;
     let first = group.status(0).await;
@@ -199,7 +198,6 @@ async fn check_old_clients_ignore_post_quantum_key(group: &mut Group, old: &Buil
 
 #[tokio::test(flavor = "multi_thread")]
 async fn post_quantum_keys_need_all_members_upgraded_but_no_client() {
-    let _permit = acquire_group_permit().await;
     let (old, new) = (Build::first(), Build::present());
     let mut group = old.create_group(3).await;
     set_user_pin(&group).await;
@@ -224,7 +222,6 @@ async fn post_quantum_keys_need_all_members_upgraded_but_no_client() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_that_is_too_old_is_refused_with_the_reason() {
-    let _permit = acquire_group_permit().await;
     let (old, new, new_release) = (Build::present(), Build::next(), Release::BUILT.next());
     let reason = format!("keyraft {} is too old", Release::BUILT);
     let mut group = Group::prepare(&[Embedded; 4]);
@@ -242,9 +239,7 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
 
     group.stop(2).await;
     old.select(&mut group);
-    let started = group.run(2, &["serve"]).await;
-    assert_eq!(started.code, i32::from(Exit::Refused.code()), "{}", started.text());
-    assert!(started.stderr.contains(&reason), "{}", started.text());
+    group.run(2, &["serve"]).await.assert_error(Exit::Refused, &reason);
 
     // As if it had crashed before it stored the new level: it finds the level in its log, or is told by the others.
     std::fs::write(&identity, identity_at_old_level).expect("is written");
@@ -253,10 +248,8 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
     group.kill(2);
 
     group.members.push(newcomer);
-    let so_pin = group.path("so-pin").display().to_string();
-    let joined = group.join(3, 0, &["--create-token", "--so-pin-file", &so_pin]).await;
-    assert_eq!(joined.code, i32::from(Exit::Refused.code()), "{}", joined.text());
-    assert!(joined.stderr.contains(&reason), "{}", joined.text());
+    let joined = group.join(3, 0, &["--create-token", "--so-pin-file", "so-pin"]).await;
+    joined.assert_error(Exit::Refused, &reason);
     group.members.pop();
 
     new.select(&mut group);
@@ -266,7 +259,6 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn release_that_is_too_old_starts_no_new_epoch() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded]);
     let (public, private) = new_key(&group, "recovery");
     Build::next().select(&mut group);
@@ -326,7 +318,6 @@ async fn record_member(archive: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_directories_of_all_releases_open() {
-    let _permit = acquire_group_permit().await;
     if let Some(archive) = recording(ARCHIVE) {
         record_member(&archive).await;
     }

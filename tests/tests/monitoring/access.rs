@@ -3,14 +3,13 @@
 use super::support::{Dashboard, http};
 use keyraft_core::limits;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, eventually};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 #[tokio::test]
 async fn data_needs_the_session_of_the_one_time_link() {
-    let _permit = acquire_group_permit().await;
     let group = Group::form(&[Embedded]).await;
     let dashboard = Dashboard::start(&group, "--socket", "a/sock").await;
     let (port, (base, token)) = (dashboard.port, dashboard.path_and_token());

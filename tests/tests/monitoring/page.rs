@@ -4,16 +4,14 @@ use super::browser::{Browser, DESKTOP, ENTER, PHONE};
 use super::support::Dashboard;
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::clients::set_user_pin;
-use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::test_application::TestApplication;
+use keyraft_tests::{Group, eventually};
 use serde_json::json;
-use std::process::Command;
 
 const HOSTILE_LABEL: &str = "<img src=x onerror=\"document.title='taken'\"></td><script>alert(1)</script>";
 
 #[tokio::test]
 async fn page_follows_the_group_through_failures() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::form(&[Embedded, Embedded, Shim]).await;
     let mut web = start_application(&group).await;
     group.json(0, &["operator", "add", "ops", "--out", &group.path("ops").display().to_string()]).await;
@@ -76,7 +74,7 @@ async fn start_application(group: &Group) -> TestApplication {
     set_user_pin(group).await;
     let dir = group.path("web");
     group.json(0, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
-    let mut web = TestApplication::start(client_command(Command::new(program()), &dir, "commands"));
+    let mut web = TestApplication::with_config(&dir.join("client.toml"));
     let session = web.request_ok("open");
     web.request_error(&format!("login {session} a-wrong-pin"));
     web.request_ok(&format!("login {session}"));

@@ -3,7 +3,7 @@
 use super::support::{Process, http};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::free_port;
-use keyraft_tests::{Group, acquire_group_permit, eventually};
+use keyraft_tests::{Group, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -77,7 +77,6 @@ fn has_result(port: u16, query: &str) -> Result<(), String> {
 
 #[tokio::test]
 async fn a_member_exports_everything_that_the_files_query() {
-    let _permit = acquire_group_permit().await;
     let (mut group, metrics, port) = (Group::prepare(&[Embedded]), free_port(), free_port());
     let member = group.path("a/keyraft.toml");
     let text = fs::read_to_string(&member).expect("reads");

@@ -162,7 +162,6 @@ impl Drop for Site<'_> {
 pub fn run(programs: &[Program], faults: &[Fault]) {
     check_installed(programs);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let _permit = runtime.block_on(keyraft_tests::acquire_group_permit());
     let (mut group, clock) = runtime.block_on(create_group());
     let mut target = Target::group("a group whose members fail", &group);
     target.environment.extend(clock.environment());

@@ -64,14 +64,9 @@ impl Installation {
         let mut group = Group::prepare_as_shipped(&[Embedded; STANDBY + 1]);
         let network = Network::with_sites(&mut group, &[&SITES[0].1, &SITES[1].1], DELAY);
         for member in &group.members {
-            let path = member.dir.join("keyraft.toml");
-            let text = std::fs::read_to_string(&path).expect("was written");
-            write_private(
-                &path,
-                &text.replace(
-                    "[token]",
-                    &format!("metrics = \"0.0.0.0:{MONITORING_PORT}\"\n{TIMINGS}[token]"),
-                ),
+            member.edit_config(
+                "[token]",
+                &format!("metrics = \"0.0.0.0:{MONITORING_PORT}\"\n{TIMINGS}[token]"),
             );
         }
         group.create_group().await;

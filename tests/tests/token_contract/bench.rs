@@ -226,3 +226,12 @@ pub async fn sign(
 pub fn error_cause<T>(result: Result<T, TokenError>) -> TokenErrorCause {
     result.err().expect("an error").cause()
 }
+
+/// Runs a test with each of these tokens on its own.
+pub async fn with_each(configs: impl IntoIterator<Item = TokenConfig>, test: impl AsyncFn(&Token)) {
+    for config in configs {
+        let token = group(vec![config]).await.tokens.remove(0);
+        test(&token).await;
+        token.close().await;
+    }
+}

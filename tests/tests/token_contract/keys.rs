@@ -2,7 +2,7 @@
 
 use crate::bench::{
     Bench, G1, GROUP, Group, StoredKey, case, error_cause, group, key_attributes, name, public_record,
-    record, sign, signing,
+    record, sign, signing, with_each,
 };
 use crate::by_value::transfer_mode;
 use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
@@ -315,9 +315,7 @@ case!(listed_key_is_imported_by_its_first_use_and_never_after_its_deletion, |ben
 });
 
 case!(imports_are_idempotent_and_versions_replace_each_other, |bench: Bench| async move {
-    for config in bench.all() {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(bench.all(), async |token| {
         let kind = KeyAlgorithm::Ec(Curve::P256);
         let new_key = token.generate_and_wrap(G1, kind, &key_attributes(kind)).await.expect("a key");
         for _ in 0..3 {
@@ -341,16 +339,12 @@ case!(imports_are_idempotent_and_versions_replace_each_other, |bench: Bench| asy
             token.drop_object(ObjectId(7)).await.expect("a second drop succeeds");
         }
         assert!(token.inventory().await.expect("an inventory").ours.is_empty());
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 case!(errors_distinguish_caller_and_token_failures, |bench: Bench| async move {
-    for config in bench.all() {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(bench.all(), async |token| {
         let aes = KeyAlgorithm::Aes { bits: 256 };
         let new_key = token.generate_and_wrap(G1, aes, &key_attributes(aes)).await.expect("a key");
         import(token, 1, aes, &new_key).await;
@@ -376,10 +370,8 @@ case!(errors_distinguish_caller_and_token_failures, |bench: Bench| async move {
         let long = vec![0; keyraft_core::limits::OPERATION_DATA_MAX_BYTES + 1];
         let long = token.use_key(ObjectId(1), &UseKind::Encrypt, &cbc, &long).await;
         assert_eq!(error_cause(long), TokenErrorCause::Limit);
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 /// The data that the first process leaves for the second one.

@@ -1,6 +1,6 @@
 //! Operations of applications: session objects, wrapping, unwrapping, derivation, random numbers.
 
-use crate::bench::{Bench, G1, Group, case, error_cause, group, key_attributes, name, public_record, record};
+use crate::bench::{Bench, G1, case, error_cause, key_attributes, name, public_record, record, with_each};
 use aws_lc_rs::agreement::{ECDH_P256, PrivateKey, UnparsedPublicKey, agree};
 use aws_lc_rs::{digest, hkdf, hmac};
 use cryptoki_sys::{CKM_AES_CCM, CKM_AES_ECB, CKM_RSA_PKCS_OAEP, CKM_SHA256_HMAC};
@@ -66,9 +66,7 @@ fn supports(token: &Token, mechanism: u64) -> bool {
 }
 
 case!(session_objects_are_cached_evicted_and_created_again, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         let new_key = token.generate_and_wrap(G1, AES, &key_attributes(AES)).await.expect("a key");
         let complete_key = session_key(1, AES, &key_attributes(AES), &new_key);
         assert!(!token.has_session_object(session(1)));
@@ -95,16 +93,12 @@ case!(session_objects_are_cached_evicted_and_created_again, |bench: Bench| async
         assert!(token.imported_objects().is_empty(), "session objects do not belong to the group");
         let found = token.inventory().await.expect("an inventory");
         assert_eq!((found.ours.len(), found.foreign, found.partial_objects), (0, 0, 0));
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 case!(session_objects_of_every_kind_work, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         // A readable secret is exported by value.
         let mut readable = extractable(SECRET);
         readable.insert(A::SENSITIVE, V::Bool(false));
@@ -128,10 +122,8 @@ case!(session_objects_of_every_kind_work, |bench: Bench| async move {
                 assert_eq!(error_cause(wrong), TokenErrorCause::Caller(0xC0));
             }
         }
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 /// Uses a key as its type permits, so that equal keys give equal results or verify each other's signatures.
@@ -163,9 +155,7 @@ fn class(algorithm: KeyAlgorithm) -> ObjectClass {
 }
 
 case!(keys_are_wrapped_and_unwrapped_for_applications, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         let new_key = token.generate_and_wrap(G1, AES, &key_attributes(AES)).await.expect("a wrapping key");
         let wrapping_record = record(AES, &key_attributes(AES), &new_key);
         token.import(name(1), &wrapping_record, new_key.wrapped.as_ref()).await.expect("an import");
@@ -201,17 +191,9 @@ case!(keys_are_wrapped_and_unwrapped_for_applications, |bench: Bench| async move
                 let wrapped = token.wrap_key(&mechanism, wrapping.clone(), key.clone()).await;
                 let wrapped = wrapped.unwrap_or_else(|error| panic!("{kind} by {mechanism:?}: {error}"));
                 let attributes = key_attributes(kind);
-                let unwrapped = token
-                    .unwrap_and_rewrap(
-                        G1,
-                        &mechanism,
-                        unwrapping.clone(),
-                        &wrapped,
-                        class(kind),
-                        kind.key_type(),
-                        &attributes,
-                    )
-                    .await;
+                let (by, class, key_type) = (unwrapping.clone(), class(kind), kind.key_type());
+                let unwrapped =
+                    token.unwrap_and_rewrap(G1, &mechanism, by, &wrapped, class, key_type, &attributes).await;
                 let (found, unwrapped) =
                     unwrapped.unwrap_or_else(|error| panic!("{kind} by {mechanism:?}: {error}"));
                 assert_eq!(
@@ -222,16 +204,12 @@ case!(keys_are_wrapped_and_unwrapped_for_applications, |bench: Bench| async move
                 check_same_key(token, kind, &new_key, key, other).await;
             }
         }
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 case!(unwrapped_secrets_keep_their_length_or_are_refused, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         let pair = token.generate_and_wrap(G1, RSA, &key_attributes(RSA)).await.expect("an RSA pair");
         let private = session_key(1, RSA, &key_attributes(RSA), &pair);
         let public = UsedKey::Public(Arc::new(public_record(RSA, &pair)));
@@ -240,18 +218,9 @@ case!(unwrapped_secrets_keep_their_length_or_are_refused, |bench: Bench| async m
             let value = vec![0xC3; usize::from(bytes)];
             let ciphertext =
                 token.operate(public.clone(), &UseKind::Encrypt, &pkcs1, &value).await.expect("RSA");
-            let class = ObjectClass::SecretKey;
-            let new_key = token
-                .unwrap_and_rewrap(
-                    G1,
-                    &pkcs1,
-                    private.clone(),
-                    &ciphertext,
-                    class,
-                    0x1F,
-                    &key_attributes(AES),
-                )
-                .await;
+            let (class, aes) = (ObjectClass::SecretKey, key_attributes(AES));
+            let new_key =
+                token.unwrap_and_rewrap(G1, &pkcs1, private.clone(), &ciphertext, class, 0x1F, &aes).await;
             assert_eq!(new_key.is_ok(), matches!(bytes, 16 | 24), "AES has no key of {bytes} bytes");
             for sensitive in [true, false] {
                 let mut attributes = extractable(SECRET);
@@ -277,10 +246,8 @@ case!(unwrapped_secrets_keep_their_length_or_are_refused, |bench: Bench| async m
                 assert_eq!(value_attribute, (!sensitive).then_some(&V::Bytes(value.clone())));
             }
         }
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 /// The derived secret, which is readable.
@@ -298,9 +265,7 @@ async fn derived(token: &Token, mechanism: &Mechanism, base: UsedKey, bytes: u16
 }
 
 case!(derived_keys_match_another_implementation, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         // ECDH compared with another implementation, with both encodings of the public key.
         let new_key = token.generate_and_wrap(G1, P256, &key_attributes(P256)).await.expect("a pair");
         let base = session_key(1, P256, &key_attributes(P256), &new_key);
@@ -336,16 +301,9 @@ case!(derived_keys_match_another_implementation, |bench: Bench| async move {
         }
         // The same as a sensitive key, with and without a length, and as an AES key.
         for (value_len, number) in [(None, 2), (Some(32), 3)] {
-            let derived = token
-                .derive_and_wrap(
-                    G1,
-                    &ecdh(bare.clone()),
-                    base.clone(),
-                    0x10,
-                    value_len,
-                    &key_attributes(SECRET),
-                )
-                .await;
+            let (mechanism, attributes) = (ecdh(bare.clone()), key_attributes(SECRET));
+            let derived =
+                token.derive_and_wrap(G1, &mechanism, base.clone(), 0x10, value_len, &attributes).await;
             let (kind, secret) = derived.expect("a secret");
             assert_eq!((kind, secret.public_attributes.get(&A::VALUE)), (SECRET, None));
             let expected = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &shared_secret), DATA);
@@ -384,10 +342,8 @@ case!(derived_keys_match_another_implementation, |bench: Bench| async move {
         let blocks = token.operate(base.clone(), &UseKind::Encrypt, &plain, DATA).await.expect("two blocks");
         assert_eq!(derived(token, &cbc, base, 32).await, blocks.to_vec());
         derivations_of_secrets(token).await;
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 /// HKDF if the token supports it, and derivations that are never sent to a token.
@@ -427,24 +383,18 @@ async fn derivations_of_secrets(token: &Token) {
 }
 
 case!(random_numbers_come_from_the_token, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         let (one, other) = (token.random(32).await.expect("bytes"), token.random(32).await.expect("bytes"));
         assert!(one != other && one.len() == 32);
         let most = token.random(limits::RANDOM_MAX_BYTES).await.expect("many bytes");
         assert_eq!(most.len(), limits::RANDOM_MAX_BYTES);
         assert_eq!(error_cause(token.random(limits::RANDOM_MAX_BYTES + 1).await), TokenErrorCause::Limit);
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 case!(extreme_parameters_do_not_crash_the_token, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         let small = KeyAlgorithm::Rsa { bits: 1024 };
         let new_key = token.generate_and_wrap(G1, small, &key_attributes(small)).await.expect("a pair");
         let public = UsedKey::Public(Arc::new(public_record(small, &new_key)));
@@ -472,16 +422,12 @@ case!(extreme_parameters_do_not_crash_the_token, |bench: Bench| async move {
             let plaintext = token.operate(key.clone(), &UseKind::Decrypt, &ccm, &ciphertext).await;
             assert_eq!(plaintext.expect("is decrypted").as_slice(), DATA);
         }
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });
 
 case!(caller_errors_keep_their_return_code, |bench: Bench| async move {
-    for config in both(&bench) {
-        let Group { tokens, .. } = group(vec![config]).await;
-        let token = &tokens[0];
+    with_each(both(&bench), async |token| {
         let new_key = token.generate_and_wrap(G1, AES, &key_attributes(AES)).await.expect("a key");
         let wrapping = session_key(1, AES, &key_attributes(AES), &new_key);
         let not_extractable = session_key(2, AES, &key_attributes(AES), &new_key);
@@ -526,8 +472,6 @@ case!(caller_errors_keep_their_return_code, |bench: Bench| async move {
             AttributeRecord { class: ObjectClass::PublicKey, algorithm: None, attributes: Attributes::new() };
         let result = encrypt(token, UsedKey::Public(Arc::new(empty_record))).await;
         assert_eq!(error_cause(result), caller(0x07));
-        for token in tokens {
-            token.close().await;
-        }
-    }
+    })
+    .await;
 });

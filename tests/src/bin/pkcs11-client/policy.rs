@@ -94,10 +94,9 @@ fn unwrap_template(at: &TestContext<'_>) -> Outcome {
 fn derive_template(at: &TestContext<'_>) -> Outcome {
     let required = [label("as demanded")];
     let derives = (CKA_DERIVE, Value::Flag(true));
-    let (public, _) = at.module.ec_session_pair(at.session, &[derives])?;
-    let (_, base) = at
-        .module
-        .ec_session_pair(at.session, &[derives, (CKA_DERIVE_TEMPLATE, Value::Template(&required))])?;
+    let (public, _) = at.module.ec_pair(at.session, &[], &[derives])?;
+    let (_, base) =
+        at.module.ec_pair(at.session, &[], &[derives, (CKA_DERIVE_TEMPLATE, Value::Template(&required))])?;
     let (code, point) = at.module.attributes(at.session, public, &[(CKA_EC_POINT, 67)]);
     expect_equal((code, point[0].0), (CKR_OK, 67), "CKA_EC_POINT")?;
     let derive = |more: &[AttributeTemplate<'_>]| at.module.derive(at.session, base, &point[0].1[2..], more);
@@ -107,7 +106,7 @@ fn derive_template(at: &TestContext<'_>) -> Outcome {
 
 fn always_authenticate(at: &TestContext<'_>) -> Outcome {
     let attributes = [(CKA_SIGN, Value::Flag(true)), (CKA_ALWAYS_AUTHENTICATE, Value::Flag(true))];
-    let (_, key) = at.module.ec_session_pair(at.session, &attributes)?;
+    let (_, key) = at.module.ec_pair(at.session, &[], &attributes)?;
     let mut signature = [0; 64];
     let context = CKU_CONTEXT_SPECIFIC;
     expect_error(

@@ -104,23 +104,17 @@ fn len(bytes: &[u8]) -> CK_ULONG {
     bytes.len() as CK_ULONG
 }
 
-fn attribute<T>(kind: CK_ATTRIBUTE_TYPE, value: &T, bytes: usize) -> CK_ATTRIBUTE {
-    CK_ATTRIBUTE {
-        type_: kind,
-        pValue: std::ptr::from_ref(value).cast_mut().cast::<c_void>(),
-        ulValueLen: bytes as CK_ULONG,
-    }
-}
-
 fn text(kind: CK_ATTRIBUTE_TYPE, bytes: &[u8]) -> CK_ATTRIBUTE {
     CK_ATTRIBUTE { type_: kind, pValue: bytes.as_ptr().cast_mut().cast::<c_void>(), ulValueLen: len(bytes) }
 }
 
-const YES: CK_BBOOL = CK_TRUE;
-const NO: CK_BBOOL = CK_FALSE;
-
-fn flag(kind: CK_ATTRIBUTE_TYPE, value: bool) -> CK_ATTRIBUTE {
-    attribute(kind, if value { &YES } else { &NO }, 1)
+/// Calls a function that writes to a buffer or to NULL. Returns its code, and the length that it reports.
+fn call_with_buffer(
+    buffer: Option<&mut [u8]>,
+    call: impl FnOnce(*mut u8, *mut CK_ULONG) -> CallResult<()>,
+) -> (CK_RV, CK_ULONG) {
+    let (pointer, mut length) = buffer.map_or((null_mut(), 0), |buffer| (buffer.as_mut_ptr(), len(buffer)));
+    (call(pointer, &raw mut length).err().map_or(CKR_OK, |error| error.code), length)
 }
 
 const fn plain(mechanism: CK_MECHANISM_TYPE) -> CK_MECHANISM {
@@ -245,11 +239,7 @@ impl Module {
 
     /// C_GenerateKey: AES-256 with CKA_VALUE_LEN only.
     pub fn aes_without_attributes(&self, session: CK_SESSION_HANDLE) -> CallResult<CK_OBJECT_HANDLE> {
-        let bytes: CK_ULONG = 32;
-        let mut template = [attribute(CKA_VALUE_LEN, &bytes, size_of::<CK_ULONG>())];
-        let (mut mechanism, mut key) = (plain(CKM_AES_KEY_GEN), 0);
-        call!(self, C_GenerateKey(session, &raw mut mechanism, template.as_mut_ptr(), 1, &raw mut key))?;
-        Ok(key)
+        self.generate(session, CKM_AES_KEY_GEN, &[(CKA_VALUE_LEN, Value::Number(32))])
     }
 
     /// C_SignInit: CKM_ECDSA.
@@ -261,10 +251,9 @@ impl Module {
     /// C_Sign of 32 bytes with a buffer or NULL. Also returns the length.
     pub fn sign_into(&self, session: CK_SESSION_HANDLE, buffer: Option<&mut [u8]>) -> (CK_RV, CK_ULONG) {
         let mut data = [7_u8; 32];
-        let (pointer, mut length) =
-            buffer.map_or((null_mut(), 0), |buffer| (buffer.as_mut_ptr(), len(buffer)));
-        let code = call!(self, C_Sign(session, data.as_mut_ptr(), 32, pointer, &raw mut length));
-        (code.err().map_or(CKR_OK, |error| error.code), length)
+        call_with_buffer(buffer, |pointer, length| {
+            call!(self, C_Sign(session, data.as_mut_ptr(), 32, pointer, length))
+        })
     }
 
     /// C_EncryptInit: AES-CBC-PAD.
@@ -286,14 +275,13 @@ impl Module {
         buffer: Option<&mut [u8]>,
     ) -> (CK_RV, CK_ULONG) {
         let mut data = [9_u8; 20];
-        let (pointer, mut length) =
-            buffer.map_or((null_mut(), 0), |buffer| (buffer.as_mut_ptr(), len(buffer)));
-        let code = if part {
-            call!(self, C_EncryptUpdate(session, data.as_mut_ptr(), 20, pointer, &raw mut length))
-        } else {
-            call!(self, C_Encrypt(session, data.as_mut_ptr(), 20, pointer, &raw mut length))
-        };
-        (code.err().map_or(CKR_OK, |error| error.code), length)
+        call_with_buffer(buffer, |pointer, length| {
+            if part {
+                call!(self, C_EncryptUpdate(session, data.as_mut_ptr(), 20, pointer, length))
+            } else {
+                call!(self, C_Encrypt(session, data.as_mut_ptr(), 20, pointer, length))
+            }
+        })
     }
 
     /// C_EncryptUpdate of 20 bytes. Returns the output.
@@ -321,10 +309,9 @@ impl Module {
     /// C_Digest of 20 bytes with a buffer or NULL. Also returns the length.
     pub fn digest_into(&self, session: CK_SESSION_HANDLE, buffer: Option<&mut [u8]>) -> (CK_RV, CK_ULONG) {
         let mut data = [9_u8; 20];
-        let (pointer, mut length) =
-            buffer.map_or((null_mut(), 0), |buffer| (buffer.as_mut_ptr(), len(buffer)));
-        let code = call!(self, C_Digest(session, data.as_mut_ptr(), 20, pointer, &raw mut length));
-        (code.err().map_or(CKR_OK, |error| error.code), length)
+        call_with_buffer(buffer, |pointer, length| {
+            call!(self, C_Digest(session, data.as_mut_ptr(), 20, pointer, length))
+        })
     }
 
     /// C_GetAttributeValue with a buffer of this length for each attribute. Returns the lengths and the
@@ -418,53 +405,22 @@ impl Module {
 
     /// C_GenerateKey: AES-256.
     pub fn aes(&self, session: CK_SESSION_HANDLE, stored: bool, label: &str) -> CallResult<CK_OBJECT_HANDLE> {
-        let bytes: CK_ULONG = 32;
-        let mut template = [
-            flag(CKA_TOKEN, stored),
-            flag(CKA_ENCRYPT, true),
-            flag(CKA_DECRYPT, true),
-            attribute(CKA_VALUE_LEN, &bytes, size_of::<CK_ULONG>()),
-            text(CKA_LABEL, label.as_bytes()),
+        let template = [
+            (CKA_TOKEN, Value::Flag(stored)),
+            (CKA_ENCRYPT, Value::Flag(true)),
+            (CKA_DECRYPT, Value::Flag(true)),
+            (CKA_VALUE_LEN, Value::Number(32)),
+            (CKA_LABEL, Value::Bytes(label.as_bytes())),
         ];
-        let (mut mechanism, mut key) = (plain(CKM_AES_KEY_GEN), 0);
-        call!(
-            self,
-            C_GenerateKey(
-                session,
-                &raw mut mechanism,
-                template.as_mut_ptr(),
-                template.len() as CK_ULONG,
-                &raw mut key
-            )
-        )?;
-        Ok(key)
+        self.generate(session, CKM_AES_KEY_GEN, &template)
     }
 
     /// C_GenerateKeyPair: P-256. Returns the private key.
     pub fn ec(&self, session: CK_SESSION_HANDLE, stored: bool, label: &str) -> CallResult<CK_OBJECT_HANDLE> {
-        const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
-        let mut public = [
-            flag(CKA_TOKEN, stored),
-            flag(CKA_VERIFY, true),
-            text(CKA_EC_PARAMS, P256),
-            text(CKA_LABEL, label.as_bytes()),
-        ];
-        let mut private = [flag(CKA_TOKEN, stored), flag(CKA_SIGN, true), text(CKA_LABEL, label.as_bytes())];
-        let (mut mechanism, mut public_key, mut private_key) = (plain(CKM_EC_KEY_PAIR_GEN), 0, 0);
-        call!(
-            self,
-            C_GenerateKeyPair(
-                session,
-                &raw mut mechanism,
-                public.as_mut_ptr(),
-                public.len() as CK_ULONG,
-                private.as_mut_ptr(),
-                private.len() as CK_ULONG,
-                &raw mut public_key,
-                &raw mut private_key
-            )
-        )?;
-        Ok(private_key)
+        let (token, label) = ((CKA_TOKEN, Value::Flag(stored)), (CKA_LABEL, Value::Bytes(label.as_bytes())));
+        let [public, private] =
+            [CKA_VERIFY, CKA_SIGN].map(|usage| [token, (usage, Value::Flag(true)), label]);
+        Ok(self.ec_pair(session, &public, &private)?.1)
     }
 
     /// C_SignInit and C_Sign: CKM_ECDSA of 32 bytes. Returns the length of the signature.

@@ -11,9 +11,9 @@ use cryptoki::object::{
 use cryptoki::session::{Session, UserType};
 use cryptoki::types::{AuthPin, Ulong};
 use keyraft_core::domain::KeyAlgorithm;
+use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, Target, set_user_pin};
-use keyraft_tests::{Group, acquire_group_permit};
 use std::fmt::Debug;
 use std::process::Command;
 
@@ -28,7 +28,6 @@ pub fn run_as_application(test: impl Future<Output = ()>) {
     if std::env::var_os(IS_APPLICATION).is_some() {
         return runtime.block_on(test);
     }
-    let _permit = runtime.block_on(acquire_group_permit());
     let dir = tempfile::tempdir().expect("creates a directory");
     let config = dir.path().join("client.toml");
     let thread = std::thread::current();

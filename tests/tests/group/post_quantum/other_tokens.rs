@@ -7,11 +7,10 @@ use keyraft_node::exit::Exit;
 use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::keys::{CreatedKey, create_at, list, objects, show, wait_for_partial_coverage};
-use keyraft_tests::{Group, STEP_LIMIT, acquire_group_permit};
+use keyraft_tests::{Group, STEP_LIMIT};
 
 #[tokio::test]
 async fn softhsm_joins_only_without_such_keys_and_new_ones_need_two_options() {
-    let _permit = acquire_group_permit().await;
     let mut group = Group::prepare(&[Embedded, SoftHsm]);
     let softhsm = group.members.pop().expect("is prepared");
     group.create_group().await;
@@ -21,12 +20,10 @@ async fn softhsm_joins_only_without_such_keys_and_new_ones_need_two_options() {
     group.members.push(softhsm);
     let create_token = ["--create-token", "--so-pin-file", "so-pin"];
     let joined = group.join(1, 0, &create_token).await;
-    assert_eq!(joined.code, i32::from(Exit::Refused.code()), "{}", joined.text());
-    assert!(joined.stderr.contains("does not support keys of type ml-dsa:65"), "{}", joined.text());
+    joined.assert_error(Exit::Refused, "does not support keys of type ml-dsa:65");
     assert_eq!(group.status(0).await.members.len(), 1);
     group.json(0, &["key", "delete", "earlier"]).await;
-    let joined = group.join(1, 0, &create_token).await;
-    assert_eq!(joined.code, 0, "{}", joined.text());
+    group.join(1, 0, &create_token).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
     let cannot = group.status(0).await.members.swap_remove(1).cannot;

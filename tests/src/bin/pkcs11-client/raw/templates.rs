@@ -1,7 +1,7 @@
 //! Calls with arbitrary templates, multi-part operations, and functions that are called by their exported
 //! names.
 
-use super::{CallError, CallResult, Module, len, plain, text};
+use super::{CallError, CallResult, Module, call_with_buffer, len, plain, text};
 use cryptoki_sys::*;
 use std::ffi::c_void;
 use std::ptr::null_mut;
@@ -80,15 +80,16 @@ impl Module {
         Ok(key)
     }
 
-    /// C_GenerateKeyPair: P-256, as session objects. The private key has these additional attributes.
-    pub fn ec_session_pair(
+    /// C_GenerateKeyPair: P-256. Returns the public and the private key.
+    pub fn ec_pair(
         &self,
         session: CK_SESSION_HANDLE,
-        attributes: &[AttributeTemplate<'_>],
+        public: &[AttributeTemplate<'_>],
+        private: &[AttributeTemplate<'_>],
     ) -> CallResult<(CK_OBJECT_HANDLE, CK_OBJECT_HANDLE)> {
         const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
-        let mut public = Template::of(&[(CKA_EC_PARAMS, Value::Bytes(P256))]);
-        let mut private = Template::of(attributes);
+        let mut public = Template::of(&[public, &[(CKA_EC_PARAMS, Value::Bytes(P256))]].concat());
+        let mut private = Template::of(private);
         let (mut mechanism, mut public_key, mut private_key) = (plain(CKM_EC_KEY_PAIR_GEN), 0, 0);
         let counts = (public.count(), private.count());
         call!(
@@ -222,10 +223,7 @@ impl Module {
         session: CK_SESSION_HANDLE,
         buffer: Option<&mut [u8]>,
     ) -> (CK_RV, CK_ULONG) {
-        let (pointer, mut length) =
-            buffer.map_or((null_mut(), 0), |buffer| (buffer.as_mut_ptr(), len(buffer)));
-        let code = call!(self, C_SignFinal(session, pointer, &raw mut length));
-        (code.err().map_or(CKR_OK, |error| error.code), length)
+        call_with_buffer(buffer, |pointer, length| call!(self, C_SignFinal(session, pointer, length)))
     }
 
     /// C_DigestUpdate.
@@ -239,10 +237,7 @@ impl Module {
         session: CK_SESSION_HANDLE,
         buffer: Option<&mut [u8]>,
     ) -> (CK_RV, CK_ULONG) {
-        let (pointer, mut length) =
-            buffer.map_or((null_mut(), 0), |buffer| (buffer.as_mut_ptr(), len(buffer)));
-        let code = call!(self, C_DigestFinal(session, pointer, &raw mut length));
-        (code.err().map_or(CKR_OK, |error| error.code), length)
+        call_with_buffer(buffer, |pointer, length| call!(self, C_DigestFinal(session, pointer, length)))
     }
 
     /// C_GetOperationState, after a call for the length.
