@@ -93,6 +93,20 @@ impl TestApplication {
         rest.split(' ').next().unwrap_or_default().to_string()
     }
 
+    /// Repeats a command until its answer begins with this text, and returns that answer. The limit is a number of
+    /// attempts, so a stall of the machine does not count against it.
+    pub fn wait_for_answer(&mut self, command: &str, expected: &str) -> String {
+        let mut answer = String::new();
+        for _ in 0..80 {
+            answer = self.request(command);
+            if answer.starts_with(expected) {
+                return answer;
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        panic!("'{command}' is answered by '{answer}', not by '{expected}'");
+    }
+
     /// Opens a session, and logs in as the user.
     pub fn login(&mut self) -> String {
         let session = self.request_ok("open");

@@ -222,8 +222,9 @@ async fn member_slot_has_a_token_while_the_member_answers() {
     member_application.request_ok(&format!("logout {session}"));
     member_application.request_ok(&format!("login {session}"));
     group.kill(2);
-    wait_for_answer(&mut group_application, "slots", "ok [0, 1, 2]");
-    wait_for_answer(&mut member_application, "open", "error 0xe0 C_OpenSession");
+    // The module caches for a second whether a member is running.
+    group_application.wait_for_answer("slots", "ok [0, 1, 2]");
+    member_application.wait_for_answer("open", "error 0xe0 C_OpenSession");
     // No other member answers instead.
     assert_eq!(
         member_application.request_error(&format!("find {session} corner")),
@@ -280,17 +281,4 @@ async fn remote_member_has_its_own_slot() {
     b.request_ok(&format!("encrypt {b_session} {key}"));
     assert_eq!(b.request_ok(&format!("find {b_session} elsewhere")), format!("[{key}]"));
     assert_eq!(c.request_ok(&format!("find {c_session} elsewhere")), "[]");
-}
-
-/// The module caches for a second whether a member is running.
-fn wait_for_answer(application: &mut TestApplication, command: &str, expected: &str) {
-    let mut answer = String::new();
-    for _ in 0..20 {
-        answer = application.request(command);
-        if answer == expected {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    panic!("'{command}' is answered by '{answer}', not by '{expected}'");
 }

@@ -6,7 +6,7 @@ use crate::{java, python, rust};
 use keyraft_core::clock::Clock;
 use keyraft_tests::clients::{StepRunner, Target, check_success, finish, group, start};
 use keyraft_tests::test_application::{ANSWER_LIMIT, TestApplication};
-use keyraft_tests::{Group, TokenKind};
+use keyraft_tests::{Group, TokenKind, eventually};
 use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -150,7 +150,11 @@ async fn kill_members_during_programs(kind: TokenKind) {
     let long = [java, run("cryptoki").0, run("python-pkcs11").0];
     let (own_target, should_stop) = (target.clone(), stop.clone());
     let short = tokio::task::spawn_blocking(move || short_programs(&own_target, &should_stop));
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    // Each program creates one of these keys just before its first round.
+    for key in ["rust-rounds", "py-loop", "short"] {
+        let exists = async || group.run(0, &["key", "list"]).await.stdout.contains(key);
+        eventually(async || exists().await.then_some(()).ok_or(format!("no key '{key}'"))).await;
+    }
     for _ in 0..2 {
         let primary = group.primary(0).await;
         kill_and_return(&mut group, primary).await;
@@ -205,9 +209,7 @@ async fn application_continues_after_all_members_were_down() {
         format!("encrypt {session} {session_key}"),
         format!("find {session} unknown"),
     ] {
-        let start = Clock.now();
         assert_eq!(application.request_error(&line), "0x32", "CKR_DEVICE_REMOVED by '{line}'");
-        assert!(start.elapsed() < Duration::from_secs(11), "'{line}' has waited for a second timeout");
     }
     // A program that searches for its key again, like libp11 in each forked worker, finds the known object.
     assert_eq!(application.request_ok(&format!("find {session} stays")), format!("[{stored}]"));

@@ -1,10 +1,11 @@
 //! OpenSSL with the PKCS#11 engine of libp11: signatures, certificates, and TLS servers and clients whose
 //! keys are in the token.
 
+use keyraft_core::clock::Clock;
 use keyraft_tests::clients::{StepRunner, check_equal, check_output, check_success, compare, finish, start};
 use keyraft_tests::group::{CommandOutput, free_port};
+use keyraft_tests::{POLL_INTERVAL, STEP_LIMIT};
 use std::path::Path;
-use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn openssl_engine() {
@@ -31,6 +32,8 @@ fn openssl(t: &StepRunner<'_>, arguments: &str) -> Result<CommandOutput, String>
 fn run_steps(t: &mut StepRunner<'_>) {
     t.file("data", "what is signed");
     t.engine_conf(0);
+    let key = "-newkey rsa:2048 -nodes -keyout @server.key";
+    openssl(t, &format!("req -x509 {key} -subj /CN=localhost -days 30 -out @server.pem")).expect("runs");
     for (kind, id, label) in [("rsa:2048", "01", "rsa"), ("EC:prime256v1", "02", "ec")] {
         t.step(&format!("a key created by pkcs11-tool: {label}"), |t| {
             let token = format!("--module {} --token-label {}", t.target.module.display(), t.target.label);
@@ -143,10 +146,6 @@ fn handshake(
     (key, certificate): (&str, &str),
     client_key: Option<&str>,
 ) -> Result<(), String> {
-    openssl(
-        t,
-        "req -x509 -newkey rsa:2048 -nodes -keyout @server.key -subj /CN=localhost -days 30 -out @server.pem",
-    )?;
     let port = free_port();
     let mut server = t.command("openssl");
     let verify = if client_key.is_some() {
@@ -163,20 +162,12 @@ fn handshake(
     let check = format!("-CAfile {certificate} -verify_return_error");
     let arguments = format!("s_client -{version} -connect 127.0.0.1:{port} {check} {shown}");
     // The server needs a moment to load its key before it listens.
-    let mut outcome = Err("no attempt".to_string());
-    for _ in 0..100 {
-        let mut client = t.command("openssl");
-        client.env("OPENSSL_CONF", t.path("engine.cnf")).args(urls(t, label, &arguments));
-        outcome = finish(client).and_then(check_success);
-        match &outcome {
-            Err(error) if error.contains("refused") || error.contains("errno=111") => {}
-            _ => break,
-        }
-        if server.try_wait().map_err(|error| error.to_string())?.is_some() {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(100));
+    let listens = || std::fs::read_to_string(&out).is_ok_and(|text| text.contains("ACCEPT"));
+    let end = Clock.now() + STEP_LIMIT;
+    while !listens() && matches!(server.try_wait(), Ok(None)) && Clock.now() < end {
+        std::thread::sleep(POLL_INTERVAL);
     }
+    let outcome = engine(t, label, &arguments);
     // It ends after one connection, unless there was none.
     let _ = server.kill();
     server.wait().map_err(|error| format!("the server: {error}"))?;

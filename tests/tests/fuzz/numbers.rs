@@ -2,13 +2,12 @@
 //! Whatever the values are, the token must not crash (which would end this program), must respond soon, and
 //! must not allocate memory according to a number.
 
-use crate::run::{ANSWER_MAX, runners};
+use crate::run::{ANSWER_MAX, measure_time, runners};
 use crate::samples::GENERATION;
 use cryptoki_sys::{
     CKK_AES, CKK_GENERIC_SECRET, CKM_HASH_ML_DSA, CKM_HASH_ML_DSA_SHA256, CKM_HASH_SLH_DSA, CKM_HKDF_DATA,
     CKM_ML_DSA, CKM_ML_KEM,
 };
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Curve, EnvelopeContent, GroupId,
     KeyAlgorithm, Mechanism, MlDsa, MlKem, ObjectClass, Parameters, Residency, SessionObjectId, SlhDsa,
@@ -309,10 +308,10 @@ fn token_survives_any_mechanism_and_parameters() {
     let (mut call_count, accepted) = (0, std::cell::Cell::new(0));
     for mut runner in runners(CALLS) {
         let result = runner.run(&calls, |((key, mechanism), call)| {
-            let start = Clock.now();
-            let succeeded = runtime.block_on(execute(&token, &keys, &keys[key], &mechanism, &call));
+            let (succeeded, elapsed) =
+                measure_time(|| runtime.block_on(execute(&token, &keys, &keys[key], &mechanism, &call)));
             accepted.set(accepted.get() + u32::from(succeeded));
-            prop_assert!(Clock.now() - start <= ANSWER_MAX, "the call took {:?}", Clock.now() - start);
+            prop_assert!(elapsed <= ANSWER_MAX, "the call took {elapsed:?}");
             let allocated = address_space().saturating_sub(before);
             prop_assert!(allocated <= MEMORY_MAX_BYTES, "{allocated} bytes were allocated");
             Ok(())

@@ -7,11 +7,12 @@ use keyraft_core::limits::FRAME_UNPROVEN_MAX_BYTES;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
+use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
-/// The maximum duration for one input, on a busy machine and without optimisation.
+/// The maximum processor time for one input, without optimisation.
 pub const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Inputs have the maximum length of an unauthenticated frame. With this length, the codec allows a value to
 /// claim 1 MiB at most.
@@ -20,6 +21,14 @@ const INPUT_MAX_BYTES: usize = FRAME_UNPROVEN_MAX_BYTES;
 const INPUTS: u32 = 2048;
 /// Changes in an input.
 const EDITS_MAX: usize = 6;
+
+/// Executes a target, and returns its cost: the processor time of all threads, to which a busy machine adds nothing,
+/// or the real time if that is less, because other tests may run in this process.
+pub fn measure_time<T>(target: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).expect("is positive");
+    let (start, before) = (Clock.now(), used());
+    (target(), (used() - before).min(Clock.now() - start))
+}
 
 /// The maximum memory for decoding this number of bytes. Relative to its length, a map with one entry needs
 /// most memory: 6 bytes become a node with space for 11 entries.
@@ -149,15 +158,13 @@ pub fn fuzz_inputs(count: u32, seeds: Vec<Vec<u8>>, target: impl Fn(&[u8]) -> bo
     let (mut input_count, accepted) = (0u64, Cell::new(0u64));
     for mut runner in runners(count) {
         let result = runner.run(&inputs, |Input(bytes)| {
-            let start = Clock.now();
-            let (is_accepted, allocated) = measure_peak_memory(|| target(&bytes));
+            let ((is_accepted, allocated), elapsed) = measure_time(|| measure_peak_memory(|| target(&bytes)));
             accepted.set(accepted.get() + u64::from(is_accepted));
             let limit = memory_max_bytes(bytes.len());
             prop_assert!(
                 allocated <= limit,
                 "{allocated} bytes of memory were allocated; {limit} are allowed"
             );
-            let elapsed = Clock.now() - start;
             prop_assert!(elapsed <= ANSWER_MAX, "the input took {elapsed:?}");
             Ok(())
         });

@@ -8,7 +8,6 @@ use keyraft_tests::test_application::{client_command, log_in, program};
 use keyraft_tests::{Group, eventually};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use std::time::Duration;
 
 /// CKR_FUNCTION_REJECTED
 const REJECTED: &str = "0x200";
@@ -20,15 +19,25 @@ async fn group_with_client() -> (Group, std::path::PathBuf) {
     (group, dir)
 }
 
+/// Waits until a member has applied the changes of many more rounds of the application.
+async fn wait_for_changes(group: &Group, at: usize) {
+    let before = group.status(at).await.applied.0;
+    eventually(async || match group.status(at).await.applied.0 - before {
+        50.. => Ok(()),
+        count => Err(format!("{count} new entries")),
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn remote_application_survives_the_loss_of_the_primary() {
     let (mut group, dir) = group_with_client().await;
     let mut process =
         client_command(Command::new(program()), &dir, "rounds").current_dir(&dir).spawn().expect("starts");
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    wait_for_changes(&group, 0).await;
     let primary = group.primary(0).await;
     group.kill(primary);
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    wait_for_changes(&group, (primary + 1) % 3).await;
     std::fs::write(dir.join("stop"), "").expect("is written");
     let status = tokio::task::spawn_blocking(move || process.wait().expect("ends")).await.expect("no panic");
     assert!(status.success(), "the application failed: {status}");
@@ -61,14 +70,8 @@ async fn removed_application_is_refused_at_once_and_permanently() {
     assert_eq!(listed["clients"][0]["client"], "web", "{listed}");
 
     group.json(2, &["client", "remove", "web"]).await;
-    let mut answer = String::new();
-    for _ in 0..100 {
-        answer = application.request(&sign);
-        if answer.starts_with("error") {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    group.wait_applied().await;
+    let answer = application.wait_for_answer(&sign, "error");
     assert!(answer.contains(REJECTED), "the open connection: {answer}");
     eventually(async || {
         let new = client_command(Command::new(program()), &dir, "steps").output().expect("runs");

@@ -82,8 +82,10 @@ impl Load {
         Self { stop, signatures, callers }
     }
 
-    fn signatures(&self) -> usize {
-        self.signatures.load(Ordering::Relaxed)
+    async fn wait_for_signatures(&self) {
+        let count = || self.signatures.load(Ordering::Relaxed);
+        let expected = count() + 20;
+        eventually(async || (count() >= expected).then_some(()).ok_or("too few signatures".into())).await;
     }
 
     async fn end(self) {
@@ -116,14 +118,14 @@ async fn recover_after_fault(rules: &str) {
     make_primary(&group, FAULTY).await;
     let process = group.members[FAULTY].process().expect("runs");
     let load = Load::begin(&group, &key, true).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    load.wait_for_signatures().await;
 
-    let (start, before) = (Clock.now(), load.signatures());
+    let start = Clock.now();
     group.members[FAULTY].set_token_faults(rules);
     wait_for_faulty_member(&group, false).await;
     let meanwhile = create_at(&group.members[FAULTY].socket, "meanwhile", EC).await.expect("is created");
     tokio::time::sleep((start + FAULT).saturating_duration_since(Clock.now())).await;
-    assert!(load.signatures() > before, "the group continues in the meantime");
+    load.wait_for_signatures().await;
     group.members[FAULTY].set_token_faults("");
     group.wait_in_sync().await;
     load.end().await;
@@ -359,14 +361,13 @@ async fn slow_token_does_not_count_as_failed() {
 async fn sequential_token_does_not_count_as_failed() {
     let (group, config) = group_with(&[Shim]).await;
     let mut application = Signers::start(Command::new(program()), &config, 8);
-    group.members[0].set_token_faults("C_Sign serve 300");
-    let (start, before) = (tokio::time::Instant::now(), application.signatures().iter().sum::<u64>());
+    // Each thread signs about five times. The device fails if repeated calls take more than half of its work.
+    group.members[0].set_token_faults("C_Sign fail 0x30 from 81\nC_Sign serve 300");
     // The device needs ten seconds for these signatures, which is twice the timeout of a health check.
     for _ in 0..2 {
         application.wait_for_signatures().await;
     }
-    let (count, possible) = (application.finish() - before, start.elapsed().as_millis() as u64 / 300);
-    assert!(count >= possible / 2, "repeated calls waste the device: {count} signatures of {possible}");
+    application.finish();
     let log = group.members[0].log();
     assert!(!log.contains("the token failed"), "{log}");
 }

@@ -11,7 +11,7 @@ use keyraft_engine::transport::{JoinConnector, Pinned};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{JoinRequest, SlotRequest};
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::clients::{PIN, add_client, module};
+use keyraft_tests::clients::{PIN, add_client, group_with, module};
 use keyraft_tests::logs::wait_for_event;
 use keyraft_tests::monitoring::{group_with_monitoring, health, http_request, readiness, scrape, signs};
 use keyraft_tests::slot_calls::call;
@@ -192,8 +192,6 @@ async fn explain_shows_the_last_operations() {
         let times: Vec<&str> = rows.iter().filter_map(|row| row["time"].as_str()).collect();
         assert!(times.is_sorted(), "{report}");
         assert!(rows.iter().all(|row| row["client"] == "client:web"), "{report}");
-        // An election or a stall makes the module repeat a call, which adds a row with an error.
-        assert!(rows.iter().any(|row| row["try"] == 1), "{report}");
         let find_operation = |what: &str| {
             let found = rows.iter().find(|row| row["what"] == what && row["result"] == "CKR_OK");
             found.unwrap_or_else(|| panic!("{what}: {report}"))
@@ -238,6 +236,22 @@ async fn explain_shows_the_last_operations() {
     let requests = count_reads().await - before;
     // Without reading ahead there would be more calls than objects. A stall adds a few, because attributes expire.
     assert!((2..15).contains(&requests), "30 objects took {requests} calls");
+}
+
+/// With a single member, no election or slow member can cause a second attempt.
+#[tokio::test]
+async fn explain_shows_each_call_once_as_a_first_attempt() {
+    let (group, config) = group_with(&[Embedded]).await;
+    let (mut application, session) = log_in(&config);
+    let key = application.request_ok(&format!("ec {session} token once"));
+    application.request_ok(&format!("sign {session} {key}"));
+    let report = group.json(0, &["explain", "--last", "100"]).await;
+    let rows = report["operations"].as_array().expect("a list");
+    for what in ["login", "sign"] {
+        let tries: Vec<_> =
+            rows.iter().filter(|row| row["what"] == what).map(|row| row["try"].as_u64()).collect();
+        assert_eq!(tries, [Some(1)], "{what}: {report}");
+    }
 }
 
 #[tokio::test]

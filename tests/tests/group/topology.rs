@@ -146,7 +146,12 @@ async fn each_port_gets_its_calls_on_the_configured_number_of_connections() {
     assert_eq!(connections(), [0, 2, 2]);
     process.request_ok(&format!("sign {session} {key}"));
     assert_eq!(connections(), [2, 2, 2]);
-    process.request_ok(&format!("measure-pauses 8 1000 {key}"));
+    process.request_ok(&format!("start-unpaced-signing 8 {key}"));
+    eventually(async || (connections()[0] >= 3).then_some(()).ok_or(format!("{:?}", connections()))).await;
+    // Time to open too many.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    let report = process.request_ok("stop-load");
+    assert_eq!(report.split(' ').nth(2), Some("0"), "signatures, changes, failures: {report}");
     assert_eq!(connections(), [3, 2, 2], "eight threads share the maximum");
     run(&group, 0, &["host-config set ports --connections-max 9 --connections-step 4"]).await;
     for _ in 0..2 {

@@ -3,11 +3,19 @@
 use super::*;
 use crate::config::Config;
 use crate::info;
-use crate::module::Module;
+use crate::module::{Module, find_init};
+use crate::object::Object;
+use crate::operation::{KeyedOperation, OperationKind};
+use crate::output::OutputBuffer;
+use crate::slot::Slot;
 use cryptoki_sys::{CKF_SERIAL_SESSION, CKF_SIGN, CKM_ECDSA, CKU_USER};
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::{GroupId, LoginMethod, MechanismInfo};
-use keyraft_client::protocol::{PinState, SlotInfo, Ticket};
+use keyraft_client::domain::{
+    AttributeRecord, AttributeType, AttributeValue, GroupId, LoginMethod, Mechanism, MechanismInfo,
+    ObjectClass,
+};
+use keyraft_client::limits;
+use keyraft_client::protocol::{FailureKind, PinState, SlotInfo, Ticket};
 
 fn answer(request: SlotRequest) -> SlotAnswer {
     let pin = PinState { set: true, tries: 0, tries_max: 3 };
@@ -31,6 +39,11 @@ fn answer(request: SlotRequest) -> SlotAnswer {
         SlotRequest::Login { role, attempt, .. } => {
             SlotAnswer::Ticket(Ticket { client: attempt.client, who: Principal::default(), role, pin: None })
         }
+        SlotRequest::Read(_) => SlotAnswer::Record(Box::new(AttributeRecord {
+            class: ObjectClass::PrivateKey,
+            algorithm: None,
+            attributes: [(AttributeType::SIGN, AttributeValue::Bool(true))].into(),
+        })),
         request => panic!("{request:?}"),
     }
 }
@@ -66,4 +79,44 @@ fn expired_information_is_requested_again() {
     module.slot(0).expect("exists").set_info_expiry(Clock.now());
     info::token(&module, 0).expect("is answered");
     assert_eq!(members[0].calls(), 2);
+}
+
+/// While the member fails, all attempts of `call` count down a single timeout, apart from a last quick request.
+fn check_one_timeout(member: &SimulatedMember, timeout: Duration, call: impl FnOnce()) {
+    member.set_behaviour(Behaviour::Fails(&FailureKind::NoQuorum));
+    member.calls.lock().clear();
+    call();
+    let mut left = member.calls.lock().clone();
+    left.retain(|left| *left > timeout / 2);
+    assert!(left[0] <= timeout && left.iter().rev().is_sorted(), "{left:?}");
+}
+
+#[test]
+fn known_information_is_awaited_briefly_and_once_even_after_a_fork() {
+    let members = [SimulatedMember::new(Behaviour::Answers(answer))];
+    let module = started_module(&members);
+    let (parent, child) = (module.slot(0).expect("exists"), Slot::new(&group(&members)));
+    parent.set_info_expiry(Clock.now());
+    check_one_timeout(&members[0], limits::TOKEN_INFO, || {
+        info::token(&module, 0).expect("is known");
+        info::token(&module, 0).expect("is known");
+        child.inherit(parent);
+        assert!(child.refresh_group_info().is_ok());
+    });
+}
+
+#[test]
+fn signatures_and_searches_fail_after_one_timeout() {
+    let (members, timeout) = ([SimulatedMember::new(Behaviour::Answers(answer))], Duration::from_secs(2));
+    let groups = vec![GroupConfig { timeout, ..group(&members) }];
+    let module = Module::new(&Config { groups, ..Config::default() });
+    let session =
+        module.open_session(0, CKF_SERIAL_SESSION).and_then(|handle| module.session(handle)).expect("opens");
+    let (key, ecdsa) = (Object::Replicated(ObjectId(1)), Mechanism::plain(CKM_ECDSA));
+    let mut sign = KeyedOperation::begin(&session.slot, OperationKind::Sign, key, ecdsa).expect("begins");
+    check_one_timeout(&members[0], timeout, || {
+        assert!(sign.single(&session.slot, &[7; 32], OutputBuffer::Bytes(64)).is_err());
+    });
+    let unknown = [(AttributeType::LABEL, AttributeValue::Bytes(b"unknown".to_vec()))];
+    check_one_timeout(&members[0], timeout, || assert!(find_init(&session, unknown.into()).is_err()));
 }

@@ -9,13 +9,10 @@ use cryptoki_sys::{
     CK_OBJECT_HANDLE, CK_SESSION_HANDLE, CK_SLOT_ID, CKM_ECDSA_SHA3_256, CKM_ECDSA_SHA256,
     CKR_FUNCTION_REJECTED, CKU_SO, CKU_USER,
 };
-use keyraft_core::clock::Clock;
-use keyraft_core::limits;
 use std::fs::File;
 use std::io::{BufRead, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 /// Loads and initialises the module, and answers until the input ends.
 pub fn run_commands(module: &str, label: &str, pin: &str) -> Result<(), String> {
@@ -106,9 +103,6 @@ impl CommandRunner {
             "encrypt-final" => {
                 format_value(module.encrypt_final(session()?).map(|ciphertext| format!("{ciphertext:02x?}")))
             }
-            "measure-pauses" => {
-                format_value(self.pauses(number(1)?, number(2)?, number(3)? as CK_OBJECT_HANDLE))
-            }
             "sign-hashed" => {
                 let mechanism =
                     if words.get(3) == Some(&"sha3") { CKM_ECDSA_SHA3_256 } else { CKM_ECDSA_SHA256 };
@@ -159,35 +153,6 @@ impl CommandRunner {
         }
         sessions.into_iter().try_for_each(|session| self.module.close(session))?;
         Ok(signatures)
-    }
-
-    /// Threads with a session each sign for this number of milliseconds. Returns the number of signatures,
-    /// and the longest duration of one, milliseconds.
-    fn pauses(&self, count: u64, millis: u64, key: CK_OBJECT_HANDLE) -> CallResult<String> {
-        let end = Clock.now() + Duration::from_millis(millis);
-        let work = || {
-            let session = self.module.open(self.slot, false)?;
-            let (mut signatures, mut longest) = (0_u64, Duration::ZERO);
-            let mut start = Clock.now();
-            while start < end {
-                self.module.sign(session, key)?;
-                let now = Clock.now();
-                longest = longest.max(now - start);
-                (signatures, start) = (signatures + 1, now);
-            }
-            self.module.close(session)?;
-            Ok((signatures, longest))
-        };
-        let results = std::thread::scope(|scope| {
-            let threads: Vec<_> = (0..count).map(|_| scope.spawn(work)).collect();
-            threads
-                .into_iter()
-                .map(|thread| thread.join().expect("no thread panics"))
-                .collect::<CallResult<Vec<_>>>()
-        })?;
-        let signatures: u64 = results.iter().map(|(signatures, _)| signatures).sum();
-        let longest = results.iter().map(|(_, longest)| *longest).max().unwrap_or_default();
-        Ok(format!("{signatures} {}", longest.as_millis()))
     }
 
     /// Threads with a session each sign, create and delete keys this number of times.
@@ -270,21 +235,19 @@ impl CommandRunner {
     }
 
     /// Tests a forked child that has become another user: it finds its parent's token (1), or receives
-    /// CKR_FUNCTION_REJECTED because it does not have the permission (2), without waiting for a timeout (4).
-    /// The parent may have called C_Finalize before the fork, and initialises the module again afterwards.
+    /// CKR_FUNCTION_REJECTED because it does not have the permission (2). If the parent calls C_Finalize
+    /// before the fork, a member must also answer a search of the child. The parent initialises the module again.
     fn fork_as_other_user(&self, finalized: bool) -> CallResult<u8> {
         if finalized {
             self.module.finalize()?;
         }
         let child = in_child(|| {
             become_other_user();
-            let start = Clock.now();
-            let found = self.module.initialize().and_then(|()| slot_of(&self.module, &self.label));
-            let in_time = if start.elapsed() < limits::TOKEN_INFO { 4 } else { 0 };
-            match found {
-                Ok(Some(_)) => in_time | 1,
-                Err(error) if error.code == CKR_FUNCTION_REJECTED => in_time | 2,
-                Ok(None) | Err(_) => in_time,
+            let search = |slot| self.module.find(self.module.open(slot, false)?, "unknown");
+            match self.module.initialize().and_then(|()| slot_of(&self.module, &self.label)) {
+                Ok(Some(slot)) if !finalized || search(slot).is_ok() => 1,
+                Err(error) if error.code == CKR_FUNCTION_REJECTED => 2,
+                Ok(_) | Err(_) => 0,
             }
         });
         if finalized {

@@ -57,7 +57,8 @@ enum ResponseFrame {
 pub struct SimulatedMember {
     pub path: PathBuf,
     behaviour: Arc<Mutex<Behaviour>>,
-    calls: Arc<AtomicU32>,
+    /// For each call, how long its caller was still going to wait.
+    pub calls: Arc<Mutex<Vec<Duration>>>,
     pub greetings: Arc<AtomicU32>,
 }
 
@@ -67,7 +68,7 @@ impl SimulatedMember {
         let name = format!("keyraft-member-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let path = std::env::temp_dir().join(name);
         let listener = UnixListener::bind(&path).expect("binds");
-        let (calls, greetings) = <(Arc<AtomicU32>, Arc<AtomicU32>)>::default();
+        let (calls, greetings) = <(Arc<Mutex<Vec<Duration>>>, Arc<AtomicU32>)>::default();
         let behaviour = Arc::new(Mutex::new(behaviour));
         let shared = (behaviour.clone(), calls.clone(), greetings.clone());
         std::thread::spawn(move || {
@@ -84,7 +85,7 @@ impl SimulatedMember {
     }
 
     pub fn calls(&self) -> u32 {
-        self.calls.load(Ordering::Relaxed)
+        self.calls.lock().len() as u32
     }
 }
 
@@ -98,7 +99,7 @@ impl Drop for SimulatedMember {
 fn serve(
     mut stream: UnixStream,
     behaviour: &Mutex<Behaviour>,
-    calls: &AtomicU32,
+    calls: &Mutex<Vec<Duration>>,
     greetings: &AtomicU32,
 ) -> Option<()> {
     loop {
@@ -118,7 +119,8 @@ fn serve(
             }
             RequestFrame::Ping => ResponseFrame::Pong,
             RequestFrame::Request(request) => {
-                calls.fetch_add(1, Ordering::Relaxed);
+                let Request::Client(call) = &request else { panic!("{request:?}") };
+                calls.lock().push(call.time_left());
                 let current = *behaviour.lock();
                 ResponseFrame::Response(answer(current, id, request, &mut stream)?)
             }
