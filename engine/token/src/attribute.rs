@@ -1,7 +1,7 @@
 //! Reads attributes, and tells errors of the device from answers about the object.
 
 use super::backend::{Handle, Session};
-use super::error::Fault;
+use super::error::CallResult;
 use keyraft_core::domain::AttributeType as A;
 use zeroize::Zeroizing;
 
@@ -11,7 +11,7 @@ impl Session {
         &self,
         object: Handle,
         attribute: A,
-    ) -> Result<Option<Zeroizing<Vec<u8>>>, Fault> {
+    ) -> CallResult<Option<Zeroizing<Vec<u8>>>> {
         match self.read(object, attribute) {
             Err(fault) if fault.means_absent() => Ok(None),
             value => value.map(Some),
@@ -19,13 +19,13 @@ impl Session {
     }
 
     /// The same for a CK_ULONG.
-    pub(super) fn read_number_if_present(&self, object: Handle, attribute: A) -> Result<Option<u64>, Fault> {
+    pub(super) fn read_number_if_present(&self, object: Handle, attribute: A) -> CallResult<Option<u64>> {
         let value = self.read_if_present(object, attribute)?;
         Ok(value.and_then(|value| value.as_slice().try_into().ok()).map(u64::from_ne_bytes))
     }
 
     /// The same for a CK_BBOOL.
-    pub(super) fn read_flag_if_present(&self, object: Handle, attribute: A) -> Result<Option<bool>, Fault> {
+    pub(super) fn read_flag_if_present(&self, object: Handle, attribute: A) -> CallResult<Option<bool>> {
         Ok(self.read_if_present(object, attribute)?.and_then(|value| match value.as_slice() {
             [byte] => Some(*byte != 0),
             _ => None,
@@ -43,7 +43,7 @@ impl Session {
     }
 
     /// True if the token still knows this handle.
-    pub(super) fn exists(&self, object: Handle) -> Result<bool, Fault> {
+    pub(super) fn exists(&self, object: Handle) -> CallResult<bool> {
         Ok(self.read_if_present(object, A::CLASS)?.is_some())
     }
 }

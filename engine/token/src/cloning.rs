@@ -10,7 +10,7 @@ use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{Index, TokenInner};
 use super::watchdog::Work;
-use super::{Token, TokenError};
+use super::{Result, Token, TokenError};
 use keyraft_core::domain::{
     AttributeType as A, Attributes, CloneRecipients, ClonedKey, CloningKey, Generation, KeyAlgorithm,
     Mechanism, ObjectClass, WrappedKey,
@@ -24,7 +24,7 @@ impl Token {
     ///
     /// # Errors
     /// The token cannot generate a P-256 pair, or cannot derive AES keys by ECDH.
-    pub async fn get_or_create_cloning_key(&self) -> Result<CloningKey, TokenError> {
+    pub async fn get_or_create_cloning_key(&self) -> Result<CloningKey> {
         self.with_session(Work::Write, |inner, _| inner.get_or_create_cloning_key()).await
     }
 
@@ -45,7 +45,7 @@ impl TokenInner {
         algorithm: KeyAlgorithm,
         requested: &Attributes,
         key: &GeneratedKey,
-    ) -> Result<WrappedKey, TokenError> {
+    ) -> Result<WrappedKey> {
         let mut temporary = TempObjects::new(session);
         let object_key = temporary.add(generate_object_key(session)?);
         let wrapped = key_wrap::wrap_and_verify(
@@ -66,7 +66,7 @@ impl TokenInner {
         generation: Generation,
         bytes: &[u8],
         recipients: &CloneRecipients,
-    ) -> Result<WrappedKey, TokenError> {
+    ) -> Result<WrappedKey> {
         let cloned = ClonedKey::decode(bytes).map_err(|_| MALFORMED)?;
         let extractable =
             template::key(WRAPPING_KEY, false, true, true).usages(ObjectClass::SecretKey, |_| false);
@@ -82,7 +82,7 @@ impl TokenInner {
         generation: Generation,
         bytes: &[u8],
         template: &Template,
-    ) -> Result<Handle, TokenError> {
+    ) -> Result<Handle> {
         let cloned = ClonedKey::decode(bytes).map_err(|_| MALFORMED)?;
         let mut temporary = TempObjects::new(session);
         // An object key needs the same protection as an SMK.
@@ -97,7 +97,7 @@ impl TokenInner {
         object_key: Handle,
         wrapped: Vec<u8>,
         recipients: &CloneRecipients,
-    ) -> Result<WrappedKey, TokenError> {
+    ) -> Result<WrappedKey> {
         let mut temporary = TempObjects::new(session);
         let (private, ephemeral) = self.generate_ephemeral(session, &mut temporary)?;
         let mut object_keys = BTreeMap::new();
@@ -125,7 +125,7 @@ impl TokenInner {
         generation: Generation,
         cloned: &ClonedKey,
         template: &Template,
-    ) -> Result<Handle, TokenError> {
+    ) -> Result<Handle> {
         if let Some((agreed, own)) = self.agree_as_recipient(session, cloned, A::UNWRAP)? {
             let mut temporary = TempObjects::new(session);
             return Ok(session.unwrap(&self.abilities.rfc5649, temporary.add(agreed), own, template)?);
@@ -141,7 +141,7 @@ impl TokenInner {
         session: &Session,
         cloned: &'a ClonedKey,
         usage: A,
-    ) -> Result<Option<(Handle, &'a [u8])>, TokenError> {
+    ) -> Result<Option<(Handle, &'a [u8])>> {
         let Some((private, public)) = self.state.index.lock().cloning_key else { return Ok(None) };
         let Some(own) = cloned.object_keys.get(&public) else { return Ok(None) };
         Ok(Some((agree(session, private, &cloned.ephemeral, usage)?, own)))
@@ -149,7 +149,7 @@ impl TokenInner {
 }
 
 /// Generates an object key as a session object.
-pub(super) fn generate_object_key(session: &Session) -> Result<Handle, TokenError> {
+pub(super) fn generate_object_key(session: &Session) -> Result<Handle> {
     let template = template::key(WRAPPING_KEY, false, true, true)
         .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP)
         .extend(WRAPPING_KEY.size_attributes());

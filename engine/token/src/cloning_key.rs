@@ -5,9 +5,8 @@ use super::backend::{Handle, Session};
 use super::public_key::read_public;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
-use super::template::{self, Template};
 use super::token_state::TokenInner;
-use super::{SmkPresence, TokenError, key_check};
+use super::{Result, SmkPresence, TokenError, key_check, template};
 use aws_lc_rs::signature::ParsedPublicKey;
 use cryptoki_sys::{CKD_NULL, CKM_ECDH1_DERIVE};
 use keyraft_core::domain::{
@@ -21,7 +20,7 @@ pub(super) const WRAPPING_KEY: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 
 impl TokenInner {
     /// Whether the token has a cloning key for its group, or belongs to another group.
-    pub fn has_cloning_key(&self) -> Result<SmkPresence, TokenError> {
+    pub fn has_cloning_key(&self) -> Result<SmkPresence> {
         let group = self.group()?;
         let _exclusive = self.object_lock.write();
         if self.load_cloning_key()?.is_some() {
@@ -33,7 +32,7 @@ impl TokenInner {
     }
 
     /// The public cloning key. The pair is created if the token does not have it.
-    pub fn get_or_create_cloning_key(&self) -> Result<CloningKey, TokenError> {
+    pub fn get_or_create_cloning_key(&self) -> Result<CloningKey> {
         let _exclusive = self.object_lock.write();
         if let Some(key) = self.load_cloning_key()? {
             return Ok(key);
@@ -58,14 +57,14 @@ impl TokenInner {
         &self,
         session: &Session,
         temporary: &mut TempObjects<'_>,
-    ) -> Result<(Handle, CloningKey), TokenError> {
+    ) -> Result<(Handle, CloningKey)> {
         let (public, private) = self.generate_agreement_pair(session, temporary, None)?;
         Ok((private, read_point(session, public)?))
     }
 
     /// Both halves are token objects, because a private EC key need not know its point. A crash can leave a half of
     /// an earlier pair, so the halves are matched by use. The caller holds the exclusive lock.
-    fn load_cloning_key(&self) -> Result<Option<CloningKey>, TokenError> {
+    fn load_cloning_key(&self) -> Result<Option<CloningKey>> {
         let (session, tag) = (&self.owner_session, Tag::Cloning(self.group()?));
         let found = {
             let index = self.state.index.lock();
@@ -100,7 +99,7 @@ impl TokenInner {
     }
 
     /// True if both sides of an agreement get the same key.
-    fn is_pair(&self, private: Handle, public: &CloningKey) -> Result<bool, TokenError> {
+    fn is_pair(&self, private: Handle, public: &CloningKey) -> Result<bool> {
         // A failed operation can invalidate its session.
         let session = self.module.open(self.slot)?;
         let mut temporary = TempObjects::new(&session);
@@ -116,11 +115,8 @@ impl TokenInner {
         session: &Session,
         temporary: &mut TempObjects<'_>,
         tag: Option<Tag>,
-    ) -> Result<(Handle, Handle), TokenError> {
-        let public = Template::default()
-            .number(A::CLASS, ObjectClass::PublicKey.number())
-            .number(A::KEY_TYPE, PAIR.key_type())
-            .flag(A::TOKEN, tag.is_some())
+    ) -> Result<(Handle, Handle)> {
+        let public = template::object(ObjectClass::PublicKey, PAIR.key_type(), tag.is_some())
             // Otherwise it could be destroyed without the PIN.
             .flag(A::PRIVATE, true)
             .extend(PAIR.size_attributes());
@@ -138,12 +134,7 @@ impl TokenInner {
 
 /// The AES key that a private key agrees on with a peer, as a session object with one usage. It is the shared secret
 /// itself, because SoftHSM has no key derivation function for ECDH.
-pub(super) fn agree(
-    session: &Session,
-    private: Handle,
-    peer: &CloningKey,
-    usage: A,
-) -> Result<Handle, TokenError> {
+pub(super) fn agree(session: &Session, private: Handle, peer: &CloningKey, usage: A) -> Result<Handle> {
     let point = peer.point();
     // Points of another curve would reveal the private key of a token that does not check them.
     ParsedPublicKey::new(key_check::ecdsa(Curve::P256), &point)
@@ -155,7 +146,7 @@ pub(super) fn agree(
     Ok(session.derive(&Mechanism { number: CKM_ECDH1_DERIVE, parameters }, private, &template)?)
 }
 
-fn read_point(session: &Session, public: Handle) -> Result<CloningKey, TokenError> {
+fn read_point(session: &Session, public: Handle) -> Result<CloningKey> {
     CloningKey::from_point(read_public(session, public, PAIR)?.key())
         .ok_or(TokenError::Differs("its cloning key is not a P-256 key"))
 }

@@ -5,9 +5,9 @@
 //! an empty one. The links are removed afterwards. SQLite resolves links when it opens a database, so an open
 //! token does not depend on them.
 
-use super::TokenError;
 use super::backend::Module;
 use super::sqlite_sync::open_durably;
+use super::{Result, TokenError};
 use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
 use keyraft_core::domain::pkcs11_names::return_value;
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ static REGISTRY: Mutex<Option<Registry>> = Mutex::new(None);
 
 /// The slot for the token in a directory, which must exist. Creates a new slot unless this process has one
 /// for the same database file. If there is no database, an uninitialised token is created.
-pub(super) fn slot(dir: &Path) -> Result<(&'static Module, u64), TokenError> {
+pub(super) fn slot(dir: &Path) -> Result<(&'static Module, u64)> {
     let dir_error = |reason: String| TokenError::Folder { dir: dir.to_path_buf(), reason };
     let dir = fs::canonicalize(dir).map_err(|e| dir_error(format!("{e}. 'keyraft init' creates it")))?;
     let mut registry = REGISTRY.lock();

@@ -1,11 +1,9 @@
 //! C_EncapsulateKey and C_DecapsulateKey. The secret is created in the token, and leaves it like a derived key.
 
-use super::backend::Session;
 use super::fips::check_mechanism;
 use super::key_import::IncomingKey;
-use super::token_state::TokenInner;
 use super::watchdog::Work;
-use super::{Token, TokenError, TransferMode, UsedKey, WrappedNewKey};
+use super::{Result, Token, TransferMode, UsedKey, WrappedNewKey};
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_ENCAPSULATE};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass,
@@ -26,56 +24,29 @@ impl Token {
         ciphertext: Option<Vec<u8>>,
         key_type: u64,
         attributes: &Attributes,
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
+    ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
         let mechanism = mechanism.clone();
         let incoming = IncomingKey::new(transfer.into(), ObjectClass::SecretKey, key_type, attributes);
-        self.with_session(Work::Write, move |inner, session| match ciphertext {
-            Some(ciphertext) => inner.decapsulate(session, incoming, &mechanism, &key, &ciphertext),
-            None => inner.encapsulate(session, incoming, &mechanism, &key),
+        self.with_session(Work::Write, move |inner, session| {
+            incoming.check()?;
+            let function = if ciphertext.is_some() { CKF_DECAPSULATE } else { CKF_ENCAPSULATE };
+            check_mechanism(&inner.state.profile, &mechanism, function, &[])?;
+            let _exclusive = inner.object_lock.write();
+            // The key may be created twice. The last one is exported, so its ciphertext is the one that counts.
+            let mut last = None;
+            let (algorithm, mut new_key) = inner.create_and_wrap_incoming(session, incoming, |incoming| {
+                inner.with_keys_exclusively([&key], |[key]| {
+                    if let Some(ciphertext) = &ciphertext {
+                        return Ok(session.decapsulate(&mechanism, key, ciphertext, &incoming.template())?);
+                    }
+                    let (secret, ciphertext) = session.encapsulate(&mechanism, key, &incoming.template())?;
+                    last = Some((A::CIPHERTEXT, V::Bytes(ciphertext)));
+                    Ok(secret)
+                })
+            })?;
+            new_key.public_attributes.extend(last);
+            Ok((algorithm, new_key))
         })
         .await
-    }
-}
-
-impl TokenInner {
-    fn encapsulate(
-        &self,
-        session: &Session,
-        incoming: IncomingKey,
-        mechanism: &Mechanism,
-        public: &UsedKey,
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
-        incoming.check()?;
-        check_mechanism(&self.state.profile, mechanism, CKF_ENCAPSULATE, &[])?;
-        let _exclusive = self.object_lock.write();
-        // The key may be created twice. The last one is exported, so its ciphertext is the one that counts.
-        let mut last = Vec::new();
-        let (algorithm, mut new_key) = self.create_and_wrap_incoming(session, incoming, |incoming| {
-            self.with_keys_exclusively([public], |[public]| {
-                let (secret, ciphertext) = session.encapsulate(mechanism, public, &incoming.template())?;
-                last = ciphertext;
-                Ok(secret)
-            })
-        })?;
-        new_key.public_attributes.insert(A::CIPHERTEXT, V::Bytes(last));
-        Ok((algorithm, new_key))
-    }
-
-    fn decapsulate(
-        &self,
-        session: &Session,
-        incoming: IncomingKey,
-        mechanism: &Mechanism,
-        private: &UsedKey,
-        ciphertext: &[u8],
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
-        incoming.check()?;
-        check_mechanism(&self.state.profile, mechanism, CKF_DECAPSULATE, &[])?;
-        let _exclusive = self.object_lock.write();
-        self.create_and_wrap_incoming(session, incoming, |incoming| {
-            self.with_keys_exclusively([private], |[private]| {
-                Ok(session.decapsulate(mechanism, private, ciphertext, &incoming.template())?)
-            })
-        })
     }
 }

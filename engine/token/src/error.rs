@@ -14,6 +14,10 @@ use keyraft_core::domain::{
 };
 use std::path::PathBuf;
 
+pub(super) type Result<T, E = TokenError> = std::result::Result<T, E>;
+/// The result of one PKCS#11 function.
+pub(super) type CallResult<T> = Result<T, Fault>;
+
 /// A PKCS#11 function that did not return CKR_OK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fault {

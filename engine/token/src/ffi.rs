@@ -3,7 +3,7 @@
 
 #![allow(unsafe_code, reason = "the calls of PKCS#11 libraries")]
 
-use super::error::Fault;
+use super::error::{CallResult, Fault};
 use super::raw::{RawMechanism, RawTemplate, length};
 use super::template::Template;
 use cryptoki_sys::{
@@ -114,7 +114,7 @@ impl Module {
     }
 
     /// C_Initialize with OS locking. `reserved` is a string for libraries that accept one.
-    pub fn initialize(&self, reserved: Option<&str>) -> Result<(), Fault> {
+    pub fn initialize(&self, reserved: Option<&str>) -> CallResult<()> {
         let reserved = reserved.map(|text| CString::new(text).unwrap_or_default());
         let mut args = CK_C_INITIALIZE_ARGS {
             CreateMutex: None,
@@ -128,12 +128,12 @@ impl Module {
     }
 
     /// C_Finalize. No other call may be in progress.
-    pub fn finalize(&self) -> Result<(), Fault> {
+    pub fn finalize(&self) -> CallResult<()> {
         call!(self, C_Finalize(null_mut()))
     }
 
     /// The slots that contain a token.
-    pub fn slots(&self) -> Result<Vec<u64>, Fault> {
+    pub fn slots(&self) -> CallResult<Vec<u64>> {
         let mut count = 0;
         call!(self, C_GetSlotList(1, null_mut(), &raw mut count))?;
         let mut slots = vec![0; to_usize(count)];
@@ -143,7 +143,7 @@ impl Module {
     }
 
     /// CK_TOKEN_INFO.
-    pub fn token_info(&self, slot: u64) -> Result<TokenInfo, Fault> {
+    pub fn token_info(&self, slot: u64) -> CallResult<TokenInfo> {
         // SAFETY: a structure of integers and byte arrays, for which all zeros is a valid value.
         let mut info: CK_TOKEN_INFO = unsafe { std::mem::zeroed() };
         call!(self, C_GetTokenInfo(slot, &raw mut info))?;
@@ -159,7 +159,7 @@ impl Module {
 
     /// The token's mechanisms, by number. An incomplete list is an error, because the group supports only
     /// what all members list.
-    pub fn mechanisms(&self, slot: u64) -> Result<Vec<MechanismInfo>, Fault> {
+    pub fn mechanisms(&self, slot: u64) -> CallResult<Vec<MechanismInfo>> {
         let mut count = 0;
         call!(self, C_GetMechanismList(slot, null_mut(), &raw mut count))?;
         let mut numbers = vec![0; to_usize(count).min(keyraft_core::limits::TOKEN_MECHANISMS_MAX)];
@@ -181,7 +181,7 @@ impl Module {
     }
 
     /// C_InitToken.
-    pub fn init_token(&self, slot: u64, so_pin: &str, label: &str) -> Result<(), Fault> {
+    pub fn init_token(&self, slot: u64, so_pin: &str, label: &str) -> CallResult<()> {
         let mut padded = [b' '; 32];
         for (target, byte) in padded.iter_mut().zip(label.bytes()) {
             *target = byte;
@@ -191,7 +191,7 @@ impl Module {
     }
 
     /// C_OpenSession, read and write.
-    pub fn open(&'static self, slot: u64) -> Result<Session, Fault> {
+    pub fn open(&'static self, slot: u64) -> CallResult<Session> {
         let mut handle = 0;
         let flags = CKF_SERIAL_SESSION | CKF_RW_SESSION;
         call!(self, C_OpenSession(slot, flags, null_mut(), None, &raw mut handle))?;
@@ -256,7 +256,7 @@ pub(super) enum Operation {
 
 impl Session {
     /// C_Login. Without a PIN, the token uses its protected authentication path.
-    pub fn login(&self, user: User, pin: Option<&str>) -> Result<(), Fault> {
+    pub fn login(&self, user: User, pin: Option<&str>) -> CallResult<()> {
         let user = match user {
             User::SecurityOfficer => CKU_SO,
             User::Normal => CKU_USER,
@@ -267,18 +267,18 @@ impl Session {
     }
 
     /// C_Logout.
-    pub fn logout(&self) -> Result<(), Fault> {
+    pub fn logout(&self) -> CallResult<()> {
         call!(self.module, C_Logout(self.handle))
     }
 
     /// C_InitPIN.
-    pub fn init_pin(&self, pin: &str) -> Result<(), Fault> {
+    pub fn init_pin(&self, pin: &str) -> CallResult<()> {
         let pin = pin.as_bytes();
         call!(self.module, C_InitPIN(self.handle, pin.as_ptr().cast_mut(), length(pin)))
     }
 
     /// C_GenerateKey.
-    pub fn generate(&self, mechanism: &Mechanism, template: &Template) -> Result<Handle, Fault> {
+    pub fn generate(&self, mechanism: &Mechanism, template: &Template) -> CallResult<Handle> {
         let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
         let mut key = 0;
         let (list, count) = template.parts();
@@ -292,7 +292,7 @@ impl Session {
         mechanism: &Mechanism,
         public: &Template,
         private: &Template,
-    ) -> Result<(Handle, Handle), Fault> {
+    ) -> CallResult<(Handle, Handle)> {
         let mut mechanism = RawMechanism::new(mechanism);
         let (mut public, mut private) = (RawTemplate::new(public), RawTemplate::new(private));
         let ((public, public_count), (private, private_count)) = (public.parts(), private.parts());
@@ -314,7 +314,7 @@ impl Session {
     }
 
     /// C_CreateObject.
-    pub fn create(&self, template: &Template) -> Result<Handle, Fault> {
+    pub fn create(&self, template: &Template) -> CallResult<Handle> {
         let mut template = RawTemplate::new(template);
         let (list, count) = template.parts();
         let mut object = 0;
@@ -323,7 +323,7 @@ impl Session {
     }
 
     /// C_WrapKey in a single call, because some tokens return a wrong length if only the length is requested.
-    pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> Result<Vec<u8>, Fault> {
+    pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>> {
         let mut mechanism = RawMechanism::new(mechanism);
         let mut out = vec![0; keyraft_core::limits::WRAPPED_KEY_MAX_BYTES];
         let mut count = length(&out);
@@ -343,28 +343,28 @@ impl Session {
         unwrapping: Handle,
         wrapped: &[u8],
         template: &Template,
-    ) -> Result<Handle, Fault> {
+    ) -> CallResult<Handle> {
         let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
         let (list, count) = template.parts();
-        let mut key = 0;
+        let (input, bytes, mut key) = (wrapped.as_ptr().cast_mut(), length(wrapped), 0);
         call!(
             self.module,
             C_UnwrapKey(
                 self.handle,
                 mechanism.pointer(),
                 unwrapping,
-                wrapped.as_ptr().cast_mut(),
-                length(wrapped),
+                input,
+                bytes,
                 list,
                 count,
-                &raw mut key,
+                &raw mut key
             )
         )?;
         Ok(key)
     }
 
     /// C_DeriveKey.
-    pub fn derive(&self, mechanism: &Mechanism, base: Handle, template: &Template) -> Result<Handle, Fault> {
+    pub fn derive(&self, mechanism: &Mechanism, base: Handle, template: &Template) -> CallResult<Handle> {
         let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
         let (list, count) = template.parts();
         let mut key = 0;
@@ -378,7 +378,7 @@ impl Session {
         mechanism: &Mechanism,
         public: Handle,
         template: &Template,
-    ) -> Result<(Handle, Vec<u8>), Fault> {
+    ) -> CallResult<(Handle, Vec<u8>)> {
         let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
         let ((list, count), mechanism) = (template.parts(), mechanism.pointer());
         let mut out = vec![0; OUTPUT_OVERHEAD_BYTES];
@@ -398,7 +398,7 @@ impl Session {
         private: Handle,
         ciphertext: &[u8],
         template: &Template,
-    ) -> Result<Handle, Fault> {
+    ) -> CallResult<Handle> {
         let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
         let ((list, count), mechanism) = (template.parts(), mechanism.pointer());
         let (input, bytes, mut key) = (ciphertext.as_ptr().cast_mut(), length(ciphertext), 0);
@@ -410,7 +410,7 @@ impl Session {
     }
 
     /// C_GenerateRandom.
-    pub fn random(&self, bytes: usize) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    pub fn random(&self, bytes: usize) -> CallResult<Zeroizing<Vec<u8>>> {
         let mut out = Zeroizing::new(vec![0; bytes]);
         let count = length(&out);
         call!(self.module, C_GenerateRandom(self.handle, out.as_mut_ptr(), count))?;
@@ -418,7 +418,7 @@ impl Session {
     }
 
     /// C_DigestInit, C_DigestKey, C_DigestFinal. After an error the session must be closed.
-    pub fn digest_key(&self, mechanism: &Mechanism, key: Handle) -> Result<Vec<u8>, Fault> {
+    pub fn digest_key(&self, mechanism: &Mechanism, key: Handle) -> CallResult<Vec<u8>> {
         let mut mechanism = RawMechanism::new(mechanism);
         call!(self.module, C_DigestInit(self.handle, mechanism.pointer()))?;
         call!(self.module, C_DigestKey(self.handle, key))?;
@@ -430,13 +430,13 @@ impl Session {
     }
 
     /// C_DestroyObject.
-    pub fn destroy(&self, object: Handle) -> Result<(), Fault> {
+    pub fn destroy(&self, object: Handle) -> CallResult<()> {
         call!(self.module, C_DestroyObject(self.handle, object))
     }
 
     /// Reads one attribute. Attributes are read one at a time, because a single one that a token does not
     /// support makes a whole list fail.
-    pub fn read(&self, object: Handle, attribute: AttributeType) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    pub fn read(&self, object: Handle, attribute: AttributeType) -> CallResult<Zeroizing<Vec<u8>>> {
         let mut value = Zeroizing::new(vec![0; ATTRIBUTE_MAX_BYTES]);
         let mut raw = CK_ATTRIBUTE {
             type_: attribute.0,
@@ -449,7 +449,7 @@ impl Session {
     }
 
     /// C_SetAttributeValue for one boolean attribute.
-    pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> Result<(), Fault> {
+    pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> CallResult<()> {
         let template = Template::default().flag(attribute, value);
         let mut template = RawTemplate::new(&template);
         let (list, count) = template.parts();
@@ -457,7 +457,7 @@ impl Session {
     }
 
     /// All objects that match the template, or all objects if it is empty.
-    pub fn find(&self, template: &Template) -> Result<Vec<Handle>, Fault> {
+    pub fn find(&self, template: &Template) -> CallResult<Vec<Handle>> {
         let mut template = RawTemplate::new(template);
         let (list, count) = template.parts();
         call!(self.module, C_FindObjectsInit(self.handle, list, count))?;
@@ -485,7 +485,7 @@ impl Session {
         mechanism: &Mechanism,
         key: Handle,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
         // Some tokens read the parameter only when they get the data, so it lives until then.
         let mut raw = RawMechanism::new(mechanism);
         self.begin(operation, &mut raw, key)?;
@@ -493,12 +493,7 @@ impl Session {
     }
 
     /// The first half of [`Session::run`].
-    pub fn begin(
-        &self,
-        operation: Operation,
-        mechanism: &mut RawMechanism,
-        key: Handle,
-    ) -> Result<(), Fault> {
+    pub fn begin(&self, operation: Operation, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
         let mechanism = mechanism.pointer();
         match operation {
             Operation::Sign => call!(self.module, C_SignInit(self.handle, mechanism, key)),
@@ -515,7 +510,7 @@ impl Session {
         operation: Operation,
         mechanism: u64,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
         let capacity = match SupportedMechanism::find(mechanism) {
             Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
             _ => data.len() + OUTPUT_OVERHEAD_BYTES,
@@ -554,19 +549,11 @@ impl Session {
         key: Handle,
         data: &[u8],
         signature: &[u8],
-    ) -> Result<(), Fault> {
+    ) -> CallResult<()> {
         let mut mechanism = RawMechanism::new(mechanism);
         call!(self.module, C_VerifyInit(self.handle, mechanism.pointer(), key))?;
-        call!(
-            self.module,
-            C_Verify(
-                self.handle,
-                data.as_ptr().cast_mut(),
-                length(data),
-                signature.as_ptr().cast_mut(),
-                length(signature),
-            )
-        )
+        let (input, signed) = (data.as_ptr().cast_mut(), signature.as_ptr().cast_mut());
+        call!(self.module, C_Verify(self.handle, input, length(data), signed, length(signature)))
     }
 }
 

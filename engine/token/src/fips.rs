@@ -1,9 +1,9 @@
 //! Recognizes a token in FIPS mode, and keeps what is not approved away from it.
 
-use super::TokenError;
 use super::backend::Session;
 use super::error::Fault;
 use super::template::Template;
+use super::{Result, TokenError};
 use cryptoki_sys::{
     CKA_VALIDATION_AUTHORITY_TYPE, CKO_VALIDATION, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
     CKR_TEMPLATE_INCONSISTENT, CKV_AUTHORITY_TYPE_NIST_CMVP,
@@ -12,7 +12,7 @@ use keyraft_core::domain::{AttributeType as A, Mechanism, SupportedMechanism, To
 
 /// True if the token shows a validation by NIST's CMVP. This object of PKCS#11 v3.2 is the only sign of FIPS mode
 /// that does not depend on the vendor.
-pub(super) fn has_fips_validation(session: &Session) -> Result<bool, TokenError> {
+pub(super) fn has_fips_validation(session: &Session) -> Result<bool> {
     match session.find(&Template::default().number(A::CLASS, CKO_VALIDATION)) {
         Ok(found) => {
             let authority = |object| session.read_number_if_present(object, A(CKA_VALIDATION_AUTHORITY_TYPE));
@@ -34,7 +34,7 @@ pub(super) fn check_mechanism(
     mechanism: &Mechanism,
     function: u64,
     data: &[u8],
-) -> Result<(), TokenError> {
+) -> Result<()> {
     SupportedMechanism::check(mechanism, function)?;
     // A token may be stricter than the table, and omit a mechanism that is approved for legacy use.
     let is_listed = || {

@@ -10,7 +10,8 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::TokenInner;
-use super::{TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check, key_wrap};
+use super::watchdog::Work;
+use super::{Result, Token, TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check, key_wrap};
 use aws_lc_rs::digest;
 use cryptoki_sys::{CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR};
 use keyraft_core::domain::{
@@ -60,105 +61,139 @@ pub struct ForeignRecord {
     pub unreadable: Option<A>,
 }
 
-impl TokenInner {
-    /// All foreign keys and certificates, with their labels.
-    pub fn list_foreign(&self, session: &Session) -> Result<Vec<(ForeignObject, Vec<u8>)>, TokenError> {
-        let handles = {
-            let _exclusive = self.object_lock.write();
-            session.find(&Template::default().flag(A::TOKEN, true))?
-        };
-        let mut objects = Vec::new();
-        for handle in handles {
-            let _shared = self.object_lock.read();
-            if let Some((_, name)) = identify(session, handle)? {
-                let label = read_optional(session, handle, A::LABEL)?.unwrap_or_default();
-                objects.push((ForeignObject { handle, name }, label));
-            }
-        }
-        // References to objects that are not listed are removed, and a broken token may find nothing.
-        let _shared = self.object_lock.read();
-        self.run_health_check(session)?;
-        Ok(objects)
-    }
-
-    pub fn read_foreign(
-        &self,
-        session: &Session,
-        object: ForeignObject,
-        generation: Generation,
-    ) -> Result<ForeignRecord, TokenError> {
-        let _exclusive = self.object_lock.write();
-        let class = check_unchanged(session, object)?;
-        let mut foreign = read_record(session, object.handle, class)?;
-        if let (true, Some(V::Number(key_type))) =
-            (class.is_resident(), foreign.record.attributes.get(&A::KEY_TYPE))
-        {
-            let incoming = IncomingKey::new(generation.into(), class, *key_type, &Attributes::new());
-            foreign.record.algorithm = match self.algorithm_of(session, &incoming, object.handle) {
-                Err(error) if error.cause() == TokenErrorCause::Failed => return Err(error),
-                result => result.ok(),
+impl Token {
+    /// The keys and certificates that keyraft did not create, with their labels. Searches the whole token.
+    ///
+    /// # Errors
+    /// The token fails.
+    pub async fn list_foreign(&self) -> Result<Vec<(ForeignObject, Vec<u8>)>> {
+        self.with_session(Work::Search, |inner, session| {
+            let handles = {
+                let _exclusive = inner.object_lock.write();
+                session.find(&Template::default().flag(A::TOKEN, true))?
             };
-        }
-        Ok(foreign)
+            let mut objects = Vec::new();
+            for handle in handles {
+                let _shared = inner.object_lock.read();
+                if let Some((_, name)) = identify(session, handle)? {
+                    let label = read_optional(session, handle, A::LABEL)?.unwrap_or_default();
+                    objects.push((ForeignObject { handle, name }, label));
+                }
+            }
+            // References to objects that are not listed are removed, and a broken token may find nothing.
+            let _shared = inner.object_lock.read();
+            inner.run_health_check(session)?;
+            Ok(objects)
+        })
+        .await
     }
 
-    /// Wraps a foreign key for the group. The original may not permit the operations that verify a new key, so
-    /// a temporary copy takes its place.
-    pub fn wrap_foreign(
+    /// The attributes of one of them. Some tokens reveal the length of a secret only when it is wrapped, for
+    /// which the SMK of `generation` is used.
+    ///
+    /// # Errors
+    /// It was changed since it was listed, or the token fails.
+    pub async fn read_foreign(&self, object: ForeignObject, generation: Generation) -> Result<ForeignRecord> {
+        self.with_session(Work::Write, move |inner, session| {
+            let _exclusive = inner.object_lock.write();
+            let class = check_unchanged(session, object)?;
+            let mut foreign = read_record(session, object.handle, class)?;
+            if let (true, Some(V::Number(key_type))) =
+                (class.is_resident(), foreign.record.attributes.get(&A::KEY_TYPE))
+            {
+                let incoming = IncomingKey::new(generation.into(), class, *key_type, &Attributes::new());
+                foreign.record.algorithm = match inner.algorithm_of(session, &incoming, object.handle) {
+                    Err(error) if error.cause() == TokenErrorCause::Failed => return Err(error),
+                    result => result.ok(),
+                };
+            }
+            Ok(foreign)
+        })
+        .await
+    }
+
+    /// Exports a copy of one of the keys as specified by `transfer`.
+    ///
+    /// # Errors
+    /// Like [`Token::read_foreign`], or the token refuses to export the key.
+    pub async fn wrap_foreign(
         &self,
-        session: &Session,
         object: ForeignObject,
         transfer: TransferMode,
         algorithm: KeyAlgorithm,
-        attributes: &Attributes,
-    ) -> Result<WrappedNewKey, TokenError> {
-        let sensitive = is_sensitive(attributes);
-        self.check_supported(algorithm, !sensitive)?;
-        let _exclusive = self.object_lock.write();
-        let class = check_unchanged(session, object)?;
-        let mut incoming = IncomingKey::new(transfer, class, algorithm.key_type(), attributes);
-        let mut temporary = TempObjects::new(session);
-        let copy = if sensitive {
-            let (mechanism, key) = (&self.abilities.rfc5649, temporary.add(generate_wrapping_key(session)?));
-            session.unwrap(
-                mechanism,
-                key,
-                &session.wrap(mechanism, key, object.handle)?,
-                &incoming.template(),
-            )?
-        } else {
-            let value = key_wrap::read_value(session, object.handle, algorithm)?;
-            session.create(&key_wrap::with_value(incoming.template(), algorithm, &value)?)?
-        };
-        temporary.add(copy);
-        if (algorithm == KeyAlgorithm::Ed25519 || algorithm.is_post_quantum())
-            && let Some(public) = find_public_key(session, copy, algorithm)?
-        {
-            incoming.requested.insert(A::PUBLIC_KEY_INFO, V::Bytes(public.spki().to_vec()));
-        }
-        match self.identify_and_wrap(session, incoming, copy)? {
-            (copied, key) if copied == algorithm => Ok(key),
-            _ => Err(TokenError::Differs("its size is different after wrapping and unwrapping")),
-        }
+        attributes: Attributes,
+    ) -> Result<WrappedNewKey> {
+        self.with_session(Work::Generate, move |inner, session| {
+            // The original may not permit the operations that verify a new key, so a temporary copy takes its place.
+            let sensitive = is_sensitive(&attributes);
+            inner.check_supported(algorithm, !sensitive)?;
+            let _exclusive = inner.object_lock.write();
+            let class = check_unchanged(session, object)?;
+            let mut incoming = IncomingKey::new(transfer, class, algorithm.key_type(), &attributes);
+            let mut temporary = TempObjects::new(session);
+            let copy = if sensitive {
+                let (mechanism, key) =
+                    (&inner.abilities.rfc5649, temporary.add(generate_wrapping_key(session)?));
+                let wrapped = session.wrap(mechanism, key, object.handle)?;
+                session.unwrap(mechanism, key, &wrapped, &incoming.template())?
+            } else {
+                let value = key_wrap::read_value(session, object.handle, algorithm)?;
+                session.create(&key_wrap::with_value(incoming.template(), algorithm, &value)?)?
+            };
+            temporary.add(copy);
+            if (algorithm == KeyAlgorithm::Ed25519 || algorithm.is_post_quantum())
+                && let Some(public) = find_public_key(session, copy, algorithm)?
+            {
+                incoming.requested.insert(A::PUBLIC_KEY_INFO, V::Bytes(public.spki().to_vec()));
+            }
+            match inner.identify_and_wrap(session, incoming, copy)? {
+                (copied, key) if copied == algorithm => Ok(key),
+                _ => Err(TokenError::Differs("its size is different after wrapping and unwrapping")),
+            }
+        })
+        .await
     }
 
-    /// Compares two secret keys in the token. RFC 5649 is deterministic: equal keys give equal bytes.
-    pub fn is_same_secret(&self, keys: [(Generation, EnvelopeContent); 2]) -> Result<bool, TokenError> {
-        let _exclusive = self.object_lock.write();
-        let session = &self.owner_session;
-        let mut temporary = TempObjects::new(session);
-        let wrapping = temporary.add(generate_wrapping_key(session)?);
-        let [one, other] = keys.map(|(generation, mut content)| -> Result<Vec<u8>, TokenError> {
-            content.record.attributes.insert(A::EXTRACTABLE, V::Bool(true));
-            let material = KeyMaterial::new(self, generation, &content.record, content.wrapped.as_ref())?;
-            let copy = temporary.add(material.make(self, false, None)?);
-            Ok(session.wrap(&self.abilities.rfc5649, wrapping, copy)?)
-        });
-        Ok(one? == other?)
+    /// Checks that operations will find one of the keys by its name, also after a restart.
+    ///
+    /// # Errors
+    /// No key or several keys have this name, or the token fails.
+    pub async fn check_foreign_name(&self, object: ForeignObject, record: AttributeRecord) -> Result<()> {
+        self.with_session(Work::Search, move |inner, _| {
+            let _exclusive = inner.object_lock.write();
+            inner.find_foreign(&record, &object.name.0).map(drop)
+        })
+        .await
     }
 
+    /// True if two secret keys of the same length, each with the generation that wrapped it, have the same
+    /// value. The values stay in the token.
+    ///
+    /// # Errors
+    /// The token cannot import one of them.
+    pub async fn is_same_secret(&self, keys: [(Generation, EnvelopeContent); 2]) -> Result<bool> {
+        self.with_session(Work::Write, move |inner, _| {
+            // RFC 5649 is deterministic: equal keys give equal bytes.
+            let _exclusive = inner.object_lock.write();
+            let session = &inner.owner_session;
+            let mut temporary = TempObjects::new(session);
+            let wrapping = temporary.add(generate_wrapping_key(session)?);
+            let [one, other] = keys.map(|(generation, mut content)| -> Result<Vec<u8>> {
+                content.record.attributes.insert(A::EXTRACTABLE, V::Bool(true));
+                let material =
+                    KeyMaterial::new(inner, generation, &content.record, content.wrapped.as_ref())?;
+                let copy = temporary.add(material.make(inner, false, None)?);
+                Ok(session.wrap(&inner.abilities.rfc5649, wrapping, copy)?)
+            });
+            Ok(one? == other?)
+        })
+        .await
+    }
+}
+
+impl TokenInner {
     /// The handle of the only foreign key with this name. The caller holds the exclusive lock.
-    pub fn find_foreign(&self, record: &AttributeRecord, name: &[u8]) -> Result<Handle, TokenError> {
+    pub fn find_foreign(&self, record: &AttributeRecord, name: &[u8]) -> Result<Handle> {
         let mut template = Template::default().flag(A::TOKEN, true).number(A::CLASS, record.class.number());
         for attribute in [A::LABEL, A::ID].into_iter().filter(|a| !record.bytes(*a).is_empty()) {
             template = template.bytes(attribute, record.bytes(attribute));
@@ -182,7 +217,7 @@ const CHANGED: TokenError =
 
 /// The class and the name of a foreign key or certificate. None for any other object, so that no request can
 /// reach the SMK or a key of a group through its handle.
-fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fingerprint)>, TokenError> {
+fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fingerprint)>> {
     let class = session.read_number_if_present(handle, A::CLASS)?.and_then(ObjectClass::of_number);
     let Some(class) = class.filter(|class| *class != ObjectClass::Data) else { return Ok(None) };
     let is_tagged = read_optional(session, handle, A::ID)?.is_some_and(|id| Tag::parse(&id).is_some());
@@ -201,13 +236,13 @@ fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fi
 }
 
 /// Refuses a handle that refers to another object than when it was listed.
-fn check_unchanged(session: &Session, object: ForeignObject) -> Result<ObjectClass, TokenError> {
+fn check_unchanged(session: &Session, object: ForeignObject) -> Result<ObjectClass> {
     let found = identify(session, object.handle)?.filter(|(_, name)| *name == object.name);
     found.map(|(class, _)| class).ok_or(CHANGED)
 }
 
 /// Reads an attribute. None if the object does not have it, or if it is empty.
-fn read_optional(session: &Session, handle: Handle, attribute: A) -> Result<Option<Vec<u8>>, TokenError> {
+fn read_optional(session: &Session, handle: Handle, attribute: A) -> Result<Option<Vec<u8>>> {
     match session.read(handle, attribute) {
         Ok(value) => Ok((!value.is_empty()).then(|| value.to_vec())),
         Err(Fault { code: CKR_ATTRIBUTE_TYPE_INVALID | CKR_ATTRIBUTE_SENSITIVE, .. }) => Ok(None),
@@ -215,7 +250,7 @@ fn read_optional(session: &Session, handle: Handle, attribute: A) -> Result<Opti
     }
 }
 
-fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<ForeignRecord, TokenError> {
+fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<ForeignRecord> {
     let key_type = session.read_number_if_present(handle, A::KEY_TYPE)?.unwrap_or_default();
     let is_post_quantum = KeyAlgorithm::of_type(key_type).is_some_and(KeyAlgorithm::is_post_quantum);
     // Older tokens are not asked for the attributes of PKCS#11 v3.2.
@@ -258,7 +293,7 @@ fn typed_value(attribute: A, bytes: Vec<u8>) -> Option<V> {
 }
 
 /// A session key that never leaves the token.
-fn generate_wrapping_key(session: &Session) -> Result<Handle, TokenError> {
+fn generate_wrapping_key(session: &Session) -> Result<Handle> {
     let algorithm = KeyAlgorithm::Aes { bits: 256 };
     let template = template::key(algorithm, false, true, false)
         .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP)
@@ -267,11 +302,7 @@ fn generate_wrapping_key(session: &Session) -> Result<Handle, TokenError> {
 }
 
 /// The public key in the token that verifies a signature of this private key.
-fn find_public_key(
-    session: &Session,
-    private: Handle,
-    algorithm: KeyAlgorithm,
-) -> Result<Option<PublicKey>, TokenError> {
+fn find_public_key(session: &Session, private: Handle, algorithm: KeyAlgorithm) -> Result<Option<PublicKey>> {
     let template = Template::default()
         .number(A::CLASS, ObjectClass::PublicKey.number())
         .number(A::KEY_TYPE, algorithm.key_type());

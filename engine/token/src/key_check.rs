@@ -1,11 +1,11 @@
 //! Verifies a key by using it: the result is compared with that of another copy, or verified outside of the
 //! token with the recorded public key.
 
-use super::TokenError;
 use super::backend::{Handle, Operation, Session};
 use super::public_key::{create_public, read_public};
 use super::temp_objects::TempObjects;
 use super::template;
+use super::{Result, TokenError};
 use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use aws_lc_rs::{digest, kem};
 use const_oid::db::rfc5912::ID_SHA_256;
@@ -44,7 +44,7 @@ pub(super) fn usage(algorithm: KeyAlgorithm) -> A {
 }
 
 /// AES of one block of zeros. The first three bytes are the check value of PKCS#11.
-pub(super) fn encrypt_zeros(session: &Session, key: Handle) -> Result<Vec<u8>, TokenError> {
+pub(super) fn encrypt_zeros(session: &Session, key: Handle) -> Result<Vec<u8>> {
     Ok(session.run(Operation::Encrypt, &Mechanism::plain(CKM_AES_ECB), key, &[0; 16])?.to_vec())
 }
 
@@ -55,11 +55,7 @@ pub(super) fn has_fingerprint(algorithm: KeyAlgorithm) -> bool {
 }
 
 /// A result that only this secret produces, for comparison with another copy of it.
-pub(super) fn fingerprint(
-    session: &Session,
-    key: Handle,
-    algorithm: KeyAlgorithm,
-) -> Result<Vec<u8>, TokenError> {
+pub(super) fn fingerprint(session: &Session, key: Handle, algorithm: KeyAlgorithm) -> Result<Vec<u8>> {
     let mac = match algorithm {
         KeyAlgorithm::Aes { .. } => return encrypt_zeros(session, key),
         KeyAlgorithm::GenericSecret { bytes } if bytes < 32 => CKM_SHA_1_HMAC,
@@ -77,7 +73,7 @@ pub(super) fn verify_check_value(
     algorithm: KeyAlgorithm,
     value: Option<&[u8]>,
     given: &[u8],
-) -> Result<(), TokenError> {
+) -> Result<()> {
     let whole = match (algorithm, value) {
         _ if given.is_empty() => return Ok(()),
         (KeyAlgorithm::Aes { .. }, _) => encrypt_zeros(session, key)?,
@@ -89,7 +85,7 @@ pub(super) fn verify_check_value(
 
 /// Checks that a private key belongs to a public key: it signs, and the signature is verified outside of the token.
 /// The caller holds the exclusive lock.
-pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) -> Result<(), TokenError> {
+pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) -> Result<()> {
     let hash = |algorithm| digest::digest(algorithm, MESSAGE).as_ref().to_vec();
     let (mechanism, data, scheme): (_, _, &'static dyn VerificationAlgorithm) = match public.algorithm() {
         KeyAlgorithm::Rsa { .. } => {
@@ -129,7 +125,7 @@ pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) 
 }
 
 /// Encapsulates a secret outside of the token, and lets the token decapsulate it.
-fn check_ml_kem(session: &Session, key: Handle, set: MlKem, public: &PublicKey) -> Result<(), TokenError> {
+fn check_ml_kem(session: &Session, key: Handle, set: MlKem, public: &PublicKey) -> Result<()> {
     const DIFFERS: TokenError = TokenError::Differs("it does not decapsulate for the recorded public key");
     let scheme = match set {
         MlKem::MlKem512 => &kem::ML_KEM_512,
@@ -149,7 +145,7 @@ fn check_ml_kem(session: &Session, key: Handle, set: MlKem, public: &PublicKey) 
 
 /// A signature can block the token for seconds. So the public key that is part of the private key is compared, if
 /// the token returns it.
-fn check_slh_dsa(session: &Session, key: Handle, public: &PublicKey) -> Result<(), TokenError> {
+fn check_slh_dsa(session: &Session, key: Handle, public: &PublicKey) -> Result<()> {
     if let Ok(contained) = read_public(session, key, public.algorithm()) {
         let differs = TokenError::Differs("it contains another public key than the recorded one");
         return if contained == *public { Ok(()) } else { Err(differs) };

@@ -11,9 +11,10 @@ use super::key_wrap::GeneratedKey;
 use super::keys::is_sensitive;
 use super::public_key::read_public;
 use super::temp_objects::TempObjects;
-use super::template::Template;
+use super::template::{self, Template};
 use super::token_state::TokenInner;
-use super::{TokenError, TransferMode, UsedKey, WrappedNewKey, key_check};
+use super::watchdog::Work;
+use super::{Result, Token, TokenError, TransferMode, UsedKey, WrappedNewKey, key_check};
 use aws_lc_rs::agreement;
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair, ParsedPublicKey};
@@ -51,7 +52,7 @@ impl IncomingKey {
         Self { transfer, class, key_type, requested, overrides, readable: false }
     }
 
-    pub fn check(&self) -> Result<(), TokenError> {
+    pub fn check(&self) -> Result<()> {
         match KeyAlgorithm::of_type(self.key_type) {
             Some(kind) if kind.resident_class() == self.class => Ok(()),
             _ => Err(TokenError::UnknownKind(self.key_type)),
@@ -76,10 +77,7 @@ impl IncomingKey {
         let is_needed_for_check =
             |usage| kind.map(key_check::usage) == Some(usage) || usage == A::DERIVE && point_is_derived;
         let is_requested = |usage| self.requested.get(&usage) == Some(&V::Bool(true));
-        Template::default()
-            .number(A::CLASS, self.class.number())
-            .number(A::KEY_TYPE, self.key_type)
-            .flag(A::TOKEN, false)
+        template::object(self.class, self.key_type, false)
             .flag(A::PRIVATE, true)
             .flag(A::SENSITIVE, self.is_hidden())
             .flag(A::EXTRACTABLE, true)
@@ -87,103 +85,132 @@ impl IncomingKey {
     }
 }
 
-impl TokenInner {
-    /// C_UnwrapKey with a key of the application.
-    pub fn unwrap_and_rewrap(
+impl Token {
+    /// Unwraps a key with a key of the application (C_UnwrapKey), wraps it by the SMK, and returns its type.
+    ///
+    /// # Errors
+    /// Like [`Token::operate`] and [`Token::generate_and_wrap`], or the type of the key is not supported.
+    #[expect(clippy::too_many_arguments, reason = "C_UnwrapKey has as many")]
+    pub async fn unwrap_and_rewrap(
         &self,
-        session: &Session,
-        incoming: IncomingKey,
+        transfer: impl Into<TransferMode>,
         mechanism: &Mechanism,
-        unwrapping: &UsedKey,
+        unwrapping: UsedKey,
         wrapped: &[u8],
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
-        if wrapped.len() > limits::WRAPPED_KEY_MAX_BYTES {
-            return Err(TokenError::TooLong(wrapped.len()));
-        }
-        incoming.check()?;
-        check_mechanism(&self.state.profile, mechanism, CKF_UNWRAP, &[])?;
-        let _exclusive = self.object_lock.write();
-        self.create_and_wrap_incoming(session, incoming, |incoming| {
-            self.with_keys_exclusively([unwrapping], |[unwrapping]| {
-                check_modulus_length(session, mechanism, unwrapping)?;
-                Ok(session.unwrap(mechanism, unwrapping, wrapped, &incoming.template())?)
+        class: ObjectClass,
+        key_type: u64,
+        attributes: &Attributes,
+    ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
+        let (mechanism, wrapped) = (mechanism.clone(), wrapped.to_vec());
+        let incoming = IncomingKey::new(transfer.into(), class, key_type, attributes);
+        self.with_session(Work::Write, move |inner, session| {
+            if wrapped.len() > limits::WRAPPED_KEY_MAX_BYTES {
+                return Err(TokenError::TooLong(wrapped.len()));
+            }
+            incoming.check()?;
+            check_mechanism(&inner.state.profile, &mechanism, CKF_UNWRAP, &[])?;
+            let _exclusive = inner.object_lock.write();
+            inner.create_and_wrap_incoming(session, incoming, |incoming| {
+                inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
+                    check_modulus_length(session, &mechanism, unwrapping)?;
+                    Ok(session.unwrap(&mechanism, unwrapping, &wrapped, &incoming.template())?)
+                })
             })
         })
+        .await
     }
 
-    /// C_DeriveKey with a key of the application.
-    pub fn derive_and_wrap(
+    /// Derives a secret key from a key of the application (C_DeriveKey), wraps it by the SMK, and returns its
+    /// type.
+    ///
+    /// # Errors
+    /// Like [`Token::unwrap_and_rewrap`].
+    pub async fn derive_and_wrap(
         &self,
-        session: &Session,
-        incoming: IncomingKey,
+        transfer: impl Into<TransferMode>,
         mechanism: &Mechanism,
-        base: &UsedKey,
+        base: UsedKey,
+        key_type: u64,
         value_len: Option<u64>,
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
-        incoming.check()?;
-        check_mechanism(&self.state.profile, mechanism, CKF_DERIVE, &[])?;
-        if let Some(length) = value_len {
-            let algorithm =
-                KeyAlgorithm::of_secret(incoming.key_type, length).ok_or(TokenError::KeyLength(length))?;
-            self.check_approved(algorithm)?;
-        }
-        let extractable = incoming.requested.get(&A::EXTRACTABLE) == Some(&V::Bool(true));
-        let _exclusive = self.object_lock.write();
-        let (algorithm, new_key) = self.create_and_wrap_incoming(session, incoming, |incoming| {
-            self.with_keys_exclusively([base], |[base]| {
-                let template = match value_len {
-                    Some(length) => incoming.template().number(A::VALUE_LEN, length),
-                    None => incoming.template(),
-                };
-                Ok(session.derive(mechanism, base, &template)?)
-            })
-        })?;
-        // The token may have made the key sensitive although this was not requested.
-        let readable = extractable && new_key.wrapped.is_none();
-        match algorithm {
-            KeyAlgorithm::GenericSecret { bytes }
-                if !readable && bytes < limits::DERIVED_HIDDEN_MIN_BYTES =>
-            {
-                Err(TokenError::KeyLength(bytes.into()))
+        attributes: &Attributes,
+    ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
+        let mechanism = mechanism.clone();
+        let incoming = IncomingKey::new(transfer.into(), ObjectClass::SecretKey, key_type, attributes);
+        self.with_session(Work::Write, move |inner, session| {
+            incoming.check()?;
+            check_mechanism(&inner.state.profile, &mechanism, CKF_DERIVE, &[])?;
+            if let Some(length) = value_len {
+                let algorithm = KeyAlgorithm::of_secret(incoming.key_type, length)
+                    .ok_or(TokenError::KeyLength(length))?;
+                inner.check_approved(algorithm)?;
             }
-            _ => Ok((algorithm, new_key)),
-        }
+            let extractable = incoming.requested.get(&A::EXTRACTABLE) == Some(&V::Bool(true));
+            let _exclusive = inner.object_lock.write();
+            let (algorithm, new_key) = inner.create_and_wrap_incoming(session, incoming, |incoming| {
+                inner.with_keys_exclusively([&base], |[base]| {
+                    let template = match value_len {
+                        Some(length) => incoming.template().number(A::VALUE_LEN, length),
+                        None => incoming.template(),
+                    };
+                    Ok(session.derive(&mechanism, base, &template)?)
+                })
+            })?;
+            // The token may have made the key sensitive although this was not requested.
+            let readable = extractable && new_key.wrapped.is_none();
+            match algorithm {
+                KeyAlgorithm::GenericSecret { bytes }
+                    if !readable && bytes < limits::DERIVED_HIDDEN_MIN_BYTES =>
+                {
+                    Err(TokenError::KeyLength(bytes.into()))
+                }
+                _ => Ok((algorithm, new_key)),
+            }
+        })
+        .await
     }
 
-    /// C_DeriveKey for a data object: returns its value. The object in the token is removed.
-    pub fn derive_data(
+    /// Derives data from a key of the application (C_DeriveKey with CKM_HKDF_DATA).
+    ///
+    /// # Errors
+    /// Like [`Token::operate`].
+    pub async fn derive_data(
         &self,
-        session: &Session,
         mechanism: &Mechanism,
-        base: &UsedKey,
+        base: UsedKey,
         length: Option<u64>,
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
-        check_mechanism(&self.state.profile, mechanism, CKF_DERIVE, &[])?;
-        if let Some(length) = length {
-            KeyAlgorithm::of_secret(CKK_GENERIC_SECRET, length).ok_or(TokenError::KeyLength(length))?;
-        }
-        let _exclusive = self.object_lock.write();
-        let mut temporary = TempObjects::new(session);
-        let object = self.with_keys_exclusively([base], |[base]| {
-            let template = Template::default()
-                .number(A::CLASS, ObjectClass::Data.number())
-                .flag(A::TOKEN, false)
-                .flag(A::PRIVATE, true);
-            let template = length.into_iter().fold(template, |t, length| t.number(A::VALUE_LEN, length));
-            Ok(session.derive(mechanism, base, &template)?)
-        })?;
-        let object = temporary.add(object);
-        Ok(session.read(object, A::VALUE)?)
+    ) -> Result<Zeroizing<Vec<u8>>> {
+        let mechanism = mechanism.clone();
+        self.with_session(Work::Write, move |inner, session| {
+            check_mechanism(&inner.state.profile, &mechanism, CKF_DERIVE, &[])?;
+            if let Some(length) = length {
+                KeyAlgorithm::of_secret(CKK_GENERIC_SECRET, length).ok_or(TokenError::KeyLength(length))?;
+            }
+            let _exclusive = inner.object_lock.write();
+            let mut temporary = TempObjects::new(session);
+            let object = inner.with_keys_exclusively([&base], |[base]| {
+                let template = Template::default()
+                    .number(A::CLASS, ObjectClass::Data.number())
+                    .flag(A::TOKEN, false)
+                    .flag(A::PRIVATE, true);
+                let template = length.into_iter().fold(template, |t, length| t.number(A::VALUE_LEN, length));
+                Ok(session.derive(&mechanism, base, &template)?)
+            })?;
+            let object = temporary.add(object);
+            Ok(session.read(object, A::VALUE)?)
+        })
+        .await
     }
+}
 
+impl TokenInner {
     /// Creates the temporary key. If its value has to be read, which is only known once the type is, creates
     /// it again as a readable one.
     pub fn create_and_wrap_incoming(
         &self,
         session: &Session,
         mut incoming: IncomingKey,
-        mut create: impl FnMut(&mut IncomingKey) -> Result<Handle, TokenError>,
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
+        mut create: impl FnMut(&mut IncomingKey) -> Result<Handle>,
+    ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
         let mut temporary = TempObjects::new(session);
         let mut key = temporary.add(create(&mut incoming)?);
         if let Some(algorithm) = self.algorithm_to_read(session, &incoming, key)? {
@@ -204,7 +231,7 @@ impl TokenInner {
         session: &Session,
         incoming: &IncomingKey,
         key: Handle,
-    ) -> Result<Option<KeyAlgorithm>, TokenError> {
+    ) -> Result<Option<KeyAlgorithm>> {
         if incoming.transfer.in_memory.is_empty() || !is_sensitive(&incoming.requested) {
             return Ok(None);
         }
@@ -225,7 +252,7 @@ impl TokenInner {
         session: &Session,
         mut incoming: IncomingKey,
         key: Handle,
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
+    ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
         // Some tokens make a key sensitive because its base key is.
         if !is_sensitive(&incoming.requested) && session.read_flag(key, A::SENSITIVE) == Some(true) {
             incoming.force(A::SENSITIVE, true);
@@ -255,7 +282,7 @@ impl TokenInner {
         session: &Session,
         incoming: &IncomingKey,
         key: Handle,
-    ) -> Result<KeyAlgorithm, TokenError> {
+    ) -> Result<KeyAlgorithm> {
         match KeyAlgorithm::of_type(incoming.key_type) {
             Some(KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. }) => {
                 let bytes = self.secret_length(session, incoming, key)?;
@@ -280,12 +307,7 @@ impl TokenInner {
     /// The length of a secret. Some tokens do not report it (SoftHSM returns 0), so it is computed from the
     /// length of the wrapped key, and then verified, because the same tokens pad odd lengths with zeros. AES
     /// keys are verified by an encryption.
-    fn secret_length(
-        &self,
-        session: &Session,
-        incoming: &IncomingKey,
-        key: Handle,
-    ) -> Result<u64, TokenError> {
+    fn secret_length(&self, session: &Session, incoming: &IncomingKey, key: Handle) -> Result<u64> {
         if !incoming.is_hidden() {
             return Ok(session.read(key, A::VALUE)?.len() as u64);
         }
@@ -322,7 +344,7 @@ impl TokenInner {
         incoming: &IncomingKey,
         key: Handle,
         algorithm: KeyAlgorithm,
-    ) -> Result<PublicKey, TokenError> {
+    ) -> Result<PublicKey> {
         if let Ok(public) = read_public(session, key, algorithm) {
             return Ok(public);
         }
@@ -346,11 +368,7 @@ impl TokenInner {
 
 /// Computes the public point of a private key: ECDH with the curve's generator gives its first coordinate,
 /// and a signature shows which of the two possible points is right.
-fn compute_public_point(
-    session: &Session,
-    key: Handle,
-    curve: Curve,
-) -> Result<Option<PublicKey>, TokenError> {
+fn compute_public_point(session: &Session, key: Handle, curve: Curve) -> Result<Option<PublicKey>> {
     let agreement = match curve {
         Curve::P256 => &agreement::ECDH_P256,
         Curve::P384 => &agreement::ECDH_P384,
@@ -368,10 +386,7 @@ fn compute_public_point(
         public: key_encoding::octet_string(generator.as_ref()),
     };
     // This is half of a public key, so this process may read it.
-    let template = Template::default()
-        .number(A::CLASS, ObjectClass::SecretKey.number())
-        .number(A::KEY_TYPE, CKK_GENERIC_SECRET)
-        .flag(A::TOKEN, false)
+    let template = template::object(ObjectClass::SecretKey, CKK_GENERIC_SECRET, false)
         .flag(A::SENSITIVE, false)
         .flag(A::EXTRACTABLE, true)
         .number(A::VALUE_LEN, length as u64);

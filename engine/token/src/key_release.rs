@@ -5,7 +5,7 @@ use super::cloning::generate_object_key;
 use super::temp_objects::TempObjects;
 use super::token_state::TokenInner;
 use super::watchdog::Work;
-use super::{Token, TokenError, key_check, key_wrap, template};
+use super::{Result, Token, key_check, key_wrap, template};
 use keyraft_core::domain::{AttributeRecord, Generation, KeyAlgorithm, WrappedKey};
 use zeroize::Zeroizing;
 
@@ -20,45 +20,35 @@ impl Token {
         generation: Generation,
         record: &AttributeRecord,
         key: &WrappedKey,
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
-        let (record, key) = (record.clone(), key.clone());
+    ) -> Result<Zeroizing<Vec<u8>>> {
+        let (record, wrapped) = (record.clone(), key.clone());
         self.with_session(Work::Write, move |inner, session| {
-            inner.read_wrapped_key(session, generation, &record, &key)
+            let _exclusive = inner.object_lock.write();
+            let mut temporary = TempObjects::new(session);
+            let (algorithm, original) =
+                inner.unwrap_extractable(session, &mut temporary, generation, &record, &wrapped)?;
+            let mut value = inner.read_copy(session, original.key, algorithm)?;
+            if let KeyAlgorithm::Ec(curve) = algorithm {
+                // Some tokens leave out the leading zeros of a scalar, which PKCS#8 needs.
+                let zeros = vec![0; curve.coordinate_bytes().saturating_sub(value.len())];
+                value = Zeroizing::new([zeros.as_slice(), value.as_slice()].concat());
+            }
+            // The value replaces the wrapped key, so a wrong one would lose the key.
+            key_wrap::recreate_and_verify(session, algorithm, &record.attributes, &original, &value)?;
+            Ok(value)
         })
         .await
     }
 }
 
 impl TokenInner {
-    fn read_wrapped_key(
-        &self,
-        session: &Session,
-        generation: Generation,
-        record: &AttributeRecord,
-        wrapped: &WrappedKey,
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
-        let _exclusive = self.object_lock.write();
-        let mut temporary = TempObjects::new(session);
-        let (algorithm, original) =
-            self.unwrap_extractable(session, &mut temporary, generation, record, wrapped)?;
-        let mut value = self.read_copy(session, original.key, algorithm)?;
-        if let KeyAlgorithm::Ec(curve) = algorithm {
-            // Some tokens leave out the leading zeros of a scalar, which PKCS#8 needs.
-            let zeros = vec![0; curve.coordinate_bytes().saturating_sub(value.len())];
-            value = Zeroizing::new([zeros.as_slice(), value.as_slice()].concat());
-        }
-        // The value replaces the wrapped key, so a wrong one would lose the key.
-        key_wrap::recreate_and_verify(session, algorithm, &record.attributes, &original, &value)?;
-        Ok(value)
-    }
-
     /// The value of a sensitive key that is extractable.
     pub(super) fn read_copy(
         &self,
         session: &Session,
         key: Handle,
         algorithm: KeyAlgorithm,
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    ) -> Result<Zeroizing<Vec<u8>>> {
         let mut temporary = TempObjects::new(session);
         // The SMK unwraps only sensitive keys, so a temporary key makes the readable copy.
         let wrapping = temporary.add(generate_object_key(session)?);

@@ -1,11 +1,11 @@
 //! Creates keys as session objects, and wraps them. Used for new keys and for the capability probe.
 
-use super::TokenError;
 use super::backend::{Handle, Session};
 use super::key_check;
 use super::public_key::read_public;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
+use super::{Result, TokenError};
 use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use keyraft_core::domain::{
@@ -31,15 +31,12 @@ pub(super) fn generate(
     temporary: &mut TempObjects<'_>,
     algorithm: KeyAlgorithm,
     sensitive: bool,
-) -> Result<GeneratedKey, TokenError> {
+) -> Result<GeneratedKey> {
     generate_as(session, temporary, algorithm, (sensitive, true))
 }
 
 /// A private key that can only sign, as a permanent session object, and its public key.
-pub(super) fn generate_signer(
-    session: &Session,
-    algorithm: KeyAlgorithm,
-) -> Result<(Handle, PublicKey), TokenError> {
+pub(super) fn generate_signer(session: &Session, algorithm: KeyAlgorithm) -> Result<(Handle, PublicKey)> {
     let mut temporary = TempObjects::new(session);
     let generated = generate_as(session, &mut temporary, algorithm, (true, false))?;
     let public = generated.public.ok_or(TokenError::BadInput("a signer is a pair"))?;
@@ -52,7 +49,7 @@ fn generate_as(
     temporary: &mut TempObjects<'_>,
     algorithm: KeyAlgorithm,
     (sensitive, extractable): (bool, bool),
-) -> Result<GeneratedKey, TokenError> {
+) -> Result<GeneratedKey> {
     let class = algorithm.resident_class();
     let mechanism = Mechanism::plain(algorithm.generator());
     let base = template::key(algorithm, false, sensitive, extractable)
@@ -61,10 +58,7 @@ fn generate_as(
         let key = session.generate(&mechanism, &base.extend(algorithm.size_attributes()))?;
         return Ok(GeneratedKey { key: temporary.add(key), public: None });
     }
-    let public = Template::default()
-        .number(A::CLASS, ObjectClass::PublicKey.number())
-        .number(A::KEY_TYPE, algorithm.key_type())
-        .flag(A::TOKEN, false)
+    let public = template::object(ObjectClass::PublicKey, algorithm.key_type(), false)
         .flag(if key_check::usage(algorithm) == A::DECAPSULATE { A::ENCAPSULATE } else { A::VERIFY }, true)
         .extend(algorithm.size_attributes());
     let (public, key) = session.generate_pair(&mechanism, &public, &base)?;
@@ -82,7 +76,7 @@ pub(super) fn wrap_and_verify(
     algorithm: KeyAlgorithm,
     requested: &Attributes,
     generated: &GeneratedKey,
-) -> Result<Vec<u8>, TokenError> {
+) -> Result<Vec<u8>> {
     let wrapped = session.wrap(mechanism, smk, generated.key)?;
     let is_verifiable = generated.public.is_some() || key_check::has_fingerprint(algorithm);
     let class = algorithm.resident_class();
@@ -113,7 +107,7 @@ pub(super) fn recreate_and_verify(
     requested: &Attributes,
     generated: &GeneratedKey,
     value: &[u8],
-) -> Result<(), TokenError> {
+) -> Result<()> {
     // A key that no operation can check is read again instead.
     let is_verifiable = generated.public.is_some() || key_check::has_fingerprint(algorithm);
     let class = algorithm.resident_class();
@@ -148,7 +142,7 @@ pub(super) fn from_value(
     algorithm: KeyAlgorithm,
     value: &[u8],
     sensitive: bool,
-) -> Result<GeneratedKey, TokenError> {
+) -> Result<GeneratedKey> {
     let is_classical_pair = algorithm.is_pair() && !algorithm.is_post_quantum();
     let mut public = if is_classical_pair { Some(public_of(algorithm, value)?) } else { None };
     let class = algorithm.resident_class();
@@ -180,11 +174,7 @@ pub(super) fn bare_value(algorithm: KeyAlgorithm, value: &[u8]) -> Zeroizing<Vec
 }
 
 /// Adds the attributes that contain a key's value.
-pub(super) fn with_value(
-    template: Template,
-    algorithm: KeyAlgorithm,
-    value: &[u8],
-) -> Result<Template, TokenError> {
+pub(super) fn with_value(template: Template, algorithm: KeyAlgorithm, value: &[u8]) -> Result<Template> {
     let bare_fits = match algorithm {
         KeyAlgorithm::Aes { bits } => value.len() == usize::from(bits / 8),
         KeyAlgorithm::GenericSecret { bytes } => value.len() == usize::from(bytes),
@@ -206,7 +196,7 @@ pub(super) fn with_value(
 }
 
 /// The public key of an RSA, EC or Ed25519 key in PKCS#8.
-fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey, TokenError> {
+fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey> {
     const INVALID: TokenError = TokenError::BadInput("the value is no PKCS#8 private key of this type");
     let spki = match algorithm {
         // The library does not read weak keys. The signature check with the token verifies them as well.
@@ -239,7 +229,7 @@ pub(super) fn read_value(
     session: &Session,
     key: Handle,
     algorithm: KeyAlgorithm,
-) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+) -> Result<Zeroizing<Vec<u8>>> {
     const INVALID: TokenError = TokenError::Differs("its value is not a key of this type");
     if algorithm.is_post_quantum() {
         // A token may keep only one of the two.

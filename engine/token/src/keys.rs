@@ -7,7 +7,8 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{Copies, TokenInner};
-use super::{TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check};
+use super::watchdog::Work;
+use super::{Result, Token, TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check};
 use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_DEVICE_ERROR, CKR_GENERAL_ERROR, CKR_KEY_INDIGESTIBLE};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
@@ -18,6 +19,36 @@ use keyraft_core::key_encoding::{PublicKey, trim};
 use keyraft_core::limits;
 use parking_lot::RwLockWriteGuard;
 use std::sync::atomic::Ordering;
+use zeroize::Zeroizing;
+
+impl Token {
+    /// Wraps a key that is specified by value: a secret's bytes, or PKCS#8.
+    ///
+    /// # Errors
+    /// Like [`Token::generate_and_wrap`], or the value is not a key of this type.
+    pub async fn create_and_wrap(
+        &self,
+        transfer: impl Into<TransferMode>,
+        algorithm: KeyAlgorithm,
+        attributes: &Attributes,
+        value: &[u8],
+    ) -> Result<WrappedNewKey> {
+        let (transfer, requested) = (transfer.into(), attributes.clone());
+        let value = Zeroizing::new(value.to_vec());
+        self.with_session(Work::Write, move |inner, session| {
+            inner.check_supported(algorithm, transfer.by_value(algorithm))?;
+            let _exclusive = inner.object_lock.write();
+            let mut temporary = TempObjects::new(session);
+            // A readable key that is imported by its seed also shows the value that the token computes from it.
+            let is_read_back = algorithm.is_post_quantum() && !is_sensitive(&requested);
+            let generated = key_wrap::from_value(session, &mut temporary, algorithm, &value, !is_read_back);
+            let generated = generated.map_err(|error| inner.blame_value(error))?;
+            let value = (!is_read_back).then_some(value.as_slice());
+            inner.wrap_for_replication(session, &transfer, algorithm, &requested, &generated, value)
+        })
+        .await
+    }
+}
 
 impl TokenInner {
     /// Generates a key as a session object, wraps it by the SMK and destroys it.
@@ -27,7 +58,7 @@ impl TokenInner {
         transfer: &TransferMode,
         algorithm: KeyAlgorithm,
         requested: &Attributes,
-    ) -> Result<WrappedNewKey, TokenError> {
+    ) -> Result<WrappedNewKey> {
         self.check_supported(algorithm, transfer.by_value(algorithm))?;
         let sensitive = is_sensitive(requested) && !transfer.by_value(algorithm);
         let mut temporary = TempObjects::new(session);
@@ -51,26 +82,6 @@ impl TokenInner {
         result
     }
 
-    /// The same for a key that is imported by value.
-    pub fn create_and_wrap(
-        &self,
-        session: &Session,
-        transfer: &TransferMode,
-        algorithm: KeyAlgorithm,
-        requested: &Attributes,
-        value: &[u8],
-    ) -> Result<WrappedNewKey, TokenError> {
-        self.check_supported(algorithm, transfer.by_value(algorithm))?;
-        let _exclusive = self.object_lock.write();
-        let mut temporary = TempObjects::new(session);
-        // A readable key that is imported by its seed also shows the value that the token computes from it.
-        let is_read_back = algorithm.is_post_quantum() && !is_sensitive(requested);
-        let generated = key_wrap::from_value(session, &mut temporary, algorithm, value, !is_read_back);
-        let generated = generated.map_err(|error| self.blame_value(error))?;
-        let value = (!is_read_back).then_some(value);
-        self.wrap_for_replication(session, transfer, algorithm, requested, &generated, value)
-    }
-
     /// A healthy token that does not create a key from a value of the right length has found it inconsistent.
     fn blame_value(&self, error: TokenError) -> TokenError {
         match self.diagnose(error) {
@@ -83,7 +94,7 @@ impl TokenInner {
         }
     }
 
-    pub fn check_supported(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<(), TokenError> {
+    pub fn check_supported(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<()> {
         if let KeyAlgorithm::GenericSecret { bytes } = algorithm
             && (bytes == 0 || usize::from(bytes) > limits::SECRET_MAX_BYTES)
         {
@@ -94,7 +105,7 @@ impl TokenInner {
     }
 
     /// Refuses a key type that is not approved, if this token is in FIPS mode.
-    pub fn check_approved(&self, algorithm: KeyAlgorithm) -> Result<(), TokenError> {
+    pub fn check_approved(&self, algorithm: KeyAlgorithm) -> Result<()> {
         self.state
             .profile
             .check_approved(algorithm)
@@ -111,7 +122,7 @@ impl TokenInner {
         requested: &Attributes,
         generated: &GeneratedKey,
         value: Option<&[u8]>,
-    ) -> Result<WrappedNewKey, TokenError> {
+    ) -> Result<WrappedNewKey> {
         if let Some(V::Bytes(given)) = requested.get(&A::CHECK_VALUE) {
             key_check::verify_check_value(session, generated.key, algorithm, value, given)?;
         }
@@ -151,7 +162,7 @@ impl TokenInner {
         algorithm: KeyAlgorithm,
         requested: &Attributes,
         key: &GeneratedKey,
-    ) -> Result<WrappedKey, TokenError> {
+    ) -> Result<WrappedKey> {
         if let Some(recipients) = &transfer.cloning {
             return self.clone_key(session, recipients, algorithm, requested, key);
         }
@@ -167,7 +178,7 @@ impl TokenInner {
         name: ContentKey,
         record: &AttributeRecord,
         wrapped: Option<&WrappedKey>,
-    ) -> Result<(), TokenError> {
+    ) -> Result<()> {
         let (uses, start) = (self.uses.load(Ordering::Relaxed), Clock.now());
         let exclusive = self.object_lock.write();
         let result = self.import_exclusively(name, record, wrapped);
@@ -186,8 +197,9 @@ impl TokenInner {
         name: ContentKey,
         record: &AttributeRecord,
         wrapped: Option<&WrappedKey>,
-    ) -> Result<(), TokenError> {
-        let key = ImportedKey::new(self, name, record, wrapped)?;
+    ) -> Result<()> {
+        let material = KeyMaterial::new(self, name.generation, record, wrapped)?;
+        let key = ImportedKey { name, tag: Tag::Key(self.group()?, name), material };
         let before = {
             let mut index = self.state.index.lock();
             let is_complete = |copies: &Copies| {
@@ -244,12 +256,7 @@ impl TokenInner {
     }
 
     /// Finds or creates the copies of a content.
-    fn create_copies(
-        &self,
-        key: &ImportedKey<'_>,
-        before: &Copies,
-        after: &mut Copies,
-    ) -> Result<(), TokenError> {
+    fn create_copies(&self, key: &ImportedKey<'_>, before: &Copies, after: &mut Copies) -> Result<()> {
         let source = self.state.index.lock().key_source.clone();
         if let Some(source) = source.filter(|_| self.is_on_demand()) {
             // The token has to show that it accepts a key before a creation is acknowledged, and before it loses a stored
@@ -299,7 +306,7 @@ impl TokenInner {
 
     /// A failed write to the token may have created a complete or partial copy, whatever the error. Complete
     /// copies have the tag. Partial ones are found at the next start.
-    fn clean_after_failure(&self, key: &ImportedKey<'_>, before: &Copies) -> Result<(), TokenError> {
+    fn clean_after_failure(&self, key: &ImportedKey<'_>, before: &Copies) -> Result<()> {
         let template = Template::default().bytes(A::ID, key.tag.text().as_bytes()).flag(A::TOKEN, true);
         for handle in retry(|| self.owner_session.find(&template))? {
             if !before.tagged.iter().any(|(_, known)| *known == handle) {
@@ -310,32 +317,22 @@ impl TokenInner {
     }
 
     /// Destroys all copies of an object, and checks that they are gone.
-    pub fn drop_object(&self, object: ObjectId) -> Result<(), TokenError> {
+    pub fn drop_object(&self, object: ObjectId) -> Result<()> {
         let _exclusive = self.object_lock.write();
         let Some(mut copies) = self.state.index.lock().take_copies(object) else {
             return Ok(());
         };
         copies.verified = None;
         let mut result = Ok(());
-        copies.tagged.retain(|(_, handle)| match self.destroy(*handle) {
-            Ok(is_destroyed) => {
-                if !is_destroyed {
-                    result = Err(TokenError::NotDestroyed(object));
-                }
-                !is_destroyed
-            }
-            Err(error) => {
-                result = Err(error);
-                true
-            }
-        });
-        if let Some(session_copy) = copies.session_copy {
-            match self.destroy(session_copy) {
-                Ok(true) => copies.session_copy = None,
-                Ok(false) => result = Err(TokenError::NotDestroyed(object)),
-                Err(error) => result = Err(error),
-            }
-        }
+        let mut remains = |handle| {
+            result = match self.destroy(handle) {
+                Ok(true) => return false,
+                other => other.and(Err(TokenError::NotDestroyed(object))),
+            };
+            true
+        };
+        copies.tagged.retain(|(_, handle)| remains(*handle));
+        copies.session_copy = copies.session_copy.filter(|handle| remains(*handle));
         if result.is_err() {
             self.state.index.lock().keys.insert(object, copies);
         }
@@ -349,11 +346,7 @@ pub(super) fn is_sensitive(attributes: &Attributes) -> bool {
 }
 
 /// The public attributes of a secret key: its length, and for AES its check value.
-fn secret_attributes(
-    session: &Session,
-    algorithm: KeyAlgorithm,
-    key: Handle,
-) -> Result<Attributes, TokenError> {
+fn secret_attributes(session: &Session, algorithm: KeyAlgorithm, key: Handle) -> Result<Attributes> {
     let mut public_attributes = Attributes::from_iter(algorithm.size_attributes());
     if let KeyAlgorithm::Aes { .. } = algorithm {
         public_attributes
@@ -382,7 +375,7 @@ impl<'a> KeyMaterial<'a> {
         generation: Generation,
         record: &'a AttributeRecord,
         wrapped: Option<&'a WrappedKey>,
-    ) -> Result<Self, TokenError> {
+    ) -> Result<Self> {
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
         if !record.class.is_resident() || record.class != algorithm.resident_class() {
             return Err(TokenError::BadInput("a record of a class that is not stored in tokens"));
@@ -407,7 +400,7 @@ impl<'a> KeyMaterial<'a> {
 
     /// Creates one copy with attributes that all tokens accept, owned by the owner session. The caller holds
     /// the exclusive lock.
-    pub fn make(&self, inner: &TokenInner, token: bool, tag: Option<&Tag>) -> Result<Handle, TokenError> {
+    pub fn make(&self, inner: &TokenInner, token: bool, tag: Option<&Tag>) -> Result<Handle> {
         let (sensitive, extractable) =
             (is_sensitive(&self.record.attributes), self.record.flag(A::EXTRACTABLE));
         let mut template = template::key(self.algorithm, token, sensitive, extractable)
@@ -438,18 +431,8 @@ struct ImportedKey<'a> {
     material: KeyMaterial<'a>,
 }
 
-impl<'a> ImportedKey<'a> {
-    fn new(
-        inner: &TokenInner,
-        name: ContentKey,
-        record: &'a AttributeRecord,
-        wrapped: Option<&'a WrappedKey>,
-    ) -> Result<Self, TokenError> {
-        let material = KeyMaterial::new(inner, name.generation, record, wrapped)?;
-        Ok(Self { name, tag: Tag::Key(inner.group()?, name), material })
-    }
-
-    fn make(&self, inner: &TokenInner, token: bool, tagged: bool) -> Result<Handle, TokenError> {
+impl ImportedKey<'_> {
+    fn make(&self, inner: &TokenInner, token: bool, tagged: bool) -> Result<Handle> {
         self.material.make(inner, token, tagged.then_some(&self.tag))
     }
 

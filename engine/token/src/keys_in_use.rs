@@ -1,11 +1,11 @@
 //! Finds the keys of an operation in the token, and imports those that are missing.
 
-use super::TokenError;
 use super::backend::Handle;
 use super::keys::KeyMaterial;
 use super::public_key::create_public;
 use super::session_object_cache::{CachedObjectName, PUBLIC_USAGES, UsedKey};
 use super::token_state::{Copies, TokenInner};
+use super::{Result, TokenError};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, ObjectId, Residency,
     SessionObjectId, UnsupportedReason, WrapAlgorithm, WrappedKey,
@@ -20,8 +20,8 @@ impl TokenInner {
     pub fn with_keys<T, const N: usize>(
         &self,
         keys: [&UsedKey; N],
-        mut work: impl FnMut([Handle; N]) -> Result<T, TokenError>,
-    ) -> Result<T, TokenError> {
+        mut work: impl FnMut([Handle; N]) -> Result<T>,
+    ) -> Result<T> {
         self.uses.fetch_add(1, Ordering::Relaxed);
         {
             let shared = self.object_lock.read();
@@ -50,8 +50,8 @@ impl TokenInner {
     pub fn with_keys_exclusively<T, const N: usize>(
         &self,
         keys: [&UsedKey; N],
-        mut work: impl FnMut([Handle; N]) -> Result<T, TokenError>,
-    ) -> Result<T, TokenError> {
+        mut work: impl FnMut([Handle; N]) -> Result<T>,
+    ) -> Result<T> {
         let handles = self.import_missing(keys)?;
         let result = match work(handles) {
             Err(error) if error.is_invalid_handle() && self.remove_lost(keys, handles) => {
@@ -63,7 +63,7 @@ impl TokenInner {
     }
 
     /// Removes a session object from the token. It is not an error if it does not exist.
-    pub fn destroy_session_object(&self, name: SessionObjectId) -> Result<(), TokenError> {
+    pub fn destroy_session_object(&self, name: SessionObjectId) -> Result<()> {
         let _exclusive = self.object_lock.write();
         let handle = self.state.index.lock().cached_objects.remove(CachedObjectName::Session(name));
         handle.map_or(Ok(()), |handle| self.destroy(handle).map(|_| ()))
@@ -90,7 +90,7 @@ impl TokenInner {
         self.state.index.lock().cached_objects.get(name)
     }
 
-    fn import_missing<const N: usize>(&self, keys: [&UsedKey; N]) -> Result<[Handle; N], TokenError> {
+    fn import_missing<const N: usize>(&self, keys: [&UsedKey; N]) -> Result<[Handle; N]> {
         let mut handles = [0; N];
         for (handle, key) in handles.iter_mut().zip(keys) {
             *handle = match self.handle_in_token(key) {
@@ -102,7 +102,7 @@ impl TokenInner {
     }
 
     /// Imports an object that is not in the cache.
-    fn import_to_cache(&self, key: &UsedKey) -> Result<Handle, TokenError> {
+    fn import_to_cache(&self, key: &UsedKey) -> Result<Handle> {
         let (name, handle) = match key {
             UsedKey::Replicated(object) => {
                 (CachedObjectName::Replicated(*object), self.import_on_demand(*object)?)
@@ -125,7 +125,7 @@ impl TokenInner {
 
     /// Destroys the least recently used key if the cache is full. A key stays listed until the token has
     /// destroyed it, so that its deletion still finds it.
-    fn evict_if_full(&self) -> Result<(), TokenError> {
+    fn evict_if_full(&self) -> Result<()> {
         let capacity = match self.state.profile.residency {
             Residency::OnDemand { keys } => keys.max(limits::ON_DEMAND_KEYS_MIN).into(),
             Residency::Token | Residency::Session => limits::SESSION_OBJECTS_MAX,
@@ -142,7 +142,7 @@ impl TokenInner {
 
     /// Imports a key of the group from the store. Only a key that the reconciler has listed is imported. The caller
     /// holds the exclusive lock, so a key cannot return after its deletion.
-    fn import_on_demand(&self, object: ObjectId) -> Result<Handle, TokenError> {
+    fn import_on_demand(&self, object: ObjectId) -> Result<Handle> {
         let source = {
             let index = self.state.index.lock();
             index.keys.get(&object).and_then(|copies| copies.verified).and(index.key_source.clone())
@@ -154,11 +154,7 @@ impl TokenInner {
             .map_err(|error| TokenError::NotImported(object, Box::new(error)))
     }
 
-    fn import_session_object(
-        &self,
-        generation: Generation,
-        content: &EnvelopeContent,
-    ) -> Result<Handle, TokenError> {
+    fn import_session_object(&self, generation: Generation, content: &EnvelopeContent) -> Result<Handle> {
         let EnvelopeContent { record, wrapped } = content;
         match record.class {
             ObjectClass::PublicKey => self.import_public_key(record),
@@ -170,7 +166,7 @@ impl TokenInner {
         }
     }
 
-    fn import_public_key(&self, record: &AttributeRecord) -> Result<Handle, TokenError> {
+    fn import_public_key(&self, record: &AttributeRecord) -> Result<Handle> {
         let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
             .ok_or(TokenError::BadInput("the record contains no supported public key"))?;
         let algorithm = public.algorithm();

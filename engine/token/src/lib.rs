@@ -16,7 +16,6 @@ mod error; // errors, and who caused them
 mod ffi; // the interface to C
 mod fips; // FIPS mode
 mod foreign; // objects that keyraft did not create
-mod foreign_tasks; // passes the tasks for them to the threads
 mod key_check; // verifies keys by using them
 mod key_import; // keys that applications unwrap or derive
 mod key_list; // the list of the group's keys
@@ -69,6 +68,7 @@ pub use smk::check_recovery_key;
 pub use tag::Tag;
 pub use task::Token;
 
+use error::Result;
 use keyraft_core::domain::{
     Attributes, CloneRecipients, ContentKey, Generation, GroupId, KeyAlgorithm, Residency, WrappedKey,
 };

@@ -3,7 +3,7 @@
 use super::backend::Module;
 use super::error::Fault;
 use super::token_state::SlotLock;
-use super::{ModuleSource, TokenError};
+use super::{ModuleSource, Result, TokenError};
 use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub(super) fn hold() -> RwLockReadGuard<'static, ()> {
 }
 
 /// Loads and initialises a library, unless this process has done that.
-pub(super) fn load(path: &Path) -> Result<&'static Module, TokenError> {
+pub(super) fn load(path: &Path) -> Result<&'static Module> {
     let module_error = |reason: String| TokenError::Module { path: path.to_path_buf(), reason };
     let canonical = std::fs::canonicalize(path).map_err(|error| module_error(error.to_string()))?;
     let mut libraries = LIBRARIES.lock();

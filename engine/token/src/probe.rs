@@ -5,7 +5,7 @@ use super::error::retry;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::Abilities;
-use super::{TokenError, key_check, key_wrap};
+use super::{Result, TokenError, key_check, key_wrap};
 use cryptoki_sys::{CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN, CKR_DEVICE_ERROR};
 use keyraft_core::domain::{
     AttributeType as A, Attributes, Curve, KeyAlgorithm, Mechanism, MechanismInfo, ObjectClass, RSA_BITS,
@@ -28,7 +28,7 @@ pub(super) fn probe(
     identity: TokenIdentity,
     residency: Residency,
     is_fips: bool,
-) -> Result<(Abilities, TokenCapabilities), TokenError> {
+) -> Result<(Abilities, TokenCapabilities)> {
     let mut temporary = TempObjects::new(session);
     let smk = temporary.add(session.generate(&generator(SMK), &wrapping_key().number(A::VALUE_LEN, 32))?);
     // This and the abilities are tried repeatedly, because keys keep the format and the protection that they select.
@@ -37,7 +37,7 @@ pub(super) fn probe(
         reason: "its token has no AES key wrap with padding (RFC 5649) that works".to_string(),
     })?;
     let failure = OnceCell::new();
-    let works = |test: &dyn Fn() -> Result<(), TokenError>| {
+    let works = |test: &dyn Fn() -> Result<()>| {
         let check_device = || round_trip(session, &rfc5649, smk, SMK).and_then(|()| check_signing(session));
         failure.get().is_none()
             && has_feature(test, check_device).map_err(|error| failure.set(error)).unwrap_or(false)
@@ -95,10 +95,7 @@ pub(super) fn probe(
 
 /// Tokens return the same codes for a feature that they lack and for an outage, and the result holds until the next
 /// start. So such an error counts only if it recurs on a device that works.
-fn has_feature(
-    test: impl Fn() -> Result<(), TokenError>,
-    check_device: impl Fn() -> Result<(), TokenError>,
-) -> Result<bool, TokenError> {
+fn has_feature(test: impl Fn() -> Result<()>, check_device: impl Fn() -> Result<()>) -> Result<bool> {
     match test() {
         Err(error) if error.suggests_device_failure() => match check_device() {
             Err(error) if error.suggests_device_failure() => Err(error),
@@ -109,7 +106,7 @@ fn has_feature(
 }
 
 /// Fails if the device fails to generate a key pair, or to sign with it.
-pub(super) fn check_signing(session: &Session) -> Result<(), TokenError> {
+pub(super) fn check_signing(session: &Session) -> Result<()> {
     let mut temporary = TempObjects::new(session);
     // None if the token refuses such a key. Vendors do that with their own codes too.
     let mut sign = |kind| match key_wrap::generate_signer(session, kind) {
@@ -127,7 +124,7 @@ pub(super) fn check_signing(session: &Session) -> Result<(), TokenError> {
 }
 
 /// The first mechanism for RFC 5649 that works. An error if none does because the device fails.
-fn find_rfc5649(session: &Session, smk: Handle) -> Result<Option<Mechanism>, TokenError> {
+fn find_rfc5649(session: &Session, smk: Handle) -> Result<Option<Mechanism>> {
     let mut result = Ok(None);
     for mechanism in RFC5649.map(Mechanism::plain) {
         match retry(|| round_trip(session, &mechanism, smk, SMK)) {
@@ -184,12 +181,7 @@ fn wrapping_key() -> Template {
         .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP)
 }
 
-fn round_trip(
-    session: &Session,
-    mechanism: &Mechanism,
-    smk: Handle,
-    algorithm: KeyAlgorithm,
-) -> Result<(), TokenError> {
+fn round_trip(session: &Session, mechanism: &Mechanism, smk: Handle, algorithm: KeyAlgorithm) -> Result<()> {
     let mut temporary = TempObjects::new(session);
     let generated = key_wrap::generate(session, &mut temporary, algorithm, true)?;
     key_wrap::wrap_and_verify(session, (mechanism, smk), algorithm, &Attributes::new(), &generated)
@@ -197,7 +189,7 @@ fn round_trip(
 }
 
 /// Reads a non-sensitive session key and creates it again.
-fn check_transfer_by_value(session: &Session, algorithm: KeyAlgorithm) -> Result<(), TokenError> {
+fn check_transfer_by_value(session: &Session, algorithm: KeyAlgorithm) -> Result<()> {
     let mut temporary = TempObjects::new(session);
     let generated = key_wrap::generate(session, &mut temporary, algorithm, false)?;
     let value = key_wrap::bare_value(algorithm, &key_wrap::read_value(session, generated.key, algorithm)?);
@@ -205,7 +197,7 @@ fn check_transfer_by_value(session: &Session, algorithm: KeyAlgorithm) -> Result
 }
 
 /// A secret of 21 bytes must still have 21 bytes after unwrapping. SoftHSM 2.6.1 returns 24.
-fn check_exact_lengths(session: &Session, mechanism: &Mechanism, smk: Handle) -> Result<(), TokenError> {
+fn check_exact_lengths(session: &Session, mechanism: &Mechanism, smk: Handle) -> Result<()> {
     const VALUE: [u8; 21] = *b"twenty-one bytes long";
     let odd = KeyAlgorithm::ODD_SECRET;
     let open =

@@ -1,17 +1,12 @@
 //! Reads a public key from a token, and creates one in it.
 
-use super::TokenError;
 use super::backend::{Handle, Session};
-use super::template::Template;
+use super::{Result, TokenError, template};
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, ObjectClass};
 use keyraft_core::key_encoding::PublicKey;
 
 /// The public attributes of a key pair, read from its public key, or from a private key that has them.
-pub(super) fn read_public(
-    session: &Session,
-    key: Handle,
-    algorithm: KeyAlgorithm,
-) -> Result<PublicKey, TokenError> {
+pub(super) fn read_public(session: &Session, key: Handle, algorithm: KeyAlgorithm) -> Result<PublicKey> {
     // The CKA_VALUE of a private key is not its public key.
     let is_private = || session.read_number(key, A::CLASS) != Some(ObjectClass::PublicKey.number());
     let public = if algorithm.is_post_quantum() && is_private() {
@@ -25,17 +20,10 @@ pub(super) fn read_public(
 }
 
 /// Creates a public key as a session object with these usages.
-pub(super) fn create_public(
-    session: &Session,
-    public: &PublicKey,
-    usages: &[A],
-) -> Result<Handle, TokenError> {
+pub(super) fn create_public(session: &Session, public: &PublicKey, usages: &[A]) -> Result<Handle> {
     let public_attributes =
         public.attributes().into_iter().filter(|(attribute, _)| *attribute != A::PUBLIC_KEY_INFO);
-    let template = Template::default()
-        .number(A::CLASS, ObjectClass::PublicKey.number())
-        .number(A::KEY_TYPE, public.algorithm().key_type())
-        .flag(A::TOKEN, false)
+    let template = template::object(ObjectClass::PublicKey, public.algorithm().key_type(), false)
         .flag(A::PRIVATE, false)
         .usages(ObjectClass::PublicKey, |usage| usages.contains(&usage))
         .extend(public_attributes)

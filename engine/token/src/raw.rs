@@ -9,9 +9,10 @@ use cryptoki_sys::{
     CKZ_DATA_SPECIFIED,
 };
 use keyraft_core::domain::{AttributeType, AttributeValue, Mechanism, Parameters};
+use std::any::Any;
 use std::ffi::c_void;
 use std::ptr::null_mut;
-use zeroize::{Zeroize, Zeroizing};
+use zeroize::Zeroizing;
 
 /// A length as a C type.
 pub(super) fn length(bytes: &[u8]) -> CK_ULONG {
@@ -71,40 +72,18 @@ impl RawTemplate {
 /// A mechanism as a C structure, with the parameters that it points to.
 pub(super) struct RawMechanism {
     raw: CK_MECHANISM,
-    bytes: Vec<Vec<u8>>,
-    /// Owns the data that `raw` points to.
-    _parameters: RawParameters,
-}
-
-#[expect(dead_code, reason = "the boxes are only kept; C reads them")]
-enum RawParameters {
-    Plain,
-    Pss(Box<CK_RSA_PKCS_PSS_PARAMS>),
-    Oaep(Box<CK_RSA_PKCS_OAEP_PARAMS>),
-    Gcm(Box<CK_GCM_PARAMS>),
-    Ccm(Box<CK_CCM_PARAMS>),
-    Ctr(Box<CK_AES_CTR_PARAMS>),
-    Ecdh(Box<CK_ECDH1_DERIVE_PARAMS>),
-    Eddsa(Box<CK_EDDSA_PARAMS>),
-    Hkdf(Box<CK_HKDF_PARAMS>),
-    CbcEncryptData(Box<CK_AES_CBC_ENCRYPT_DATA_PARAMS>),
-    StringData(Box<CK_KEY_DERIVATION_STRING_DATA>),
-    Number(Box<CK_ULONG>),
-    RsaAesWrap(Box<CK_RSA_AES_KEY_WRAP_PARAMS>, Box<CK_RSA_PKCS_OAEP_PARAMS>),
-    SignContext(Box<CK_SIGN_ADDITIONAL_CONTEXT>),
-    HashSignContext(Box<CK_HASH_SIGN_ADDITIONAL_CONTEXT>),
+    _data: ParameterData,
 }
 
 impl RawMechanism {
     pub fn new(mechanism: &Mechanism) -> Self {
-        let mut bytes = Vec::new();
-        let (parameters, pointer, size) = raw_parameters(&mechanism.parameters, &mut bytes);
-        let raw = CK_MECHANISM {
-            mechanism: mechanism.number,
-            pParameter: pointer,
-            ulParameterLen: size as CK_ULONG,
+        let mut data = ParameterData::default();
+        let (pointer, size) = match &mechanism.parameters {
+            Parameters::Bytes(value) => (data.buffer(value).cast(), length(value)),
+            other => data.structure(other).map_or((null_mut(), 0), |structure| data.keep(structure)),
         };
-        Self { raw, bytes, _parameters: parameters }
+        let raw = CK_MECHANISM { mechanism: mechanism.number, pParameter: pointer, ulParameterLen: size };
+        Self { raw, _data: data }
     }
 
     pub fn pointer(&mut self) -> *mut CK_MECHANISM {
@@ -112,174 +91,115 @@ impl RawMechanism {
     }
 }
 
-impl Drop for RawMechanism {
-    fn drop(&mut self) {
-        self.bytes.iter_mut().for_each(Zeroize::zeroize);
+/// Owns what a mechanism points to. Moving a Vec or a Box does not move its heap allocation, so the addresses are
+/// valid as long as this exists.
+#[derive(Default)]
+struct ParameterData {
+    buffers: Vec<Zeroizing<Vec<u8>>>,
+    structures: Vec<Box<dyn Any>>,
+}
+
+impl ParameterData {
+    /// The address of a copy. Null if there are no bytes.
+    fn buffer(&mut self, value: &[u8]) -> *mut u8 {
+        self.buffers.push(value.to_vec().into());
+        self.buffers.last_mut().filter(|copy| !copy.is_empty()).map_or(null_mut(), |copy| copy.as_mut_ptr())
     }
-}
 
-/// Copies bytes to a stable address: moving a Vec does not move its heap allocation, so the address is valid
-/// as long as `kept` exists.
-fn copy_to_buffer(buffers: &mut Vec<Vec<u8>>, value: &[u8]) -> *mut u8 {
-    buffers.push(value.to_vec());
-    buffers
-        .last_mut()
-        .filter(|buffers| !buffers.is_empty())
-        .map_or(null_mut(), |buffers| buffers.as_mut_ptr())
-}
+    /// The address and the size of a structure.
+    fn keep(&mut self, mut structure: Box<dyn Any>) -> (*mut c_void, CK_ULONG) {
+        let size = size_of_val(&*structure) as CK_ULONG;
+        let pointer = (&raw mut *structure).cast();
+        self.structures.push(structure);
+        (pointer, size)
+    }
 
-/// A boxed structure with its address and length.
-macro_rules! boxed {
-    ($kind:ident, $value:expr) => {{
-        let mut value = Box::new($value);
-        let (pointer, size) = ((&raw mut *value).cast(), size_of_val(&*value));
-        (RawParameters::$kind(value), pointer, size)
-    }};
-}
-
-fn raw_parameters(
-    parameters: &Parameters,
-    buffers: &mut Vec<Vec<u8>>,
-) -> (RawParameters, *mut c_void, usize) {
-    match parameters {
-        Parameters::None => (RawParameters::Plain, null_mut(), 0),
-        Parameters::Bytes(value) => {
-            (RawParameters::Plain, copy_to_buffer(buffers, value).cast(), value.len())
-        }
-        Parameters::Number(number) => boxed!(Number, *number),
-        Parameters::Pss { hash, mgf, salt_bytes } => {
-            boxed!(Pss, CK_RSA_PKCS_PSS_PARAMS { hashAlg: *hash, mgf: *mgf, sLen: *salt_bytes })
-        }
-        Parameters::Oaep { hash, mgf, label } => boxed!(Oaep, raw_oaep(*hash, *mgf, label, buffers)),
-        Parameters::Gcm { .. } | Parameters::Ccm { .. } | Parameters::Ctr { .. } => {
-            raw_modes(parameters, buffers)
-        }
-        Parameters::Eddsa { prehash, context } => boxed!(
-            Eddsa,
-            CK_EDDSA_PARAMS {
+    fn structure(&mut self, parameters: &Parameters) -> Option<Box<dyn Any>> {
+        Some(match parameters {
+            Parameters::None | Parameters::Bytes(_) => return None,
+            Parameters::Number(number) => Box::<CK_ULONG>::new(*number),
+            Parameters::Oaep { hash, mgf, label } => self.oaep(*hash, *mgf, label),
+            Parameters::RsaAesWrap { aes_bits, hash, mgf, label } => {
+                let oaep = self.oaep(*hash, *mgf, label);
+                let (oaep, _) = self.keep(oaep);
+                Box::new(CK_RSA_AES_KEY_WRAP_PARAMS { ulAESKeyBits: *aes_bits, pOAEPParams: oaep.cast() })
+            }
+            Parameters::Pss { hash, mgf, salt_bytes } => {
+                Box::new(CK_RSA_PKCS_PSS_PARAMS { hashAlg: *hash, mgf: *mgf, sLen: *salt_bytes })
+            }
+            Parameters::Eddsa { prehash, context } => Box::new(CK_EDDSA_PARAMS {
                 phFlag: CK_BBOOL::from(*prehash),
                 ulContextDataLen: length(context),
-                pContextData: copy_to_buffer(buffers, context),
-            }
-        ),
-        Parameters::SignContext { hedge, context } => boxed!(
-            SignContext,
-            CK_SIGN_ADDITIONAL_CONTEXT {
+                pContextData: self.buffer(context),
+            }),
+            Parameters::SignContext { hedge, context } => Box::new(CK_SIGN_ADDITIONAL_CONTEXT {
                 hedgeVariant: *hedge,
-                pContext: copy_to_buffer(buffers, context),
+                pContext: self.buffer(context),
                 ulContextLen: length(context),
+            }),
+            Parameters::HashSignContext { hedge, context, hash } => {
+                Box::new(CK_HASH_SIGN_ADDITIONAL_CONTEXT {
+                    hedgeVariant: *hedge,
+                    pContext: self.buffer(context),
+                    ulContextLen: length(context),
+                    hash: *hash,
+                })
             }
-        ),
-        Parameters::HashSignContext { hedge, context, hash } => boxed!(
-            HashSignContext,
-            CK_HASH_SIGN_ADDITIONAL_CONTEXT {
-                hedgeVariant: *hedge,
-                pContext: copy_to_buffer(buffers, context),
-                ulContextLen: length(context),
-                hash: *hash,
-            }
-        ),
-        Parameters::RsaAesWrap { aes_bits, hash, mgf, label } => {
-            let mut oaep = Box::new(raw_oaep(*hash, *mgf, label, buffers));
-            let pointer = &raw mut *oaep;
-            let mut wrap =
-                Box::new(CK_RSA_AES_KEY_WRAP_PARAMS { ulAESKeyBits: *aes_bits, pOAEPParams: pointer });
-            let pointer = (&raw mut *wrap).cast();
-            (RawParameters::RsaAesWrap(wrap, oaep), pointer, size_of::<CK_RSA_AES_KEY_WRAP_PARAMS>())
-        }
-        Parameters::Ecdh { .. }
-        | Parameters::Hkdf { .. }
-        | Parameters::CbcEncryptData { .. }
-        | Parameters::StringData(_) => raw_derivation(parameters, buffers),
-    }
-}
-
-fn raw_oaep(hash: u64, mgf: u64, label: &[u8], buffers: &mut Vec<Vec<u8>>) -> CK_RSA_PKCS_OAEP_PARAMS {
-    CK_RSA_PKCS_OAEP_PARAMS {
-        hashAlg: hash,
-        mgf,
-        source: CKZ_DATA_SPECIFIED,
-        pSourceData: copy_to_buffer(buffers, label).cast(),
-        ulSourceDataLen: length(label),
-    }
-}
-
-/// The parameters of AES modes.
-fn raw_modes(parameters: &Parameters, buffers: &mut Vec<Vec<u8>>) -> (RawParameters, *mut c_void, usize) {
-    match parameters {
-        Parameters::Gcm { iv, aad, tag_bits } => boxed!(
-            Gcm,
-            CK_GCM_PARAMS {
-                pIv: copy_to_buffer(buffers, iv),
+            Parameters::Gcm { iv, aad, tag_bits } => Box::new(CK_GCM_PARAMS {
+                pIv: self.buffer(iv),
                 ulIvLen: length(iv),
                 ulIvBits: length(iv) * 8,
-                pAAD: copy_to_buffer(buffers, aad),
+                pAAD: self.buffer(aad),
                 ulAADLen: length(aad),
                 ulTagBits: *tag_bits,
-            }
-        ),
-        Parameters::Ccm { data_bytes, nonce, aad, mac_bytes } => boxed!(
-            Ccm,
-            CK_CCM_PARAMS {
+            }),
+            Parameters::Ccm { data_bytes, nonce, aad, mac_bytes } => Box::new(CK_CCM_PARAMS {
                 ulDataLen: *data_bytes,
-                pNonce: copy_to_buffer(buffers, nonce),
+                pNonce: self.buffer(nonce),
                 ulNonceLen: length(nonce),
-                pAAD: copy_to_buffer(buffers, aad),
+                pAAD: self.buffer(aad),
                 ulAADLen: length(aad),
                 ulMACLen: *mac_bytes,
+            }),
+            Parameters::Ctr { counter_bits, block } => {
+                Box::new(CK_AES_CTR_PARAMS { ulCounterBits: *counter_bits, cb: *block })
             }
-        ),
-        Parameters::Ctr { counter_bits, block } => {
-            boxed!(Ctr, CK_AES_CTR_PARAMS { ulCounterBits: *counter_bits, cb: *block })
-        }
-        _ => (RawParameters::Plain, null_mut(), 0),
-    }
-}
-
-/// The parameters of key derivations.
-fn raw_derivation(
-    parameters: &Parameters,
-    buffers: &mut Vec<Vec<u8>>,
-) -> (RawParameters, *mut c_void, usize) {
-    match parameters {
-        Parameters::Ecdh { kdf, shared, public } => boxed!(
-            Ecdh,
-            CK_ECDH1_DERIVE_PARAMS {
+            Parameters::Ecdh { kdf, shared, public } => Box::new(CK_ECDH1_DERIVE_PARAMS {
                 kdf: *kdf,
                 ulSharedDataLen: length(shared),
-                pSharedData: copy_to_buffer(buffers, shared),
+                pSharedData: self.buffer(shared),
                 ulPublicDataLen: length(public),
-                pPublicData: copy_to_buffer(buffers, public),
-            }
-        ),
-        Parameters::Hkdf { extract, expand, hash, salt, info } => boxed!(
-            Hkdf,
-            CK_HKDF_PARAMS {
+                pPublicData: self.buffer(public),
+            }),
+            Parameters::Hkdf { extract, expand, hash, salt, info } => Box::new(CK_HKDF_PARAMS {
                 bExtract: CK_BBOOL::from(*extract),
                 bExpand: CK_BBOOL::from(*expand),
                 prfHashMechanism: *hash,
                 ulSaltType: if salt.is_some() { CKF_HKDF_SALT_DATA } else { CKF_HKDF_SALT_NULL },
-                pSalt: copy_to_buffer(buffers, salt.as_deref().unwrap_or_default()),
+                pSalt: self.buffer(salt.as_deref().unwrap_or_default()),
                 ulSaltLen: length(salt.as_deref().unwrap_or_default()),
                 hSaltKey: 0,
-                pInfo: copy_to_buffer(buffers, info),
+                pInfo: self.buffer(info),
                 ulInfoLen: length(info),
-            }
-        ),
-        Parameters::CbcEncryptData { iv, data } => boxed!(
-            CbcEncryptData,
-            CK_AES_CBC_ENCRYPT_DATA_PARAMS {
+            }),
+            Parameters::CbcEncryptData { iv, data } => Box::new(CK_AES_CBC_ENCRYPT_DATA_PARAMS {
                 iv: *iv,
-                pData: copy_to_buffer(buffers, data),
-                length: length(data)
+                pData: self.buffer(data),
+                length: length(data),
+            }),
+            Parameters::StringData(data) => {
+                Box::new(CK_KEY_DERIVATION_STRING_DATA { pData: self.buffer(data), ulLen: length(data) })
             }
-        ),
-        Parameters::StringData(data) => {
-            boxed!(
-                StringData,
-                CK_KEY_DERIVATION_STRING_DATA { pData: copy_to_buffer(buffers, data), ulLen: length(data) }
-            )
-        }
-        _ => (RawParameters::Plain, null_mut(), 0),
+        })
+    }
+
+    fn oaep(&mut self, hash: u64, mgf: u64, label: &[u8]) -> Box<dyn Any> {
+        Box::new(CK_RSA_PKCS_OAEP_PARAMS {
+            hashAlg: hash,
+            mgf,
+            source: CKZ_DATA_SPECIFIED,
+            pSourceData: self.buffer(label).cast(),
+            ulSourceDataLen: length(label),
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! RSA operations outside of the token: encryption to a member's key or to the offline recovery key, and
 //! decryption with the latter.
 
-use super::TokenError;
+use super::{Result, TokenError};
 use aws_lc_rs::rsa::{
     OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, OaepPublicEncryptingKey, PrivateDecryptingKey,
     PublicEncryptingKey,
@@ -12,7 +12,7 @@ use std::fmt;
 use zeroize::Zeroizing;
 
 /// Encrypts to an RSA public key (SubjectPublicKeyInfo, RSA-OAEP with SHA-1).
-pub(super) fn encrypt(recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>, TokenError> {
+pub(super) fn encrypt(recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
     /// The maximum for RSA-2048 with OAEP, less a margin for a longer hash.
     const PLAINTEXT_MAX_BYTES: usize = 190;
     const INVALID: TokenError = TokenError::BadInput("no RSA public key (SubjectPublicKeyInfo, DER)");
@@ -45,7 +45,7 @@ impl RecoveryKey {
     ///
     /// # Errors
     /// It is not an RSA private key.
-    pub fn from_der(bytes: &[u8]) -> Result<Self, TokenError> {
+    pub fn from_der(bytes: &[u8]) -> Result<Self> {
         const INVALID: TokenError = TokenError::BadInput("no RSA private key (PKCS#8 or PKCS#1)");
         let key = PrivateKey::parse(bytes).or_else(|| PrivateKey::from_pkcs1(bytes)).ok_or(INVALID)?;
         let public = match (key.algorithm, &key.values[..]) {
@@ -74,7 +74,7 @@ impl RecoveryKey {
     ///
     /// # Errors
     /// It was encrypted to another key, or altered.
-    pub fn decrypt(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    pub fn decrypt(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
         const INVALID: TokenError = TokenError::BadInput("the recovery key does not decrypt it");
         let key = PrivateDecryptingKey::from_pkcs8(&self.pkcs8).map_err(|_| INVALID)?;
         let key = OaepPrivateDecryptingKey::new(key).map_err(|_| INVALID)?;

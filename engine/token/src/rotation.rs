@@ -7,7 +7,7 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::token_state::TokenInner;
 use super::watchdog::Work;
-use super::{Token, TokenError, TransferMode, key_check, template};
+use super::{Result, Token, TokenError, TransferMode, key_check, template};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, Generation, KeyAlgorithm, WrapAlgorithm, WrappedKey,
 };
@@ -29,7 +29,7 @@ impl Token {
     ///
     /// # Errors
     /// A recipient is not an RSA key, or the token refuses an operation.
-    pub async fn generate_smk(&self, recipients: Vec<Vec<u8>>) -> Result<GeneratedSmk, TokenError> {
+    pub async fn generate_smk(&self, recipients: Vec<Vec<u8>>) -> Result<GeneratedSmk> {
         self.with_session(Work::Write, move |inner, session| inner.generate_smk(session, &recipients)).await
     }
 
@@ -44,7 +44,7 @@ impl Token {
         to: TransferMode,
         record: &AttributeRecord,
         key: &WrappedKey,
-    ) -> Result<WrappedKey, TokenError> {
+    ) -> Result<WrappedKey> {
         let (record, key) = (record.clone(), key.clone());
         self.with_session(Work::Write, move |inner, session| {
             let exclusive = inner.object_lock.write();
@@ -71,13 +71,13 @@ impl Token {
     ///
     /// # Errors
     /// The token fails, or still has the object.
-    pub async fn retire_smk(&self, generation: Generation) -> Result<(), TokenError> {
+    pub async fn retire_smk(&self, generation: Generation) -> Result<()> {
         self.with_session(Work::Write, move |inner, _| inner.retire_smk(generation)).await
     }
 }
 
 impl TokenInner {
-    fn generate_smk(&self, session: &Session, recipients: &[Vec<u8>]) -> Result<GeneratedSmk, TokenError> {
+    fn generate_smk(&self, session: &Session, recipients: &[Vec<u8>]) -> Result<GeneratedSmk> {
         let transport = self.member_key(Purpose::Transport)?;
         let _exclusive = self.object_lock.write();
         let mut temporary = TempObjects::new(session);
@@ -97,7 +97,7 @@ impl TokenInner {
         to: &TransferMode,
         record: &AttributeRecord,
         wrapped: &WrappedKey,
-    ) -> Result<WrappedKey, TokenError> {
+    ) -> Result<WrappedKey> {
         if let Some(recipients) = to.cloning.as_ref().filter(|_| wrapped.algorithm == WrapAlgorithm::Cloned) {
             return self.change_recipients(session, from, &wrapped.bytes, recipients);
         }
@@ -114,7 +114,7 @@ impl TokenInner {
         from: Generation,
         record: &AttributeRecord,
         wrapped: &WrappedKey,
-    ) -> Result<(KeyAlgorithm, GeneratedKey), TokenError> {
+    ) -> Result<(KeyAlgorithm, GeneratedKey)> {
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
         self.check_supported(algorithm, false)?;
         let extractable = template::key(algorithm, false, true, true)
@@ -131,7 +131,7 @@ impl TokenInner {
         Ok((algorithm, key))
     }
 
-    fn retire_smk(&self, generation: Generation) -> Result<(), TokenError> {
+    fn retire_smk(&self, generation: Generation) -> Result<()> {
         let tag = Tag::Smk(self.group()?, generation);
         let _exclusive = self.object_lock.write();
         let stored: Vec<Handle> = {

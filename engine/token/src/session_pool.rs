@@ -1,10 +1,10 @@
 //! The sessions of a token, the queue of tasks for its worker threads, and the session pool for callers that
 //! execute PKCS#11 calls on their own thread.
 
-use super::TokenError;
 use super::backend::Session;
 use super::token_state::{TokenInner, broken};
 use super::watchdog::{RunningCalls, Work};
+use super::{Result, TokenError};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use parking_lot::{Condvar, Mutex};
@@ -28,11 +28,7 @@ pub(super) trait TokenJob: Send {
 pub(super) struct WorkerSession(Option<Session>);
 
 impl WorkerSession {
-    pub fn with<T>(
-        &mut self,
-        inner: &TokenInner,
-        work: impl FnOnce(&Session) -> Result<T, TokenError>,
-    ) -> Result<T, TokenError> {
+    pub fn with<T>(&mut self, inner: &TokenInner, work: impl FnOnce(&Session) -> Result<T>) -> Result<T> {
         let session = match self.0.take() {
             Some(session) => session,
             None => {
@@ -71,7 +67,7 @@ impl Queue {
         self.inner.lock().jobs.len()
     }
 
-    pub fn push(&self, job: Box<dyn TokenJob>, is_urgent: bool) -> Result<(), TokenError> {
+    pub fn push(&self, job: Box<dyn TokenJob>, is_urgent: bool) -> Result<()> {
         let mut state = self.inner.lock();
         if state.closed {
             return Err(TokenError::Closed);
@@ -142,10 +138,7 @@ impl CallerSessions {
 
     /// Runs `work` with a free session. Waits for one for at most [`limits::ATTEMPT`], and not at all while a
     /// call hangs.
-    pub fn with<T>(
-        &self,
-        work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T, TokenError>,
-    ) -> Result<T, TokenError> {
+    pub fn with<T>(&self, work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T>) -> Result<T> {
         let inner = self.inner.upgrade().ok_or(TokenError::Closed)?;
         let mut worker = self.borrow()?;
         let result = {
@@ -163,7 +156,7 @@ impl CallerSessions {
         result.unwrap_or(Err(TokenError::Closed))
     }
 
-    fn borrow(&self) -> Result<WorkerSession, TokenError> {
+    fn borrow(&self) -> Result<WorkerSession> {
         let deadline = Clock.now() + limits::ATTEMPT;
         let mut pool = self.pool.lock();
         loop {

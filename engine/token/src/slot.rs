@@ -6,8 +6,10 @@ use super::error::{Fault, retry};
 use super::library::{self, load};
 use super::tag::Tag;
 use super::template::{self, Template};
-use super::token_state::{Abilities, HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
-use super::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, fips, key_check, key_wrap, probe};
+use super::token_state::{HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
+use super::{
+    ModuleSource, Pin, Result, SlotChoice, TokenConfig, TokenError, fips, key_check, key_wrap, probe,
+};
 use cryptoki_sys::{
     CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_COUNT_LOW, CKF_USER_PIN_FINAL_TRY,
     CKF_USER_PIN_INITIALIZED, CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_FAILED,
@@ -31,7 +33,7 @@ use std::sync::atomic::AtomicU64;
 const TEMPORARY_DIR_HEX_DIGITS: usize = 16;
 
 /// Opens a token without starting its threads.
-pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
+pub(super) fn open(config: &TokenConfig) -> Result<TokenInner> {
     let _library = library::hold();
     let (module, slot) = find(&config.source, &config.slot)?;
     let slot_lock = SlotLock::take(module, slot)?;
@@ -49,18 +51,16 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
     let residency = config.residency.unwrap_or(default);
     let identity = identity_of(info);
     let is_fips = config.fips.map_or_else(|| fips::has_fips_validation(&owner_session), Ok)?;
-    let (abilities, mut profile) = probe_in_own_session(module, slot, identity, residency, is_fips)?;
+    // The probe causes errors on purpose, and a failed operation can invalidate its session.
+    let (abilities, mut profile) =
+        probe::probe((module, slot), &module.open(slot)?, identity, residency, is_fips)?;
     if matches!(config.source, ModuleSource::Embedded { .. }) {
         profile.wrap_formats.insert(WrapAlgorithm::InEnvelope);
     }
     let key = health_check_key(&owner_session, &found)?;
     let expected = key_check::encrypt_zeros(&owner_session, key)?;
-    let health_check_key = HealthCheckKey {
-        key,
-        expected,
-        signer: signer(&owner_session, &profile),
-        file: database(&config.source),
-    };
+    let signer = signer(&owner_session, &profile);
+    let health_check = HealthCheckKey { key, expected, signer, file: database(&config.source) };
     // SoftHSM accepts a login although it cannot write its files, and fails from then on.
     module.token_info(slot)?;
     let index = Mutex::new(Index { found, ..Index::default() });
@@ -73,7 +73,7 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner, TokenError> {
         uses: AtomicU64::new(0),
         abilities,
         state,
-        health_check: health_check_key,
+        health_check,
         _slot_lock: slot_lock,
     })
 }
@@ -83,7 +83,7 @@ fn open_user_session(
     slot: u64,
     info: &TokenInfo,
     config: &TokenConfig,
-) -> Result<Session, TokenError> {
+) -> Result<Session> {
     let session = module.open(slot)?;
     if config.pin.is_none() && info.flags & CKF_PROTECTED_AUTHENTICATION_PATH == 0 {
         return Err(TokenError::NeedsPin);
@@ -105,7 +105,7 @@ fn open_user_session(
 ///
 /// # Errors
 /// Opening the token would fail in the same way.
-pub fn try_operations(config: &TokenConfig) -> Result<(), TokenError> {
+pub fn try_operations(config: &TokenConfig) -> Result<()> {
     let _library = library::hold();
     let (module, slot) = find(&config.source, &config.slot)?;
     let session = open_user_session(module, slot, &module.token_info(slot)?, config)?;
@@ -123,7 +123,7 @@ fn identity_of(info: TokenInfo) -> TokenIdentity {
 ///
 /// # Errors
 /// The library cannot be used, or the token does not answer.
-pub fn identify(source: &ModuleSource, choice: &SlotChoice) -> Result<TokenIdentity, TokenError> {
+pub fn identify(source: &ModuleSource, choice: &SlotChoice) -> Result<TokenIdentity> {
     let _library = library::hold();
     let (module, slot) = find(source, choice)?;
     Ok(identity_of(module.token_info(slot)?))
@@ -133,24 +133,12 @@ pub fn identify(source: &ModuleSource, choice: &SlotChoice) -> Result<TokenIdent
 ///
 /// # Errors
 /// No PIN is configured, the token is open or does not answer, or it refuses one of the PINs.
-pub fn unlock(config: &TokenConfig, so_pin: &Pin) -> Result<(), TokenError> {
+pub fn unlock(config: &TokenConfig, so_pin: &Pin) -> Result<()> {
     let pin = config.pin.as_ref().ok_or(TokenError::BadInput("no PIN is configured for the token"))?;
     let _library = library::hold();
     let (module, slot) = find(&config.source, &config.slot)?;
     let _slot_lock = SlotLock::take(module, slot)?;
     set_user_pin(module, slot, so_pin, pin)
-}
-
-/// The probe causes errors on purpose, and a failed operation can invalidate its session.
-fn probe_in_own_session(
-    module: &'static Module,
-    slot: u64,
-    identity: TokenIdentity,
-    residency: Residency,
-    is_fips: bool,
-) -> Result<(Abilities, TokenCapabilities), TokenError> {
-    let session = module.open(slot)?;
-    probe::probe((module, slot), &session, identity, residency, is_fips)
 }
 
 fn database(source: &ModuleSource) -> Option<(PathBuf, u64, u64)> {
@@ -162,18 +150,18 @@ fn database(source: &ModuleSource) -> Option<(PathBuf, u64, u64)> {
 }
 
 #[cfg(feature = "embedded")]
-fn embedded(dir: &Path) -> Result<(&'static Module, u64), TokenError> {
+fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
     super::embedded::slot(dir)
 }
 
 #[cfg(not(feature = "embedded"))]
-fn embedded(dir: &Path) -> Result<(&'static Module, u64), TokenError> {
+fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
     let reason = "this build has no embedded token: use a PKCS#11 library instead".to_string();
     Err(TokenError::Folder { dir: dir.to_path_buf(), reason })
 }
 
 /// The library and the slot of the configured token.
-fn find(source: &ModuleSource, choice: &SlotChoice) -> Result<(&'static Module, u64), TokenError> {
+fn find(source: &ModuleSource, choice: &SlotChoice) -> Result<(&'static Module, u64)> {
     let path = match source {
         ModuleSource::Embedded { dir } => {
             if !dir.join("token.sql").is_file() {
@@ -210,7 +198,7 @@ fn find(source: &ModuleSource, choice: &SlotChoice) -> Result<(&'static Module, 
 type Slots = (Vec<(u64, TokenInfo)>, Vec<String>);
 
 /// A slot that fails may belong to any other device, so it does not hide the others.
-fn list_slots(module: &Module) -> Result<Slots, TokenError> {
+fn list_slots(module: &Module) -> Result<Slots> {
     let (mut tokens, mut failures) = (Vec::new(), Vec::new());
     for slot in module.slots()? {
         match module.token_info(slot) {
@@ -223,7 +211,7 @@ fn list_slots(module: &Module) -> Result<Slots, TokenError> {
 
 /// The only slot, if its token is initialised and matches the configuration.
 #[cfg(feature = "test-hooks")]
-fn model_slot(module: &'static Module, choice: &SlotChoice) -> Result<(&'static Module, u64), TokenError> {
+fn model_slot(module: &'static Module, choice: &SlotChoice) -> Result<(&'static Module, u64)> {
     let info = module.token_info(0)?;
     let is_initialized = info.flags & CKF_TOKEN_INITIALIZED != 0;
     if is_initialized && is_match(choice, &info) { Ok((module, 0)) } else { Err(no_slot(choice, &[info])) }
@@ -255,7 +243,7 @@ fn describe(choice: &SlotChoice, tokens: &[TokenInfo]) -> (String, String) {
     (choice, found)
 }
 
-fn log_in(session: &Session, user: User, pin: Option<&Pin>) -> Result<(), TokenError> {
+fn log_in(session: &Session, user: User, pin: Option<&Pin>) -> Result<()> {
     match session.login(user, pin.map(Pin::expose)) {
         Ok(()) | Err(Fault { code: CKR_USER_ALREADY_LOGGED_IN, .. }) => Ok(()),
         Err(Fault { code: CKR_PIN_INCORRECT | CKR_PIN_INVALID | CKR_PIN_LEN_RANGE, .. }) => {
@@ -295,7 +283,7 @@ pub(super) fn classify_object(session: &Session, object: Handle) -> Result<Objec
 }
 
 /// Destroys partly created objects, and indexes the complete ones. Complete objects are never destroyed here.
-fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>>, TokenError> {
+fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>>> {
     let mut found: BTreeMap<Tag, Vec<Handle>> = BTreeMap::new();
     // With the error, if it could not be read.
     let mut partial = BTreeMap::new();
@@ -330,7 +318,7 @@ fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>
 }
 
 /// The key for health checks. Created if the token does not have it.
-fn health_check_key(session: &Session, found: &BTreeMap<Tag, Vec<Handle>>) -> Result<Handle, TokenError> {
+fn health_check_key(session: &Session, found: &BTreeMap<Tag, Vec<Handle>>) -> Result<Handle> {
     if let Some(handle) = found.get(&Tag::HealthCheck).and_then(|handles| handles.first()) {
         return Ok(*handle);
     }
@@ -338,14 +326,13 @@ fn health_check_key(session: &Session, found: &BTreeMap<Tag, Vec<Handle>>) -> Re
 }
 
 /// A token object if it has a tag.
-fn generate_encryption_key(session: &Session, tag: Option<Tag>) -> Result<Handle, TokenError> {
+fn generate_encryption_key(session: &Session, tag: Option<Tag>) -> Result<Handle> {
     let algorithm = KeyAlgorithm::Aes { bits: 128 };
     let mut template = template::key(algorithm, tag.is_some(), true, false)
         .usages(ObjectClass::SecretKey, |usage| usage == A::ENCRYPT)
         .number(A::VALUE_LEN, 16);
-    if let Some(tag) = tag.map(|tag| tag.text()) {
-        template =
-            template.bytes(A::ID, tag.as_bytes()).bytes(A::LABEL, tag.as_bytes()).flag(A::MODIFIABLE, false);
+    if let Some(tag) = tag {
+        template = template.tagged(tag).flag(A::MODIFIABLE, false);
     }
     Ok(session.generate(&Mechanism::plain(algorithm.generator()), &template)?)
 }
@@ -361,7 +348,7 @@ fn signer(session: &Session, profile: &TokenCapabilities) -> Option<(Handle, Pub
 ///
 /// # Errors
 /// A token exists, or the library cannot be used.
-pub fn refuse_existing(source: &ModuleSource, label: &str) -> Result<(), TokenError> {
+pub fn refuse_existing(source: &ModuleSource, label: &str) -> Result<()> {
     match source {
         ModuleSource::Library { path } => match find_by_label(load(path)?, label)? {
             Some(_) => {
@@ -388,12 +375,7 @@ pub fn refuse_existing(source: &ModuleSource, label: &str) -> Result<(), TokenEr
 ///
 /// # Errors
 /// Like [`initialize`].
-pub fn finish_initialize(
-    source: &ModuleSource,
-    label: &str,
-    so_pin: &Pin,
-    pin: &Pin,
-) -> Result<(), TokenError> {
+pub fn finish_initialize(source: &ModuleSource, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
     match source {
         ModuleSource::Library { path } => {
             let module = load(path)?;
@@ -412,7 +394,7 @@ pub fn finish_initialize(
 }
 
 /// The token of a library with this label. A slot that fails may have it, and a second one would stop its member.
-fn find_by_label(module: &'static Module, label: &str) -> Result<Option<(u64, TokenInfo)>, TokenError> {
+fn find_by_label(module: &'static Module, label: &str) -> Result<Option<(u64, TokenInfo)>> {
     let (tokens, failures) = list_slots(module)?;
     let found =
         tokens.into_iter().find(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0 && info.label == label);
@@ -426,7 +408,7 @@ fn find_by_label(module: &'static Module, label: &str) -> Result<Option<(u64, To
 ///
 /// # Errors
 /// The library or directory cannot be used, there is no free slot, or the token refuses a PIN.
-pub fn initialize(source: &ModuleSource, label: &str, so_pin: &Pin, pin: &Pin) -> Result<(), TokenError> {
+pub fn initialize(source: &ModuleSource, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
     if label.is_empty() || label.len() > 32 {
         return Err(TokenError::BadInput("a token's label has 1 to 32 bytes"));
     }
@@ -497,7 +479,7 @@ fn remove_unfinished_tokens(dir: &Path) {
 
 /// A token is unusable if the process is killed while creating it. So it is created in a temporary directory,
 /// which is renamed when it is complete.
-fn initialize_folder(dir: &Path, label: &str, so_pin: &Pin, pin: &Pin) -> Result<(), TokenError> {
+fn initialize_folder(dir: &Path, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     let dir_error = |reason: String| TokenError::Folder { dir: dir.to_path_buf(), reason };
     remove_unfinished_tokens(dir);
@@ -527,13 +509,7 @@ fn initialize_folder(dir: &Path, label: &str, so_pin: &Pin, pin: &Pin) -> Result
     result
 }
 
-fn initialize_slot(
-    module: &'static Module,
-    slot: u64,
-    label: &str,
-    so_pin: &Pin,
-    pin: &Pin,
-) -> Result<(), TokenError> {
+fn initialize_slot(module: &'static Module, slot: u64, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
     module.init_token(slot, so_pin.expose(), label).map_err(pin_error)?;
     set_user_pin(module, slot, so_pin, pin)
 }
@@ -548,7 +524,7 @@ fn pin_error(fault: Fault) -> TokenError {
     }
 }
 
-fn set_user_pin(module: &'static Module, slot: u64, so_pin: &Pin, pin: &Pin) -> Result<(), TokenError> {
+fn set_user_pin(module: &'static Module, slot: u64, so_pin: &Pin, pin: &Pin) -> Result<()> {
     let session = module.open(slot)?;
     log_in(&session, User::SecurityOfficer, Some(so_pin))?;
     session.init_pin(pin.expose()).map_err(pin_error)?;

@@ -10,7 +10,7 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{MemberKey, Smk, TokenInner};
-use super::{NewSmk, RecoveryKey, SmkPresence, TokenError, TokenErrorCause, key_wrap};
+use super::{NewSmk, RecoveryKey, Result, SmkPresence, TokenError, TokenErrorCause, key_wrap};
 use cryptoki_sys::{CKG_MGF1_SHA1, CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKR_VENDOR_DEFINED};
 use keyraft_core::domain::{
     AttributeType as A, Generation, KeyAlgorithm, Mechanism, ObjectClass, Parameters,
@@ -38,41 +38,25 @@ pub(super) enum Purpose {
 
 impl TokenInner {
     /// The member's key for a purpose. Created if the token does not have it.
-    pub fn member_key(&self, purpose: Purpose) -> Result<MemberKey, TokenError> {
+    pub fn member_key(&self, purpose: Purpose) -> Result<MemberKey> {
         let _exclusive = self.object_lock.write();
-        let (known, found) = {
-            let index = self.state.index.lock();
-            let (known, tag) = match purpose {
-                Purpose::Transport => (index.transport.clone(), Tag::Transport),
-                Purpose::Unlock => (index.unlock.clone(), Tag::Unlock),
-            };
-            (known, index.found.get(&tag).and_then(|handles| handles.first().copied()))
-        };
-        if let Some(known) = known {
-            return Ok(known);
+        let tag = if purpose == Purpose::Transport { Tag::Transport } else { Tag::Unlock };
+        if let Some(known) = self.state.index.lock().member_keys.get(&tag) {
+            return Ok(known.clone());
         }
+        let found = self.state.index.lock().found.get(&tag).and_then(|handles| handles.first().copied());
         let handle = match found {
             Some(handle) => handle,
-            None => self.create_member_key(purpose)?,
+            None => self.create_member_key(purpose, tag)?,
         };
         let key = MemberKey { handle, public: read_public(&self.owner_session, handle, MEMBER_KEY)? };
-        let mut index = self.state.index.lock();
-        match purpose {
-            Purpose::Transport => index.transport = Some(key.clone()),
-            Purpose::Unlock => index.unlock = Some(key.clone()),
-        }
+        self.state.index.lock().member_keys.insert(tag, key.clone());
         Ok(key)
     }
 
-    fn create_member_key(&self, purpose: Purpose) -> Result<Handle, TokenError> {
-        let (tag, usage) = match purpose {
-            Purpose::Transport => (Tag::Transport, A::UNWRAP),
-            Purpose::Unlock => (Tag::Unlock, A::DECRYPT),
-        };
-        let public = Template::default()
-            .number(A::CLASS, ObjectClass::PublicKey.number())
-            .number(A::KEY_TYPE, MEMBER_KEY.key_type())
-            .flag(A::TOKEN, false)
+    fn create_member_key(&self, purpose: Purpose, tag: Tag) -> Result<Handle> {
+        let usage = if purpose == Purpose::Transport { A::UNWRAP } else { A::DECRYPT };
+        let public = template::object(ObjectClass::PublicKey, MEMBER_KEY.key_type(), false)
             .extend(MEMBER_KEY.size_attributes());
         let mut private = template::key(MEMBER_KEY, true, true, false)
             .usages(ObjectClass::PrivateKey, |u| u == usage)
@@ -110,12 +94,14 @@ impl TokenInner {
         session: &Session,
         generation: Generation,
         recovery: Option<&[u8]>,
-    ) -> Result<NewSmk, TokenError> {
+    ) -> Result<NewSmk> {
         let transport = self.member_key(Purpose::Transport)?;
         let tag = Tag::Smk(self.group()?, generation);
         let recovery = recovery.map(parse_rsa).transpose()?;
         let _exclusive = self.object_lock.write();
-        self.check_no_smk(generation)?;
+        if self.has_generation(generation)? {
+            return Err(TokenError::ForeignSmk(generation));
+        }
         let mut temporary = TempObjects::new(session);
         let extractable_smk = temporary.add(generate_extractable_smk(session)?);
         let wrapped = self.wrap_for(session, extractable_smk, &transport.public)?;
@@ -127,17 +113,14 @@ impl TokenInner {
             self.register_smk(generation, token, &self_blob)?;
             Ok(self_blob)
         });
-        match result {
-            Ok(self_blob) => Ok(NewSmk { self_blob, recovery }),
-            Err(error) => {
-                self.discard(token)?;
-                Err(error)
-            }
+        if result.is_err() {
+            self.discard(token)?;
         }
+        Ok(NewSmk { self_blob: result?, recovery })
     }
 
     /// Checks whether the token has the SMK that wrapped itself in this blob.
-    pub fn has_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<SmkPresence, TokenError> {
+    pub fn has_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<SmkPresence> {
         if self_blob.is_empty() {
             return self.has_cloning_key();
         }
@@ -183,7 +166,7 @@ impl TokenInner {
         generation: Generation,
         self_blob: &[u8],
         recipient: &[u8],
-    ) -> Result<Vec<u8>, TokenError> {
+    ) -> Result<Vec<u8>> {
         let recipient = parse_rsa(recipient)?;
         if self_blob.is_empty() {
             return Ok(Vec::new());
@@ -197,12 +180,7 @@ impl TokenInner {
     }
 
     /// Imports a delivered SMK, verifies it with its own blob, and destroys it if it is a different one.
-    pub fn import_smk(
-        &self,
-        generation: Generation,
-        wrapped: &[u8],
-        self_blob: &[u8],
-    ) -> Result<(), TokenError> {
+    pub fn import_smk(&self, generation: Generation, wrapped: &[u8], self_blob: &[u8]) -> Result<()> {
         if self_blob.is_empty() {
             return self.get_or_create_cloning_key().map(drop);
         }
@@ -222,7 +200,7 @@ impl TokenInner {
         wrapped: &[u8],
         self_blob: &[u8],
         recovery: &RecoveryKey,
-    ) -> Result<(), TokenError> {
+    ) -> Result<()> {
         if self_blob.is_empty() {
             self.get_or_create_cloning_key()?;
             return self.store_recovery_key(generation, recovery);
@@ -241,7 +219,7 @@ impl TokenInner {
     }
 
     /// Stores the recovery key until a generation is retired, because none of its keys is cloned for this token.
-    fn store_recovery_key(&self, generation: Generation, recovery: &RecoveryKey) -> Result<(), TokenError> {
+    fn store_recovery_key(&self, generation: Generation, recovery: &RecoveryKey) -> Result<()> {
         let (session, tag) = (&self.owner_session, Tag::Smk(self.group()?, generation));
         let _exclusive = self.object_lock.write();
         if self.has_generation(generation)? {
@@ -264,7 +242,7 @@ impl TokenInner {
     }
 
     /// False if the token already has this SMK. A different SMK is never replaced.
-    fn needs_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<bool, TokenError> {
+    fn needs_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<bool> {
         match self.has_smk(generation, self_blob)? {
             SmkPresence::Present => Ok(false),
             SmkPresence::Foreign if self.has_generation(generation)? => {
@@ -282,7 +260,7 @@ impl TokenInner {
         unwrapper: Handle,
         wrapped: &[u8],
         self_blob: &[u8],
-    ) -> Result<(), TokenError> {
+    ) -> Result<()> {
         let tag = Tag::Smk(self.group()?, generation);
         let token = self.owner_session.unwrap(&oaep(), unwrapper, wrapped, &self.smk_template(Some(tag)))?;
         let result = self.enforce_protection(token, true, false).and_then(|()| {
@@ -298,30 +276,18 @@ impl TokenInner {
         result
     }
 
-    fn has_generation(&self, generation: Generation) -> Result<bool, TokenError> {
+    fn has_generation(&self, generation: Generation) -> Result<bool> {
         let group = self.group()?;
         let index = self.state.index.lock();
         Ok(index.smks.contains_key(&generation) || index.found.contains_key(&Tag::Smk(group, generation)))
     }
 
-    fn check_no_smk(&self, generation: Generation) -> Result<(), TokenError> {
-        if self.has_generation(generation)? { Err(TokenError::ForeignSmk(generation)) } else { Ok(()) }
-    }
-
     /// Records an SMK and creates a session copy for operations. It is unwrapped from its own blob, so its
     /// protection is not weaker than that of the token object.
-    fn register_smk(
-        &self,
-        generation: Generation,
-        token: Handle,
-        self_blob: &[u8],
-    ) -> Result<(), TokenError> {
+    fn register_smk(&self, generation: Generation, token: Handle, self_blob: &[u8]) -> Result<()> {
         let copy =
-            self.owner_session.unwrap(&self.abilities.rfc5649, token, self_blob, &self.smk_template(None));
-        let session_copy = match copy {
-            Ok(copy) => self.enforce_protection(copy, true, false).ok().map(|()| copy),
-            Err(fault) => return Err(fault.into()),
-        };
+            self.owner_session.unwrap(&self.abilities.rfc5649, token, self_blob, &self.smk_template(None))?;
+        let session_copy = self.enforce_protection(copy, true, false).ok().map(|()| copy);
         let group = self.group()?;
         let mut index = self.state.index.lock();
         index.found.remove(&Tag::Smk(group, generation));
@@ -331,7 +297,7 @@ impl TokenInner {
 
     /// RFC 5649 protects the integrity, so only the right SMK unwraps its blob. An error means that the token
     /// is broken.
-    fn can_unwrap(&self, smk: Handle, self_blob: &[u8]) -> Result<bool, TokenError> {
+    fn can_unwrap(&self, smk: Handle, self_blob: &[u8]) -> Result<bool> {
         let template = self.smk_template(None);
         match retry(|| self.owner_session.unwrap(&self.abilities.rfc5649, smk, self_blob, &template)) {
             Ok(copy) => Ok(self.owner_session.destroy(copy).map(|()| true)?),
@@ -344,12 +310,7 @@ impl TokenInner {
         }
     }
 
-    pub fn wrap_for(
-        &self,
-        session: &Session,
-        key: Handle,
-        public: &PublicKey,
-    ) -> Result<Vec<u8>, TokenError> {
+    pub fn wrap_for(&self, session: &Session, key: Handle, public: &PublicKey) -> Result<Vec<u8>> {
         let mut temporary = TempObjects::new(session);
         let recipient = temporary.add(create_public(session, public, &[A::WRAP])?);
         Ok(session.wrap(&oaep(), recipient, key)?)
@@ -357,7 +318,7 @@ impl TokenInner {
 }
 
 /// Generates an SMK as a session object that can be wrapped, and used for nothing else.
-pub(super) fn generate_extractable_smk(session: &Session) -> Result<Handle, TokenError> {
+pub(super) fn generate_extractable_smk(session: &Session) -> Result<Handle> {
     let template = template::key(SMK, false, true, true)
         .usages(ObjectClass::SecretKey, |_| false)
         .number(A::VALUE_LEN, 32);
@@ -369,7 +330,7 @@ pub(super) fn generate_extractable_smk(session: &Session) -> Result<Handle, Toke
 ///
 /// # Errors
 /// Describes the problem with the key.
-pub fn check_recovery_key(spki: &[u8]) -> Result<(), TokenError> {
+pub fn check_recovery_key(spki: &[u8]) -> Result<()> {
     match parse_rsa(spki)?.algorithm() {
         KeyAlgorithm::Rsa { bits } if bits > 4096 => {
             Err(TokenError::BadInput("an RSA key of more than 4096 bits"))
@@ -379,7 +340,7 @@ pub fn check_recovery_key(spki: &[u8]) -> Result<(), TokenError> {
 }
 
 /// Reads an RSA SubjectPublicKeyInfo of at least 2048 bits.
-pub(super) fn parse_rsa(spki: &[u8]) -> Result<PublicKey, TokenError> {
+pub(super) fn parse_rsa(spki: &[u8]) -> Result<PublicKey> {
     let key = PublicKey::parse(spki);
     match key.as_ref().map(PublicKey::algorithm) {
         Some(weak) if weak.is_weak() => {

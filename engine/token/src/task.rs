@@ -1,7 +1,6 @@
 //! The handle of an open token: passes tasks to its threads and awaits the results.
 
 use super::backend::Session;
-use super::key_import::IncomingKey;
 use super::recovery_key::encrypt;
 use super::session_pool::WorkerSession;
 use super::smk::Purpose;
@@ -9,13 +8,13 @@ use super::token_state::TokenInner;
 use super::watchdog::Work;
 use super::worker_pool::{Task, WorkerPool};
 use super::{
-    Inventory, MemberKeys, NewSmk, RecoveryKey, SmkPresence, TokenConfig, TokenError, TokenErrorCause,
-    TransferMode, UsedKey, WrappedNewKey,
+    Inventory, MemberKeys, NewSmk, RecoveryKey, Result, SmkPresence, TokenConfig, TokenError,
+    TokenErrorCause, TransferMode, UsedKey, WrappedNewKey,
 };
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    AttributeRecord, Attributes, ContentKey, EnvelopeContent, Generation, KeyAlgorithm, Mechanism,
-    ObjectClass, ObjectId, SessionObjectId, TokenCapabilities, UseKind, WrappedKey, is_slow_signature,
+    AttributeRecord, Attributes, ContentKey, EnvelopeContent, Generation, KeyAlgorithm, Mechanism, ObjectId,
+    SessionObjectId, TokenCapabilities, UseKind, WrappedKey, is_slow_signature,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -40,7 +39,7 @@ impl Token {
     /// # Errors
     /// The library, directory or token does not exist, the PIN is incorrect, the token cannot wrap keys, or
     /// this process already uses it.
-    pub fn open(config: TokenConfig) -> Result<Self, TokenError> {
+    pub fn open(config: TokenConfig) -> Result<Self> {
         Ok(Self { workers: Arc::new(WorkerPool::start(&config)?) })
     }
 
@@ -49,8 +48,8 @@ impl Token {
     async fn run_task<T: Send + 'static>(
         &self,
         kind: Work,
-        work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T, TokenError> + Send + 'static,
-    ) -> Result<T, TokenError> {
+        work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         self.workers.calls.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         let calls = &self.workers.state.calls;
@@ -85,13 +84,18 @@ impl Token {
     pub(super) async fn with_session<T: Send + 'static>(
         &self,
         kind: Work,
-        work: impl FnOnce(&TokenInner, &Session) -> Result<T, TokenError> + Send + 'static,
-    ) -> Result<T, TokenError> {
+        work: impl FnOnce(&TokenInner, &Session) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         self.run_task(kind, move |inner, worker| {
             let result = worker.with(inner, |session| work(inner, session));
             result.map_err(|error| inner.classify(error))
         })
         .await
+    }
+
+    /// Runs a change that needs only the session that owns the token's objects.
+    async fn write(&self, work: impl FnOnce(&TokenInner) -> Result<()> + Send + 'static) -> Result<()> {
+        self.run_task(Work::Write, move |inner, _| work(inner).map_err(|error| inner.classify(error))).await
     }
 
     /// The number of tasks that wait for the token's threads, and of calls since it was opened.
@@ -108,16 +112,13 @@ impl Token {
     ///
     /// # Errors
     /// The token cannot generate them.
-    pub async fn get_or_create_member_keys(&self) -> Result<MemberKeys, TokenError> {
-        self.generating(async {
-            self.run_task(Work::Generate, |inner, _| {
-                Ok(MemberKeys {
-                    transport_key: inner.member_key(Purpose::Transport)?.public.spki().to_vec(),
-                    unlock_key: inner.member_key(Purpose::Unlock)?.public.spki().to_vec(),
-                })
+    pub async fn get_or_create_member_keys(&self) -> Result<MemberKeys> {
+        self.generating(self.run_task(Work::Generate, |inner, _| {
+            Ok(MemberKeys {
+                transport_key: inner.member_key(Purpose::Transport)?.public.spki().to_vec(),
+                unlock_key: inner.member_key(Purpose::Unlock)?.public.spki().to_vec(),
             })
-            .await
-        })
+        }))
         .await
     }
 
@@ -125,7 +126,7 @@ impl Token {
     ///
     /// # Errors
     /// `plaintext` is longer than 190 bytes, or the token has no unlock key and cannot generate one.
-    pub async fn encrypt_to_self(&self, plaintext: &[u8]) -> Result<Vec<u8>, TokenError> {
+    pub async fn encrypt_to_self(&self, plaintext: &[u8]) -> Result<Vec<u8>> {
         let key = self.get_or_create_member_keys().await?.unlock_key;
         encrypt(&key, plaintext)
     }
@@ -134,7 +135,7 @@ impl Token {
     ///
     /// # Errors
     /// It was encrypted to another token, or altered.
-    pub async fn decrypt(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    pub async fn decrypt(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
         let decrypt = |ciphertext: Vec<u8>| {
             self.with_session(Work::Use, move |inner, session| inner.decrypt(session, &ciphertext))
         };
@@ -154,7 +155,7 @@ impl Token {
     /// # Errors
     /// `recipient` is not an RSA key, or `plaintext` is longer than 190 bytes.
     #[expect(clippy::unused_async, reason = "it belongs to encrypt_to_self, and may use the token later")]
-    pub async fn encrypt_to(&self, recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>, TokenError> {
+    pub async fn encrypt_to(&self, recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
         encrypt(recipient, plaintext)
     }
 
@@ -163,11 +164,7 @@ impl Token {
     ///
     /// # Errors
     /// The token already has an SMK of this generation, or refuses an operation.
-    pub async fn create_smk(
-        &self,
-        generation: Generation,
-        recovery: Option<&[u8]>,
-    ) -> Result<NewSmk, TokenError> {
+    pub async fn create_smk(&self, generation: Generation, recovery: Option<&[u8]>) -> Result<NewSmk> {
         let recovery = recovery.map(<[u8]>::to_vec);
         self.with_session(Work::Write, move |inner, session| {
             inner.create_smk(session, generation, recovery.as_deref())
@@ -179,7 +176,7 @@ impl Token {
     ///
     /// # Errors
     /// The token fails.
-    pub async fn has_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<SmkPresence, TokenError> {
+    pub async fn has_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<SmkPresence> {
         let self_blob = self_blob.to_vec();
         self.run_task(Work::Write, move |inner, _| inner.has_smk(generation, &self_blob)).await
     }
@@ -194,7 +191,7 @@ impl Token {
         generation: Generation,
         self_blob: &[u8],
         recipient: &[u8],
-    ) -> Result<Vec<u8>, TokenError> {
+    ) -> Result<Vec<u8>> {
         let (self_blob, recipient) = (self_blob.to_vec(), recipient.to_vec());
         self.with_session(Work::Write, move |inner, session| {
             inner.wrap_smk_for(session, generation, &self_blob, &recipient)
@@ -206,17 +203,9 @@ impl Token {
     ///
     /// # Errors
     /// It is not the SMK of this blob, or the token has another one of this generation.
-    pub async fn import_smk(
-        &self,
-        generation: Generation,
-        wrapped: &[u8],
-        self_blob: &[u8],
-    ) -> Result<(), TokenError> {
+    pub async fn import_smk(&self, generation: Generation, wrapped: &[u8], self_blob: &[u8]) -> Result<()> {
         let (wrapped, self_blob) = (wrapped.to_vec(), self_blob.to_vec());
-        self.run_task(Work::Write, move |inner, _| {
-            inner.import_smk(generation, &wrapped, &self_blob).map_err(|error| inner.classify(error))
-        })
-        .await
+        self.write(move |inner| inner.import_smk(generation, &wrapped, &self_blob)).await
     }
 
     /// Imports an SMK that is wrapped for the offline recovery key, and verifies it with its own blob.
@@ -231,13 +220,9 @@ impl Token {
         wrapped: &[u8],
         self_blob: &[u8],
         recovery: Arc<RecoveryKey>,
-    ) -> Result<(), TokenError> {
+    ) -> Result<()> {
         let (wrapped, self_blob) = (wrapped.to_vec(), self_blob.to_vec());
-        self.run_task(Work::Write, move |inner, _| {
-            let restored = inner.restore_smk(generation, &wrapped, &self_blob, &recovery);
-            restored.map_err(|error| inner.classify(error))
-        })
-        .await
+        self.write(move |inner| inner.restore_smk(generation, &wrapped, &self_blob, &recovery)).await
     }
 
     /// Generates a key or key pair, and exports it as specified by `transfer`.
@@ -249,7 +234,7 @@ impl Token {
         transfer: impl Into<TransferMode>,
         algorithm: KeyAlgorithm,
         attributes: &Attributes,
-    ) -> Result<WrappedNewKey, TokenError> {
+    ) -> Result<WrappedNewKey> {
         let (transfer, attributes) = (transfer.into(), attributes.clone());
         let slow = algorithm.is_slow_to_generate();
         let kind = if slow { Work::Generate } else { Work::Write };
@@ -257,25 +242,6 @@ impl Token {
             inner.generate_and_wrap(session, &transfer, algorithm, &attributes)
         });
         if slow { self.generating(new_key).await } else { new_key.await }
-    }
-
-    /// Wraps a key that is specified by value: a secret's bytes, or PKCS#8.
-    ///
-    /// # Errors
-    /// Like [`Token::generate_and_wrap`], or the value is not a key of this type.
-    pub async fn create_and_wrap(
-        &self,
-        transfer: impl Into<TransferMode>,
-        algorithm: KeyAlgorithm,
-        attributes: &Attributes,
-        value: &[u8],
-    ) -> Result<WrappedNewKey, TokenError> {
-        let (transfer, attributes) = (transfer.into(), attributes.clone());
-        let value = Zeroizing::new(value.to_vec());
-        self.with_session(Work::Write, move |inner, session| {
-            inner.create_and_wrap(session, &transfer, algorithm, &attributes, &value)
-        })
-        .await
     }
 
     /// Imports an object of the group. Idempotent, even after a crash at any point.
@@ -287,17 +253,14 @@ impl Token {
         name: ContentKey,
         record: &AttributeRecord,
         wrapped: Option<&WrappedKey>,
-    ) -> Result<(), TokenError> {
+    ) -> Result<()> {
         let content = EnvelopeContent { record: record.clone(), wrapped: wrapped.cloned() };
         self.import_many(vec![(name, content)]).await.pop().unwrap_or(Err(TokenError::Closed))
     }
 
     /// Imports several objects in one task, and lets operations run in between. Returns one result per
     /// object, in order.
-    pub async fn import_many(
-        &self,
-        contents: Vec<(ContentKey, EnvelopeContent)>,
-    ) -> Vec<Result<(), TokenError>> {
+    pub async fn import_many(&self, contents: Vec<(ContentKey, EnvelopeContent)>) -> Vec<Result<()>> {
         let count = contents.len();
         let result = self
             .run_task(Work::Batch, move |inner, _| {
@@ -317,11 +280,8 @@ impl Token {
     ///
     /// # Errors
     /// The token fails, or still has a copy.
-    pub async fn drop_object(&self, object: ObjectId) -> Result<(), TokenError> {
-        self.run_task(Work::Write, move |inner, _| {
-            inner.drop_object(object).map_err(|error| inner.classify(error))
-        })
-        .await
+    pub async fn drop_object(&self, object: ObjectId) -> Result<()> {
+        self.write(move |inner| inner.drop_object(object)).await
     }
 
     /// Searches the whole token. This is slow and blocks operations, so it is meant for `check` and not for a
@@ -329,7 +289,7 @@ impl Token {
     ///
     /// # Errors
     /// The token fails.
-    pub async fn inventory(&self) -> Result<Inventory, TokenError> {
+    pub async fn inventory(&self) -> Result<Inventory> {
         self.run_task(Work::Search, |inner, _| inner.inventory()).await
     }
 
@@ -342,11 +302,8 @@ impl Token {
     ///
     /// # Errors
     /// The token fails. The copy disappears at the latest when the process ends, and nothing refers to it.
-    pub async fn drop_session_object(&self, name: SessionObjectId) -> Result<(), TokenError> {
-        self.run_task(Work::Write, move |inner, _| {
-            inner.destroy_session_object(name).map_err(|error| inner.classify(error))
-        })
-        .await
+    pub async fn drop_session_object(&self, name: SessionObjectId) -> Result<()> {
+        self.write(move |inner| inner.destroy_session_object(name)).await
     }
 
     /// Executes one operation with a key. The result of a verification is empty.
@@ -360,7 +317,7 @@ impl Token {
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    ) -> Result<Zeroizing<Vec<u8>>> {
         let slow = is_slow_signature(kind, mechanism);
         let (kind, mechanism, data) = (kind.clone(), mechanism.clone(), Zeroizing::new(data.to_vec()));
         let permit = match slow {
@@ -385,7 +342,7 @@ impl Token {
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    ) -> Result<Zeroizing<Vec<u8>>> {
         self.operate(UsedKey::Replicated(object), kind, mechanism, data).await
     }
 
@@ -399,7 +356,7 @@ impl Token {
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    ) -> Result<Zeroizing<Vec<u8>>> {
         self.operate(UsedKey::Public(Arc::new(record.clone())), kind, mechanism, data).await
     }
 
@@ -407,78 +364,10 @@ impl Token {
     ///
     /// # Errors
     /// Like [`Token::operate`].
-    pub async fn wrap_key(
-        &self,
-        mechanism: &Mechanism,
-        wrapping: UsedKey,
-        key: UsedKey,
-    ) -> Result<Vec<u8>, TokenError> {
+    pub async fn wrap_key(&self, mechanism: &Mechanism, wrapping: UsedKey, key: UsedKey) -> Result<Vec<u8>> {
         let mechanism = mechanism.clone();
         self.run_task(Work::Use, move |inner, worker| {
             worker.with(inner, |session| inner.wrap_key(session, &mechanism, &wrapping, &key))
-        })
-        .await
-    }
-
-    /// Unwraps a key with a key of the application (C_UnwrapKey), wraps it by the SMK, and returns its type.
-    ///
-    /// # Errors
-    /// Like [`Token::operate`] and [`Token::generate_and_wrap`], or the type of the key is not supported.
-    #[expect(clippy::too_many_arguments, reason = "C_UnwrapKey has as many")]
-    pub async fn unwrap_and_rewrap(
-        &self,
-        transfer: impl Into<TransferMode>,
-        mechanism: &Mechanism,
-        unwrapping: UsedKey,
-        wrapped: &[u8],
-        class: ObjectClass,
-        key_type: u64,
-        attributes: &Attributes,
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
-        let (mechanism, wrapped) = (mechanism.clone(), wrapped.to_vec());
-        let incoming = IncomingKey::new(transfer.into(), class, key_type, attributes);
-        self.with_session(Work::Write, move |inner, session| {
-            inner.unwrap_and_rewrap(session, incoming, &mechanism, &unwrapping, &wrapped)
-        })
-        .await
-    }
-
-    /// Derives a secret key from a key of the application (C_DeriveKey), wraps it by the SMK, and returns its
-    /// type.
-    ///
-    /// # Errors
-    /// Like [`Token::unwrap_and_rewrap`].
-    pub async fn derive_and_wrap(
-        &self,
-        transfer: impl Into<TransferMode>,
-        mechanism: &Mechanism,
-        base: UsedKey,
-        key_type: u64,
-        value_len: Option<u64>,
-        attributes: &Attributes,
-    ) -> Result<(KeyAlgorithm, WrappedNewKey), TokenError> {
-        let mechanism = mechanism.clone();
-        let class = ObjectClass::SecretKey;
-        let incoming = IncomingKey::new(transfer.into(), class, key_type, attributes);
-        self.with_session(Work::Write, move |inner, session| {
-            inner.derive_and_wrap(session, incoming, &mechanism, &base, value_len)
-        })
-        .await
-    }
-
-    /// Derives data from a key of the application (C_DeriveKey with CKM_HKDF_DATA).
-    ///
-    /// # Errors
-    /// Like [`Token::operate`].
-    pub async fn derive_data(
-        &self,
-        mechanism: &Mechanism,
-        base: UsedKey,
-        length: Option<u64>,
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
-        let mechanism = mechanism.clone();
-        self.with_session(Work::Write, move |inner, session| {
-            inner.derive_data(session, &mechanism, &base, length)
         })
         .await
     }
@@ -487,7 +376,7 @@ impl Token {
     ///
     /// # Errors
     /// More than [`limits::RANDOM_MAX_BYTES`], or the token fails.
-    pub async fn random(&self, bytes: usize) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    pub async fn random(&self, bytes: usize) -> Result<Zeroizing<Vec<u8>>> {
         self.with_session(Work::Use, move |inner, session| inner.random(session, bytes)).await
     }
 
@@ -502,7 +391,7 @@ impl Token {
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, TokenError> {
+    ) -> Result<Zeroizing<Vec<u8>>> {
         self.workers.calls.fetch_add(1, Ordering::Relaxed);
         #[cfg(feature = "test-hooks")]
         if self.workers.model_workers.as_ref().is_some_and(|model| model.is_slow()) {
@@ -547,7 +436,7 @@ impl Token {
     /// # Errors
     /// The token fails, or does not respond within [`limits::HEALTH_CHECK_TIMEOUT`]
     /// ([`limits::GENERATE_ATTEMPT`] while it generates a key, which blocks some tokens).
-    pub async fn check_health(&self) -> Result<(), TokenError> {
+    pub async fn check_health(&self) -> Result<()> {
         let busy = self.workers.generating.load(Ordering::Relaxed) > 0;
         let limit = if busy { limits::GENERATE_ATTEMPT } else { limits::HEALTH_CHECK_TIMEOUT };
         let check = self.run_task(Work::HealthCheck, |inner, worker| {

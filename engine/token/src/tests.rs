@@ -21,11 +21,16 @@ fn config(dir: &std::path::Path) -> TokenConfig {
     TokenConfig { source, slot: SlotChoice::Only, pin: Some(pin), residency: None, fips: None }
 }
 
+fn open(residency: Option<Residency>) -> (tempfile::TempDir, super::token_state::TokenInner) {
+    let dir = tempfile::tempdir().unwrap();
+    let inner = slot::open(&TokenConfig { residency, ..config(dir.path()) }).unwrap();
+    inner.state.index.lock().set_group(GroupId([1; 8]));
+    (dir, inner)
+}
+
 #[test]
 fn smk_and_member_keys_work_only_for_their_purpose() {
-    let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&config(dir.path())).unwrap();
-    inner.state.index.lock().set_group(GroupId([1; 8]));
+    let (_dir, inner) = open(None);
     let session = inner.module.open(inner.slot).unwrap();
     let generation = Generation(1);
     let smk_blobs = inner.create_smk(&session, generation, None).unwrap();
@@ -80,9 +85,7 @@ fn smk_and_member_keys_work_only_for_their_purpose() {
 
 #[test]
 fn key_counts_as_imported_while_it_is_imported_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&config(dir.path())).unwrap();
-    inner.state.index.lock().set_group(GroupId([1; 8]));
+    let (_dir, inner) = open(None);
     let record = AttributeRecord {
         class: ObjectClass::SecretKey,
         algorithm: Some(KeyAlgorithm::Aes { bits: 256 }),
@@ -106,9 +109,7 @@ fn key_counts_as_imported_while_it_is_imported_again() {
 
 #[test]
 fn keys_imported_by_value_leave_no_readable_copy() {
-    let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&TokenConfig { residency: Some(Residency::Token), ..config(dir.path()) }).unwrap();
-    inner.state.index.lock().set_group(GroupId([1; 8]));
+    let (_dir, inner) = open(Some(Residency::Token));
     let session = inner.module.open(inner.slot).unwrap();
     let generation = Generation(1);
     inner.create_smk(&session, generation, None).unwrap();
@@ -183,8 +184,7 @@ async fn closed_token_and_full_queue_return_their_own_errors() {
 fn health_check_classifies_errors() {
     use TokenErrorCause::{Caller, Failed, Refused};
     use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
-    let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&config(dir.path())).unwrap();
+    let (dir, inner) = open(None);
     let error = |code, cause| TokenError::Call { call: "C_DeriveKey", code, cause };
     let causes = || {
         [
@@ -204,8 +204,7 @@ fn health_check_classifies_errors() {
 
 #[test]
 fn broken_token_does_not_refuse_keys_of_an_operation() {
-    let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&config(dir.path())).unwrap();
+    let (dir, inner) = open(None);
     let record =
         AttributeRecord { class: ObjectClass::PublicKey, algorithm: None, attributes: Attributes::new() };
     let key = UsedKey::Public(Arc::new(record));
@@ -223,9 +222,7 @@ fn broken_token_does_not_refuse_keys_of_an_operation() {
 
 #[test]
 fn token_without_its_cloning_key_fails_the_health_check() {
-    let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&config(dir.path())).unwrap();
-    inner.state.index.lock().set_group(GroupId([1; 8]));
+    let (_dir, inner) = open(None);
     inner.get_or_create_cloning_key().unwrap();
     inner.run_health_check(&inner.owner_session).unwrap();
     let (private, _) = inner.state.index.lock().cloning_key.unwrap();
@@ -235,9 +232,7 @@ fn token_without_its_cloning_key_fails_the_health_check() {
 
 #[test]
 fn lost_session_copy_is_created_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&config(dir.path())).unwrap();
-    inner.state.index.lock().set_group(GroupId([1; 8]));
+    let (_dir, inner) = open(None);
     let session = inner.module.open(inner.slot).unwrap();
     let generation = Generation(1);
     inner.create_smk(&session, generation, None).unwrap();

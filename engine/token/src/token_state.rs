@@ -7,7 +7,7 @@ use super::session_object_cache::{CachedObjectName, KeySource, SessionObjectCach
 use super::tag::Tag;
 use super::template::Template;
 use super::watchdog::RunningCalls;
-use super::{TokenError, TokenErrorCause, key_check};
+use super::{Result, TokenError, TokenErrorCause, key_check};
 use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::domain::{
     AttributeType as A, CloningKey, ContentKey, Generation, GroupId, Mechanism, ObjectId, TokenCapabilities,
@@ -47,12 +47,6 @@ pub(super) struct Smk {
     pub session_copy: Option<Handle>,
 }
 
-impl Smk {
-    pub fn usable(&self) -> Handle {
-        self.session_copy.unwrap_or(self.token)
-    }
-}
-
 /// One of the member's RSA keys in the token.
 #[derive(Clone)]
 pub(super) struct MemberKey {
@@ -74,8 +68,7 @@ pub(super) struct Index {
     pub smks: BTreeMap<Generation, Smk>,
     /// The session copies of retired SMKs.
     pub retired_smks: BTreeMap<Generation, Handle>,
-    pub transport: Option<MemberKey>,
-    pub unlock: Option<MemberKey>,
+    pub member_keys: BTreeMap<Tag, MemberKey>,
     /// The private and the public cloning key, once they are verified.
     pub cloning_key: Option<(Handle, CloningKey)>,
     pub cached_objects: SessionObjectCache,
@@ -184,7 +177,7 @@ impl SlotLock {
     }
 
     /// Fails if another handle of this process uses the slot.
-    pub fn take(module: &'static Module, slot: u64) -> Result<Self, TokenError> {
+    pub fn take(module: &'static Module, slot: u64) -> Result<Self> {
         let slot_id = (std::ptr::from_ref(module).addr(), slot);
         if USED_SLOTS.lock().insert(slot_id) {
             Ok(Self(slot_id.0, slot_id.1))
@@ -219,19 +212,20 @@ pub(super) struct TokenInner {
 }
 
 impl TokenInner {
-    pub fn group(&self) -> Result<GroupId, TokenError> {
+    pub fn group(&self) -> Result<GroupId> {
         self.state.index.lock().group.ok_or(TokenError::Unbound)
     }
 
     /// The handle for wrapping and unwrapping.
-    pub fn smk(&self, generation: Generation) -> Result<Handle, TokenError> {
+    pub fn smk(&self, generation: Generation) -> Result<Handle> {
         let index = self.state.index.lock();
         let retired = || index.retired_smks.get(&generation).copied();
-        index.smks.get(&generation).map(Smk::usable).or_else(retired).ok_or(TokenError::NoSmk(generation))
+        let live = index.smks.get(&generation).map(|smk| smk.session_copy.unwrap_or(smk.token));
+        live.or_else(retired).ok_or(TokenError::NoSmk(generation))
     }
 
     /// Executes a health check. The caller holds the lock.
-    pub fn run_health_check(&self, session: &Session) -> Result<(), TokenError> {
+    pub fn run_health_check(&self, session: &Session) -> Result<()> {
         self.module.token_info(self.slot).map_err(broken)?;
         if let Some((path, device, inode)) = &self.health_check.file {
             use std::os::unix::fs::MetadataExt;
@@ -249,11 +243,7 @@ impl TokenInner {
         let result = key_check::encrypt_zeros(session, self.health_check.key)
             .map_err(|e| e.with_cause(TokenErrorCause::Failed))?;
         if result != self.health_check.expected {
-            return Err(TokenError::Call {
-                call: "C_Encrypt",
-                code: CKR_DEVICE_ERROR,
-                cause: TokenErrorCause::Failed,
-            });
+            return Err(broken(Fault { call: "C_Encrypt", code: CKR_DEVICE_ERROR }));
         }
         match &self.health_check.signer {
             Some((key, public)) => key_check::check_private(session, *key, public)
@@ -288,7 +278,7 @@ impl TokenInner {
 
     /// Destroys an object and checks that it is gone, because C_DestroyObject sometimes returns CKR_OK
     /// without effect if the disk has failed. The caller holds the exclusive lock.
-    pub fn destroy(&self, handle: Handle) -> Result<bool, TokenError> {
+    pub fn destroy(&self, handle: Handle) -> Result<bool> {
         match self.owner_session.destroy(handle) {
             Ok(()) | Err(Fault { code: CKR_OBJECT_HANDLE_INVALID, .. }) => {}
             Err(fault) => return Err(fault.into()),
@@ -298,18 +288,13 @@ impl TokenInner {
 
     /// Destroys an object of a failed step. It is tried repeatedly, because no list has the object for a later
     /// attempt. The caller holds the exclusive lock.
-    pub fn discard(&self, handle: Handle) -> Result<(), TokenError> {
+    pub fn discard(&self, handle: Handle) -> Result<()> {
         retry(|| self.destroy(handle)).map(drop)
     }
 
     /// Enforces CKA_SENSITIVE and CKA_EXTRACTABLE after a key was created, because some tokens ignore them in
     /// the template. Destroys the key if that fails. The caller holds the exclusive lock.
-    pub fn enforce_protection(
-        &self,
-        key: Handle,
-        sensitive: bool,
-        extractable: bool,
-    ) -> Result<(), TokenError> {
+    pub fn enforce_protection(&self, key: Handle, sensitive: bool, extractable: bool) -> Result<()> {
         let required = [(A::SENSITIVE, sensitive, true), (A::EXTRACTABLE, !extractable, false)];
         for (attribute, _, value) in required.into_iter().filter(|(_, is_required, _)| *is_required) {
             if self.owner_session.read_flag(key, attribute) == Some(value) {

@@ -1,6 +1,6 @@
 //! Tracks the calls that are in progress at the token, and detects those that hang.
 
-use super::TokenError;
+use super::{Result, TokenError};
 use keyraft_core::limits;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -59,18 +59,13 @@ struct Inner {
 }
 
 /// The calls in progress at a token.
+#[derive(Default)]
 pub(super) struct RunningCalls {
     inner: Mutex<Inner>,
     /// While a call hangs: how long it had been in progress when this was detected.
     hangs: watch::Sender<Option<Duration>>,
     /// Notified when an error suggests that the token is broken.
     pub failure_suspected: Notify,
-}
-
-impl Default for RunningCalls {
-    fn default() -> Self {
-        Self { inner: Mutex::default(), hangs: watch::Sender::new(None), failure_suspected: Notify::new() }
-    }
 }
 
 /// A call in progress, until this is dropped.
@@ -125,7 +120,7 @@ impl RunningCalls {
     }
 
     /// Refuses new calls while one hangs, because they would hang too.
-    pub fn refuse_hanging(&self) -> Result<(), TokenError> {
+    pub fn refuse_hanging(&self) -> Result<()> {
         match *self.hangs.borrow() {
             Some(time) => Err(TokenError::Hangs(time.as_secs())),
             None => Ok(()),

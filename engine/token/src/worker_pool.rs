@@ -5,7 +5,7 @@ use super::model::ModelWorkers;
 use super::session_pool::{CallerSessions, Queue, TokenJob, WorkerSession};
 use super::token_state::{TokenInner, TokenState};
 use super::watchdog::Work;
-use super::{TokenConfig, TokenError, slot};
+use super::{Result, TokenConfig, TokenError, slot};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use parking_lot::Mutex;
@@ -56,7 +56,7 @@ impl Drop for WorkerPool {
 
 impl WorkerPool {
     /// Opens the token and starts the threads.
-    pub fn start(config: &TokenConfig) -> Result<Self, TokenError> {
+    pub fn start(config: &TokenConfig) -> Result<Self> {
         let inner = Arc::new(slot::open(config)?);
         let (alive_sender, alive) = watch::channel(());
         let alive_sender = Arc::new(alive_sender);
@@ -102,7 +102,7 @@ impl WorkerPool {
     }
 
     /// Queues a task, ahead of all others if `is_urgent` is true.
-    pub fn submit(&self, job: Box<dyn TokenJob>, is_urgent: bool) -> Result<(), TokenError> {
+    pub fn submit(&self, job: Box<dyn TokenJob>, is_urgent: bool) -> Result<()> {
         self.queue.push(job, is_urgent)?;
         #[cfg(feature = "test-hooks")]
         self.model_workers.iter().for_each(ModelWorkers::start_worker);
@@ -139,14 +139,14 @@ impl WorkerPool {
 /// A task and the channel for its result.
 pub(super) struct Task<T, W> {
     pub kind: Work,
-    pub sender: oneshot::Sender<Result<T, TokenError>>,
+    pub sender: oneshot::Sender<Result<T>>,
     pub work: W,
 }
 
 impl<T, W> TokenJob for Task<T, W>
 where
     T: Send,
-    W: FnOnce(&TokenInner, &mut WorkerSession) -> Result<T, TokenError> + Send,
+    W: FnOnce(&TokenInner, &mut WorkerSession) -> Result<T> + Send,
 {
     fn kind(&self) -> Work {
         self.kind

@@ -9,7 +9,7 @@ use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
 use std::path::Path;
 use zeroize::Zeroizing;
 
-pub(in super::super) use super::super::error::Fault;
+pub(in super::super) use super::super::error::{CallResult, Fault};
 pub(in super::super) use ffi::{Handle, Operation, TokenInfo, User};
 
 /// Like the type in `ffi`.
@@ -52,21 +52,21 @@ impl Module {
         ffi::Module::embedded().map(Self::Library)
     }
 
-    pub fn initialize(&self, reserved: Option<&str>) -> Result<(), Fault> {
+    pub fn initialize(&self, reserved: Option<&str>) -> CallResult<()> {
         match self {
             Self::Library(library) => library.initialize(reserved),
             Self::Model(_) => Ok(()),
         }
     }
 
-    pub fn finalize(&self) -> Result<(), Fault> {
+    pub fn finalize(&self) -> CallResult<()> {
         match self {
             Self::Library(library) => library.finalize(),
             Self::Model(_) => Ok(()),
         }
     }
 
-    pub fn open(&'static self, slot: u64) -> Result<Session, Fault> {
+    pub fn open(&'static self, slot: u64) -> CallResult<Session> {
         match self {
             Self::Library(library) => library.open(slot).map(Session::Library),
             Self::Model(model) => model.open().map(Session::Model),
@@ -78,12 +78,7 @@ impl Module {
 impl Session {
     const NOT_SIMULATED: Fault = Fault { call: "C_SignInit", code: cryptoki_sys::CKR_FUNCTION_NOT_SUPPORTED };
 
-    pub fn begin(
-        &self,
-        operation: Operation,
-        mechanism: &mut RawMechanism,
-        key: Handle,
-    ) -> Result<(), Fault> {
+    pub fn begin(&self, operation: Operation, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
         let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
         library.begin(operation, mechanism, key)
     }
@@ -93,37 +88,37 @@ impl Session {
         operation: Operation,
         mechanism: u64,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
         let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
         library.finish(operation, mechanism, data)
     }
 }
 
 either! { Module,
-    slots() -> Result<Vec<u64>, Fault>;
-    token_info(slot: u64) -> Result<TokenInfo, Fault>;
-    mechanisms(slot: u64) -> Result<Vec<MechanismInfo>, Fault>;
-    init_token(slot: u64, so_pin: &str, label: &str) -> Result<(), Fault>;
+    slots() -> CallResult<Vec<u64>>;
+    token_info(slot: u64) -> CallResult<TokenInfo>;
+    mechanisms(slot: u64) -> CallResult<Vec<MechanismInfo>>;
+    init_token(slot: u64, so_pin: &str, label: &str) -> CallResult<()>;
 }
 
 either! { Session,
-    login(user: User, pin: Option<&str>) -> Result<(), Fault>;
-    logout() -> Result<(), Fault>;
-    init_pin(pin: &str) -> Result<(), Fault>;
-    generate(mechanism: &Mechanism, template: &Template) -> Result<Handle, Fault>;
-    generate_pair(mechanism: &Mechanism, public: &Template, private: &Template) -> Result<(Handle, Handle), Fault>;
-    create(template: &Template) -> Result<Handle, Fault>;
-    wrap(mechanism: &Mechanism, wrapping: Handle, key: Handle) -> Result<Vec<u8>, Fault>;
-    unwrap(mechanism: &Mechanism, unwrapping: Handle, wrapped: &[u8], template: &Template) -> Result<Handle, Fault>;
-    derive(mechanism: &Mechanism, base: Handle, template: &Template) -> Result<Handle, Fault>;
-    encapsulate(mechanism: &Mechanism, public: Handle, template: &Template) -> Result<(Handle, Vec<u8>), Fault>;
-    decapsulate(mechanism: &Mechanism, private: Handle, ciphertext: &[u8], template: &Template) -> Result<Handle, Fault>;
-    random(bytes: usize) -> Result<Zeroizing<Vec<u8>>, Fault>;
-    digest_key(mechanism: &Mechanism, key: Handle) -> Result<Vec<u8>, Fault>;
-    destroy(object: Handle) -> Result<(), Fault>;
-    read(object: Handle, attribute: AttributeType) -> Result<Zeroizing<Vec<u8>>, Fault>;
-    set_flag(object: Handle, attribute: AttributeType, value: bool) -> Result<(), Fault>;
-    find(template: &Template) -> Result<Vec<Handle>, Fault>;
-    run(operation: Operation, mechanism: &Mechanism, key: Handle, data: &[u8]) -> Result<Zeroizing<Vec<u8>>, Fault>;
-    verify(mechanism: &Mechanism, key: Handle, data: &[u8], signature: &[u8]) -> Result<(), Fault>;
+    login(user: User, pin: Option<&str>) -> CallResult<()>;
+    logout() -> CallResult<()>;
+    init_pin(pin: &str) -> CallResult<()>;
+    generate(mechanism: &Mechanism, template: &Template) -> CallResult<Handle>;
+    generate_pair(mechanism: &Mechanism, public: &Template, private: &Template) -> CallResult<(Handle, Handle)>;
+    create(template: &Template) -> CallResult<Handle>;
+    wrap(mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>>;
+    unwrap(mechanism: &Mechanism, unwrapping: Handle, wrapped: &[u8], template: &Template) -> CallResult<Handle>;
+    derive(mechanism: &Mechanism, base: Handle, template: &Template) -> CallResult<Handle>;
+    encapsulate(mechanism: &Mechanism, public: Handle, template: &Template) -> CallResult<(Handle, Vec<u8>)>;
+    decapsulate(mechanism: &Mechanism, private: Handle, ciphertext: &[u8], template: &Template) -> CallResult<Handle>;
+    random(bytes: usize) -> CallResult<Zeroizing<Vec<u8>>>;
+    digest_key(mechanism: &Mechanism, key: Handle) -> CallResult<Vec<u8>>;
+    destroy(object: Handle) -> CallResult<()>;
+    read(object: Handle, attribute: AttributeType) -> CallResult<Zeroizing<Vec<u8>>>;
+    set_flag(object: Handle, attribute: AttributeType, value: bool) -> CallResult<()>;
+    find(template: &Template) -> CallResult<Vec<Handle>>;
+    run(operation: Operation, mechanism: &Mechanism, key: Handle, data: &[u8]) -> CallResult<Zeroizing<Vec<u8>>>;
+    verify(mechanism: &Mechanism, key: Handle, data: &[u8], signature: &[u8]) -> CallResult<()>;
 }

@@ -21,7 +21,6 @@ pub(super) use oaep::{encrypt as encrypt_rsa, test_member_key};
 pub(super) use workers::ModelWorkers;
 
 use backend::Module;
-use keyraft_core::limits;
 use keyraft_core::simulation::pace::Pace;
 use objects::Objects;
 use parking_lot::Mutex;
@@ -52,6 +51,7 @@ pub struct ModelToken {
     pace: Pace,
 }
 
+#[derive(Default)]
 struct State {
     fault: Option<TokenFault>,
     /// For each of the next calls in a session, whether it returns CKR_DEVICE_ERROR and does nothing.
@@ -70,17 +70,7 @@ impl ModelToken {
     /// An uninitialised token. [`initialize`](super::initialize) gives it a label and a PIN. `number` selects
     /// its two RSA keys. There are 32 different pairs.
     pub fn new(number: u8) -> Arc<Self> {
-        let state = State {
-            fault: None,
-            failing_calls: VecDeque::new(),
-            process: 0,
-            module: None,
-            label: None,
-            so_pin: Zeroizing::default(),
-            pin: None,
-            objects: Objects::default(),
-        };
-        Arc::new(Self { number, state: Mutex::new(state), pace: Pace::default() })
+        Arc::new(Self { number, state: Mutex::default(), pace: Pace::default() })
     }
 
     /// A healthy token with the PINs and objects of this one. [`ModelToken::reboot`] ends the copied sessions.
@@ -154,6 +144,3 @@ impl fmt::Debug for ModelToken {
         write!(f, "ModelToken({})", self.number)
     }
 }
-
-/// The maximum length of a secret.
-const SECRET_MAX_BYTES: usize = limits::SECRET_MAX_BYTES;

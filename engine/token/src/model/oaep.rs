@@ -115,32 +115,12 @@ fn product(a: &[u64], b: &[u64], modulus: &[u64]) -> Vec<u64> {
 fn add(target: &mut [u64], other: &[u64], modulus: &[u64]) {
     let mut carry = false;
     for (limb, other) in target.iter_mut().zip(other) {
-        (*limb, carry) = limb.carrying_sum(*other, carry);
+        (*limb, carry) = limb.carrying_add(*other, carry);
     }
     if carry || target.iter().rev().ge(modulus.iter().rev()) {
         let mut borrow = false;
         for (limb, other) in target.iter_mut().zip(modulus) {
-            (*limb, borrow) = limb.borrowing_rest(*other, borrow);
+            (*limb, borrow) = limb.borrowing_sub(*other, borrow);
         }
-    }
-}
-
-/// One limb of a long addition or subtraction, with carry.
-trait Limb: Sized {
-    fn carrying_sum(self, other: Self, carry: bool) -> (Self, bool);
-    fn borrowing_rest(self, other: Self, borrow: bool) -> (Self, bool);
-}
-
-impl Limb for u64 {
-    fn carrying_sum(self, other: Self, carry: bool) -> (Self, bool) {
-        let (sum, first) = self.overflowing_add(other);
-        let (sum, second) = sum.overflowing_add(Self::from(carry));
-        (sum, first || second)
-    }
-
-    fn borrowing_rest(self, other: Self, borrow: bool) -> (Self, bool) {
-        let (rest, first) = self.overflowing_sub(other);
-        let (rest, second) = rest.overflowing_sub(Self::from(borrow));
-        (rest, first || second)
     }
 }

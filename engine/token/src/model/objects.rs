@@ -2,7 +2,7 @@
 
 use super::super::backend::{Handle, Operation};
 use super::super::template::Template;
-use super::{SECRET_MAX_BYTES, cipher, oaep};
+use super::{cipher, oaep};
 use cryptoki_sys::{
     CK_RV, CKK_AES, CKK_GENERIC_SECRET, CKK_RSA, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP,
     CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP, CKM_SHA_1,
@@ -17,6 +17,7 @@ use cryptoki_sys::{
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectClass, ObjectId, Parameters,
 };
+use keyraft_core::limits::SECRET_MAX_BYTES;
 use std::collections::{BTreeMap, BTreeSet};
 use zeroize::Zeroizing;
 
@@ -301,7 +302,8 @@ impl Objects {
                 cipher::unwrap(&unwrapping.value, wrapped)?
             }
             CKM_RSA_PKCS_OAEP if unwrapping.is(ObjectClass::PrivateKey, CKK_RSA) => {
-                decrypt(mechanism, unwrapping, wrapped)?.ok_or(CKR_WRAPPED_KEY_INVALID)?
+                check_oaep(mechanism)?;
+                oaep::decrypt(&unwrapping.value, wrapped).ok_or(CKR_WRAPPED_KEY_INVALID)?
             }
             CKM_AES_KEY_WRAP_KWP | CKM_RSA_PKCS_OAEP => return Err(CKR_KEY_TYPE_INCONSISTENT),
             _ => return Err(CKR_MECHANISM_INVALID),
@@ -385,7 +387,8 @@ impl Objects {
                 encrypt(mechanism, key, data).map(Zeroizing::new)
             }
             Operation::Decrypt if key.is(ObjectClass::PrivateKey, CKK_RSA) => {
-                decrypt(mechanism, key, data)?.ok_or(CKR_ENCRYPTED_DATA_INVALID)
+                check_oaep(mechanism)?;
+                oaep::decrypt(&key.value, data).ok_or(CKR_ENCRYPTED_DATA_INVALID)
             }
             _ => Err(CKR_KEY_TYPE_INCONSISTENT),
         }
@@ -437,13 +440,4 @@ fn check_oaep(mechanism: &Mechanism) -> Result<(), CK_RV> {
 fn encrypt(mechanism: &Mechanism, key: &Object, plaintext: &[u8]) -> Result<Vec<u8>, CK_RV> {
     check_oaep(mechanism)?;
     oaep::encrypt(key.bytes(A::MODULUS), key.bytes(A::PUBLIC_EXPONENT), plaintext).ok_or(CKR_KEY_SIZE_RANGE)
-}
-
-fn decrypt(
-    mechanism: &Mechanism,
-    key: &Object,
-    ciphertext: &[u8],
-) -> Result<Option<Zeroizing<Vec<u8>>>, CK_RV> {
-    check_oaep(mechanism)?;
-    Ok(oaep::decrypt(&key.value, ciphertext))
 }

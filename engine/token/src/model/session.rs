@@ -1,9 +1,9 @@
 //! The PKCS#11 functions of a simulated token.
 
-use super::super::backend::{Fault, Handle, Operation, TokenInfo, User};
+use super::super::backend::{CallResult, Fault, Handle, Operation, TokenInfo, User};
 use super::super::template::Template;
 use super::objects::{Objects, random};
-use super::{ModelToken, SECRET_MAX_BYTES, State, TokenFault};
+use super::{ModelToken, State, TokenFault};
 use cryptoki_sys::{
     CK_RV, CKF_DECRYPT, CKF_ENCRYPT, CKF_GENERATE, CKF_GENERATE_KEY_PAIR, CKF_LOGIN_REQUIRED, CKF_SIGN,
     CKF_TOKEN_INITIALIZED, CKF_UNWRAP, CKF_USER_PIN_INITIALIZED, CKF_VERIFY, CKF_WRAP, CKM_AES_CBC,
@@ -14,6 +14,7 @@ use cryptoki_sys::{
     CKR_PIN_INCORRECT, CKR_USER_ALREADY_LOGGED_IN, CKR_USER_NOT_LOGGED_IN,
 };
 use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
+use keyraft_core::limits::SECRET_MAX_BYTES;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -44,6 +45,7 @@ fn supported_mechanisms() -> Vec<MechanismInfo> {
 }
 
 /// The access of a process to the token, for the lifetime of the process.
+#[derive(derive_new::new)]
 pub(in super::super) struct ModelModule {
     token: Arc<ModelToken>,
     process: u64,
@@ -70,25 +72,17 @@ impl State {
 }
 
 impl ModelModule {
-    pub(super) fn new(token: Arc<ModelToken>, process: u64) -> Self {
-        Self { token, process }
-    }
-
-    fn act<T>(
-        &self,
-        call: &'static str,
-        work: impl FnOnce(&mut State) -> Result<T, CK_RV>,
-    ) -> Result<T, Fault> {
+    fn act<T>(&self, call: &'static str, work: impl FnOnce(&mut State) -> Result<T, CK_RV>) -> CallResult<T> {
         let mut state = self.token.state.lock();
         let result = state.check(&self.token, self.process).and_then(|()| work(&mut state));
         result.map_err(|code| Fault { call, code })
     }
 
-    pub fn slots(&self) -> Result<Vec<u64>, Fault> {
+    pub fn slots(&self) -> CallResult<Vec<u64>> {
         self.act("C_GetSlotList", |_| Ok(vec![0]))
     }
 
-    pub fn token_info(&self, _slot: u64) -> Result<TokenInfo, Fault> {
+    pub fn token_info(&self, _slot: u64) -> CallResult<TokenInfo> {
         self.act("C_GetTokenInfo", |state| {
             let initialized = CKF_TOKEN_INITIALIZED | CKF_USER_PIN_INITIALIZED;
             let flags = CKF_LOGIN_REQUIRED | if state.pin.is_some() { initialized } else { 0 };
@@ -102,11 +96,11 @@ impl ModelModule {
         })
     }
 
-    pub fn mechanisms(&self, _slot: u64) -> Result<Vec<MechanismInfo>, Fault> {
+    pub fn mechanisms(&self, _slot: u64) -> CallResult<Vec<MechanismInfo>> {
         self.act("C_GetMechanismList", |_| Ok(supported_mechanisms()))
     }
 
-    pub fn init_token(&self, _slot: u64, so_pin: &str, label: &str) -> Result<(), Fault> {
+    pub fn init_token(&self, _slot: u64, so_pin: &str, label: &str) -> CallResult<()> {
         self.act("C_InitToken", |state| {
             state.objects = Objects::default();
             state.label = Some(label.to_string());
@@ -116,7 +110,7 @@ impl ModelModule {
         })
     }
 
-    pub fn open(&self) -> Result<ModelSession, Fault> {
+    pub fn open(&self) -> CallResult<ModelSession> {
         let handle = self.act("C_OpenSession", |state| Ok(state.objects.open()))?;
         Ok(ModelSession { token: self.token.clone(), process: self.process, handle })
     }
@@ -143,7 +137,7 @@ impl ModelSession {
         &self,
         call: &'static str,
         work: impl FnOnce(&mut State) -> Result<T, CK_RV>,
-    ) -> Result<T, Fault> {
+    ) -> CallResult<T> {
         let mut state = self.token.state.lock();
         if state.failing_calls.pop_front() == Some(true) {
             return Err(Fault { call, code: CKR_DEVICE_ERROR });
@@ -158,7 +152,7 @@ impl ModelSession {
         call: &'static str,
         effect: Effect,
         work: impl FnOnce(&mut Objects) -> Result<T, CK_RV>,
-    ) -> Result<T, Fault> {
+    ) -> CallResult<T> {
         self.call(call, |state| {
             if state.objects.login != Some(true) {
                 return Err(CKR_USER_NOT_LOGGED_IN);
@@ -171,7 +165,7 @@ impl ModelSession {
         })
     }
 
-    pub fn login(&self, user: User, pin: Option<&str>) -> Result<(), Fault> {
+    pub fn login(&self, user: User, pin: Option<&str>) -> CallResult<()> {
         self.call("C_Login", |state| {
             if state.objects.login.is_some() {
                 return Err(CKR_USER_ALREADY_LOGGED_IN);
@@ -188,11 +182,11 @@ impl ModelSession {
         })
     }
 
-    pub fn logout(&self) -> Result<(), Fault> {
+    pub fn logout(&self) -> CallResult<()> {
         self.call("C_Logout", |state| state.objects.login.take().map(|_| ()).ok_or(CKR_USER_NOT_LOGGED_IN))
     }
 
-    pub fn init_pin(&self, pin: &str) -> Result<(), Fault> {
+    pub fn init_pin(&self, pin: &str) -> CallResult<()> {
         self.call("C_InitPIN", |state| {
             if state.objects.login != Some(false) {
                 return Err(CKR_USER_NOT_LOGGED_IN);
@@ -202,7 +196,7 @@ impl ModelSession {
         })
     }
 
-    pub fn generate(&self, mechanism: &Mechanism, template: &Template) -> Result<Handle, Fault> {
+    pub fn generate(&self, mechanism: &Mechanism, template: &Template) -> CallResult<Handle> {
         self.act("C_GenerateKey", Effect::Write, |objects| objects.generate(self.handle, mechanism, template))
     }
 
@@ -211,18 +205,18 @@ impl ModelSession {
         mechanism: &Mechanism,
         public: &Template,
         private: &Template,
-    ) -> Result<(Handle, Handle), Fault> {
+    ) -> CallResult<(Handle, Handle)> {
         let pairs = self.token.pairs();
         self.act("C_GenerateKeyPair", Effect::Write, |objects| {
             objects.generate_pair(self.handle, pairs, mechanism, (public, private))
         })
     }
 
-    pub fn create(&self, template: &Template) -> Result<Handle, Fault> {
+    pub fn create(&self, template: &Template) -> CallResult<Handle> {
         self.act("C_CreateObject", Effect::Write, |objects| objects.create(self.handle, template))
     }
 
-    pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> Result<Vec<u8>, Fault> {
+    pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>> {
         self.act("C_WrapKey", Effect::None, |objects| objects.wrap(mechanism, wrapping, key))
     }
 
@@ -232,45 +226,45 @@ impl ModelSession {
         unwrapping: Handle,
         wrapped: &[u8],
         template: &Template,
-    ) -> Result<Handle, Fault> {
+    ) -> CallResult<Handle> {
         self.act("C_UnwrapKey", Effect::Write, |objects| {
             objects.unwrap(self.handle, (mechanism, unwrapping), wrapped, template)
         })
     }
 
-    pub fn derive(&self, _: &Mechanism, _: Handle, _: &Template) -> Result<Handle, Fault> {
+    pub fn derive(&self, _: &Mechanism, _: Handle, _: &Template) -> CallResult<Handle> {
         self.act("C_DeriveKey", Effect::None, |_| Err(CKR_MECHANISM_INVALID))
     }
 
-    pub fn encapsulate(&self, _: &Mechanism, _: Handle, _: &Template) -> Result<(Handle, Vec<u8>), Fault> {
+    pub fn encapsulate(&self, _: &Mechanism, _: Handle, _: &Template) -> CallResult<(Handle, Vec<u8>)> {
         self.act("C_EncapsulateKey", Effect::None, |_| Err(CKR_FUNCTION_NOT_SUPPORTED))
     }
 
-    pub fn decapsulate(&self, _: &Mechanism, _: Handle, _: &[u8], _: &Template) -> Result<Handle, Fault> {
+    pub fn decapsulate(&self, _: &Mechanism, _: Handle, _: &[u8], _: &Template) -> CallResult<Handle> {
         self.act("C_DecapsulateKey", Effect::None, |_| Err(CKR_FUNCTION_NOT_SUPPORTED))
     }
 
-    pub fn random(&self, bytes: usize) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    pub fn random(&self, bytes: usize) -> CallResult<Zeroizing<Vec<u8>>> {
         self.act("C_GenerateRandom", Effect::None, |_| random(bytes))
     }
 
-    pub fn digest_key(&self, _: &Mechanism, _: Handle) -> Result<Vec<u8>, Fault> {
+    pub fn digest_key(&self, _: &Mechanism, _: Handle) -> CallResult<Vec<u8>> {
         self.act("C_DigestKey", Effect::None, |_| Err(CKR_FUNCTION_NOT_SUPPORTED))
     }
 
-    pub fn destroy(&self, object: Handle) -> Result<(), Fault> {
+    pub fn destroy(&self, object: Handle) -> CallResult<()> {
         self.act("C_DestroyObject", Effect::Write, |objects| objects.destroy(object))
     }
 
-    pub fn read(&self, object: Handle, attribute: AttributeType) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    pub fn read(&self, object: Handle, attribute: AttributeType) -> CallResult<Zeroizing<Vec<u8>>> {
         self.call("C_GetAttributeValue", |state| state.objects.read(object, attribute))
     }
 
-    pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> Result<(), Fault> {
+    pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> CallResult<()> {
         self.act("C_SetAttributeValue", Effect::Write, |objects| objects.set_flag(object, attribute, value))
     }
 
-    pub fn find(&self, template: &Template) -> Result<Vec<Handle>, Fault> {
+    pub fn find(&self, template: &Template) -> CallResult<Vec<Handle>> {
         self.act("C_FindObjects", Effect::None, |objects| Ok(objects.find(template)))
     }
 
@@ -280,7 +274,7 @@ impl ModelSession {
         mechanism: &Mechanism,
         key: Handle,
         data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
         let call = match operation {
             Operation::Sign => "C_Sign",
             Operation::SignRecover => "C_SignRecover",
@@ -298,7 +292,7 @@ impl ModelSession {
         key: Handle,
         data: &[u8],
         signature: &[u8],
-    ) -> Result<(), Fault> {
+    ) -> CallResult<()> {
         self.act("C_Verify", Effect::None, |objects| objects.verify(mechanism, key, data, signature))
     }
 }

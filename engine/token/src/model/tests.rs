@@ -2,7 +2,7 @@
 
 use super::super::backend::User;
 use super::super::tag::Tag;
-use super::super::template::Template;
+use super::super::template::{self, Template};
 use super::super::{
     ModelToken, ModuleSource, Pin, SlotChoice, SmkPresence, Token, TokenConfig, TokenError, TokenErrorCause,
     TokenFault, initialize,
@@ -357,11 +357,7 @@ fn unknown_token_objects_are_counted() {
     let session = backend.open(0).unwrap();
     session.login(User::Normal, Some("12345678")).unwrap();
     let secret = |is_token_object| {
-        Template::default()
-            .number(A::CLASS, ObjectClass::SecretKey.number())
-            .number(A::KEY_TYPE, CKK_AES)
-            .flag(A::TOKEN, is_token_object)
-            .bytes(A::VALUE, &[7; 32])
+        template::object(ObjectClass::SecretKey, CKK_AES, is_token_object).bytes(A::VALUE, &[7; 32])
     };
     session.create(&secret(false)).unwrap();
     assert_eq!(model.unknown_objects(), 0, "session objects are not counted");
@@ -389,7 +385,7 @@ async fn deleted_key_leaves_the_token_and_is_not_imported_on_demand() {
     let token = Token::open(TokenConfig { residency, ..config(&model) }).unwrap();
     token.set_group(GROUP);
     token.create_smk(GENERATION, None).await.unwrap();
-    let count = || model.state.lock().objects.find(&crate::template::Template::default()).len();
+    let count = || model.state.lock().objects.find(&Template::default()).len();
     let key = create_key(&token, 2, KeyAlgorithm::Aes { bits: 256 }).await;
     token.import_on_demand_from(Arc::new(StaleStore(key.clone())));
     let before = count();
