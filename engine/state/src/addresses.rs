@@ -56,8 +56,7 @@ impl State {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::fencing::tests::{apply, group_of_three};
-    use crate::properties::info;
+    use crate::fixtures::{apply, group_of_three, info};
     use crate::{Command, CommandResult};
     use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, WithoutQuorum};
 
@@ -79,7 +78,7 @@ pub(super) mod tests {
     #[test]
     fn invalid_addresses_are_rejected() {
         let mut state = group_of_three();
-        let info = Box::new(MemberInfo { address: "192.0.2.2:7400".into(), ..info("n1") });
+        let info = Box::new(MemberInfo { address: "192.0.2.2:7400".into(), ..info("n0") });
         assert_eq!(
             apply(&mut state, Command::Announce { member: MemberId(2), info }),
             CommandResult::Applied

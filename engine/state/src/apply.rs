@@ -31,6 +31,16 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
     if state.group.is_none() {
         return Err(Rejection::NotBootstrapped);
     }
+    // A repeated request gets its first result.
+    if let Command::CreateObjects { request, .. }
+    | Command::Remove { request, .. }
+    | Command::Replace { request, .. }
+    | Command::CompareFailed { request, .. }
+    | Command::Manage { request, .. } = &command
+        && let Some(known) = state.requests.check(request, index)?
+    {
+        return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
+    }
     match command {
         Command::Bootstrap(_) => Err(Rejection::AlreadyBootstrapped),
         Command::Invite { id, secret_hash, expires, at, serving_role } => {
@@ -97,11 +107,7 @@ impl State {
 /// Shortens a reason to its limit: a token's long error message must not prevent the finalization that
 /// contains it.
 pub(super) fn truncate(mut text: String) -> String {
-    let mut end = text.len().min(TEXT_MAX_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.truncate(end);
+    text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
     text
 }
 

@@ -41,9 +41,8 @@ impl State {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::properties::{bootstrap, envelope};
+    use crate::fixtures::{apply, bootstrap, envelope};
     use crate::{Command, CommandResult, Smk};
-    use keyraft_core::domain::LogIndex;
 
     /// Replaces the CA by one whose certificate has this length.
     pub(crate) fn replace(generation: u32, bytes: usize) -> Command {
@@ -56,7 +55,7 @@ pub(crate) mod tests {
     }
 
     fn is_accepted(state: &mut State, command: Command) -> bool {
-        !matches!(state.apply(LogIndex(state.applied().0 + 1), command).outcome, CommandResult::Rejected(_))
+        !matches!(apply(state, command), CommandResult::Rejected(_))
     }
 
     #[test]

@@ -80,7 +80,7 @@ fn is_recipient(smk: &Smk, key: Option<CloningKey>) -> bool {
 mod tests {
     use super::*;
     use crate::ClonedFor;
-    use crate::fencing::tests::group_of_three;
+    use crate::fixtures::group_of_three;
     use keyraft_core::domain::{Generation, Recipient};
 
     fn generation(number: u32, tokens: &[u8]) -> Smk {

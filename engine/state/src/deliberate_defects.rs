@@ -1,8 +1,8 @@
 //! Tests that the deliberate defects of this module are detected.
 
-use super::properties::{bootstrap, envelope};
+use super::fixtures::{apply, bootstrap, object, request_context};
 use super::*;
-use keyraft_core::domain::{ClientId, Version};
+use keyraft_core::domain::Version;
 use keyraft_core::mutant::{Mutant, MutantGuard};
 
 fn initial_state() -> State {
@@ -12,27 +12,14 @@ fn initial_state() -> State {
     state
 }
 
-fn apply(state: &mut State, command: Command) -> CommandResult {
-    state.apply(LogIndex(state.applied().0 + 1), command).outcome
-}
-
 fn reserve(state: &mut State) -> CommandResult {
     apply(state, Command::ReserveIds { member: MemberId(1), count: 8 })
 }
 
-fn create_object(state: &mut State, sequence: u64, object: u64) -> CommandResult {
-    let id = RequestId { client: ClientId { born: LogIndex(0), nonce: 7 }, sequence };
-    let content = ContentKey { object: ObjectId(object), version: Version(1), generation: Generation(1) };
-    let object = NewObject {
-        content,
-        class: ObjectClass::SecretKey,
-        not_approved: None,
-        envelope: envelope(),
-        excluded: BTreeMap::new(),
-        owner: None,
-    };
-    let request = RequestContext { id, watermark: 0, parameters: [0; 16], generation: Generation(1) };
-    apply(state, Command::CreateObjects { request, objects: vec![object] })
+fn create_object(state: &mut State, sequence: u64, id: u64) -> CommandResult {
+    let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };
+    let objects = vec![object(content, ObjectClass::SecretKey)];
+    apply(state, Command::CreateObjects { request: request_context(0, 7, sequence, 0), objects })
 }
 
 #[test]

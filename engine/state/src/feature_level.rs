@@ -83,21 +83,10 @@ impl Command {
 mod tests {
     use super::*;
     use crate::CommandResult;
-    use crate::properties::{RELEASE, bootstrap, info};
-    use keyraft_core::clock::UnixMillis;
-    use keyraft_core::domain::{InviteId, LogIndex, MemberId, MemberInfo, ServingRole, UnsupportedLevel};
+    use crate::fixtures::{RELEASE, admit, apply, bootstrap, info};
+    use keyraft_core::domain::{MemberId, MemberInfo, UnsupportedLevel};
 
     const SECOND: FeatureLevel = FeatureLevel(2);
-
-    fn apply(state: &mut State, command: Command) -> CommandResult {
-        state.apply(LogIndex(state.applied().0 + 1), command).outcome
-    }
-
-    fn admit(state: &mut State, name: &str, release: Release) -> CommandResult {
-        let (id, at, serving_role) = (InviteId([name.as_bytes()[0]; 8]), UnixMillis(1), ServingRole::Active);
-        apply(state, Command::Invite { id, secret_hash: [1; 32], expires: UnixMillis(9), at, serving_role });
-        apply(state, Command::Admit { invite: id, at, info: Box::new(MemberInfo { release, ..info(name) }) })
-    }
 
     fn announce(state: &mut State, member: u64, release: Release) -> CommandResult {
         let member = MemberId(member);
@@ -121,7 +110,8 @@ mod tests {
         let refused = CommandResult::Rejected(Rejection::UnsupportedLevel(too_old));
         let mut state = State::default();
         apply(&mut state, bootstrap());
-        assert_eq!(admit(&mut state, "b", RELEASE.next()), CommandResult::Admitted(MemberId(2)));
+        let newer = MemberInfo { release: RELEASE.next(), ..info("b") };
+        assert_eq!(admit(&mut state, newer), CommandResult::Admitted(MemberId(2)));
         assert_eq!(state.next_feature_level(), None);
         assert_eq!(apply(&mut state, Command::RaiseFeatureLevel(SECOND)), refused);
 
@@ -133,6 +123,6 @@ mod tests {
         apply(&mut state, Command::RaiseFeatureLevel(FeatureLevel::FIRST));
         assert_eq!(state.feature_level(), SECOND, "the level never decreases");
         assert_eq!(announce(&mut state, 1, RELEASE), refused);
-        assert_eq!(admit(&mut state, "c", RELEASE), refused);
+        assert_eq!(admit(&mut state, info("c")), refused);
     }
 }

@@ -88,38 +88,12 @@ impl State {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::super::properties::{bootstrap, info};
+mod tests {
     use super::*;
+    use crate::fixtures::{apply, group_of_three, info, invite};
     use crate::{Command, CommandResult};
     use keyraft_core::clock::UnixMillis;
     use keyraft_core::domain::{GroupOption, InviteId};
-
-    /// A group of three members. The third is not in sync.
-    pub(crate) fn group_of_three() -> State {
-        let mut state = State::default();
-        let mut apply = |command| state.apply(LogIndex(state.applied().0 + 1), command);
-        apply(bootstrap());
-        for id in [1, 2] {
-            let (invite, at) = (InviteId([id; 8]), UnixMillis(1));
-            apply(Command::Invite {
-                id: invite,
-                secret_hash: [0; 32],
-                at,
-                expires: UnixMillis(9),
-                serving_role: ServingRole::Active,
-            });
-            apply(Command::Admit { invite, at, info: Box::new(info(&format!("n{id}"))) });
-        }
-        apply(Command::EnterInSync { member: MemberId(2) });
-        let reached = LogIndex(100);
-        apply(Command::ReachInSync { member: MemberId(2), reached });
-        state
-    }
-
-    pub(crate) fn apply(state: &mut State, command: Command) -> CommandResult {
-        state.apply(LogIndex(state.applied().0 + 1), command).outcome
-    }
 
     fn fence(state: &mut State, value: IsolatedService) {
         apply(state, Command::SetOption(GroupOption::IsolatedService(value)));
@@ -154,12 +128,8 @@ pub(super) mod tests {
     #[test]
     fn member_removal_revokes_open_invitations() {
         let mut state = group_of_three();
-        let (at, expires) = (UnixMillis(1), UnixMillis(9));
-        let id = InviteId([7; 8]);
-        apply(
-            &mut state,
-            Command::Invite { id, secret_hash: [0; 32], at, expires, serving_role: ServingRole::Active },
-        );
+        let (id, at) = (InviteId([7; 8]), UnixMillis(1));
+        apply(&mut state, invite(id));
         assert!(state.has_open_invite(at));
         apply(&mut state, Command::RemoveMember { member: MemberId(3) });
         assert!(!state.has_open_invite(at), "the removed member may know the invitation");
@@ -181,24 +151,15 @@ pub(super) mod tests {
         let mut state = group_of_three();
         fence(&mut state, IsolatedService::Fence);
         apply(&mut state, Command::ReserveIds { member: MemberId(1), count: 8 });
-        let invite = InviteId([7; 8]);
-        apply(
-            &mut state,
-            Command::Invite {
-                id: invite,
-                secret_hash: [0; 32],
-                at: UnixMillis(1),
-                expires: UnixMillis(9),
-                serving_role: ServingRole::Active,
-            },
-        );
+        let id = InviteId([7; 8]);
+        apply(&mut state, invite(id));
         let applied = LogIndex(1_000_000);
         let next = state.survived_by(MemberId(3), info("new"), applied).expect("it is in the member list");
         assert_eq!(next.group().expect("is a group").epoch, ClusterEpoch(2));
         assert_eq!(next.member(MemberId(3)).expect("is there").info, info("new"));
         assert_eq!(next.in_sync(), [MemberId(3)].into(), "even if the survivor was not in sync");
         assert_eq!((next.members().count(), next.applied()), (1, applied));
-        assert!(next.invite(invite).is_none() && next.reserved.is_empty());
+        assert!(next.invite(id).is_none() && next.reserved.is_empty());
         assert!(next.fence().is_some_and(|fence| fence.unconfirmed.is_empty()));
         assert_eq!(next.next_object, state.next_object + FORCED_GAP);
         assert_eq!(next.options(), state.options());

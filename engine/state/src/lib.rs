@@ -20,6 +20,8 @@ mod encoding; // the formats of checkpoints
 mod feature_level; // which commands the members may use
 mod fencing; // members without a quorum
 mod fips; // keys that members in FIPS mode may not hold
+#[cfg(test)]
+mod fixtures; // what tests start from
 mod management; // host configurations, bindings and operators
 mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set

@@ -21,9 +21,6 @@ impl State {
         request: &RequestContext,
         change: ManagementChange,
     ) -> Applied {
-        if let Some(known) = self.requests.check(request, index)? {
-            return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
-        }
         let result = self.apply_management_change(change);
         let group_data_changed = result.is_ok();
         let state = result.map_or_else(RequestState::Rejected, |()| RequestState::Applied);

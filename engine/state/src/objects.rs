@@ -50,9 +50,6 @@ impl State {
         request: &RequestContext,
         objects: Vec<NewObject>,
     ) -> Applied {
-        if let Some(known) = self.requests.check(request, index)? {
-            return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
-        }
         // A rejected creation is not recorded: the primary corrects it and repeats it with the same request
         // id.
         self.check_new_objects(request, &objects)?;
@@ -73,14 +70,8 @@ impl State {
             contents.push((content, envelope));
         }
         self.pending.insert(request.id);
-        let state = RequestState::Creating(ids.clone());
-        self.requests.record(request, index, state.clone());
-        Ok(Effects {
-            outcome: CommandResult::Request(state),
-            contents,
-            objects: ids,
-            group_data_changed: false,
-        })
+        let recorded = self.record_result(index, request, RequestState::Creating(ids.clone()));
+        Ok(Effects { contents, objects: ids, ..recorded })
     }
 
     fn check_new_objects(&self, request: &RequestContext, objects: &[NewObject]) -> Result<(), Rejection> {
@@ -115,6 +106,11 @@ impl State {
         }
     }
 
+    fn record_result(&mut self, index: LogIndex, request: &RequestContext, state: RequestState) -> Effects {
+        self.requests.record(request, index, state.clone());
+        Effects { outcome: CommandResult::Request(state), ..Effects::default() }
+    }
+
     /// The exclusions of current members, with shortened reasons.
     fn of_current_members(&self, excluded: BTreeMap<MemberId, Refusal>) -> BTreeMap<MemberId, Refusal> {
         let current = excluded.into_iter().filter(|(member, _)| self.members.contains_key(member));
@@ -127,14 +123,10 @@ impl State {
         request: &RequestContext,
         ids: Vec<ObjectId>,
     ) -> Applied {
-        if let Some(known) = self.requests.check(request, index)? {
-            return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
-        }
         check_ids(request, ids.iter().copied())?;
         if let Some(missing) = ids.iter().find(|id| !self.is_active(**id)) {
             let state = RequestState::Rejected(Rejection::NoSuchObject(*missing));
-            self.requests.record(request, index, state.clone());
-            return Ok(Effects { outcome: CommandResult::Request(state), ..Effects::default() });
+            return Ok(self.record_result(index, request, state));
         }
         for id in &ids {
             if let Some(object) = self.objects.get_mut(id) {
@@ -143,9 +135,8 @@ impl State {
             }
         }
         self.pending.insert(request.id);
-        let state = RequestState::Removing(ids.clone());
-        self.requests.record(request, index, state.clone());
-        Ok(Effects { outcome: CommandResult::Request(state), objects: ids, ..Effects::default() })
+        let recorded = self.record_result(index, request, RequestState::Removing(ids.clone()));
+        Ok(Effects { objects: ids, ..recorded })
     }
 
     pub(super) fn replace_object(
@@ -154,9 +145,6 @@ impl State {
         request: &RequestContext,
         new: NewObject,
     ) -> Applied {
-        if let Some(known) = self.requests.check(request, index)? {
-            return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
-        }
         self.quotas.check_objects(std::slice::from_ref(&new))?;
         let NewObject { content, class, envelope, owner, .. } = new;
         let id = content.object;
@@ -176,15 +164,8 @@ impl State {
         object.content = content;
         object.index = index;
         self.quotas.count_object(id, owner, envelope.sealed.len());
-        let state = RequestState::Replaced(id);
-        self.requests.record(request, index, state.clone());
-        let outcome = CommandResult::Request(state);
-        Ok(Effects {
-            outcome,
-            contents: vec![(content, envelope)],
-            objects: vec![id],
-            group_data_changed: false,
-        })
+        let recorded = self.record_result(index, request, RequestState::Replaced(id));
+        Ok(Effects { contents: vec![(content, envelope)], objects: vec![id], ..recorded })
     }
 
     pub(super) fn record_failed_comparison(
@@ -194,18 +175,13 @@ impl State {
         id: ObjectId,
         version: Version,
     ) -> Applied {
-        if let Some(known) = self.requests.check(request, index)? {
-            return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
-        }
         check_ids(request, std::iter::once(id))?;
         let active = self.objects.get(&id).filter(|object| object.phase == Phase::Active);
         let current = active.ok_or(Rejection::NoSuchObject(id))?.content.version;
         if current != version {
             return Err(Rejection::Superseded(current));
         }
-        let state = RequestState::Differs(id);
-        self.requests.record(request, index, state.clone());
-        Ok(Effects { outcome: CommandResult::Request(state), ..Effects::default() })
+        Ok(self.record_result(index, request, RequestState::Differs(id)))
     }
 
     /// Replaces all exclusions by those of the only member of a restored group, whose token is a new one.
@@ -227,16 +203,12 @@ impl State {
             return Err(malformed("too many changes finished in one entry"));
         }
         let mut objects = Vec::new();
-        let was_finalized = finalizations
-            .into_iter()
-            .map(|Finalization { request, result }| match self.finalize_one(index, request, result) {
-                Some(mut changed) => {
-                    objects.append(&mut changed);
-                    true
-                }
-                None => false,
-            })
-            .collect();
+        let mut was_finalized = Vec::new();
+        for Finalization { request, result } in finalizations {
+            let changed = self.finalize_one(index, request, result);
+            was_finalized.push(changed.is_some());
+            objects.extend(changed.into_iter().flatten());
+        }
         Ok(Effects { outcome: CommandResult::Finalized(was_finalized), objects, ..Effects::default() })
     }
 
@@ -330,13 +302,12 @@ pub(super) fn check_envelope(envelope: &Envelope) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn check_ids(request: &RequestContext, ids: impl Iterator<Item = ObjectId>) -> Result<(), Rejection> {
-    let mut distinct = BTreeSet::new();
-    let mut count = 0;
-    for id in ids {
-        distinct.insert(id);
-        count += 1;
-    }
+fn check_ids(
+    request: &RequestContext,
+    ids: impl ExactSizeIterator<Item = ObjectId>,
+) -> Result<(), Rejection> {
+    let count = ids.len();
+    let distinct: BTreeSet<_> = ids.collect();
     if request.id.sequence == 0 {
         return Err(malformed("request sequences count from 1"));
     }

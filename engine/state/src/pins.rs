@@ -185,7 +185,7 @@ impl Pins {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::properties::pin_hash;
+    use crate::fixtures::pin_hash;
     use keyraft_core::domain::ClientId;
 
     fn attempt(n: u64) -> RequestId {

@@ -1,11 +1,9 @@
 //! Properties that hold for every sequence of commands.
 
 use super::*;
+use crate::fixtures::{apply, group_of_three, info, object, pin_hash, request_context};
 use keyraft_core::codec;
-use keyraft_core::domain::{
-    ClientId, Fingerprint, GroupOption, InviteId, MemberInfo, PartialKeys, Principal, Release, Residency,
-    Role, TokenCapabilities, TokenIdentity, Version,
-};
+use keyraft_core::domain::{GroupOption, InviteId, PartialKeys, Principal, Role, Version};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -100,76 +98,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// Two members in sync, one that is not, and some reserved ids.
 fn initial_state() -> State {
-    let mut state = State::default();
-    let invite = |id: u8| Command::Invite {
-        id: InviteId([id; 8]),
-        secret_hash: [id; 32],
-        expires: UnixMillis(1000),
-        at: UnixMillis(0),
-        serving_role: ServingRole::Active,
-    };
-    let admit = |id: u8, name: &str| Command::Admit {
-        invite: InviteId([id; 8]),
-        at: UnixMillis(0),
-        info: Box::new(info(name)),
-    };
-    let commands = [
-        bootstrap(),
-        invite(0),
-        admit(0, "n0"),
-        invite(1),
-        admit(1, "n1"),
-        Command::EnterInSync { member: MemberId(2) },
-        Command::ReachInSync { member: MemberId(2), reached: LogIndex(6) },
-        Command::ReserveIds { member: MemberId(1), count: 16 },
-    ];
-    for (at, command) in commands.into_iter().enumerate() {
-        let outcome = state.apply(LogIndex(at as u64 + 1), command).outcome;
-        assert!(!matches!(outcome, CommandResult::Rejected(_)), "{outcome:?}");
-    }
+    let mut state = group_of_three();
+    let reserved = apply(&mut state, Command::ReserveIds { member: MemberId(1), count: 16 });
+    assert_eq!(reserved, CommandResult::Reserved { first: ObjectId(1), count: 16 });
     state
-}
-
-/// Fixed, so that the golden scripts do not change with the package's version.
-pub(super) const RELEASE: Release =
-    Release { version: [0, 1, 0], oldest_level: FeatureLevel::FIRST, newest_level: FeatureLevel::FIRST };
-
-pub(super) fn info(name: &str) -> MemberInfo {
-    MemberInfo {
-        release: RELEASE,
-        name: name.into(),
-        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
-        address: format!("{name}:7100"),
-        tls: Fingerprint([1; 32]),
-        transport_key: vec![2; 4],
-        profile: TokenCapabilities {
-            identity: TokenIdentity::default(),
-            wrap_formats: BTreeSet::new(),
-            supported_key_types: BTreeSet::new(),
-            supported_in_memory: BTreeSet::new(),
-            exact_lengths: true,
-            unwrap_template: true,
-            residency: Residency::Session,
-            fips: false,
-            mechanisms: Vec::new(),
-        },
-    }
-}
-
-pub(super) fn bootstrap() -> Command {
-    Command::Bootstrap(Box::new(Bootstrap {
-        group: GroupId([1; 8]),
-        epoch: ClusterEpoch(1),
-        label: "keys".into(),
-        info: info("one"),
-        smk: Smk { generation: Generation(1), self_blob: vec![3; 40], recovery: None, cloning: None },
-        authority: Authority { generation: Generation(1), certificate: vec![4], sealed_key: envelope() },
-        options: Options::default(),
-    }))
-}
-
-pub(super) fn envelope() -> Envelope {
-    Envelope { nonce: [0; 12], sealed: vec![5; 3] }
 }
 
 fn role(so: bool) -> Role {
@@ -184,18 +116,8 @@ fn client_name(who: u8) -> Principal {
     Principal(format!("uid:{who}"))
 }
 
-pub(super) fn pin_hash(text: &str) -> PinHash {
-    PinHash { generation: Generation(1), envelope: Envelope { nonce: [0; 12], sealed: text.into() } }
-}
-
 fn context(client: u8, sequence: u64, watermark: u64, parameters: u8) -> RequestContext {
-    let client = ClientId { born: LogIndex(0), nonce: client.into() };
-    RequestContext {
-        id: RequestId { client, sequence },
-        watermark,
-        parameters: [parameters; 16],
-        generation: Generation(1),
-    }
+    RequestContext { parameters: [parameters; 16], ..request_context(0, client.into(), sequence, watermark) }
 }
 
 fn members(bits: u32) -> BTreeSet<MemberId> {
@@ -237,17 +159,13 @@ fn command(state: &State, step: &Step) -> Command {
             let free_ids: Vec<ObjectId> = state.reserved.values().flatten().copied().collect();
             let object = |pick: u8| {
                 let id = free_ids.get(usize::from(pick) % 8).copied().unwrap_or(ObjectId(pick.into()));
+                let generation = state.generation().unwrap_or_default();
+                let content = ContentKey { object: id, version: Version(1), generation };
+                let class = if public { ObjectClass::PublicKey } else { ObjectClass::SecretKey };
                 NewObject {
-                    content: ContentKey {
-                        object: id,
-                        version: Version(1),
-                        generation: state.generation().unwrap_or_default(),
-                    },
-                    class: if public { ObjectClass::PublicKey } else { ObjectClass::SecretKey },
-                    not_approved: None,
-                    envelope: envelope(),
                     excluded: refusals(excluded),
                     owner: Some(client_name(1)),
+                    ..object(content, class)
                 }
             };
             Command::CreateObjects {

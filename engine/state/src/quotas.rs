@@ -155,6 +155,7 @@ impl Quotas {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::object;
     use keyraft_core::domain::{ContentKey, Envelope, Generation, ObjectClass, Version};
 
     fn user(uid: u32) -> Principal {
@@ -162,14 +163,9 @@ mod tests {
     }
 
     fn put(quotas: &mut Quotas, id: u64, owner: Option<u32>, bytes: usize) -> Result<(), Resource> {
-        let object = NewObject {
-            content: ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) },
-            class: ObjectClass::Data,
-            not_approved: None,
-            envelope: Envelope { nonce: [0; 12], sealed: vec![0; bytes] },
-            excluded: BTreeMap::new(),
-            owner: owner.map(user),
-        };
+        let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };
+        let envelope = Envelope { nonce: [0; 12], sealed: vec![0; bytes] };
+        let object = NewObject { envelope, owner: owner.map(user), ..object(content, ObjectClass::Data) };
         match quotas.check_objects(&[object]) {
             Err(Rejection::Quota(exceeded)) => return Err(exceeded.resource),
             other => other.expect("is well-formed"),

@@ -167,17 +167,8 @@ fn is_pending(state: &RequestState) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::request_context as request;
     use keyraft_core::domain::ObjectId;
-
-    fn request(born: u64, nonce: u64, sequence: u64, watermark: u64) -> RequestContext {
-        let client = ClientId { born: LogIndex(born), nonce };
-        RequestContext {
-            id: RequestId { client, sequence },
-            watermark,
-            parameters: [1; 16],
-            generation: Generation(1),
-        }
-    }
 
     #[test]
     fn full_table_drops_the_longest_idle_client() {

@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// A step of a rotation. The order of the variants is the log format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 pub enum RotationChange {
     /// Makes the next generation the current one.
+    #[display("Install {} ({})", _0.smk.generation, _0.reason)]
     Install(Box<Installation>),
     /// Adds the copy for a member whose keys were unknown at the installation.
+    #[display("Deliver {generation} to {member}")]
     Deliver {
         /// The member.
         member: MemberId,
@@ -23,6 +25,7 @@ pub enum RotationChange {
         copy: Box<MemberCopy>,
     },
     /// A member has a generation in its token and on its disk.
+    #[display("Confirm {generation} by {member}")]
     Confirm {
         /// The member.
         member: MemberId,
@@ -32,24 +35,14 @@ pub enum RotationChange {
         recipient: Recipient,
     },
     /// Replaces envelopes by those of the same versions under the current generation.
+    #[display("Rewrap {}", _0.len())]
     Rewrap(Vec<(ContentKey, Envelope)>),
     /// Removes a generation that nothing needs any more.
+    #[display("Retire {_0}")]
     Retire(Generation),
     /// Starts the schedule of a group that has never rotated.
+    #[display("StartSchedule")]
     StartSchedule(UnixMillis),
-}
-
-impl fmt::Display for RotationChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Install(new) => write!(f, "Install {} ({})", new.smk.generation, new.reason),
-            Self::Deliver { member, generation, .. } => write!(f, "Deliver {generation} to {member}"),
-            Self::Confirm { member, generation, .. } => write!(f, "Confirm {generation} by {member}"),
-            Self::Rewrap(contents) => write!(f, "Rewrap {}", contents.len()),
-            Self::Retire(generation) => write!(f, "Retire {generation}"),
-            Self::StartSchedule(_) => f.write_str("StartSchedule"),
-        }
-    }
 }
 
 /// A new generation. Nothing in it is encrypted under an older one.

@@ -3,7 +3,7 @@
 //! them. Check the difference before you commit it. Once a version is released, the files in `format` must
 //! not change.
 
-use super::properties::{RELEASE, bootstrap, envelope, info, pin_hash};
+use super::fixtures::{RELEASE, bootstrap, info, object, pin_hash};
 use super::*;
 use data_encoding::HEXLOWER;
 use keyraft_core::codec;
@@ -199,14 +199,7 @@ fn new_object(word: &str, words: &[&str]) -> NewObject {
     let generation = Generation(option(words, "generation").map_or(1, number) as u32);
     let version = Version(option(words, "version").map_or(1, number) as u32);
     let content = ContentKey { object: ObjectId(number(id)), version, generation };
-    NewObject {
-        content,
-        class,
-        not_approved: None,
-        envelope: envelope(),
-        excluded: refusals(words),
-        owner: None,
-    }
+    NewObject { excluded: refusals(words), ..object(content, class) }
 }
 
 fn invite_id(text: &str) -> InviteId {

@@ -1,17 +1,15 @@
 //! Tests of host configurations, bindings and operators, and their samples for the golden format tests.
 
 use super::*;
-use crate::properties::{bootstrap, info};
+use crate::fixtures::{bootstrap, info, invite, request_context};
 use crate::{Command, QuotaExceeded};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{
-    ClientId, Cluster, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, RequestId, Resource,
-    ServingRole,
-};
+use keyraft_core::domain::{Cluster, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, Resource};
 use std::time::Duration;
 
 const M1: Server = Server::Member(MemberId(1));
 const M2: Server = Server::Member(MemberId(2));
+const INVITE: InviteId = InviteId([1; 8]);
 const TLS: Fingerprint = Fingerprint([5; 32]);
 
 fn name(text: &str) -> Name {
@@ -19,16 +17,7 @@ fn name(text: &str) -> Name {
 }
 
 pub(crate) fn command(sequence: u64, change: ManagementChange) -> Command {
-    let id = RequestId { client: ClientId { born: LogIndex(1), nonce: 7 }, sequence };
-    Command::Manage {
-        request: RequestContext {
-            id,
-            watermark: 0,
-            parameters: [0; 16],
-            generation: keyraft_core::domain::Generation(1),
-        },
-        change: Box::new(change),
-    }
+    Command::Manage { request: request_context(1, 7, sequence, 0), change: Box::new(change) }
 }
 
 fn edit(edit: HostConfigEdit) -> ManagementChange {
@@ -67,20 +56,12 @@ fn manage(state: &mut State, change: ManagementChange) -> Result<(), Rejection> 
     apply(state, command(state.applied().0, change))
 }
 
-fn invite(state: &mut State) -> InviteId {
-    let (id, at, expires) = (InviteId([1; 8]), UnixMillis(1), UnixMillis(9));
-    let command =
-        Command::Invite { id, secret_hash: [0; 32], at, expires, serving_role: ServingRole::Active };
-    apply(state, command).expect("invites");
-    id
-}
-
 /// Two members, which the configuration "web" names as plain servers and in its cluster "paris".
 fn group() -> State {
     let mut state = State::default();
     apply(&mut state, bootstrap()).expect("creates a group");
-    let invite = invite(&mut state);
-    apply(&mut state, Command::Admit { invite, at: UnixMillis(1), info: Box::new(info("two")) })
+    apply(&mut state, invite(INVITE)).expect("invites");
+    apply(&mut state, Command::Admit { invite: INVITE, at: UnixMillis(1), info: Box::new(info("two")) })
         .expect("admits");
     manage(&mut state, create("web", &[M1, M2])).expect("creates it");
     state
@@ -164,9 +145,9 @@ fn removing_an_operator_revokes_open_invitations() {
     }
     let exists = ManagementRejection::OperatorExists(name("ann"));
     assert_eq!(apply(&mut state, add(Fingerprint([6; 32]))), Err(exists.into()));
-    let invitation = invite(&mut state);
+    apply(&mut state, invite(INVITE)).expect("invites");
     manage(&mut state, ManagementChange::RemoveOperator(name("ann"))).expect("removes it");
-    assert!(state.invite(invitation).is_none() && !state.access().has_operator(&name("ann"), TLS));
+    assert!(state.invite(INVITE).is_none() && !state.access().has_operator(&name("ann"), TLS));
 }
 
 #[test]

@@ -1,14 +1,11 @@
 use super::*;
 use crate::addresses::tests::address;
-use crate::fencing::tests::apply;
+use crate::fixtures::{apply, bootstrap, info};
 use crate::management::tests::command;
-use crate::properties::{bootstrap, info};
 use crate::{Command, CommandResult, Rejection, RequestState};
-use keyraft_core::clock::UnixMillis;
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    AddressChange, Cluster, HostConfig, HostConfigEdit, InviteId, LogIndex, ManagementChange, Name, Release,
-    Server, ServingRole,
+    AddressChange, Cluster, HostConfig, HostConfigEdit, LogIndex, ManagementChange, Name, Release, Server,
 };
 use keyraft_core::limits::{FORMER_MEMBERS_MAX, HOST_SERVERS_MAX};
 
@@ -48,9 +45,7 @@ fn set_order(state: &mut State, order: &[u64]) {
 }
 
 fn admit(state: &mut State, name: &str) -> MemberId {
-    let (id, at, serving_role) = (InviteId([1; 8]), UnixMillis(1), ServingRole::Active);
-    apply(state, Command::Invite { id, secret_hash: [0; 32], at, expires: UnixMillis(9), serving_role });
-    match apply(state, Command::Admit { invite: id, at, info: Box::new(upgraded(name)) }) {
+    match crate::fixtures::admit(state, upgraded(name)) {
         CommandResult::Admitted(member) => member,
         other => panic!("{other:?}"),
     }

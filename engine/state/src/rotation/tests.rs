@@ -1,11 +1,8 @@
 use super::*;
-use crate::fencing::tests::{apply, group_of_three};
-use crate::properties::{envelope, info};
-use crate::{
-    Command, CommandResult, Finalization, FinalizationResult, NewObject, RequestContext, RequestState, Smk,
-};
+use crate::fixtures::{apply, envelope, group_of_three, info, object, request_context};
+use crate::{Command, CommandResult, Finalization, FinalizationResult, RequestContext, RequestState, Smk};
 use keyraft_core::domain::{
-    ClientId, GroupOption, LogIndex, MemberInfo, ObjectClass, ObjectId, RequestId, RotationInterval, Version,
+    GroupOption, LogIndex, MemberInfo, ObjectClass, ObjectId, RotationInterval, Version,
 };
 
 const M3: MemberId = MemberId(3);
@@ -79,26 +76,14 @@ fn rewrap(version: u32, generation: u32) -> RotationChange {
 }
 
 fn request(sequence: u32, generation: u32) -> RequestContext {
-    let id = RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: sequence.into() };
-    RequestContext {
-        id,
-        watermark: 0,
-        parameters: [generation as u8; 16],
-        generation: Generation(generation),
-    }
+    let context = request_context(1, 1, sequence.into(), 0);
+    RequestContext { parameters: [generation as u8; 16], generation: Generation(generation), ..context }
 }
 
 /// Creates or changes object 1.
 fn write(state: &mut State, version: u32, generation: u32) -> CommandResult {
     let (request, content) = (request(version, generation), name(version, generation));
-    let object = NewObject {
-        content,
-        class: ObjectClass::Data,
-        not_approved: None,
-        envelope: envelope(),
-        excluded: BTreeMap::new(),
-        owner: None,
-    };
+    let object = object(content, ObjectClass::Data);
     if version > 1 {
         return apply(state, Command::Replace { request, object });
     }
@@ -200,7 +185,7 @@ fn only_members_that_are_not_in_sync_get_their_copy_later() {
     change(&mut state, delivery.clone());
     assert_eq!(state.undelivered_generations().count(), 0);
 
-    let info = Box::new(MemberInfo { transport_key: vec![9], ..info("n2") });
+    let info = Box::new(MemberInfo { transport_key: vec![9], ..info("n1") });
     apply(&mut state, Command::Announce { member: M3, info });
     for of_old_token in [delivery, confirmation(3, 2)] {
         assert_eq!(
