@@ -51,26 +51,22 @@ impl CallError {
 mod tests {
     use super::*;
 
-    fn os_error(errno: Errno) -> io::Error {
-        io::Error::from_raw_os_error(errno.raw_os_error())
-    }
-
     #[test]
     fn tcp_timeout_is_a_lost_connection_not_a_late_answer() {
         assert!(CallError::Lost(io::ErrorKind::TimedOut.into()).is_timeout());
-        assert!(CallError::Lost(os_error(Errno::AGAIN)).is_timeout());
-        assert!(!CallError::Lost(os_error(Errno::TIMEDOUT)).is_timeout());
-        assert!(CallError::Unreachable(os_error(Errno::TIMEDOUT)).is_timeout());
-        assert!(!CallError::Lost(os_error(Errno::PIPE)).is_timeout());
+        assert!(CallError::Lost(Errno::AGAIN.into()).is_timeout());
+        assert!(!CallError::Lost(Errno::TIMEDOUT.into()).is_timeout());
+        assert!(CallError::Unreachable(Errno::TIMEDOUT.into()).is_timeout());
+        assert!(!CallError::Lost(Errno::PIPE.into()).is_timeout());
     }
 
     #[test]
     fn local_resource_shortage_is_not_a_member_fault() {
         for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM] {
-            assert!(CallError::Unreachable(os_error(errno)).is_local());
-            assert!(CallError::Lost(os_error(errno)).is_local());
+            assert!(CallError::Unreachable(errno.into()).is_local());
+            assert!(CallError::Lost(errno.into()).is_local());
         }
-        assert!(!CallError::Unreachable(os_error(Errno::CONNREFUSED)).is_local());
+        assert!(!CallError::Unreachable(Errno::CONNREFUSED.into()).is_local());
         assert!(!CallError::Lost(io::ErrorKind::UnexpectedEof.into()).is_local());
     }
 }

@@ -46,7 +46,9 @@ pub fn client(own: Option<Arc<OwnCertificate>>) -> Result<Arc<ClientConfig>, Err
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(KeyPossession::default()));
+        .with_custom_certificate_verifier(Arc::new(KeyPossession(
+            provider().signature_verification_algorithms,
+        )));
     let mut config = match own {
         Some(own) => builder.with_client_cert_resolver(own),
         None => builder.with_no_client_auth(),
@@ -59,7 +61,7 @@ pub fn client(own: Option<Arc<OwnCertificate>>) -> Result<Arc<ClientConfig>, Err
 pub fn server(own: Arc<OwnCertificate>) -> Result<Arc<ServerConfig>, Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(Arc::new(KeyPossession::default()))
+        .with_client_cert_verifier(Arc::new(KeyPossession(provider().signature_verification_algorithms)))
         .with_cert_resolver(own);
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
@@ -131,12 +133,6 @@ impl ResolvesServerCert for OwnCertificate {
 /// Verifies the peer's signature of the handshake, and nothing else.
 #[derive(Debug)]
 struct KeyPossession(WebPkiSupportedAlgorithms);
-
-impl Default for KeyPossession {
-    fn default() -> Self {
-        Self(provider().signature_verification_algorithms)
-    }
-}
 
 impl ServerCertVerifier for KeyPossession {
     fn verify_server_cert(

@@ -1,6 +1,6 @@
 //! The async interface. It runs in any async runtime.
 
-use crate::runtime::spawn_blocking;
+use crate::runtime::{call, spawn_blocking};
 use crate::{ConnectOptions, Error, KeySpec, Mechanism, blocking};
 use std::path::PathBuf;
 use zeroize::Zeroizing;
@@ -54,8 +54,7 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub async fn generate(&self, spec: KeySpec) -> Result<Key, Error> {
-        let group = self.0.clone();
-        spawn_blocking(move || group.generate(spec)).await.map(Key)
+        call(&self.0, move |group| group.generate(spec)).await.map(Key)
     }
 
     /// See [`blocking::Group::import`].
@@ -63,8 +62,8 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub async fn import(&self, spec: KeySpec, value: impl Into<Zeroizing<Vec<u8>>>) -> Result<Key, Error> {
-        let (group, value) = (self.0.clone(), value.into());
-        spawn_blocking(move || group.import(spec, &value)).await.map(Key)
+        let value = value.into();
+        call(&self.0, move |group| group.import(spec, &value)).await.map(Key)
     }
 
     /// See [`blocking::Group::find`].
@@ -72,8 +71,8 @@ impl Group {
     /// # Errors
     /// There is no such key, or there are several.
     pub async fn find(&self, label: impl Into<String>) -> Result<Key, Error> {
-        let (group, label) = (self.0.clone(), label.into());
-        spawn_blocking(move || group.find(&label)).await.map(Key)
+        let label = label.into();
+        call(&self.0, move |group| group.find(&label)).await.map(Key)
     }
 
     /// See [`blocking::Group::find_or_generate`].
@@ -81,8 +80,8 @@ impl Group {
     /// # Errors
     /// There are several keys with this label, or see [`Error`].
     pub async fn find_or_generate(&self, label: impl Into<String>, spec: KeySpec) -> Result<Key, Error> {
-        let (group, label) = (self.0.clone(), label.into());
-        spawn_blocking(move || group.find_or_generate(&label, spec)).await.map(Key)
+        let label = label.into();
+        call(&self.0, move |group| group.find_or_generate(&label, spec)).await.map(Key)
     }
 
     /// See [`blocking::Group::keys`].
@@ -90,8 +89,7 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub async fn keys(&self) -> Result<Vec<Key>, Error> {
-        let group = self.0.clone();
-        Ok(spawn_blocking(move || group.keys()).await?.into_iter().map(Key).collect())
+        Ok(call(&self.0, move |group| group.keys()).await?.into_iter().map(Key).collect())
     }
 }
 
@@ -135,8 +133,8 @@ impl Key {
     /// # Errors
     /// See [`Error`].
     pub async fn sign(&self, message: impl Into<Vec<u8>>) -> Result<Vec<u8>, Error> {
-        let (key, message) = (self.0.clone(), message.into());
-        spawn_blocking(move || key.sign(&message)).await
+        let message = message.into();
+        call(&self.0, move |key| key.sign(&message)).await
     }
 
     /// See [`blocking::Key::sign_with`].
@@ -148,8 +146,8 @@ impl Key {
         mechanism: Mechanism,
         message: impl Into<Vec<u8>>,
     ) -> Result<Vec<u8>, Error> {
-        let (key, message) = (self.0.clone(), message.into());
-        spawn_blocking(move || key.sign_with(mechanism, &message)).await
+        let message = message.into();
+        call(&self.0, move |key| key.sign_with(mechanism, &message)).await
     }
 
     /// See [`blocking::Key::verify`].
@@ -161,8 +159,8 @@ impl Key {
         message: impl Into<Vec<u8>>,
         signature: impl Into<Vec<u8>>,
     ) -> Result<(), Error> {
-        let (key, message, signature) = (self.0.clone(), message.into(), signature.into());
-        spawn_blocking(move || key.verify(&message, &signature)).await
+        let (message, signature) = (message.into(), signature.into());
+        call(&self.0, move |key| key.verify(&message, &signature)).await
     }
 
     /// See [`blocking::Key::verify_with`].
@@ -175,8 +173,8 @@ impl Key {
         message: impl Into<Vec<u8>>,
         signature: impl Into<Vec<u8>>,
     ) -> Result<(), Error> {
-        let (key, message, signature) = (self.0.clone(), message.into(), signature.into());
-        spawn_blocking(move || key.verify_with(mechanism, &message, &signature)).await
+        let (message, signature) = (message.into(), signature.into());
+        call(&self.0, move |key| key.verify_with(mechanism, &message, &signature)).await
     }
 
     /// See [`blocking::Key::sign_with_context`].
@@ -188,8 +186,8 @@ impl Key {
         context: impl Into<Vec<u8>>,
         message: impl Into<Vec<u8>>,
     ) -> Result<Vec<u8>, Error> {
-        let (key, context, message) = (self.0.clone(), context.into(), message.into());
-        spawn_blocking(move || key.sign_with_context(&context, &message)).await
+        let (context, message) = (context.into(), message.into());
+        call(&self.0, move |key| key.sign_with_context(&context, &message)).await
     }
 
     /// See [`blocking::Key::verify_with_context`].
@@ -202,9 +200,8 @@ impl Key {
         message: impl Into<Vec<u8>>,
         signature: impl Into<Vec<u8>>,
     ) -> Result<(), Error> {
-        let (key, context, message, signature) =
-            (self.0.clone(), context.into(), message.into(), signature.into());
-        spawn_blocking(move || key.verify_with_context(&context, &message, &signature)).await
+        let (context, message, signature) = (context.into(), message.into(), signature.into());
+        call(&self.0, move |key| key.verify_with_context(&context, &message, &signature)).await
     }
 
     /// See [`blocking::Key::sign_digest`].
@@ -216,8 +213,8 @@ impl Key {
         mechanism: Mechanism,
         digest: impl Into<Vec<u8>>,
     ) -> Result<Vec<u8>, Error> {
-        let (key, digest) = (self.0.clone(), digest.into());
-        spawn_blocking(move || key.sign_digest(mechanism, &digest)).await
+        let digest = digest.into();
+        call(&self.0, move |key| key.sign_digest(mechanism, &digest)).await
     }
 
     /// See [`blocking::Key::verify_digest`].
@@ -230,8 +227,8 @@ impl Key {
         digest: impl Into<Vec<u8>>,
         signature: impl Into<Vec<u8>>,
     ) -> Result<(), Error> {
-        let (key, digest, signature) = (self.0.clone(), digest.into(), signature.into());
-        spawn_blocking(move || key.verify_digest(mechanism, &digest, &signature)).await
+        let (digest, signature) = (digest.into(), signature.into());
+        call(&self.0, move |key| key.verify_digest(mechanism, &digest, &signature)).await
     }
 
     /// See [`blocking::Key::encrypt`].
@@ -239,8 +236,8 @@ impl Key {
     /// # Errors
     /// See [`Error`].
     pub async fn encrypt(&self, data: impl Into<Zeroizing<Vec<u8>>>) -> Result<Vec<u8>, Error> {
-        let (key, data) = (self.0.clone(), data.into());
-        spawn_blocking(move || key.encrypt(&data)).await
+        let data = data.into();
+        call(&self.0, move |key| key.encrypt(&data)).await
     }
 
     /// See [`blocking::Key::decrypt`].
@@ -248,8 +245,8 @@ impl Key {
     /// # Errors
     /// See [`Error`].
     pub async fn decrypt(&self, data: impl Into<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let (key, data) = (self.0.clone(), data.into());
-        spawn_blocking(move || key.decrypt(&data)).await
+        let data = data.into();
+        call(&self.0, move |key| key.decrypt(&data)).await
     }
 
     /// See [`blocking::Key::encapsulate`].
@@ -257,8 +254,7 @@ impl Key {
     /// # Errors
     /// See [`Error`].
     pub async fn encapsulate(&self) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), Error> {
-        let key = self.0.clone();
-        spawn_blocking(move || key.encapsulate()).await
+        call(&self.0, move |key| key.encapsulate()).await
     }
 
     /// See [`blocking::Key::decapsulate`].
@@ -266,8 +262,8 @@ impl Key {
     /// # Errors
     /// See [`Error`].
     pub async fn decapsulate(&self, ciphertext: impl Into<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let (key, ciphertext) = (self.0.clone(), ciphertext.into());
-        spawn_blocking(move || key.decapsulate(&ciphertext)).await
+        let ciphertext = ciphertext.into();
+        call(&self.0, move |key| key.decapsulate(&ciphertext)).await
     }
 
     /// See [`blocking::Key::delete`].

@@ -1,6 +1,6 @@
 //! The async interface to host configurations.
 
-use crate::runtime::spawn_blocking;
+use crate::runtime::{call, spawn_blocking};
 use crate::{Error, Group, HostSettings, HostSettingsUpdate, Ports, Server, blocking};
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ impl Group {
         name: impl Into<String>,
         settings: HostSettings,
     ) -> Result<HostConfig, Error> {
-        let (group, name) = (self.blocking().clone(), name.into());
-        spawn_blocking(move || group.create_host_config(&name, settings)).await.map(HostConfig)
+        let name = name.into();
+        call(self.blocking(), move |group| group.create_host_config(&name, settings)).await.map(HostConfig)
     }
 
     /// See [`blocking::Group::host_config`].
@@ -23,8 +23,8 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub async fn host_config(&self, name: impl Into<String>) -> Result<HostConfig, Error> {
-        let (group, name) = (self.blocking().clone(), name.into());
-        spawn_blocking(move || group.host_config(&name)).await.map(HostConfig)
+        let name = name.into();
+        call(self.blocking(), move |group| group.host_config(&name)).await.map(HostConfig)
     }
 
     /// See [`blocking::Group::host_configs`].
@@ -32,8 +32,11 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub async fn host_configs(&self) -> Result<Vec<HostConfig>, Error> {
-        let group = self.blocking().clone();
-        Ok(spawn_blocking(move || group.host_configs()).await?.into_iter().map(HostConfig).collect())
+        Ok(call(self.blocking(), move |group| group.host_configs())
+            .await?
+            .into_iter()
+            .map(HostConfig)
+            .collect())
     }
 
     /// See [`blocking::Group::unbind_client`].
@@ -41,8 +44,8 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub async fn unbind_client(&self, client: impl Into<String>) -> Result<(), Error> {
-        let (group, client) = (self.blocking().clone(), client.into());
-        spawn_blocking(move || group.unbind_client(&client)).await
+        let client = client.into();
+        call(self.blocking(), move |group| group.unbind_client(&client)).await
     }
 }
 
@@ -71,8 +74,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn settings(&self) -> Result<HostSettings, Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.settings()).await
+        call(&self.0, move |config| config.settings()).await
     }
 
     /// See [`blocking::HostConfig::warnings`].
@@ -80,8 +82,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn warnings(&self) -> Result<Vec<String>, Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.warnings()).await
+        call(&self.0, move |config| config.warnings()).await
     }
 
     /// See [`blocking::HostConfig::set`].
@@ -89,8 +90,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn set(&self, update: HostSettingsUpdate) -> Result<(), Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.set(update)).await
+        call(&self.0, move |config| config.set(update)).await
     }
 
     /// See [`blocking::HostConfig::set_enable_failover`].
@@ -98,8 +98,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn set_enable_failover(&self, enable: bool) -> Result<(), Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.set_enable_failover(enable)).await
+        call(&self.0, move |config| config.set_enable_failover(enable)).await
     }
 
     /// See [`blocking::HostConfig::set_failover_threshold`].
@@ -107,8 +106,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn set_failover_threshold(&self, percent: u8) -> Result<(), Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.set_failover_threshold(percent)).await
+        call(&self.0, move |config| config.set_failover_threshold(percent)).await
     }
 
     /// See [`blocking::HostConfig::set_request_timeout`].
@@ -116,8 +114,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn set_request_timeout(&self, timeout: Duration) -> Result<(), Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.set_request_timeout(timeout)).await
+        call(&self.0, move |config| config.set_request_timeout(timeout)).await
     }
 
     /// See [`blocking::HostConfig::servers`].
@@ -125,8 +122,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn servers(&self) -> Result<Vec<Server>, Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.servers()).await
+        call(&self.0, move |config| config.servers()).await
     }
 
     /// See [`blocking::HostConfig::add_server`].
@@ -134,8 +130,8 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn add_server(&self, host: impl Into<String>, ports: Ports) -> Result<(), Error> {
-        let (config, host) = (self.0.clone(), host.into());
-        spawn_blocking(move || config.add_server(&host, ports)).await
+        let host = host.into();
+        call(&self.0, move |config| config.add_server(&host, ports)).await
     }
 
     /// See [`blocking::HostConfig::add_member`].
@@ -143,8 +139,8 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn add_member(&self, member: impl Into<String>) -> Result<(), Error> {
-        let (config, member) = (self.0.clone(), member.into());
-        spawn_blocking(move || config.add_member(&member)).await
+        let member = member.into();
+        call(&self.0, move |config| config.add_member(&member)).await
     }
 
     /// See [`blocking::HostConfig::remove_server`].
@@ -152,8 +148,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn remove_server(&self, server: Server) -> Result<(), Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.remove_server(server)).await
+        call(&self.0, move |config| config.remove_server(server)).await
     }
 
     /// See [`blocking::HostConfig::remove_all_servers`].
@@ -161,8 +156,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn remove_all_servers(&self) -> Result<(), Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.remove_all_servers()).await
+        call(&self.0, move |config| config.remove_all_servers()).await
     }
 
     /// See [`blocking::HostConfig::clusters`].
@@ -170,8 +164,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn clusters(&self) -> Result<Vec<Cluster>, Error> {
-        let config = self.0.clone();
-        Ok(spawn_blocking(move || config.clusters()).await?.into_iter().map(Cluster).collect())
+        Ok(call(&self.0, move |config| config.clusters()).await?.into_iter().map(Cluster).collect())
     }
 
     /// See [`blocking::HostConfig::add_cluster`].
@@ -179,8 +172,8 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn add_cluster(&self, name: impl Into<String>) -> Result<Cluster, Error> {
-        let (config, name) = (self.0.clone(), name.into());
-        spawn_blocking(move || config.add_cluster(&name)).await.map(Cluster)
+        let name = name.into();
+        call(&self.0, move |config| config.add_cluster(&name)).await.map(Cluster)
     }
 
     /// See [`blocking::HostConfig::remove_all_clusters`].
@@ -188,8 +181,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn remove_all_clusters(&self) -> Result<(), Error> {
-        let config = self.0.clone();
-        spawn_blocking(move || config.remove_all_clusters()).await
+        call(&self.0, move |config| config.remove_all_clusters()).await
     }
 
     /// See [`blocking::HostConfig::bind_client`].
@@ -197,8 +189,8 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn bind_client(&self, client: impl Into<String>) -> Result<(), Error> {
-        let (config, client) = (self.0.clone(), client.into());
-        spawn_blocking(move || config.bind_client(&client)).await
+        let client = client.into();
+        call(&self.0, move |config| config.bind_client(&client)).await
     }
 
     /// See [`blocking::HostConfig::delete`].
@@ -225,8 +217,7 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub async fn servers(&self) -> Result<Vec<Server>, Error> {
-        let cluster = self.0.clone();
-        spawn_blocking(move || cluster.servers()).await
+        call(&self.0, move |cluster| cluster.servers()).await
     }
 
     /// See [`blocking::Cluster::add_server`].
@@ -234,8 +225,8 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub async fn add_server(&self, host: impl Into<String>, ports: Ports) -> Result<(), Error> {
-        let (cluster, host) = (self.0.clone(), host.into());
-        spawn_blocking(move || cluster.add_server(&host, ports)).await
+        let host = host.into();
+        call(&self.0, move |cluster| cluster.add_server(&host, ports)).await
     }
 
     /// See [`blocking::Cluster::add_member`].
@@ -243,8 +234,8 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub async fn add_member(&self, member: impl Into<String>) -> Result<(), Error> {
-        let (cluster, member) = (self.0.clone(), member.into());
-        spawn_blocking(move || cluster.add_member(&member)).await
+        let member = member.into();
+        call(&self.0, move |cluster| cluster.add_member(&member)).await
     }
 
     /// See [`blocking::Cluster::remove_server`].
@@ -252,8 +243,7 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub async fn remove_server(&self, server: Server) -> Result<(), Error> {
-        let cluster = self.0.clone();
-        spawn_blocking(move || cluster.remove_server(server)).await
+        call(&self.0, move |cluster| cluster.remove_server(server)).await
     }
 
     /// See [`blocking::Cluster::move_to`].
@@ -261,8 +251,7 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub async fn move_to(&self, position: usize) -> Result<(), Error> {
-        let cluster = self.0.clone();
-        spawn_blocking(move || cluster.move_to(position)).await
+        call(&self.0, move |cluster| cluster.move_to(position)).await
     }
 
     /// See [`blocking::Cluster::remove`].

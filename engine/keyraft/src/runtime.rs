@@ -34,3 +34,12 @@ pub(crate) fn block_on<T: Send + 'static>(task: impl Future<Output = T> + Send +
 pub(crate) async fn spawn_blocking<T: Send + 'static>(function: impl FnOnce() -> T + Send + 'static) -> T {
     RUNTIME.spawn_blocking(function).await.expect("the function does not panic")
 }
+
+/// The same for a method of a blocking handle.
+pub(crate) async fn call<H: Clone + Send + 'static, T: Send + 'static>(
+    handle: &H,
+    method: impl FnOnce(H) -> T + Send + 'static,
+) -> T {
+    let handle = handle.clone();
+    spawn_blocking(move || method(handle)).await
+}

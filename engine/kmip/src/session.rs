@@ -16,9 +16,11 @@ use keyraft_protocol::{Answer, ClientRequest, SecretBytes, SlotAnswer, SlotCall,
 use zeroize::Zeroizing;
 
 /// The state of a connection.
+#[derive(derive_new::new)]
 pub struct Session {
     slot: Slot,
     /// The login for the password of the last request. Further requests with that password use its ticket.
+    #[new(default)]
     login: Option<(Option<SecretBytes>, ObjectClient<Slot>)>,
 }
 
@@ -31,11 +33,6 @@ struct Batch {
 }
 
 impl Session {
-    /// A connection that is not logged in yet.
-    pub fn new(slot: Slot) -> Self {
-        Self { slot, login: None }
-    }
-
     /// The response to a request message. An invalid request gets a response that says why.
     pub fn answer<'a>(&'a mut self, request: &'a [u8], now: UnixMillis) -> BoxFuture<'a, Zeroizing<Vec<u8>>> {
         let now = i64::try_from(now.0 / 1000).unwrap_or_default();

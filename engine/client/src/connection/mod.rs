@@ -367,17 +367,13 @@ mod tests {
     use super::*;
     use rustix::io::Errno;
 
-    fn os_error(errno: Errno) -> io::Error {
-        io::Error::from_raw_os_error(errno.raw_os_error())
-    }
-
     #[test]
     fn user_without_socket_access_is_forbidden() {
         let path = Path::new("/run/keyraft.sock");
-        let error = not_connected(path, os_error(Errno::ACCESS));
+        let error = not_connected(path, Errno::ACCESS.into());
         let CallError::Failed(failure) = error else { panic!("{error:?}") };
         assert_eq!(failure.kind, FailureKind::Forbidden);
         assert!(failure.message.contains("member.socket_users"), "{failure}");
-        assert!(matches!(not_connected(path, os_error(Errno::NOENT)), CallError::Unreachable(_)));
+        assert!(matches!(not_connected(path, Errno::NOENT.into()), CallError::Unreachable(_)));
     }
 }

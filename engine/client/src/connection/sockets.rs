@@ -16,21 +16,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// The address of a member.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
 pub enum MemberAddress {
     /// A socket on this machine.
+    #[display("{}", _0.display())]
     Socket(PathBuf),
     /// `host:port`, with the application's credentials.
+    #[display("{_0}")]
     HostPort(String, Credentials),
-}
-
-impl fmt::Display for MemberAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Socket(path) => path.display().fmt(f),
-            Self::HostPort(address, _) => f.write_str(address),
-        }
-    }
 }
 
 /// Blocking connections to the members of a group. Its futures block the thread: use [`run_blocking`].

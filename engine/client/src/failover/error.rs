@@ -6,9 +6,10 @@ use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use std::fmt;
 
 /// Why a call to a group has no answer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::From)]
 pub enum GroupCallError {
     /// A member returned an error.
+    #[from]
     Failed(ApiError),
     /// No member could be reached before the deadline.
     Unreachable,
@@ -91,12 +92,6 @@ impl GroupCallError {
             }
             Self::Failed(_) | Self::TooLargeToRetry | Self::SuspectRequest(_) => true,
         }
-    }
-}
-
-impl From<ApiError> for GroupCallError {
-    fn from(failure: ApiError) -> Self {
-        Self::Failed(failure)
     }
 }
 

@@ -54,7 +54,7 @@ impl<I: Io> CurrentServers<I> {
     /// Starts with the cached topology, if there is one.
     pub fn new(io: I, options: ClientOptions) -> Self {
         let seeds = Arc::new(Servers::new(io, options.clone()));
-        let follows_list = options.subscription.as_ref().is_some_and(|own| own.overrides.clusters.is_none());
+        let follows_list = options.subscription.as_ref().is_some_and(|own| !own.has_fixed_list());
         let current = ArcSwap::from_pointee(Installed {
             version: None,
             servers: seeds.clone(),
@@ -158,7 +158,7 @@ impl<I: Io> CurrentServers<I> {
         call: &mut PendingCall,
     ) -> Result<Answer, GroupCallError> {
         let current = self.current.load_full();
-        let is_fixed = self.options.subscription.as_ref().is_none_or(|own| own.overrides.clusters.is_some());
+        let is_fixed = self.options.subscription.as_ref().is_none_or(Subscription::has_fixed_list);
         match &current.others {
             Some(others) if !is_fixed => Ok(others.confirm_search((None, answer), &[], call).await?.1),
             _ => Ok(answer),
@@ -230,7 +230,7 @@ impl<I: Io> CurrentServers<I> {
         let others = current.servers.with_routes(Routes::to_others(&used, members, seeds));
         let configured = routes.and_then(|routes| current.servers.with_routes(routes));
         let replaces_seeds = configured.is_some();
-        let is_fixed = subscription.overrides.clusters.is_some();
+        let is_fixed = subscription.has_fixed_list();
         let listed = (!replaces_seeds && !is_fixed).then(|| ListedMembers::new(members, seeds));
         let extended = listed
             .as_ref()

@@ -5,14 +5,8 @@ use keyraft_core::limits::MEMBERS_LOST_PER_REQUEST;
 /// Counts the members that were lost after they had received the request completely. The sender that repeats the
 /// request counts them. After the first loss, the request is only sent to members that have just answered
 /// another request, so that each counted loss is a different member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::From)]
 pub struct LostMembers(u8);
-
-impl From<u8> for LostMembers {
-    fn from(count: u8) -> Self {
-        Self(count)
-    }
-}
 
 impl LostMembers {
     /// Counts a loss.

@@ -2,6 +2,7 @@
 //! report many of them incorrectly after an import, so applications see the record instead.
 
 use cryptoki_sys::*;
+use derive_more::Display;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -204,17 +205,22 @@ impl AttributeType {
 
 /// The CKO_ constants that a group supports. The order of the variants is the log format: add new ones at the
 /// end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 pub enum ObjectClass {
     /// CKO_DATA
+    #[display("data")]
     Data,
     /// CKO_CERTIFICATE
+    #[display("certificate")]
     Certificate,
     /// CKO_PUBLIC_KEY
+    #[display("public")]
     PublicKey,
     /// CKO_PRIVATE_KEY
+    #[display("private")]
     PrivateKey,
     /// CKO_SECRET_KEY
+    #[display("secret")]
     SecretKey,
 }
 
@@ -253,18 +259,6 @@ impl ObjectClass {
     /// True if objects of this class are imported into tokens. The others exist only as a record.
     pub fn is_resident(self) -> bool {
         matches!(self, Self::PrivateKey | Self::SecretKey)
-    }
-}
-
-impl fmt::Display for ObjectClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Data => "data",
-            Self::Certificate => "certificate",
-            Self::PublicKey => "public",
-            Self::PrivateKey => "private",
-            Self::SecretKey => "secret",
-        })
     }
 }
 

@@ -3,28 +3,21 @@
 use super::object::{WrapAlgorithm, WrappedKey};
 use crate::codec::{self, CodecError};
 use crate::limits::WRAPPED_KEY_MAX_BYTES;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
 /// How the keys of a group get from one token to the others. The order of the variants is the wire format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display(rename_all = "lowercase")]
 pub enum Replication {
     /// Wrapped by an SMK that all tokens have.
     #[default]
     Smk,
     /// As a [`ClonedKey`]. The tokens have no wrapping key in common.
     Cloning,
-}
-
-impl fmt::Display for Replication {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Smk => "smk",
-            Self::Cloning => "cloning",
-        })
-    }
 }
 
 impl FromStr for Replication {

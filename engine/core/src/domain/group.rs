@@ -1,17 +1,13 @@
 //! Facts about a group and its members that requests and the replicated state share.
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The public id of an invitation.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{:016x}", u64::from_be_bytes(*_0))]
 pub struct InviteId(pub [u8; 8]);
-
-impl fmt::Display for InviteId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
 
 impl fmt::Debug for InviteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -20,24 +16,17 @@ impl fmt::Debug for InviteId {
 }
 
 /// Why a member left the in-sync set. The order of the variants is the log format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum LeaveReason {
     /// It did not confirm an import in time.
+    #[display("unreachable")]
     Unreachable,
     /// Its token failed a health check or an import.
+    #[display("token failed: {_0}")]
     TokenFailed(String),
     /// It was shut down.
+    #[display("stopped")]
     Stopped,
-}
-
-impl fmt::Display for LeaveReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreachable => f.write_str("unreachable"),
-            Self::TokenFailed(why) => write!(f, "token failed: {why}"),
-            Self::Stopped => f.write_str("stopped"),
-        }
-    }
 }
 
 /// Keys encrypted to the offline recovery key (RSA-OAEP, SHA-1).

@@ -6,8 +6,8 @@ use crate::limits::{
     CONNECTIONS_EACH_APPLICATION_MAX, HOST_CLUSTERS_MAX, HOST_DEADLINE_MAX, HOST_FAILBACK_DELAY_MAX,
     HOST_REQUEST_TIMEOUT_MIN, HOST_SERVERS_MAX, TEXT_MAX_BYTES,
 };
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
@@ -72,28 +72,17 @@ pub enum HostConfigError {
 }
 
 /// Something in a host configuration that is allowed, but has no effect.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Display)]
 pub enum HostConfigWarning {
     /// This cluster has no server.
+    #[display("the cluster '{_0}' has no server, so it is never chosen")]
     EmptyCluster(Name),
     /// There are servers without a cluster beside servers in clusters.
+    #[display("the servers without a cluster are unused until 'keyraft host-config remove-clusters'")]
     UnusedServers,
     /// There is no server at all.
+    #[display("no server is named, so the whole group serves")]
     NoServers,
-}
-
-impl fmt::Display for HostConfigWarning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::EmptyCluster(name) => {
-                write!(f, "the cluster '{name}' has no server, so it is never chosen")
-            }
-            Self::UnusedServers => f.write_str(
-                "the servers without a cluster are unused until 'keyraft host-config remove-clusters'",
-            ),
-            Self::NoServers => f.write_str("no server is named, so the whole group serves"),
-        }
-    }
 }
 
 impl HostConfig {

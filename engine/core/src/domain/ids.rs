@@ -1,5 +1,6 @@
 //! Identifiers and counters. Each has its own type, so that they cannot be confused.
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -58,14 +59,9 @@ impl ObjectId {
 }
 
 /// A group's id, chosen at random by `init`.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{:016x}", u64::from_be_bytes(*_0))]
 pub struct GroupId(pub [u8; 8]);
-
-impl fmt::Display for GroupId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
 
 impl fmt::Debug for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -101,16 +97,11 @@ pub struct ClientId {
 
 /// Identifies a change requested by a client. The client repeats the request until it is answered, and it is
 /// executed once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{:016x}.{sequence}", client.nonce)]
 pub struct RequestId {
     /// The client.
     pub client: ClientId,
     /// Increasing, from 1.
     pub sequence: u64,
-}
-
-impl fmt::Display for RequestId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}.{}", self.client.nonce, self.sequence)
-    }
 }

@@ -1,10 +1,11 @@
 //! The life cycle of a key (NIST SP 800-57, KMIP). PKCS#11 has no counterpart, so it is a vendor's attribute.
 
 use super::attribute::{AttributeType as A, AttributeValue as V, Attributes};
-use std::fmt;
+use derive_more::Display;
 
 /// The value of CKA_KEYRAFT_STATE: one byte, with the numbers of KMIP. It never decreases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display(rename_all = "kebab-case")]
 pub enum KeyState {
     /// It cannot be used yet.
     PreActive = 1,
@@ -50,16 +51,5 @@ impl KeyState {
                 matches!(usage, A::DECRYPT | A::VERIFY | A::VERIFY_RECOVER | A::UNWRAP | A::DECAPSULATE)
             }
         }
-    }
-}
-
-impl fmt::Display for KeyState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::PreActive => "pre-active",
-            Self::Active => "active",
-            Self::Deactivated => "deactivated",
-            Self::Compromised => "compromised",
-        })
     }
 }

@@ -1,13 +1,14 @@
 //! Roles and users of a login.
 
 use super::name::ApplicationName;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The name under which a client's wrong PINs and quotas are counted: `uid:N` for the Unix socket,
 /// `client:NAME` for a certificate. An operator's calls have a name that only members set
 /// ([`Principal::operator`]).
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 pub struct Principal(pub String);
 
 impl Principal {
@@ -57,46 +58,25 @@ impl Principal {
     }
 }
 
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
 /// The role of a login (CKU_). The order of the variants is the wire and log format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 pub enum Role {
     /// CKU_USER
+    #[display("user")]
     User,
     /// CKU_SO
+    #[display("so")]
     SecurityOfficer,
 }
 
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::User => "user",
-            Self::SecurityOfficer => "so",
-        })
-    }
-}
-
 /// How an application with a certificate logs in as the user. The order of the variants is the log format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display(rename_all = "lowercase")]
 pub enum LoginMethod {
     /// With the user's PIN.
     Pin,
     /// Its certificate is sufficient.
     Certificate,
-}
-
-impl fmt::Display for LoginMethod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Pin => "pin",
-            Self::Certificate => "certificate",
-        })
-    }
 }
 
 /// Whether public token objects need a login to be created, changed or destroyed. Private ones always do. The

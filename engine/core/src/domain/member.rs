@@ -7,9 +7,9 @@ use super::key_types::KeyAlgorithm;
 use super::mechanism::MechanismInfo;
 use super::object::WrapAlgorithm;
 use super::release::{FeatureLevel, Release};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 
 /// The identity that a token reports (CK_TOKEN_INFO, without padding).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,33 +68,26 @@ pub struct TokenCapabilities {
 }
 
 /// Why a token does not support a key type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum UnsupportedReason {
     /// The capability test failed for this type.
+    #[display("its token does not support this key type")]
     Kind,
     /// The token changes secrets whose length is not a multiple of 8 bytes.
+    #[display("its token does not support secrets whose length is not a multiple of 8 bytes")]
     Length,
     /// The token does not support the group's wrap format.
+    #[display("its token has no wrap format in common with the group")]
     WrapFormat,
     /// The token can only import this type by value, and the group does not allow that.
+    #[display(
+        "its token cannot unwrap this key type; 'keyraft option set allow_inmemory_import true' \
+         lets new keys of such types pass through the members' memory instead"
+    )]
     InMemoryOnly,
     /// The member is in FIPS mode, and the type or size is not approved.
+    #[display("it is in FIPS mode, and this key type is not approved")]
     NotApproved,
-}
-
-impl fmt::Display for UnsupportedReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Kind => "its token does not support this key type",
-            Self::Length => "its token does not support secrets whose length is not a multiple of 8 bytes",
-            Self::InMemoryOnly => {
-                "its token cannot unwrap this key type; 'keyraft option set allow_inmemory_import true' \
-                 lets new keys of such types pass through the members' memory instead"
-            }
-            Self::NotApproved => "it is in FIPS mode, and this key type is not approved",
-            Self::WrapFormat => "its token has no wrap format in common with the group",
-        })
-    }
 }
 
 impl TokenCapabilities {

@@ -3,6 +3,7 @@
 use super::Fingerprint;
 use super::attribute_record::AttributeRecord;
 use super::ids::{Generation, ObjectId, Version};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeroize::Zeroize;
@@ -74,7 +75,8 @@ impl fmt::Debug for Envelope {
 }
 
 /// Identifies one version of an object's envelope in the store. The envelope under a key never changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{object} {version} {generation}")]
 pub struct ContentKey {
     /// The object.
     pub object: ObjectId,
@@ -82,12 +84,6 @@ pub struct ContentKey {
     pub version: Version,
     /// The generation of the keys that encrypted and wrapped it.
     pub generation: Generation,
-}
-
-impl fmt::Display for ContentKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.object, self.version, self.generation)
-    }
 }
 
 /// A key or certificate in a member's token that keyraft did not create.

@@ -1,12 +1,13 @@
 //! Quotas: how much of a group one client may use.
 
 use crate::limits;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::ops::RangeInclusive;
 
 /// What a quota limits. The order of the variants is the log format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display(rename_all = "lowercase")]
 pub enum Resource {
     /// Token objects in the group.
     Objects,
@@ -42,18 +43,6 @@ impl Resource {
             Self::Connections => 1..=limits::CONNECTIONS_EACH_APPLICATION_MAX as u64,
             Self::Calls => 1..=UNLIMITED,
         }
-    }
-}
-
-/// Its name in commands.
-impl fmt::Display for Resource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Objects => "objects",
-            Self::Bytes => "bytes",
-            Self::Connections => "connections",
-            Self::Calls => "calls",
-        })
     }
 }
 

@@ -1,11 +1,12 @@
 //! Releases of keyraft, and which of them work together. docs/UPGRADING.md has the rules.
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Numbers the sets of messages and log entries. A release that adds any gets the next level. A group's level
 /// says which of them its members may use, and never decreases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub struct FeatureLevel(pub u16);
 
 impl FeatureLevel {
@@ -25,15 +26,10 @@ impl Default for FeatureLevel {
     }
 }
 
-impl fmt::Display for FeatureLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// A release, with the feature levels that it supports. Every hello begins with it, so its encoding must never
 /// change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("{}.{}.{}", version[0], version[1], version[2])]
 pub struct Release {
     /// Major, minor and patch number.
     pub version: [u16; 3],
@@ -138,14 +134,6 @@ impl Release {
              upgrade it",
             newer.oldest_level
         ))
-    }
-}
-
-/// The version, such as `0.1.0`.
-impl fmt::Display for Release {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [major, minor, patch] = self.version;
-        write!(f, "{major}.{minor}.{patch}")
     }
 }
 

@@ -3,27 +3,19 @@
 use crate::limits::{
     AUTO_RECOVERY_INTERVAL_MAX_SECONDS, AUTO_RECOVERY_INTERVAL_SECONDS, AUTO_RECOVERY_RETRIES_MAX,
 };
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The role of a member. The order of the variants is the log format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum ServingRole {
     /// It serves.
     #[default]
     Active,
     /// It holds all keys, but serves only while no active member does.
     Standby,
-}
-
-impl fmt::Display for ServingRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Active => "active",
-            Self::Standby => "standby",
-        })
-    }
 }
 
 /// How members rejoin the in-sync set. A member that is reachable and healthy is readmitted at once. The

@@ -1,31 +1,25 @@
 //! Facts about the rotation of the SMK that requests and the replicated state share.
 
 use super::cloning::CloningKey;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Why a generation was installed. The order of the variants is the log format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum RotationReason {
     /// An operator asked for it.
+    #[display("requested")]
     Requested,
     /// The interval of the option `smk_rotation` had passed.
+    #[display("scheduled")]
     Scheduled,
     /// A former member knows the generation before it.
+    #[display("member removed")]
     MemberRemoved,
     /// The group replicates by cloning, and a member has a token that the keys are not cloned for.
+    #[display("new token")]
     NewToken,
-}
-
-impl fmt::Display for RotationReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Requested => "requested",
-            Self::Scheduled => "scheduled",
-            Self::MemberRemoved => "member removed",
-            Self::NewToken => "new token",
-        })
-    }
 }
 
 /// The public keys of a member's token, to which new generations are encrypted.

@@ -2,13 +2,14 @@
 
 use super::ids::MemberId;
 use crate::limits;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::net::IpAddr;
 
 /// An IP address that one member holds at a time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("{ip}/{prefix}")]
 pub struct VirtualAddress {
     /// The address, unique in the group.
     pub ip: IpAddr,
@@ -76,11 +77,5 @@ impl VirtualAddress {
             return Err("the order must not name a member twice");
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for VirtualAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.ip, self.prefix)
     }
 }

@@ -50,3 +50,18 @@ fn member_that_never_responds_was_not_reached() {
 fn error_of_a_member_that_has_gone_since_is_not_returned() {
     assert_eq!(failure_after(NoQuorumThen(&Gone), signature_request(1)), None);
 }
+
+/// With the options that the module takes from a `client.toml` without `timeout_ms`.
+#[test]
+fn call_without_any_member_ends_at_the_default_timeout() {
+    let config =
+        crate::config::parse("[[group]]\nsockets = ['/a', '/b', '/c']", "/".as_ref()).expect("is valid");
+    for script in [Gone, Silent] {
+        for class in [CallClass::Signing, CallClass::Search, CallClass::Slow] {
+            let client = GroupClient::new(ScriptedIo::new(&[script; 3]), config.groups[0].client_options());
+            let start = Clock.now();
+            assert_eq!(failure_of(run(client.call(signature_request(1), class))), None);
+            assert_eq!(Clock.now() - start, Duration::from_secs(20), "{script:?} {class:?}");
+        }
+    }
+}
