@@ -56,9 +56,11 @@ impl ClusterView {
         voters.iter().filter(|member| self.is_alive(**member)).count() > voters.len() / 2
     }
 
-    /// True if the live voters are a quorum once this member and those that were removed have lost their votes.
-    pub fn has_quorum_without(&self, member: MemberId) -> bool {
-        self.is_quorate(&(&self.without(member) & &self.roster))
+    /// True if those heard within this time are a quorum once this member, and all removed ones, have lost their votes.
+    pub fn has_quorum_without(&self, member: MemberId, heard_within: Duration) -> bool {
+        let mut recent = self.clone();
+        recent.silence.retain(|_, silence| *silence < heard_within);
+        recent.is_quorate(&(&self.without(member) & &self.roster))
     }
 
     /// A step needs a quorum of live voters before and after it.

@@ -35,13 +35,26 @@ impl Primary {
         // Taking its vote can need its own acknowledgement, which is no longer accepted once it has left the member
         // list. If the removal fails after this, it gets its vote back. If the others are no quorum, only one of the
         // two steps can be committed, and that must be the one that ends its access.
-        if view.has_quorum_without(member) {
+        if view.voters.contains(&member) && self.confirm_quorum_without(member).await {
             self.cx.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
         }
         self.cx
             .propose_simple(Command::RemoveMember { member })
             .await
             .inspect(|_| self.cx.log_domain_warnings())
+    }
+
+    /// Only new reports count: a voter may have failed a moment ago, and a new primary has none yet.
+    async fn confirm_quorum_without(&self, member: MemberId) -> bool {
+        let start = self.cx.clock.now();
+        loop {
+            let waited = self.cx.clock.now().saturating_duration_since(start);
+            let is_confirmed = self.cluster_view().has_quorum_without(member, waited);
+            if is_confirmed || waited >= limits::MEMBER_DEAD {
+                return is_confirmed;
+            }
+            tokio::time::sleep(limits::RETRY_PAUSE).await;
+        }
     }
 
     /// Adapts voters and learners to the member list, and finishes changes that an earlier primary started.

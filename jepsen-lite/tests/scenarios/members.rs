@@ -72,14 +72,23 @@ fn quorum_shrinks_with_each_removed_member() {
 fn running_member_is_removed_while_another_is_down() {
     scenario(4, |group| {
         group.kill(3);
-        group.advance(MEMBER_DEAD);
-        remove(group, 0, 2);
-        group.kill(2);
-        let key = group.create(0, "two of three are a quorum");
+        group.make_primary(1);
+        remove(group, 1, 0);
+        group.kill(0);
+        let key = group.create(1, "two of three are a quorum");
         group.assert_usable(&[key]);
-        // Its access ends even at the price of the quorum.
-        remove(group, 0, 1);
-        assert_eq!(voters(group, 0), [0, 3]);
+    });
+}
+
+#[test]
+fn removed_member_loses_its_access_even_at_the_price_of_the_quorum() {
+    scenario(3, |group| {
+        group.pause(1);
+        group.advance(ROUND_TRIP);
+        remove(group, 0, 2);
+        assert_eq!(voters(group, 0), [0, 1]);
+        group.resume(1);
+        group.create(0, "the quorum is back");
     });
 }
 
