@@ -27,7 +27,7 @@ const INFO_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// there must be time for another connection after one has timed out, as happens behind a load balancer.
 const FIRST_INFO_TIMEOUT: Duration = limits::CONNECT.saturating_mul(3);
 /// Timeout for requests for information about the group whose answer is not essential.
-const QUICK_INFO_TIMEOUT: Duration = Duration::from_millis(100);
+pub(crate) const QUICK_INFO_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A group as a slot.
 pub(crate) struct Slot {

@@ -198,6 +198,7 @@ async fn call_without_a_reachable_member_fails_after_the_timeout() {
     let group = Group::connect_with(options).expect("has random numbers");
     let unavailable = group.find("web").await.expect_err("nobody listens");
     assert!(begun.elapsed() >= Duration::from_millis(300), "a member had too little time to start");
+    assert!(begun.elapsed() < Duration::from_secs(10), "the default timeout is longer");
     assert!(matches!(&unavailable, Error::Unavailable(why) if why.contains("none.sock")), "{unavailable:?}");
 }
 

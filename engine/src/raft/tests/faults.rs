@@ -1,12 +1,12 @@
 use super::group::{Group, M1, M2, M3, SLOW_TIMINGS, TIMEOUT};
 use super::samples;
-use crate::raft::{ConsensusError, Timings};
+use crate::raft::ConsensusError;
 use keyraft_state::{CommandResult, State};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_deposed_leader_commits_nothing() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     group.propose(samples::reserve(4)).await;
@@ -33,7 +33,7 @@ async fn a_deposed_leader_commits_nothing() {
     assert_eq!(state.objects().count(), 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn member_without_quorum_refuses_proposals() {
     let mut group = Group::of_three(SLOW_TIMINGS).await;
     group.stop(M2).await;
@@ -49,7 +49,7 @@ async fn member_without_quorum_refuses_proposals() {
 }
 
 /// An isolated member still reports the last known leader, and an isolated leader reports itself.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn isolated_member_has_no_leader_contact() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     let within = SLOW_TIMINGS.election_max;
@@ -80,29 +80,6 @@ async fn isolated_member_has_no_leader_contact() {
     wait_until([true; 3]).await;
 }
 
-/// With the real timings: isolates the leader ten times, and prints how long there was no leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_leader_is_replaced_quickly() {
-    let group = Group::of_three(Timings::default()).await;
-    let mut gaps = Vec::new();
-    for _ in 0..10 {
-        let old = group.leader(None).await;
-        group.network.isolate(old);
-        let isolated_at = Instant::now();
-        let new = group.leader(Some(old)).await;
-        group.members[&new].propose(samples::reserve_one()).await.expect("applies");
-        gaps.push(isolated_at.elapsed());
-        group.network.heal();
-        group.assert_equal().await;
-    }
-    gaps.sort();
-    println!(
-        "from the isolation of a leader to the next applied command: median {:?}, worst {:?}",
-        gaps[5], gaps[9]
-    );
-    assert!(gaps[5] < Duration::from_secs(2), "{gaps:?}");
-}
-
 #[tokio::test(start_paused = true)]
 async fn returning_isolated_member_does_not_depose_the_leader() {
     let group = Group::of_three(SLOW_TIMINGS).await;
@@ -120,7 +97,7 @@ async fn returning_isolated_member_does_not_depose_the_leader() {
 }
 
 #[cfg(feature = "test-hooks")]
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn defect_without_pre_vote_check_raises_the_term() {
     let _defect = keyraft_core::mutant::MutantGuard::begin(keyraft_core::mutant::Mutant::PreVoteGrants);
     let group = Group::of_three(SLOW_TIMINGS).await;
@@ -134,7 +111,7 @@ async fn defect_without_pre_vote_check_raises_the_term() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn large_entries_are_sent_in_several_messages() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     group.propose(samples::reserve(40)).await;
@@ -149,7 +126,7 @@ async fn large_entries_are_sent_in_several_messages() {
     assert!(longest > 2 * 1024 * 1024, "{longest} bytes: nothing was batched");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn members_restart_from_checkpoint_and_log() {
     let mut group = Group::of_three(SLOW_TIMINGS).await;
     group.propose(samples::reserve(30)).await;
@@ -183,7 +160,7 @@ async fn members_restart_from_checkpoint_and_log() {
     assert_eq!(before.objects().collect::<Vec<_>>(), after.objects().collect::<Vec<_>>());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leader_restarts_while_the_others_accept_writes() {
     let mut group = Group::of_three(SLOW_TIMINGS).await;
     group.propose(samples::reserve(200)).await;
@@ -199,7 +176,7 @@ async fn leader_restarts_while_the_others_accept_writes() {
     assert_eq!(group.members[&M1].state().read(|state: &State| state.objects().count()), 60);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn stopped_member_refuses_proposals() {
     let mut group = Group::of_three(SLOW_TIMINGS).await;
     let stopped = group.members[&M2].clone();
@@ -209,7 +186,7 @@ async fn stopped_member_refuses_proposals() {
     assert_eq!(*fatal.borrow(), None, "a requested stop is not an error");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn member_with_a_failed_store_stops_and_another_leads() {
     let group = Group::of_three(SLOW_TIMINGS).await;
     group.propose(samples::reserve(2)).await;

@@ -87,7 +87,7 @@ fn check_one_timeout(member: &SimulatedMember, timeout: Duration, call: impl FnO
     member.calls.lock().clear();
     call();
     let mut left = member.calls.lock().clone();
-    left.retain(|left| *left > timeout / 2);
+    left.retain(|left| *left > crate::slot::QUICK_INFO_TIMEOUT);
     assert!(left[0] <= timeout && left.iter().rev().is_sorted(), "{left:?}");
 }
 
