@@ -1,4 +1,4 @@
-//! Keys that applications unwrap or derive. The token creates them as temporary session objects, this module
+//! Keys that applications import, unwrap or derive. The token creates them as temporary session objects, this module
 //! determines their type, and they are wrapped by the SMK like any new key. Their value is only read if the
 //! application wants a readable key, if the type has to be imported by value, or to compute the public key of an
 //! Ed25519 key in the embedded token.
@@ -7,7 +7,7 @@ use super::backend::{Handle, Session};
 use super::cloning::generate_object_key;
 use super::crypto_ops::check_modulus_length;
 use super::fips::check_mechanism;
-use super::key_wrap::GeneratedKey;
+use super::key_wrap::{self, GeneratedKey};
 use super::keys::is_sensitive;
 use super::public_key::read_public;
 use super::temp_objects::TempObjects;
@@ -86,6 +86,33 @@ impl IncomingKey {
 }
 
 impl Token {
+    /// Wraps a key that is specified by value: a secret's bytes, or PKCS#8.
+    ///
+    /// # Errors
+    /// Like [`Token::generate_and_wrap`], or the value is not a key of this type.
+    pub async fn create_and_wrap(
+        &self,
+        transfer: impl Into<TransferMode>,
+        algorithm: KeyAlgorithm,
+        attributes: &Attributes,
+        value: &[u8],
+    ) -> Result<WrappedNewKey> {
+        let (transfer, requested) = (transfer.into(), attributes.clone());
+        let value = Zeroizing::new(value.to_vec());
+        self.with_session(Work::Write, move |inner, session| {
+            inner.check_supported(algorithm, transfer.by_value(algorithm))?;
+            let _exclusive = inner.object_lock.write();
+            let mut temporary = TempObjects::new(session);
+            // A readable key that is imported by its seed also shows the value that the token computes from it.
+            let is_read_back = algorithm.is_post_quantum() && !is_sensitive(&requested);
+            let generated = key_wrap::from_value(session, &mut temporary, algorithm, &value, !is_read_back);
+            let generated = generated.map_err(|error| inner.blame_value(error))?;
+            let value = (!is_read_back).then_some(value.as_slice());
+            inner.wrap_for_replication(session, &transfer, algorithm, &requested, &generated, value)
+        })
+        .await
+    }
+
     /// Unwraps a key with a key of the application (C_UnwrapKey), wraps it by the SMK, and returns its type.
     ///
     /// # Errors

@@ -7,8 +7,7 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{Copies, TokenInner};
-use super::watchdog::Work;
-use super::{Result, Token, TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check};
+use super::{Result, TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check};
 use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_DEVICE_ERROR, CKR_GENERAL_ERROR, CKR_KEY_INDIGESTIBLE};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
@@ -19,36 +18,6 @@ use keyraft_core::key_encoding::{PublicKey, trim};
 use keyraft_core::limits;
 use parking_lot::RwLockWriteGuard;
 use std::sync::atomic::Ordering;
-use zeroize::Zeroizing;
-
-impl Token {
-    /// Wraps a key that is specified by value: a secret's bytes, or PKCS#8.
-    ///
-    /// # Errors
-    /// Like [`Token::generate_and_wrap`], or the value is not a key of this type.
-    pub async fn create_and_wrap(
-        &self,
-        transfer: impl Into<TransferMode>,
-        algorithm: KeyAlgorithm,
-        attributes: &Attributes,
-        value: &[u8],
-    ) -> Result<WrappedNewKey> {
-        let (transfer, requested) = (transfer.into(), attributes.clone());
-        let value = Zeroizing::new(value.to_vec());
-        self.with_session(Work::Write, move |inner, session| {
-            inner.check_supported(algorithm, transfer.by_value(algorithm))?;
-            let _exclusive = inner.object_lock.write();
-            let mut temporary = TempObjects::new(session);
-            // A readable key that is imported by its seed also shows the value that the token computes from it.
-            let is_read_back = algorithm.is_post_quantum() && !is_sensitive(&requested);
-            let generated = key_wrap::from_value(session, &mut temporary, algorithm, &value, !is_read_back);
-            let generated = generated.map_err(|error| inner.blame_value(error))?;
-            let value = (!is_read_back).then_some(value.as_slice());
-            inner.wrap_for_replication(session, &transfer, algorithm, &requested, &generated, value)
-        })
-        .await
-    }
-}
 
 impl TokenInner {
     /// Generates a key as a session object, wraps it by the SMK and destroys it.
@@ -83,7 +52,7 @@ impl TokenInner {
     }
 
     /// A healthy token that does not create a key from a value of the right length has found it inconsistent.
-    fn blame_value(&self, error: TokenError) -> TokenError {
+    pub fn blame_value(&self, error: TokenError) -> TokenError {
         match self.diagnose(error) {
             error @ TokenError::Call {
                 call: "C_CreateObject",

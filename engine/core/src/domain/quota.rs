@@ -5,7 +5,7 @@ use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
-/// What a quota limits. The order of the variants is the log format.
+/// What a quota limits. The order of the variants is the log format, and their names appear in commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[display(rename_all = "lowercase")]
 pub enum Resource {
