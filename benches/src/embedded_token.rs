@@ -51,6 +51,7 @@ async fn open_with_key(dir: &Path) -> Result<(Token, EnvelopeContent), TokenErro
         pin: Some(pin),
         residency: None,
         fips: None,
+        settings: Default::default(),
     })?;
     token.set_group(GroupId([1; 8]));
     token.create_smk(GENERATION, None).await?;

@@ -15,7 +15,14 @@ async fn hung_token_is_detected_and_recovers() {
     let source = ModuleSource::Model(model.clone());
     let pin = Pin::new("12345678".into());
     initialize(&source, "unit", &pin, &pin).expect("initializes an empty slot");
-    let config = TokenConfig { source, slot: SlotChoice::Only, pin: Some(pin), residency: None, fips: None };
+    let config = TokenConfig {
+        source,
+        slot: SlotChoice::Only,
+        pin: Some(pin),
+        residency: None,
+        fips: None,
+        settings: Default::default(),
+    };
     let token = Token::open(config).expect("it opens");
     token.set_group(GroupId([1; 8]));
     let locked = token.encrypt_to_self(b"random test data").await.expect("it has an unlock key");

@@ -275,7 +275,14 @@ fn module_source(config: &Config) -> ModuleSource {
 
 fn token_config(config: &Config, slot: SlotChoice, pin: Option<Pin>) -> TokenConfig {
     let source = module_source(config);
-    TokenConfig { source, slot, pin, residency: config.token.residency, fips: config.token.fips }
+    TokenConfig {
+        source,
+        slot,
+        pin,
+        residency: config.token.residency,
+        fips: config.token.fips,
+        settings: Default::default(),
+    }
 }
 
 fn slot_choice(config: &Config) -> SlotChoice {

@@ -78,6 +78,7 @@ pub async fn open_embedded(member: &Member, group: GroupId) -> Token {
         pin: Some(Pin::new(PIN.to_string())),
         residency: None,
         fips: None,
+        settings: Default::default(),
     };
     let opened = tokio::task::spawn_blocking(move || Token::open(config)).await.expect("does not panic");
     let token = opened.unwrap_or_else(|e| panic!("the token of {} opens: {e}", member.name));

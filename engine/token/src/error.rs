@@ -1,5 +1,6 @@
 //! Errors of tokens, and who caused them.
 
+use super::finding::Finding;
 use cryptoki_sys::{
     CKR_ARGUMENTS_BAD, CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
     CKR_CRYPTOKI_NOT_INITIALIZED, CKR_DEVICE_REMOVED, CKR_HOST_MEMORY, CKR_KEY_HANDLE_INVALID,
@@ -248,6 +249,20 @@ pub enum TokenError {
         /// The slots and their errors.
         failures: String,
     },
+    /// The token lacks something that this member needs.
+    #[error("the token fails the step {0}. 'keyraft token check' tests all steps")]
+    Unsuitable(Box<Finding>),
+    /// The token holds and uses keys of this type, but never wraps them.
+    #[error(
+        "the token only imports keys of type {0}, so another member has to create and rewrap them. See 'keyraft \
+         token check'"
+    )]
+    NotExported(KeyAlgorithm),
+    /// The token has no keys whose value can be read.
+    #[error(
+        "the token creates only sensitive keys: set CKA_SENSITIVE=true, or add a member with another token"
+    )]
+    NotReadable,
 }
 
 impl From<Fault> for TokenError {
@@ -277,6 +292,8 @@ impl TokenError {
             Self::Mechanism(_) => TokenErrorCause::Caller(CKR_MECHANISM_INVALID),
             Self::UnsupportedReason { .. }
             | Self::NotApproved(_)
+            | Self::NotExported(_)
+            | Self::NotReadable
             | Self::Differs(_)
             | Self::ProtectionNotEnforced => TokenErrorCause::Refused,
             Self::Module { .. }
@@ -286,6 +303,7 @@ impl TokenError {
             | Self::SeveralSlots { .. }
             | Self::Exists { .. }
             | Self::MayExist { .. }
+            | Self::Unsuitable(_)
             | Self::InUse
             | Self::WrongPin
             | Self::NeedsPin

@@ -9,11 +9,13 @@ mod attribute; // reads attributes, and tells errors of the device from missing 
 mod cloning; // wraps and unwraps keys without an SMK
 mod cloning_key; // the key with which the token agrees on keys
 mod crypto_ops; // operations with keys
+mod dialect; // the form in which a token wants its calls
 #[cfg(feature = "embedded")]
 mod embedded; // kryoptic's slots
 mod encapsulation; // secrets that applications encapsulate or decapsulate
 mod error; // errors, and who caused them
 mod ffi; // the interface to C
+mod finding; // the result of testing one thing that a token has to do
 mod fips; // FIPS mode
 mod foreign; // objects that keyraft did not create
 mod key_check; // verifies keys by using them
@@ -33,6 +35,7 @@ mod recovery_key; // RSA operations outside of the token
 mod rotation; // replaces the SMK
 mod session_object_cache; // keys that are in the token only while applications use them
 mod session_pool; // sessions, and the queue of tasks
+mod settings; // what only some devices need configured
 mod slot; // opens and initialises tokens
 mod smk; // the SMK, and the member's RSA keys
 #[cfg(feature = "embedded")]
@@ -54,7 +57,9 @@ use model::backend;
 #[cfg(feature = "test-hooks")]
 pub use model::{ModelToken, TokenFault};
 
+pub use dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use error::{TokenError, TokenErrorCause};
+pub use finding::{Finding, RefusedCall, Verdict};
 pub use foreign::ForeignRecord;
 pub use key_check::ecdsa;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
@@ -62,6 +67,7 @@ pub use library::reconnect;
 pub use recovery_key::RecoveryKey;
 pub use rotation::GeneratedSmk;
 pub use session_object_cache::{KeySource, UsedKey};
+pub use settings::TokenSettings;
 pub use slot::{finish_initialize, identify, initialize, refuse_existing, try_operations, unlock};
 pub use smk::check_recovery_key;
 #[cfg(feature = "test-hooks")]
@@ -143,6 +149,8 @@ pub struct TokenConfig {
     pub residency: Option<Residency>,
     /// Whether the member is in FIPS mode. By default it is if the token shows a FIPS validation.
     pub fips: Option<bool>,
+    /// What only some devices need.
+    pub settings: TokenSettings,
 }
 
 /// The RSA public keys of a member, SubjectPublicKeyInfo in DER.

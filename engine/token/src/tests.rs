@@ -18,7 +18,14 @@ fn config(dir: &std::path::Path) -> TokenConfig {
     let source = ModuleSource::Embedded { dir: dir.join("token") };
     let pin = Pin::new("12345678".into());
     initialize(&source, "unit", &pin, &pin).unwrap();
-    TokenConfig { source, slot: SlotChoice::Only, pin: Some(pin), residency: None, fips: None }
+    TokenConfig {
+        source,
+        slot: SlotChoice::Only,
+        pin: Some(pin),
+        residency: None,
+        fips: None,
+        settings: Default::default(),
+    }
 }
 
 fn open(residency: Option<Residency>) -> (tempfile::TempDir, super::token_state::TokenInner) {

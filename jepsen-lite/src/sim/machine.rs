@@ -93,6 +93,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
             pin: Some(Pin::new(PIN.into())),
             residency: None,
             fips: None,
+            settings: Default::default(),
         },
         domain: DOMAIN.clone()?,
         timings: Timings {

@@ -274,7 +274,14 @@ fn open(dir: &Path) -> Token {
     let pin = || Pin::new("user-pin-1".into());
     initialize(&source, "numbers", &pin(), &pin()).expect("a token is created");
     let residency = Some(Residency::Session);
-    let config = TokenConfig { source, slot: SlotChoice::Only, pin: Some(pin()), residency, fips: None };
+    let config = TokenConfig {
+        source,
+        slot: SlotChoice::Only,
+        pin: Some(pin()),
+        residency,
+        fips: None,
+        settings: Default::default(),
+    };
     let token = Token::open(config).expect("the token opens");
     token.set_group(GroupId([1; 8]));
     token

@@ -89,8 +89,15 @@ async fn check_renewed(group: &Group, days: u64) -> Result<Topology, String> {
 async fn steal(member: &Member) -> (Identity, Zeroizing<Vec<u8>>) {
     let identity = data_dir::load(&member.data()).expect("reads");
     let (source, pin) = (ModuleSource::Embedded { dir: member.token(Embedded) }, Some(Pin::new(PIN.into())));
-    let token = Token::open(TokenConfig { source, slot: SlotChoice::Only, pin, residency: None, fips: None })
-        .expect("opens");
+    let token = Token::open(TokenConfig {
+        source,
+        slot: SlotChoice::Only,
+        pin,
+        residency: None,
+        fips: None,
+        settings: Default::default(),
+    })
+    .expect("opens");
     let key = token.decrypt(&identity.generations[0].locked_envelope_key).await.expect("decrypts");
     token.close().await;
     let key = EnvelopeKey::from_bytes(key.as_slice().try_into().expect("has 32 bytes"));

@@ -129,6 +129,7 @@ impl Group {
                 pin: Some(Pin::new(PIN.into())),
                 residency: None,
                 fips: None,
+                settings: Default::default(),
             },
             domain: domain(SECRET),
             timings: TIMINGS,

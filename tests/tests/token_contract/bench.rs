@@ -98,6 +98,7 @@ impl Bench {
             pin: Some(pin),
             residency: Some(residency),
             fips: None,
+            settings: Default::default(),
         }
     }
 

@@ -22,7 +22,14 @@ const GROUP: GroupId = GroupId([7; 8]);
 
 fn config(model: &Arc<ModelToken>) -> TokenConfig {
     let (source, pin) = (ModuleSource::Model(model.clone()), Some(Pin::new("12345678".into())));
-    TokenConfig { source, slot: SlotChoice::Label("unit".into()), pin, residency: None, fips: None }
+    TokenConfig {
+        source,
+        slot: SlotChoice::Label("unit".into()),
+        pin,
+        residency: None,
+        fips: None,
+        settings: Default::default(),
+    }
 }
 
 fn new_model(number: u8) -> Arc<ModelToken> {

@@ -1,0 +1,76 @@
+//! The result of testing one thing that a token has to do.
+
+use keyraft_core::domain::AttributeType;
+use keyraft_core::domain::pkcs11_names::{attribute, mechanism, return_value};
+use std::fmt;
+
+/// How a step ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It works.
+    Ok,
+    /// It does not work, or only in part, but the token can be a member without it.
+    Limited,
+    /// It does not work, and a member needs it.
+    Failed,
+}
+
+/// A call that the token refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RefusedCall {
+    /// The PKCS#11 function.
+    pub function: &'static str,
+    /// Its mechanism (CKM_), if it has one.
+    pub mechanism: Option<u64>,
+    /// The attribute that the token refuses, if one alone is the cause.
+    pub attribute: Option<AttributeType>,
+    /// The CKR_ number.
+    pub code: u64,
+}
+
+/// One step and its result. It contains no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// What was tried.
+    pub step: String,
+    /// How it ended.
+    pub verdict: Verdict,
+    /// What was found, or what went wrong, including the refused call.
+    pub detail: String,
+    /// The call that ended the step.
+    pub call: Option<RefusedCall>,
+    /// What helps. Empty if the step works.
+    pub remedy: String,
+}
+
+impl Finding {
+    /// A step that works.
+    pub fn ok(step: impl Into<String>, detail: impl Into<String>) -> Self {
+        let (step, detail) = (step.into(), detail.into());
+        Self { step, verdict: Verdict::Ok, detail, call: None, remedy: String::new() }
+    }
+
+    /// The same failure, of a step that a member can do without.
+    #[must_use]
+    pub fn limited(self) -> Self {
+        Self { verdict: Verdict::Limited, ..self }
+    }
+}
+
+impl fmt::Display for RefusedCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = [self.mechanism.map(mechanism), self.attribute.map(|refused| attribute(refused.0))];
+        f.write_str(self.function)?;
+        for (word, name) in ["with", "and"].into_iter().zip(names.into_iter().flatten()) {
+            write!(f, " {word} {name}")?;
+        }
+        write!(f, " returned {}", return_value(self.code))
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "'{}': {}", self.step, self.detail)?;
+        if self.remedy.is_empty() { Ok(()) } else { write!(f, ". {}", self.remedy) }
+    }
+}
