@@ -58,7 +58,7 @@ pub fn replace_token(config: &Config, so_pin: &str) -> Result<(), CommandError> 
     let earlier =
         setup_attempt::load(&config.data).map_err(data_dir_error)?.filter(|attempt| attempt.recovered_member);
     let attempt = earlier.unwrap_or(SetupAttempt { recovered_member: true, ..SetupAttempt::default() });
-    let token = token_config(config, SlotChoice::Only, Some(pin));
+    let token = token_config(config, slot_choice(config), Some(pin));
     let created = setup::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
     created.map_err(new_member::setup_error)
 }
@@ -281,7 +281,7 @@ fn token_config(config: &Config, slot: SlotChoice, pin: Option<Pin>) -> TokenCon
         pin,
         residency: config.token.residency,
         fips: config.token.fips,
-        settings: Default::default(),
+        settings: config.token.settings.clone(),
     }
 }
 
@@ -289,7 +289,7 @@ fn slot_choice(config: &Config) -> SlotChoice {
     match (&config.token.label, &config.token.serial) {
         (_, Some(serial)) => SlotChoice::Serial(serial.clone()),
         (Some(label), None) if config.token.module.is_some() => SlotChoice::Label(label.clone()),
-        _ => SlotChoice::Only,
+        _ => config.token.slot.map_or(SlotChoice::Only, SlotChoice::Number),
     }
 }
 

@@ -130,11 +130,11 @@ pub fn create_token(
         _ => "embedded".to_string(),
     };
     if attempt.new_token.as_ref() != Some(&name) {
-        refuse_existing(&token.source, label).map_err(StartError::Token)?;
+        refuse_existing(token, label).map_err(StartError::Token)?;
         attempt.new_token = Some(name);
     }
     setup_attempt::save(dir, &attempt)?;
     let no_pin = || StartError::Token(keyraft_token::TokenError::BadInput("a new token needs a PIN"));
     let pin = token.pin.as_ref().ok_or_else(no_pin)?;
-    Ok(finish_initialize(&token.source, label, so_pin, pin).map_err(StartError::Token)?)
+    Ok(finish_initialize(token, label, so_pin, pin).map_err(StartError::Token)?)
 }

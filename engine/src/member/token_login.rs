@@ -59,7 +59,7 @@ fn try_unless_refused<T>(
     log_in: impl FnOnce() -> Result<T, TokenError>,
 ) -> Result<T, StartError> {
     let path = config.dir.join(FILE);
-    let token = keyraft_token::identify(&config.token.source, &config.token.slot)?;
+    let token = keyraft_token::identify(&config.token)?;
     // A refused PIN may be a typing error of the right one, so the file must not allow guessing it.
     let digest = || {
         let text = Zeroizing::new([role, &token.serial, &token.label, pin.expose()].join("\0"));

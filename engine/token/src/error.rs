@@ -79,7 +79,9 @@ pub enum TokenError {
         reason: String,
     },
     /// No slot matches the configuration.
-    #[error("no token matches {choice}: {found}. Set token.label or token.serial in the configuration")]
+    #[error(
+        "no token matches {choice}: {found}. Set token.label or token.serial in the configuration, or token.slot"
+    )]
     NoSlot {
         /// The configured token.
         choice: String,
@@ -95,6 +97,14 @@ pub enum TokenError {
         /// The existing token.
         found: String,
         /// How to create a new one anyway.
+        advice: &'static str,
+    },
+    /// A token cannot be created, or its PIN cannot be set.
+    #[error("the token cannot be set up: {reason}. {advice}")]
+    NotSetUp {
+        /// What stands in the way.
+        reason: String,
+        /// What helps.
         advice: &'static str,
     },
     /// This process already uses the token. Two users would interfere with each other's sessions.
@@ -231,7 +241,9 @@ pub enum TokenError {
         code: u64,
     },
     /// More than one slot matches the configuration.
-    #[error("several tokens match {choice}: {found}. Set token.label or token.serial in the configuration")]
+    #[error(
+        "several tokens match {choice}: {found}. Set token.label or token.serial in the configuration, or token.slot"
+    )]
     SeveralSlots {
         /// The configured token.
         choice: String,
@@ -302,6 +314,7 @@ impl TokenError {
             | Self::NotInitialized { .. }
             | Self::SeveralSlots { .. }
             | Self::Exists { .. }
+            | Self::NotSetUp { .. }
             | Self::MayExist { .. }
             | Self::Unsuitable(_)
             | Self::InUse

@@ -116,7 +116,7 @@ impl Module {
     /// C_Initialize with OS locking. `reserved` is a string for libraries that accept one.
     pub fn initialize(&self, reserved: Option<&str>) -> CallResult<()> {
         let reserved = reserved.map(|text| CString::new(text).unwrap_or_default());
-        let mut args = CK_C_INITIALIZE_ARGS {
+        let args = CK_C_INITIALIZE_ARGS {
             CreateMutex: None,
             DestroyMutex: None,
             LockMutex: None,
@@ -124,6 +124,8 @@ impl Module {
             flags: CKF_OS_LOCKING_OK,
             pReserved: reserved.as_ref().map_or(null_mut(), |text| text.as_ptr().cast_mut().cast()),
         };
+        // NSS has one more pointer at the end of the structure, and requires it to be null.
+        let mut args = [args, CK_C_INITIALIZE_ARGS::default()];
         call!(self, C_Initialize((&raw mut args).cast()))
     }
 

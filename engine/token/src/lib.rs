@@ -8,10 +8,12 @@
 mod attribute; // reads attributes, and tells errors of the device from missing ones
 mod cloning; // wraps and unwraps keys without an SMK
 mod cloning_key; // the key with which the token agrees on keys
+mod creation; // creates tokens, and sets their PINs
 mod crypto_ops; // operations with keys
 mod dialect; // the form in which a token wants its calls
 #[cfg(feature = "embedded")]
 mod embedded; // kryoptic's slots
+mod embedded_dir; // creates the directory of an embedded token atomically
 mod encapsulation; // secrets that applications encapsulate or decapsulate
 mod error; // errors, and who caused them
 mod ffi; // the interface to C
@@ -36,7 +38,7 @@ mod rotation; // replaces the SMK
 mod session_object_cache; // keys that are in the token only while applications use them
 mod session_pool; // sessions, and the queue of tasks
 mod settings; // what only some devices need configured
-mod slot; // opens and initialises tokens
+mod slot; // finds and opens tokens
 mod smk; // the SMK, and the member's RSA keys
 #[cfg(feature = "embedded")]
 mod sqlite_sync; // makes the writes of the embedded token durable
@@ -57,6 +59,7 @@ use model::backend;
 #[cfg(feature = "test-hooks")]
 pub use model::{ModelToken, TokenFault};
 
+pub use creation::{finish_initialize, initialize, refuse_existing, unlock};
 pub use dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use error::{TokenError, TokenErrorCause};
 pub use finding::{Finding, RefusedCall, Verdict};
@@ -67,8 +70,8 @@ pub use library::reconnect;
 pub use recovery_key::RecoveryKey;
 pub use rotation::GeneratedSmk;
 pub use session_object_cache::{KeySource, UsedKey};
-pub use settings::TokenSettings;
-pub use slot::{finish_initialize, identify, initialize, refuse_existing, try_operations, unlock};
+pub use settings::{TokenSettings, TokenTimeouts};
+pub use slot::{identify, try_operations};
 pub use smk::check_recovery_key;
 #[cfg(feature = "test-hooks")]
 pub use tag::Tag;
@@ -133,6 +136,8 @@ pub enum SlotChoice {
     Label(String),
     /// The one with this serial number.
     Serial(String),
+    /// The one in the slot with this number.
+    Number(u64),
 }
 
 /// The configuration of a token.

@@ -13,6 +13,7 @@ struct Library {
     module: &'static Module,
     /// False if another part of the program has initialised it, and so decides when it is finalised.
     is_ours: bool,
+    initialize_args: Option<String>,
 }
 
 static LIBRARIES: Mutex<BTreeMap<PathBuf, Library>> = Mutex::new(BTreeMap::new());
@@ -24,21 +25,25 @@ pub(super) fn hold() -> RwLockReadGuard<'static, ()> {
 }
 
 /// Loads and initialises a library, unless this process has done that.
-pub(super) fn load(path: &Path) -> Result<&'static Module> {
+pub(super) fn load(path: &Path, initialize_args: Option<&str>) -> Result<&'static Module> {
     let module_error = |reason: String| TokenError::Module { path: path.to_path_buf(), reason };
     let canonical = std::fs::canonicalize(path).map_err(|error| module_error(error.to_string()))?;
     let mut libraries = LIBRARIES.lock();
     if let Some(library) = libraries.get(&canonical) {
+        if library.is_ours && library.initialize_args.as_deref() != initialize_args {
+            return Err(module_error("this process has initialised it with other initialize_args".into()));
+        }
         return Ok(library.module);
     }
     let module = Module::load(&canonical).map_err(module_error)?;
-    let is_ours = match module.initialize(None) {
+    let is_ours = match module.initialize(initialize_args) {
         Ok(()) => true,
         Err(Fault { code: CKR_CRYPTOKI_ALREADY_INITIALIZED, .. }) => false,
         Err(Fault { code, .. }) => return Err(TokenError::NotInitialized { path: path.to_path_buf(), code }),
     };
     let module: &'static Module = Box::leak(Box::new(module));
-    libraries.insert(canonical, Library { module, is_ours });
+    libraries
+        .insert(canonical, Library { module, is_ours, initialize_args: initialize_args.map(String::from) });
     Ok(module)
 }
 
@@ -51,11 +56,11 @@ pub fn reconnect(source: &ModuleSource) {
         return;
     };
     let libraries = LIBRARIES.lock();
-    if let Some(Library { module, is_ours: true }) = libraries.get(&path)
+    if let Some(Library { module, is_ours: true, initialize_args }) = libraries.get(&path)
         && !SlotLock::is_any_taken(module)
     {
         // If these fail, so does the next call, and its caller reconnects again.
         let _ = module.finalize();
-        let _ = module.initialize(None);
+        let _ = module.initialize(initialize_args.as_deref());
     }
 }

@@ -116,10 +116,11 @@ impl Queue {
     }
 }
 
-/// Sessions for callers that run on their own threads, as many as the token has worker threads.
+/// Sessions for callers that run on their own threads.
 pub(super) struct CallerSessions {
     inner: Weak<TokenInner>,
     calls: Arc<RunningCalls>,
+    size: usize,
     pool: Mutex<SessionPool>,
     freed: Condvar,
 }
@@ -132,8 +133,8 @@ struct SessionPool {
 }
 
 impl CallerSessions {
-    pub fn new(inner: Weak<TokenInner>, calls: Arc<RunningCalls>) -> Self {
-        Self { inner, calls, pool: Mutex::default(), freed: Condvar::default() }
+    pub fn new(inner: Weak<TokenInner>, calls: Arc<RunningCalls>, size: usize) -> Self {
+        Self { inner, calls, size, pool: Mutex::default(), freed: Condvar::default() }
     }
 
     /// Runs `work` with a free session. Waits for one for at most [`limits::ATTEMPT`], and not at all while a
@@ -164,7 +165,7 @@ impl CallerSessions {
                 return Err(TokenError::Closed);
             }
             self.calls.refuse_hanging()?;
-            if pool.in_use < limits::TOKEN_THREADS {
+            if pool.in_use < self.size {
                 pool.in_use += 1;
                 return Ok(pool.idle.pop().unwrap_or_default());
             }

@@ -1,18 +1,117 @@
 //! What only some devices need configured.
 
 use super::dialect::DialectOverrides;
+use keyraft_core::limits;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 /// The settings of a token beyond its library and its PIN.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct TokenSettings {
+    /// Passed to a library's C_Initialize in pReserved. It may contain a secret.
+    pub initialize_args: Option<String>,
+    /// The most sessions that stay open.
+    pub sessions: usize,
     /// False if operations use the token objects themselves, and no second copy of a stored key stays in the token.
     pub session_copies: bool,
+    /// How long calls may take.
+    pub timeouts: TokenTimeouts,
+    /// The time between two health checks of a token that works.
+    pub health_interval: Duration,
     /// What the probe does not decide.
     pub dialect: DialectOverrides,
 }
 
+/// How long the calls of a token may take before it counts as failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TokenTimeouts {
+    /// One operation with a key.
+    pub use_key: Duration,
+    /// Importing or deleting one key.
+    pub write: Duration,
+    /// Generating one key.
+    pub generate: Duration,
+    /// Opening the token, or searching all of it.
+    pub open: Duration,
+}
+
+impl TokenSettings {
+    /// The most bytes of `initialize_args`.
+    pub const INITIALIZE_ARGS_MAX_BYTES: usize = 4096;
+    /// The range of `sessions`. With fewer, a health check would have to wait for a long task.
+    pub const SESSIONS: RangeInclusive<usize> = 5..=64;
+    /// The range of `health_interval` in milliseconds.
+    pub const HEALTH_INTERVAL_MS: RangeInclusive<u32> = 200..=600_000;
+    /// The range of each timeout in milliseconds.
+    pub const TIMEOUT_MS: RangeInclusive<u32> = 500..=600_000;
+
+    /// Checks the bounds.
+    ///
+    /// # Errors
+    /// The name of the first setting that is out of bounds, and what it has to be.
+    pub fn check(&self) -> Result<(), (&'static str, String)> {
+        let (args, most) =
+            (self.initialize_args.as_deref().unwrap_or_default(), Self::INITIALIZE_ARGS_MAX_BYTES);
+        if args.len() > most || args.contains('\0') {
+            return Err(("initialize_args", format!("at most {most} bytes without a null character")));
+        }
+        if !Self::SESSIONS.contains(&self.sessions) {
+            return Err(("sessions", format!("{} to {}", Self::SESSIONS.start(), Self::SESSIONS.end())));
+        }
+        let TokenTimeouts { use_key, write, generate, open } = self.timeouts;
+        let timeouts = [use_key, write, generate, open].map(|time| ("timeouts", time, Self::TIMEOUT_MS));
+        let interval = ("health_interval", self.health_interval, Self::HEALTH_INTERVAL_MS);
+        for (name, time, range) in timeouts.into_iter().chain([interval]) {
+            if !u32::try_from(time.as_millis()).is_ok_and(|millis| range.contains(&millis)) {
+                return Err((name, format!("{} to {} ms", range.start(), range.end())));
+            }
+        }
+        match self.dialect.always.intersection(&self.dialect.never).next() {
+            Some(both) => Err(("dialect", format!("\"{both}\" in only one of always and never"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The sessions of worker threads, and those of callers with their own thread. One more owns the objects.
+    pub(super) fn session_shares(&self) -> (usize, usize) {
+        (self.sessions / 2, self.sessions.saturating_sub(1) / 2)
+    }
+}
+
 impl Default for TokenSettings {
     fn default() -> Self {
-        Self { session_copies: true, dialect: DialectOverrides::default() }
+        Self {
+            initialize_args: None,
+            sessions: 2 * limits::TOKEN_THREADS + 1,
+            session_copies: true,
+            timeouts: TokenTimeouts::default(),
+            health_interval: limits::HEALTH_CHECK_INTERVAL,
+            dialect: DialectOverrides::default(),
+        }
+    }
+}
+
+impl fmt::Debug for TokenSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TokenSettings")
+            .field("initialize_args", &self.initialize_args.as_ref().map(|_| ..))
+            .field("sessions", &self.sessions)
+            .field("session_copies", &self.session_copies)
+            .field("timeouts", &self.timeouts)
+            .field("health_interval", &self.health_interval)
+            .field("dialect", &self.dialect)
+            .finish()
+    }
+}
+
+impl Default for TokenTimeouts {
+    fn default() -> Self {
+        Self {
+            use_key: limits::ATTEMPT,
+            write: limits::IMPORT,
+            generate: limits::GENERATE_ATTEMPT,
+            open: limits::TOKEN_OPEN,
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Opens a token: loads the library, finds the slot, logs in, removes partly created objects, and indexes the
-//! others. Also initialises new tokens.
+//! others.
 
 use super::backend::{Handle, Module, Session, TokenInfo, User};
+use super::embedded_dir::remove_unfinished_tokens;
 use super::error::{Fault, retry};
 use super::library::{self, load};
 use super::tag::Tag;
@@ -12,11 +13,9 @@ use super::{
 };
 use cryptoki_sys::{
     CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_COUNT_LOW, CKF_USER_PIN_FINAL_TRY,
-    CKF_USER_PIN_INITIALIZED, CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_FAILED,
-    CKR_PIN_INCORRECT, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN,
-    CKR_VENDOR_DEFINED,
+    CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_FAILED, CKR_PIN_INCORRECT, CKR_PIN_INVALID,
+    CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN, CKR_VENDOR_DEFINED,
 };
-use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
     AttributeType as A, Curve, KeyAlgorithm, Mechanism, ObjectClass, Residency, TokenCapabilities,
     TokenIdentity, WrapAlgorithm,
@@ -29,13 +28,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// Digits after the name of a token that is being created.
-const TEMPORARY_DIR_HEX_DIGITS: usize = 16;
-
 /// Opens a token without starting its threads.
 pub(super) fn open(config: &TokenConfig) -> Result<TokenInner> {
     let _library = library::hold();
-    let (module, slot) = find(&config.source, &config.slot)?;
+    let (module, slot) = find(config)?;
     let slot_lock = SlotLock::take(module, slot)?;
     let info = module.token_info(slot)?;
     let owner_session = open_user_session(module, slot, &info, config)?;
@@ -107,7 +103,7 @@ fn open_user_session(
 /// Opening the token would fail in the same way.
 pub fn try_operations(config: &TokenConfig) -> Result<()> {
     let _library = library::hold();
-    let (module, slot) = find(&config.source, &config.slot)?;
+    let (module, slot) = find(config)?;
     let session = open_user_session(module, slot, &module.token_info(slot)?, config)?;
     key_check::encrypt_zeros(&session, generate_encryption_key(&session, None)?)?;
     module.token_info(slot)?;
@@ -123,22 +119,10 @@ fn identity_of(info: TokenInfo) -> TokenIdentity {
 ///
 /// # Errors
 /// The library cannot be used, or the token does not answer.
-pub fn identify(source: &ModuleSource, choice: &SlotChoice) -> Result<TokenIdentity> {
+pub fn identify(config: &TokenConfig) -> Result<TokenIdentity> {
     let _library = library::hold();
-    let (module, slot) = find(source, choice)?;
+    let (module, slot) = find(config)?;
     Ok(identity_of(module.token_info(slot)?))
-}
-
-/// Sets the user's PIN to the configured one as the security officer, which unlocks it. Blocks.
-///
-/// # Errors
-/// No PIN is configured, the token is open or does not answer, or it refuses one of the PINs.
-pub fn unlock(config: &TokenConfig, so_pin: &Pin) -> Result<()> {
-    let pin = config.pin.as_ref().ok_or(TokenError::BadInput("no PIN is configured for the token"))?;
-    let _library = library::hold();
-    let (module, slot) = find(&config.source, &config.slot)?;
-    let _slot_lock = SlotLock::take(module, slot)?;
-    set_user_pin(module, slot, so_pin, pin)
 }
 
 fn database(source: &ModuleSource) -> Option<(PathBuf, u64, u64)> {
@@ -150,19 +134,20 @@ fn database(source: &ModuleSource) -> Option<(PathBuf, u64, u64)> {
 }
 
 #[cfg(feature = "embedded")]
-fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
+pub(super) fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
     super::embedded::slot(dir)
 }
 
 #[cfg(not(feature = "embedded"))]
-fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
+pub(super) fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
     let reason = "this build has no embedded token: use a PKCS#11 library instead".to_string();
     Err(TokenError::Folder { dir: dir.to_path_buf(), reason })
 }
 
 /// The library and the slot of the configured token.
-fn find(source: &ModuleSource, choice: &SlotChoice) -> Result<(&'static Module, u64)> {
-    let path = match source {
+pub(super) fn find(config: &TokenConfig) -> Result<(&'static Module, u64)> {
+    let choice = &config.slot;
+    let path = match &config.source {
         ModuleSource::Embedded { dir } => {
             if !dir.join("token.sql").is_file() {
                 let reason = "it contains no token. If this member has lost its token, 'keyraft recover \
@@ -174,19 +159,22 @@ fn find(source: &ModuleSource, choice: &SlotChoice) -> Result<(&'static Module, 
             remove_unfinished_tokens(dir);
             let (module, slot) = embedded(dir)?;
             let info = module.token_info(slot)?;
-            return if is_match(choice, &info) { Ok((module, slot)) } else { Err(no_slot(choice, &[info])) };
+            return if is_match(choice, slot, &info) {
+                Ok((module, slot))
+            } else {
+                Err(no_slot(choice, &[(slot, info)]))
+            };
         }
         ModuleSource::Library { path } => path,
         #[cfg(feature = "test-hooks")]
         ModuleSource::Model(token) => return model_slot(token.module(), choice),
     };
-    let module = load(path)?;
+    let module = load(path, config.settings.initialize_args.as_deref())?;
     let (mut tokens, failures) = list_slots(module)?;
     tokens.retain(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0);
     let matching: Vec<u64> =
-        tokens.iter().filter(|(_, info)| is_match(choice, info)).map(|(slot, _)| *slot).collect();
-    let infos: Vec<TokenInfo> = tokens.into_iter().map(|(_, info)| info).collect();
-    let (choice, found) = describe(choice, &infos);
+        tokens.iter().filter(|(slot, info)| is_match(choice, *slot, info)).map(|(slot, _)| *slot).collect();
+    let (choice, found) = describe(choice, &tokens);
     match matching[..] {
         [slot] => Ok((module, slot)),
         [] => Err(TokenError::NoSlot { choice, found: [vec![found], failures].concat().join("; ") }),
@@ -198,7 +186,7 @@ fn find(source: &ModuleSource, choice: &SlotChoice) -> Result<(&'static Module, 
 type Slots = (Vec<(u64, TokenInfo)>, Vec<String>);
 
 /// A slot that fails may belong to any other device, so it does not hide the others.
-fn list_slots(module: &Module) -> Result<Slots> {
+pub(super) fn list_slots(module: &Module) -> Result<Slots> {
     let (mut tokens, mut failures) = (Vec::new(), Vec::new());
     for slot in module.slots()? {
         match module.token_info(slot) {
@@ -211,39 +199,48 @@ fn list_slots(module: &Module) -> Result<Slots> {
 
 /// The only slot, if its token is initialised and matches the configuration.
 #[cfg(feature = "test-hooks")]
-fn model_slot(module: &'static Module, choice: &SlotChoice) -> Result<(&'static Module, u64)> {
+pub(super) fn model_slot(module: &'static Module, choice: &SlotChoice) -> Result<(&'static Module, u64)> {
     let info = module.token_info(0)?;
     let is_initialized = info.flags & CKF_TOKEN_INITIALIZED != 0;
-    if is_initialized && is_match(choice, &info) { Ok((module, 0)) } else { Err(no_slot(choice, &[info])) }
+    if is_initialized && is_match(choice, 0, &info) {
+        Ok((module, 0))
+    } else {
+        Err(no_slot(choice, &[(0, info)]))
+    }
 }
 
-fn is_match(choice: &SlotChoice, info: &TokenInfo) -> bool {
+fn is_match(choice: &SlotChoice, slot: u64, info: &TokenInfo) -> bool {
     match choice {
         SlotChoice::Only => true,
         SlotChoice::Label(label) => *label == info.label,
         SlotChoice::Serial(serial) => *serial == info.serial,
+        SlotChoice::Number(number) => *number == slot,
     }
 }
 
-fn no_slot(choice: &SlotChoice, tokens: &[TokenInfo]) -> TokenError {
+fn no_slot(choice: &SlotChoice, tokens: &[(u64, TokenInfo)]) -> TokenError {
     let (choice, found) = describe(choice, tokens);
     TokenError::NoSlot { choice, found }
 }
 
 /// The configured token and the available ones, for a message.
-fn describe(choice: &SlotChoice, tokens: &[TokenInfo]) -> (String, String) {
+fn describe(choice: &SlotChoice, tokens: &[(u64, TokenInfo)]) -> (String, String) {
     let choice = match choice {
         SlotChoice::Only => "'the only token'".to_string(),
         SlotChoice::Label(label) => format!("label '{label}'"),
         SlotChoice::Serial(serial) => format!("serial '{serial}'"),
+        SlotChoice::Number(number) => format!("slot {number}"),
     };
-    let names: Vec<String> = tokens.iter().map(|t| format!("'{}' (serial {})", t.label, t.serial)).collect();
+    let names: Vec<String> = tokens
+        .iter()
+        .map(|(slot, t)| format!("'{}' (serial {}) in slot {slot}", t.label, t.serial))
+        .collect();
     let found =
         if names.is_empty() { "there is no token".into() } else { format!("there are {}", names.join(", ")) };
     (choice, found)
 }
 
-fn log_in(session: &Session, user: User, pin: Option<&Pin>) -> Result<()> {
+pub(super) fn log_in(session: &Session, user: User, pin: Option<&Pin>) -> Result<()> {
     match session.login(user, pin.map(Pin::expose)) {
         Ok(()) | Err(Fault { code: CKR_USER_ALREADY_LOGGED_IN, .. }) => Ok(()),
         Err(Fault { code: CKR_PIN_INCORRECT | CKR_PIN_INVALID | CKR_PIN_LEN_RANGE, .. }) => {
@@ -342,191 +339,4 @@ fn signer(session: &Session, profile: &TokenCapabilities) -> Option<(Handle, Pub
     let kinds = [KeyAlgorithm::Ec(Curve::P256), KeyAlgorithm::Rsa { bits: 2048 }];
     let kind = kinds.into_iter().find(|kind| profile.supported_key_types.contains(kind))?;
     retry(|| key_wrap::generate_signer(session, kind)).ok()
-}
-
-/// Checks that no token exists where a new one should be created. Changes nothing. Blocks.
-///
-/// # Errors
-/// A token exists, or the library cannot be used.
-pub fn refuse_existing(source: &ModuleSource, label: &str) -> Result<()> {
-    match source {
-        ModuleSource::Library { path } => match find_by_label(load(path)?, label)? {
-            Some(_) => {
-                let found = format!("there is a token with the label '{label}'");
-                let advice = "use another token.label, or remove that token with the vendor's tool";
-                Err(TokenError::Exists { found, advice })
-            }
-            None => Ok(()),
-        },
-        ModuleSource::Embedded { dir } => {
-            if std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
-                let found = format!("there is an embedded token in the directory {}", dir.display());
-                let advice = "remove that directory, and with it every key in it";
-                return Err(TokenError::Exists { found, advice });
-            }
-            Ok(())
-        }
-        #[cfg(feature = "test-hooks")]
-        ModuleSource::Model(_) => Ok(()),
-    }
-}
-
-/// Continues an interrupted [`initialize`], and creates what is missing. Blocks.
-///
-/// # Errors
-/// Like [`initialize`].
-pub fn finish_initialize(source: &ModuleSource, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
-    match source {
-        ModuleSource::Library { path } => {
-            let module = load(path)?;
-            match find_by_label(module, label)? {
-                Some((slot, info)) if info.flags & CKF_USER_PIN_INITIALIZED == 0 => {
-                    set_user_pin(module, slot, so_pin, pin)
-                }
-                Some(_) => Ok(()),
-                None => initialize(source, label, so_pin, pin),
-            }
-        }
-        // The directory exists completely or not at all.
-        _ if refuse_existing(source, label).is_err() => Ok(()),
-        _ => initialize(source, label, so_pin, pin),
-    }
-}
-
-/// The token of a library with this label. A slot that fails may have it, and a second one would stop its member.
-fn find_by_label(module: &'static Module, label: &str) -> Result<Option<(u64, TokenInfo)>> {
-    let (tokens, failures) = list_slots(module)?;
-    let found =
-        tokens.into_iter().find(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0 && info.label == label);
-    if found.is_none() && !failures.is_empty() {
-        return Err(TokenError::MayExist { label: label.into(), failures: failures.join("; ") });
-    }
-    Ok(found)
-}
-
-/// Creates a token on a free slot of a library, or in a directory. Blocks.
-///
-/// # Errors
-/// The library or directory cannot be used, there is no free slot, or the token refuses a PIN.
-pub fn initialize(source: &ModuleSource, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
-    if label.is_empty() || label.len() > 32 {
-        return Err(TokenError::BadInput("a token's label has 1 to 32 bytes"));
-    }
-    refuse_existing(source, label)?;
-    match source {
-        ModuleSource::Library { path } => {
-            let module = load(path)?;
-            for (slot, info) in list_slots(module)?.0 {
-                if info.flags & CKF_TOKEN_INITIALIZED == 0 {
-                    return initialize_slot(module, slot, label, so_pin, pin);
-                }
-            }
-            Err(no_free_slot("no slot is free".to_string()))
-        }
-        ModuleSource::Embedded { dir } => initialize_folder(dir, label, so_pin, pin),
-        #[cfg(feature = "test-hooks")]
-        ModuleSource::Model(token) => {
-            let module = token.module();
-            match model_slot(module, &SlotChoice::Only) {
-                Ok(_) => {
-                    let found = "the simulated token is initialized".to_string();
-                    Err(TokenError::Exists { found, advice: "use another one" })
-                }
-                Err(_) => initialize_slot(module, 0, label, so_pin, pin),
-            }
-        }
-    }
-}
-
-fn no_free_slot(found: String) -> TokenError {
-    TokenError::NoSlot { choice: "'a free slot for a new token'".to_string(), found }
-}
-
-fn temporary_dir_prefix(name: &std::ffi::OsStr) -> String {
-    format!(".{}.", name.to_string_lossy())
-}
-
-/// Removes partly created tokens of killed processes, which never contained a key. Changes nothing else.
-fn remove_unfinished_tokens(dir: &Path) {
-    let (Some(name), Some(parent)) = (dir.file_name(), dir.parent()) else { return };
-    let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
-    let Ok(entries) = std::fs::read_dir(parent) else { return };
-    let prefix = temporary_dir_prefix(name);
-    for entry in entries.flatten() {
-        let path = entry.path();
-        let is_temporary_name =
-            entry.file_name().to_str().and_then(|text| text.strip_prefix(&prefix)).is_some_and(|hex| {
-                hex.len() == TEMPORARY_DIR_HEX_DIGITS
-                    && data_encoding::HEXLOWER.decode(hex.as_bytes()).is_ok()
-            });
-        let is_unfinished_token = is_temporary_name
-            && std::fs::read_dir(&path).is_ok_and(|mut files| {
-                files.all(|file| {
-                    file.is_ok_and(|file| file.file_name().to_string_lossy().starts_with("token.sql"))
-                })
-            });
-        if is_unfinished_token {
-            tracing::warn!(
-                code = Event::UnfinishedTokenRemoved.code(), dir = %path.display(),
-                "removing a token whose initialization was not completed"
-            );
-            if let Err(error) = std::fs::remove_dir_all(&path) {
-                tracing::warn!(code = Event::UnfinishedTokenNotRemoved.code(), dir = %path.display(), %error, "it cannot be removed");
-            }
-        }
-    }
-}
-
-/// A token is unusable if the process is killed while creating it. So it is created in a temporary directory,
-/// which is renamed when it is complete.
-fn initialize_folder(dir: &Path, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
-    use std::os::unix::fs::DirBuilderExt;
-    let dir_error = |reason: String| TokenError::Folder { dir: dir.to_path_buf(), reason };
-    remove_unfinished_tokens(dir);
-    let mut random = [0; TEMPORARY_DIR_HEX_DIGITS / 2];
-    getrandom::fill(&mut random).map_err(|error| dir_error(format!("no random bytes: {error}")))?;
-    let name = dir.file_name().ok_or_else(|| dir_error("it has no name".to_string()))?;
-    let parent = match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    let temporary_dir =
-        parent.join(format!("{}{}", temporary_dir_prefix(name), data_encoding::HEXLOWER.encode(&random)));
-    let io_error = |error: std::io::Error| dir_error(error.to_string());
-    std::fs::DirBuilder::new().mode(0o700).create(&temporary_dir).map_err(io_error)?;
-    let result = embedded(&temporary_dir)
-        .and_then(|(module, slot)| initialize_slot(module, slot, label, so_pin, pin))
-        .and_then(|()| {
-            let sync = |path: &Path| std::fs::File::open(path).and_then(|file| file.sync_all());
-            sync(&temporary_dir.join("token.sql")).map_err(io_error)?;
-            sync(&temporary_dir).map_err(io_error)?;
-            std::fs::rename(&temporary_dir, dir).map_err(io_error)?;
-            sync(parent).map_err(io_error)
-        });
-    if result.is_err() {
-        let _ = std::fs::remove_dir_all(&temporary_dir);
-    }
-    result
-}
-
-fn initialize_slot(module: &'static Module, slot: u64, label: &str, so_pin: &Pin, pin: &Pin) -> Result<()> {
-    module.init_token(slot, so_pin.expose(), label).map_err(pin_error)?;
-    set_user_pin(module, slot, so_pin, pin)
-}
-
-fn pin_error(fault: Fault) -> TokenError {
-    match fault.code {
-        CKR_PIN_INCORRECT..=CKR_PIN_LEN_RANGE => TokenError::NoSlot {
-            choice: "'a new token'".to_string(),
-            found: format!("the token refuses the new PIN ({})", return_value(fault.code)),
-        },
-        _ => fault.into(),
-    }
-}
-
-fn set_user_pin(module: &'static Module, slot: u64, so_pin: &Pin, pin: &Pin) -> Result<()> {
-    let session = module.open(slot)?;
-    log_in(&session, User::SecurityOfficer, Some(so_pin))?;
-    session.init_pin(pin.expose()).map_err(pin_error)?;
-    Ok(session.logout()?)
 }

@@ -62,12 +62,13 @@ impl WorkerPool {
         let alive_sender = Arc::new(alive_sender);
         let queue = Arc::new(Queue::default());
         let state = inner.state.clone();
+        let (threads, callers) = config.settings.session_shares();
         let workers = Self {
             queue: queue.clone(),
-            caller_sessions: CallerSessions::new(Arc::downgrade(&inner), state.calls.clone()),
+            caller_sessions: CallerSessions::new(Arc::downgrade(&inner), state.calls.clone(), callers),
             state,
             generating: AtomicUsize::new(0),
-            slow_signatures: Arc::new(Semaphore::new(limits::TOKEN_SLOW_SIGNATURES_MAX)),
+            slow_signatures: Arc::new(Semaphore::new(limits::TOKEN_SLOW_SIGNATURES_MAX.min(threads / 2))),
             calls: AtomicU64::new(0),
             alive,
             threads: Mutex::default(),
@@ -77,7 +78,7 @@ impl WorkerPool {
         if workers.is_model() {
             return Ok(workers);
         }
-        for number in 0..limits::TOKEN_THREADS {
+        for number in 0..threads {
             let (inner, queue, alive_sender) = (inner.clone(), queue.clone(), alive_sender.clone());
             let run = move || {
                 let (mut worker, wakeup) = (WorkerSession::default(), Arc::default());

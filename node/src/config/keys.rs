@@ -2,72 +2,13 @@
 //! check a file, to print the example, and to generate docs/CONFIGURATION.md.
 
 use super::config_error;
+use super::value_kind::ValueKind;
 use crate::exit::CommandError;
-use keyraft_core::limits::{INTERFACES_MAX, ON_DEMAND_KEYS_MAX, ON_DEMAND_KEYS_MIN};
+use keyraft_core::limits::{ON_DEMAND_KEYS_MAX, ON_DEMAND_KEYS_MIN};
+use keyraft_token::TokenSettings;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use toml::{Table, Value};
-
-/// The type of a value.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum ValueKind {
-    /// Any text that is not empty.
-    Text,
-    /// A path. Relative paths start at the directory of the file.
-    Path,
-    /// One of these texts.
-    OneOf(&'static [&'static str]),
-    /// Milliseconds between a minimum and a maximum.
-    Millis(i64, i64),
-    /// A number between a minimum and a maximum.
-    Count(i64, i64),
-    /// A table of texts.
-    TextTable,
-    /// A list of user ids.
-    UserIds,
-    /// A list of network interfaces.
-    Interfaces,
-}
-
-impl ValueKind {
-    fn description(self) -> String {
-        match self {
-            Self::Text => "text in quotes".into(),
-            Self::Path => "a path in quotes".into(),
-            Self::OneOf(texts) => format!("one of \"{}\"", texts.join("\", \"")),
-            Self::Millis(from, to) => format!("a number of milliseconds from {from} to {to}"),
-            Self::Count(from, to) => format!("a number from {from} to {to}"),
-            Self::UserIds => "a list of user ids, like [1000, 1001]".into(),
-            Self::Interfaces => {
-                format!("a list of at most {INTERFACES_MAX} network interfaces, as 'ip link' names them")
-            }
-            Self::TextTable => "a table of texts, like { NAME = \"value\" }".into(),
-        }
-    }
-
-    fn accepts(self, value: &Value) -> bool {
-        match (self, value) {
-            (Self::Text | Self::Path, Value::String(text)) => !text.trim().is_empty(),
-            (Self::OneOf(texts), Value::String(text)) => texts.contains(&text.as_str()),
-            (Self::Millis(from, to) | Self::Count(from, to), Value::Integer(number)) => {
-                (from..=to).contains(number)
-            }
-            (Self::UserIds, Value::Array(list)) => {
-                list.iter().all(|v| v.as_integer().is_some_and(|n| u32::try_from(n).is_ok()))
-            }
-            (Self::Interfaces, Value::Array(list)) => {
-                list.len() <= INTERFACES_MAX && list.iter().all(|v| v.as_str().is_some_and(is_interface))
-            }
-            (Self::TextTable, Value::Table(table)) => table.values().all(Value::is_str),
-            _ => false,
-        }
-    }
-}
-
-/// Linux accepts names of up to 15 bytes without slash, colon or space, except `.` and `..`.
-fn is_interface(name: &str) -> bool {
-    let plain = !name.contains(|c: char| c == '/' || c == ':' || c.is_whitespace() || c.is_control());
-    plain && (1..=15).contains(&name.len()) && name != "." && name != ".."
-}
 
 /// A key of the configuration file.
 pub(super) struct ConfigKey {
@@ -94,6 +35,11 @@ const fn key(
     ConfigKey { section, name, kind, required, example, shown, description }
 }
 
+const fn millis(range: RangeInclusive<u32>) -> ValueKind {
+    ValueKind::Millis(*range.start() as i64, *range.end() as i64)
+}
+
+const TIMEOUT: ValueKind = millis(TokenSettings::TIMEOUT_MS);
 const REQUIRED: (bool, bool) = (true, true);
 const RECOMMENDED: (bool, bool) = (false, true);
 const OPTIONAL: (bool, bool) = (false, false);
@@ -105,6 +51,10 @@ pub(super) const SECTIONS: &[(&str, &str)] = &[
         "token",
         "Its token. Use exactly one of pin_file, pin_env and pin_credential, or none if login is \
          \"protected\".",
+    ),
+    (
+        "token.dialect",
+        "Overrides what the member finds out about its token. 'keyraft token check' shows that.",
     ),
     (
         "domain",
@@ -237,6 +187,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         r#""1234abcd""#,
         "The token's serial number, instead of its label.",
     ),
+    key(
+        "token",
+        "slot",
+        ValueKind::Number,
+        OPTIONAL,
+        "2",
+        "The number of the token's slot, instead of its label. Some libraries, such as SoftHSM, renumber slots.",
+    ),
     key("token", "pin_file", ValueKind::Path, RECOMMENDED, r#""pin""#, "File (mode 600) with the user PIN."),
     key(
         "token",
@@ -295,6 +253,102 @@ pub(super) const KEYS: &[ConfigKey] = &[
         OPTIONAL,
         r#"{ SOFTHSM2_CONF = "/etc/softhsm2-a.conf" }"#,
         "Environment variables that the library needs.",
+    ),
+    key(
+        "token",
+        "initialize_args",
+        ValueKind::Text,
+        OPTIONAL,
+        r#""configdir='sql:/var/lib/nss'""#,
+        "A string for C_Initialize (pReserved), as NSS needs it. It is never logged.",
+    ),
+    key(
+        "token",
+        "sessions",
+        ValueKind::Count(*TokenSettings::SESSIONS.start() as i64, *TokenSettings::SESSIONS.end() as i64),
+        OPTIONAL,
+        "9",
+        "The most sessions that stay open, by default 9. Each call that fails opens one more for a moment.",
+    ),
+    key(
+        "token",
+        "session_copies",
+        ValueKind::Flag,
+        OPTIONAL,
+        "true",
+        "Whether operations use session copies of stored keys (the default), which takes twice the space.",
+    ),
+    key(
+        "token",
+        "use_timeout_ms",
+        TIMEOUT,
+        OPTIONAL,
+        "2000",
+        "The time for an operation with a key, by default 2000.",
+    ),
+    key(
+        "token",
+        "write_timeout_ms",
+        TIMEOUT,
+        OPTIONAL,
+        "5000",
+        "The time to import or delete a key, by default 5000.",
+    ),
+    key(
+        "token",
+        "generate_timeout_ms",
+        TIMEOUT,
+        OPTIONAL,
+        "15000",
+        "The time to generate a key, by default 15000.",
+    ),
+    key(
+        "token",
+        "open_timeout_ms",
+        TIMEOUT,
+        OPTIONAL,
+        "120000",
+        "The time to open or search the token, by default 120000.",
+    ),
+    key(
+        "token",
+        "health_interval_ms",
+        millis(TokenSettings::HEALTH_INTERVAL_MS),
+        OPTIONAL,
+        "1000",
+        "The time between health checks, by default 1000. Each encrypts and signs once.",
+    ),
+    key(
+        "token.dialect",
+        "wrap_mechanism",
+        ValueKind::Number,
+        OPTIONAL,
+        "0x210B",
+        "The mechanism of AES key wrap with padding (RFC 5649). It has to give the known answers.",
+    ),
+    key(
+        "token.dialect",
+        "oaep_hash",
+        ValueKind::OneOf(&["sha1", "sha256"]),
+        OPTIONAL,
+        r#""sha1""#,
+        "The hash of RSA-OAEP for keyraft's own keys.",
+    ),
+    key(
+        "token.dialect",
+        "always",
+        ValueKind::Adaptations,
+        OPTIONAL,
+        r#"["value-len"]"#,
+        "Adaptations that every call gets.",
+    ),
+    key(
+        "token.dialect",
+        "never",
+        ValueKind::Adaptations,
+        OPTIONAL,
+        r#"["raw-points"]"#,
+        "Adaptations that are never tried.",
     ),
     key("domain", "name", ValueKind::Text, REQUIRED, r#""production""#, "The cloning domain's name."),
     key(
@@ -370,8 +424,10 @@ fn key_names(section: &str) -> String {
 
 /// Checks that all keys of a file are known and have the right type, and that none is missing.
 pub(super) fn check(path: &Path, file: &Table) -> Result<(), CommandError> {
-    for (section, value) in file {
-        if !SECTIONS.iter().any(|(name, _)| name == section) {
+    let dialect =
+        file.get("token").and_then(|token| token.get("dialect")).map(|value| ("token.dialect", value));
+    for (section, value) in file.iter().map(|(section, value)| (section.as_str(), value)).chain(dialect) {
+        if !SECTIONS.iter().any(|(name, _)| *name == section) {
             let names: Vec<&str> = SECTIONS.iter().map(|(name, _)| *name).collect();
             return Err(config_error(
                 path,
@@ -388,7 +444,8 @@ pub(super) fn check(path: &Path, file: &Table) -> Result<(), CommandError> {
                 format!("use [{section}], followed by its keys"),
             ));
         };
-        for (name, value) in table {
+        for (name, value) in table.iter().filter(|(name, _)| (section, name.as_str()) != ("token", "dialect"))
+        {
             let full = format!("{section}.{name}");
             let Some(key) = KEYS.iter().find(|k| k.section == section && k.name == name) else {
                 let remedy = format!("remove it. The keys of [{section}] are {}", key_names(section));
@@ -421,6 +478,7 @@ fn describe_value(value: &Value) -> String {
         Value::String(_) => "this text".into(),
         Value::Integer(number) => number.to_string(),
         Value::Boolean(flag) => flag.to_string(),
+        Value::Array(_) => "this list".into(),
         other => format!("a value of type {}", other.type_str()),
     }
 }

@@ -1,18 +1,21 @@
 //! The configuration file. An error contains the file, the key, the problem and the solution. Reading it
 //! changes nothing. The file contains only the sources of secrets, which are read when a command needs them.
 
+mod file; // the file as it is written
 mod keys; // all keys of the file
 #[cfg(test)]
 mod tests;
+mod value_kind; // the types of values
 
 pub use keys::{example, reference};
 
 use crate::exit::{CommandError, Exit};
 use crate::secret::SecretSource;
+use file::{File, LogFile, MemberFile, TimingsFile, TokenFile};
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
 use keyraft_engine::transport::KmipConfig;
-use serde::Deserialize;
+use keyraft_token::{DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -66,6 +69,8 @@ pub struct TokenSection {
     pub label: Option<String>,
     /// The serial number, if the token is selected by it.
     pub serial: Option<String>,
+    /// The number of the slot, if the token is selected by it.
+    pub slot: Option<u64>,
     /// The user PIN. None if the token has a protected authentication path.
     pub pin: Option<SecretSource>,
     /// How imported keys are stored. None for the default of the token.
@@ -74,6 +79,8 @@ pub struct TokenSection {
     pub fips: Option<bool>,
     /// Environment variables for the library.
     pub environment: BTreeMap<String, String>,
+    /// What only some devices need.
+    pub settings: TokenSettings,
 }
 
 /// Logging.
@@ -94,79 +101,6 @@ pub struct TimingsSection {
     pub election_min: Duration,
     /// Maximum silence before an election.
     pub election_max: Duration,
-}
-
-/// The content of the file, after `keys::check`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    member: MemberFile,
-    token: TokenFile,
-    domain: DomainFile,
-    #[serde(default)]
-    log: LogFile,
-    #[serde(default)]
-    timings: TimingsFile,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct MemberFile {
-    name: String,
-    data: PathBuf,
-    listen: String,
-    advertise: Option<String>,
-    socket: Option<PathBuf>,
-    metrics: Option<String>,
-    kmip: Option<String>,
-    kmip_certificate: Option<PathBuf>,
-    kmip_key: Option<PathBuf>,
-    client_folder: Option<PathBuf>,
-    #[serde(default)]
-    socket_users: Vec<u32>,
-    #[serde(default)]
-    monitored_interfaces: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TokenFile {
-    module: String,
-    label: Option<String>,
-    serial: Option<String>,
-    pin_file: Option<PathBuf>,
-    pin_env: Option<String>,
-    pin_credential: Option<String>,
-    login: Option<String>,
-    residency: Option<String>,
-    on_demand_keys: Option<u16>,
-    fips: Option<String>,
-    #[serde(default)]
-    environment: BTreeMap<String, String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DomainFile {
-    name: String,
-    secret_file: Option<PathBuf>,
-    secret_env: Option<String>,
-    secret_credential: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct LogFile {
-    format: Option<String>,
-    filter: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TimingsFile {
-    heartbeat_ms: Option<u64>,
-    election_min_ms: Option<u64>,
-    election_max_ms: Option<u64>,
 }
 
 /// An error with the file, the key and the solution.
@@ -278,6 +212,8 @@ impl Config {
             client_folder: member.client_folder.map(|folder| dir.join(folder)),
             monitored_interfaces: member.monitored_interfaces,
             token: TokenSection {
+                settings: token_settings(path, &file.token)?,
+                slot: file.token.slot,
                 residency: residency(&file.token),
                 fips: file.token.fips.filter(|mode| mode != "auto").map(|mode| mode == "on"),
                 module,
@@ -310,6 +246,47 @@ fn residency(token: &TokenFile) -> Option<Residency> {
         }
         _ => Residency::Token,
     })
+}
+
+fn token_settings(path: &Path, token: &TokenFile) -> Result<TokenSettings, CommandError> {
+    if token.slot.is_some() && (token.label.is_some() || token.serial.is_some()) {
+        let why = "cannot be combined with token.label or token.serial";
+        return Err(config_error(path, "token.slot", why, "use only one of them"));
+    }
+    if token.module == "embedded" && (token.slot.is_some() || token.initialize_args.is_some()) {
+        let key = if token.slot.is_some() { "token.slot" } else { "token.initialize_args" };
+        return Err(config_error(path, key, "does not apply to the embedded token", "remove it"));
+    }
+    let (default, dialect) = (TokenSettings::default(), &token.dialect);
+    // `keys::check` has refused other names.
+    let adaptations = |names: &[String]| names.iter().filter_map(|name| name.parse().ok()).collect();
+    let hash = |name| if name == "sha1" { OaepHash::Sha1 } else { OaepHash::Sha256 };
+    let settings = TokenSettings {
+        initialize_args: token.initialize_args.clone(),
+        sessions: token.sessions.unwrap_or(default.sessions),
+        session_copies: token.session_copies.unwrap_or(default.session_copies),
+        timeouts: TokenTimeouts {
+            use_key: duration_or(token.use_timeout_ms, default.timeouts.use_key),
+            write: duration_or(token.write_timeout_ms, default.timeouts.write),
+            generate: duration_or(token.generate_timeout_ms, default.timeouts.generate),
+            open: duration_or(token.open_timeout_ms, default.timeouts.open),
+        },
+        health_interval: duration_or(token.health_interval_ms, default.health_interval),
+        dialect: DialectOverrides {
+            wrap_mechanism: dialect.wrap_mechanism,
+            oaep_hash: dialect.oaep_hash.as_deref().map(hash),
+            always: adaptations(&dialect.always),
+            never: adaptations(&dialect.never),
+        },
+    };
+    settings.check().map_err(|(name, valid)| {
+        config_error(path, &format!("token.{name}"), "is not valid", format!("use {valid}"))
+    })?;
+    Ok(settings)
+}
+
+fn duration_or(millis: Option<u64>, default: Duration) -> Duration {
+    millis.map_or(default, Duration::from_millis)
 }
 
 fn check_text(path: &Path, key: &str, text: &str, max: usize) -> Result<(), CommandError> {
@@ -492,8 +469,6 @@ fn has_level(directive: &str) -> bool {
 }
 
 fn timings(path: &Path, file: &TimingsFile) -> Result<TimingsSection, CommandError> {
-    let duration_or =
-        |configured: Option<u64>, default: Duration| configured.map_or(default, Duration::from_millis);
     let timings = TimingsSection {
         heartbeat: duration_or(file.heartbeat_ms, limits::RAFT_HEARTBEAT),
         election_min: duration_or(file.election_min_ms, limits::ELECTION_MIN),

@@ -21,8 +21,10 @@ fn parse(text: &str) -> Result<Config, CommandError> {
 /// A valid file in which one key is replaced by `value` (TOML) or removed.
 fn with(section: &str, name: &str, value: Option<&str>) -> String {
     let mut table: toml::Table = MINIMAL.parse().expect("is TOML");
-    let entry = table.entry(section).or_insert_with(|| toml::Value::Table(toml::Table::new()));
-    let inner = entry.as_table_mut().expect("is a section");
+    let inner = section.split('.').fold(&mut table, |outer, name| {
+        let entry = outer.entry(name).or_insert_with(|| toml::Value::Table(toml::Table::new()));
+        entry.as_table_mut().expect("is a section")
+    });
     match value {
         None => drop(inner.remove(name)),
         Some(value) => {
@@ -58,7 +60,7 @@ fn example_configuration_is_valid() {
     for key in
         KEYS.iter().filter(|k| !k.shown && !k.name.starts_with("pin_") && !k.name.starts_with("secret_"))
     {
-        let text = with(key.section, key.name, Some(key.example));
+        let text = with(key.section, key.name, Some(key.example)).replace("embedded", "/x.so");
         parse(&text).unwrap_or_else(|e| panic!("{}.{}: {e}", key.section, key.name));
     }
 }
@@ -67,7 +69,8 @@ fn example_configuration_is_valid() {
 #[test]
 fn wrong_value_type_is_reported_for_every_key() {
     for key in KEYS {
-        for invalid in ["1.5", "true", "[true]", "{ x = 1 }", "\"\""] {
+        let flag = if matches!(key.kind, value_kind::ValueKind::Flag) { "\"true\"" } else { "true" };
+        for invalid in ["1.5", flag, "[true]", "{ x = 1 }", "\"\""] {
             let problem = parse(&with(key.section, key.name, Some(invalid))).expect_err(key.name);
             assert_eq!(problem.exit, Exit::Config);
             let full = format!("'{}.{}'", key.section, key.name);
@@ -129,6 +132,15 @@ fn invalid_values_are_reported_with_their_key() {
         ("token", "residency", "\"disk\"", "token.residency", "\"token\", \"session\""),
         ("token", "label", "\"123456789012345678901234567890123\"", "token.label", "shorter"),
         ("token", "environment", "{ \"A=B\" = \"x\" }", "token.environment", "NAME"),
+        ("token", "slot", "-1", "token.slot", "not negative"),
+        ("token", "slot", "1", "token.slot", "remove it"),
+        ("token", "initialize_args", "\"x\"", "token.initialize_args", "remove it"),
+        ("token", "sessions", "4", "token.sessions", "5 to 64"),
+        ("token", "use_timeout_ms", "2", "token.use_timeout_ms", "500 to 600000"),
+        ("token", "dialect", "\"luna\"", "token.dialect", "[token.dialect]"),
+        ("token", "dialect", "{ always = ['nss-db'], never = ['nss-db'] }", "token.dialect", "only one"),
+        ("token.dialect", "never", "['omit:CKA_CLASS']", "token.dialect.never", "omit:CKA_COPYABLE"),
+        ("token.dialect", "hash", "1", "token.dialect.hash", "oaep_hash"),
         ("log", "format", "\"xml\"", "log.format", "\"text\", \"json\""),
         ("log", "filter", "\"a=b=c\"", "log.filter", "module=level"),
         ("log", "filter", "\"loud\"", "log.filter", "module=level"),
@@ -183,4 +195,36 @@ fn missing_configuration_file_is_reported_with_advice() {
     let problem = Config::load(Path::new("/nonexistent/keyraft.toml")).expect_err("is refused");
     assert_eq!(problem.exit, Exit::Config);
     assert!(problem.help.contains("KEYRAFT_MEMBER_CONFIG"), "{problem}");
+}
+
+#[test]
+fn token_settings_are_read_and_initialize_args_are_never_shown() {
+    let token = |lines: &str| parse(&MINIMAL.replace("\"embedded\"", &format!("'/x.so'\n{lines}")));
+    assert_eq!(token("").expect("is good").token.settings, TokenSettings::default());
+    let lines = "slot = 0x10\ninitialize_args = 'hunter2'\nsessions = 6\nsession_copies = false\n\
+        use_timeout_ms = 1000\nwrite_timeout_ms = 2000\ngenerate_timeout_ms = 3000\nopen_timeout_ms = 4000\n\
+        health_interval_ms = 5000\n\
+        dialect = { wrap_mechanism = 0x80000171, oaep_hash = 'sha256', always = ['value-len'], never = ['nss-db'] }";
+    let config = token(lines).expect("is good");
+    let [use_key, write, generate, open, health_interval] = [1, 2, 3, 4, 5].map(Duration::from_secs);
+    let expected = TokenSettings {
+        initialize_args: Some("hunter2".into()),
+        sessions: 6,
+        session_copies: false,
+        timeouts: TokenTimeouts { use_key, write, generate, open },
+        health_interval,
+        dialect: DialectOverrides {
+            wrap_mechanism: Some(0x8000_0171),
+            oaep_hash: Some(OaepHash::Sha256),
+            always: [keyraft_token::Adaptation::ValueLen].into(),
+            never: [keyraft_token::Adaptation::NssDb].into(),
+        },
+    };
+    assert_eq!((config.token.slot, &config.token.settings), (Some(16), &expected));
+    assert!(!format!("{config:?}").contains("hunter2"));
+    for args in ["hunter2\\u0000".to_string(), "hunter2".repeat(600)] {
+        let problem = token(&format!("initialize_args = \"{args}\"")).expect_err("is refused").to_string();
+        assert!(problem.contains("token.initialize_args") && !problem.contains("hunter2"), "{problem}");
+    }
+    assert!(token("slot = 1\nlabel = 'a'").expect_err("is refused").message.contains("'token.slot'"));
 }
