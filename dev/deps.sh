@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the packages for building and testing as root on Debian or Ubuntu. Otherwise prints the command that does.
-# Arguments: groups of packages: build, test, test-rest, test-long, git, bench, fresh, packages, image, test-packages.
+# Arguments: groups of packages: build, test, test-rest, test-long, test-tokens, git, bench, fresh, packages, image, test-packages.
 # No group includes another.
 set -euo pipefail
 
@@ -39,6 +39,7 @@ for group in "${@:-build}"; do
             # The recipe for ML-DSA unpacks a newer OpenSSL with it.
             packages+=(mmdebstrap)
             ;;
+        test-tokens) packages+=(mmdebstrap libnss3-tools) ;;
         git) packages+=(git) ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
         fresh) packages+=(mmdebstrap git) ;;

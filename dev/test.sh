@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs a part of the tests: `quick` those of `make test`, `rest` the others that CI runs, and `long` the remaining ones.
+# Runs a part of the tests: `quick` those of `make test`, `rest` the others that CI runs, `tokens` those of
+# tokens that need no system of their own, and `long` the remaining ones.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -35,14 +36,16 @@ case "${1:-}" in
         others=()
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
         run_groups --test monitoring --test programs -- "${others[@]}"
+        run --test tokens -- nss:: three_vendors
         run --test sim
         cargo test --workspace --doc || failed=1
         ;;
+    tokens) run --test tokens ;;
     long)
         # jepsen-lite looks for the modules beside itself, where only `cargo build` puts them.
         ln -f "${CARGO_TARGET_DIR:-target}"/debug/{deps/libkeyraft_{pkcs11,shim}.so,}
         run --test mutants --test netns --test recipes --test sites
         ;;
-    *) echo "usage: dev/test.sh quick|rest|long" >&2; exit 2 ;;
+    *) echo "usage: dev/test.sh quick|rest|tokens|long" >&2; exit 2 ;;
 esac
 exit "$failed"
