@@ -1,6 +1,13 @@
 //! Mechanisms with their parameters, as defined by PKCS#11.
 
+use cryptoki_sys::{CKM_AES_GCM, CKM_VENDOR_DEFINED};
 use serde::{Deserialize, Serialize};
+
+/// Encryption by CKM_AES_GCM with an IV that the token generates. The parameter has a zeroed IV, and the output begins
+/// with the generated one.
+pub const CKM_KEYRAFT_AES_GCM: u64 = CKM_VENDOR_DEFINED | 0x4B52_0000 | CKM_AES_GCM;
+/// The length of that IV, bytes.
+pub const GENERATED_IV_BYTES: usize = 12;
 
 /// A CKM_ constant with its parameter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,5 +157,19 @@ impl Mechanism {
     /// A mechanism without parameters.
     pub fn plain(number: u64) -> Self {
         Self { number, parameters: Parameters::None }
+    }
+
+    /// The same encryption with an IV from the token. None unless this is CKM_AES_GCM with an IV of that length.
+    pub fn with_generated_iv(&self) -> Option<Self> {
+        let Parameters::Gcm { iv, aad, tag_bits } = &self.parameters else { return None };
+        (self.number == CKM_AES_GCM && iv.len() == GENERATED_IV_BYTES).then(|| Self {
+            number: CKM_KEYRAFT_AES_GCM,
+            parameters: Parameters::Gcm { iv: vec![0; iv.len()], aad: aad.clone(), tag_bits: *tag_bits },
+        })
+    }
+
+    /// The CKM_ constant by which tokens and CKA_ALLOWED_MECHANISMS know a mechanism.
+    pub fn standard_number(number: u64) -> u64 {
+        if number == CKM_KEYRAFT_AES_GCM { CKM_AES_GCM } else { number }
     }
 }

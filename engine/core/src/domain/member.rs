@@ -63,7 +63,8 @@ pub struct TokenCapabilities {
     /// True in FIPS mode: the token gets only approved keys and mechanisms.
     pub fips: bool,
     /// The mechanisms that it reports (C_GetMechanismList, C_GetMechanismInfo), by number. At most
-    /// [`TOKEN_MECHANISMS_MAX`](crate::limits::TOKEN_MECHANISMS_MAX).
+    /// [`TOKEN_MECHANISMS_MAX`](crate::limits::TOKEN_MECHANISMS_MAX), with those that
+    /// [`TokenCapabilities::record_parameters`] adds.
     pub mechanisms: Vec<MechanismInfo>,
 }
 

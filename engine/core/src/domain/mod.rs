@@ -1,6 +1,7 @@
 //! Basic data types: identifiers, keys, attributes, objects, members. They have no behaviour except
 //! validation.
 
+pub mod ability; // what a token can do
 pub mod attribute; // attributes
 pub mod attribute_record; // the record of an object
 pub mod audit; // options for the audit log
@@ -34,6 +35,7 @@ pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
 pub mod virtual_address; // IP addresses that move between members
 
+pub use ability::{Ability, OaepFeature, members_by_ability};
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
 pub use audit::{AuditFull, AuditKeep};
@@ -55,7 +57,7 @@ pub use key_types::{
 };
 pub use login::{LoginForChanges, LoginMethod, Principal, Role};
 pub use management::ManagementChange;
-pub use mechanism::{Mechanism, MechanismInfo, Parameters};
+pub use mechanism::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MechanismInfo, Parameters};
 pub use mechanism_table::{
     FUNCTIONS, MechanismError, ParameterShape, SupportedMechanism, can_have_usage, has_usage,
     is_slow_signature, oaep_overhead_bytes, usages_of,

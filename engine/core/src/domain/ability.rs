@@ -1,0 +1,234 @@
+//! What a member's token can do. Calls are routed by it, and `status` says what depends on few members.
+
+use super::key_types::KeyAlgorithm;
+use super::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
+use super::mechanism_table::SupportedMechanism;
+use super::member::TokenCapabilities;
+use crate::limits::TOKEN_MECHANISMS_MAX;
+use cryptoki_sys::*;
+use derive_more::Display;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The entry of a member's mechanisms whose flags are the [`OaepFeature`]s that its token refuses. All releases
+/// decode the list, and ignore the numbers that they do not support.
+const REFUSED_PARAMETERS: u64 = u64::MAX;
+
+/// A part of the parameter of CKM_RSA_PKCS_OAEP that some tokens refuse. The order of the variants is the log
+/// format: add new ones at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+pub enum OaepFeature {
+    /// CKM_SHA_1
+    #[display("SHA-1")]
+    Sha1,
+    /// CKM_SHA224
+    #[display("SHA-224")]
+    Sha224,
+    /// CKM_SHA256
+    #[display("SHA-256")]
+    Sha256,
+    /// CKM_SHA384
+    #[display("SHA-384")]
+    Sha384,
+    /// CKM_SHA512
+    #[display("SHA-512")]
+    Sha512,
+    /// MGF1 does not use the hash of the label.
+    #[display("another hash for MGF1")]
+    OtherMgf,
+    /// A label that is not empty.
+    #[display("a label")]
+    Label,
+}
+
+impl OaepFeature {
+    /// The hashes, with their CKM_ and CKG_ constants.
+    pub const HASHES: [(Self, u64, u64); 5] = [
+        (Self::Sha1, CKM_SHA_1, CKG_MGF1_SHA1),
+        (Self::Sha256, CKM_SHA256, CKG_MGF1_SHA256),
+        (Self::Sha384, CKM_SHA384, CKG_MGF1_SHA384),
+        (Self::Sha512, CKM_SHA512, CKG_MGF1_SHA512),
+        (Self::Sha224, CKM_SHA224, CKG_MGF1_SHA224),
+    ];
+
+    fn flag(self) -> u64 {
+        1 << self as u8
+    }
+}
+
+/// Something that some tokens can do and others cannot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+pub enum Ability {
+    /// It creates keys of this type for the group, and rewraps them.
+    #[display("creates {_0}")]
+    Creates(KeyAlgorithm),
+    /// It accepts this in the parameter of OAEP.
+    #[display("CKM_RSA_PKCS_OAEP with {_0}")]
+    Oaep(OaepFeature),
+    /// It encrypts with an IV that it has not generated.
+    #[display("CKM_AES_GCM with the caller's IV")]
+    CallersIv,
+    /// It has the mechanism with this name, which uses keys.
+    #[display("{_0}")]
+    Mechanism(&'static str),
+}
+
+/// The members that have each ability. Parameters are left out while a member of an older release has not tested
+/// them, so that equal tokens do not differ during an upgrade.
+pub fn members_by_ability<'a, M: Clone>(
+    members: impl IntoIterator<Item = (M, &'a TokenCapabilities)>,
+) -> BTreeMap<Ability, Vec<M>> {
+    let (mut all, mut are_tested) = (BTreeMap::<_, Vec<M>>::new(), true);
+    for (member, token) in members {
+        are_tested &= token.mechanism(REFUSED_PARAMETERS).is_some();
+        for ability in token.abilities() {
+            all.entry(ability).or_default().push(member.clone());
+        }
+    }
+    all.retain(|ability, _| are_tested || !matches!(ability, Ability::Oaep(_)));
+    all
+}
+
+impl TokenCapabilities {
+    /// Everything that this token can do for applications. To compare members, use [`members_by_ability`].
+    pub fn abilities(&self) -> BTreeSet<Ability> {
+        let rows = self.mechanisms.iter().filter_map(|info| {
+            let uses = info.flags & !(CKF_GENERATE | CKF_GENERATE_KEY_PAIR);
+            SupportedMechanism::find(info.number)
+                .filter(|row| row.functions & uses != 0 && row.number != CKM_KEYRAFT_AES_GCM)
+        });
+        let mut all: BTreeSet<_> = rows.map(|row| Ability::Mechanism(row.name)).collect();
+        let creates = |key: &KeyAlgorithm| self.generates(*key) && self.supports(*key, true).is_ok();
+        all.extend(KeyAlgorithm::supported().filter(creates).map(Ability::Creates));
+        if self.mechanism(CKM_RSA_PKCS_OAEP).is_some() {
+            let hashes = OaepFeature::HASHES.into_iter().map(|(feature, ..)| feature);
+            let features = hashes.chain([OaepFeature::OtherMgf, OaepFeature::Label]);
+            all.extend(features.filter(|feature| !self.refuses(*feature)).map(Ability::Oaep));
+        }
+        if self.lists(CKM_AES_GCM, CKF_ENCRYPT) && !self.generates_ivs() {
+            all.insert(Ability::CallersIv);
+        }
+        all
+    }
+
+    /// What this token is known to lack for a function (CKF_) with a supported mechanism.
+    pub fn missing_ability(&self, mechanism: &Mechanism, function: u64) -> Option<Ability> {
+        if !self.lists(mechanism.number, function) {
+            return SupportedMechanism::find(mechanism.number).map(|row| Ability::Mechanism(row.name));
+        }
+        let Parameters::Oaep { hash, mgf, label } = &mechanism.parameters else { return None };
+        let known = OaepFeature::HASHES.into_iter().find(|(_, number, _)| number == hash);
+        let needed = [
+            known.map(|(feature, ..)| feature),
+            known.filter(|(.., own)| own != mgf).map(|_| OaepFeature::OtherMgf),
+            (!label.is_empty()).then_some(OaepFeature::Label),
+        ];
+        needed.into_iter().flatten().find(|feature| self.refuses(*feature)).map(Ability::Oaep)
+    }
+
+    /// The token's entry for a CKM_ constant.
+    pub fn mechanism(&self, number: u64) -> Option<MechanismInfo> {
+        self.mechanisms.binary_search_by_key(&number, |info| info.number).ok().map(|at| self.mechanisms[at])
+    }
+
+    /// True if it lists a mechanism for a function (CKF_).
+    pub fn lists(&self, number: u64, function: u64) -> bool {
+        self.mechanism(number).is_some_and(|info| info.flags & function != 0)
+    }
+
+    /// True if it encrypts by AES-GCM only with IVs that it generates.
+    pub fn generates_ivs(&self) -> bool {
+        self.mechanism(CKM_KEYRAFT_AES_GCM).is_some()
+    }
+
+    /// True if both tokens can be expected to refuse the same calls.
+    pub fn is_same_kind(&self, other: &Self) -> bool {
+        self.identity.manufacturer == other.identity.manufacturer
+            && self.identity.model == other.identity.model
+            && (self.fips, self.exact_lengths) == (other.fips, other.exact_lengths)
+            && self.supported_key_types == other.supported_key_types
+            && self.mechanisms == other.mechanisms
+    }
+
+    /// Adds the result of the test of parameters to the mechanisms.
+    pub fn record_parameters(&mut self, refused: &[OaepFeature], generates_ivs: bool) {
+        self.mechanisms.retain(|info| !matches!(info.number, CKM_KEYRAFT_AES_GCM | REFUSED_PARAMETERS));
+        self.mechanisms.truncate(TOKEN_MECHANISMS_MAX - 2);
+        if let Some(gcm) = self.mechanism(CKM_AES_GCM).filter(|_| generates_ivs) {
+            self.mechanisms.push(MechanismInfo { number: CKM_KEYRAFT_AES_GCM, flags: CKF_ENCRYPT, ..gcm });
+        }
+        let flags = refused.iter().fold(0, |flags, feature| flags | feature.flag());
+        self.mechanisms.push(MechanismInfo { number: REFUSED_PARAMETERS, min_key: 0, max_key: 0, flags });
+        self.mechanisms.sort_unstable();
+    }
+
+    fn refuses(&self, feature: OaepFeature) -> bool {
+        self.lists(REFUSED_PARAMETERS, feature.flag())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::{Curve, Residency, TokenIdentity, WrapAlgorithm};
+
+    /// It only imports EC keys, and has not tested its parameters.
+    fn untested() -> TokenCapabilities {
+        let listed =
+            [(CKM_RSA_PKCS_OAEP, CKF_DECRYPT), (CKM_AES_KEY_GEN, CKF_GENERATE), (CKM_AES_GCM, CKF_ENCRYPT)];
+        TokenCapabilities {
+            identity: TokenIdentity::default(),
+            wrap_formats: [WrapAlgorithm::Rfc5649].into(),
+            supported_key_types: [KeyAlgorithm::Aes { bits: 256 }, KeyAlgorithm::Ec(Curve::P256)].into(),
+            supported_in_memory: [].into(),
+            exact_lengths: true,
+            unwrap_template: true,
+            residency: Residency::Token,
+            fips: false,
+            mechanisms: listed
+                .map(|(number, flags)| MechanismInfo { number, min_key: 0, max_key: 0, flags })
+                .into(),
+        }
+    }
+
+    fn tested(refused: &[OaepFeature], generates_ivs: bool) -> TokenCapabilities {
+        let mut token = untested();
+        token.record_parameters(refused, generates_ivs);
+        token
+    }
+
+    #[test]
+    fn members_differ_only_in_what_all_have_tested() {
+        let (full, limited) = (tested(&[], false), tested(&[OaepFeature::Sha256], true));
+        let only_first = |first| -> Vec<String> {
+            let all = members_by_ability([(1, first), (2, &limited)]).into_iter();
+            all.filter(|(_, members)| *members == [1]).map(|(ability, _)| ability.to_string()).collect()
+        };
+        assert_eq!(only_first(&full), ["CKM_RSA_PKCS_OAEP with SHA-256", "CKM_AES_GCM with the caller's IV"]);
+        let older = untested();
+        assert_eq!(only_first(&older), ["CKM_AES_GCM with the caller's IV"]);
+        let created = full.abilities().into_iter().filter(|ability| matches!(ability, Ability::Creates(_)));
+        assert_eq!(created.map(|ability| ability.to_string()).collect::<Vec<_>>(), ["creates aes:256"]);
+    }
+
+    #[test]
+    fn call_needs_its_function_hash_mgf_and_label() {
+        use OaepFeature::{Label, OtherMgf, Sha256};
+        let token = tested(&[Sha256, OtherMgf, Label], false);
+        assert_eq!(
+            token.mechanisms.last().map(|info| (info.number, info.flags)),
+            Some((u64::MAX, 0b110_0100))
+        );
+        for (hash, mgf, label, missing) in [
+            (CKM_SHA_1, CKG_MGF1_SHA1, "", None),
+            (CKM_SHA256, CKG_MGF1_SHA256, "", Some(Sha256)),
+            (CKM_SHA384, CKG_MGF1_SHA1, "", Some(OtherMgf)),
+            (CKM_SHA_1, CKG_MGF1_SHA1, "label", Some(Label)),
+        ] {
+            let parameters = Parameters::Oaep { hash, mgf, label: label.into() };
+            let oaep = Mechanism { number: CKM_RSA_PKCS_OAEP, parameters };
+            assert_eq!(token.missing_ability(&oaep, CKF_DECRYPT), missing.map(Ability::Oaep));
+            assert_eq!(untested().missing_ability(&oaep, CKF_DECRYPT), None);
+            assert_eq!(token.missing_ability(&oaep, CKF_WRAP), Some(Ability::Mechanism("CKM_RSA_PKCS_OAEP")));
+        }
+    }
+}
