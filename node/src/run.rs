@@ -67,7 +67,7 @@ fn supervise(cli: &Cli, parent: Option<u32>) -> Result<u8, CommandError> {
     }
     serve::start_log(&config.log)?;
     // A single thread, because the member's process ends with the thread that has started it.
-    runtime(false)?.block_on(supervisor::supervise(&config.socket))
+    runtime(false)?.block_on(supervisor::supervise(&config.socket, config.token.settings.timeouts.open))
 }
 
 fn dispatch(cli: &Cli) -> Result<(), CommandError> {

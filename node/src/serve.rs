@@ -10,8 +10,7 @@ use crate::http::MonitoringPort;
 use crate::process;
 use crate::supervisor;
 use keyraft_core::events::Event;
-use keyraft_core::limits;
-use keyraft_engine::member::Examination;
+use keyraft_engine::member::{Examination, TokenProbe};
 use keyraft_token::Token;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
@@ -48,12 +47,12 @@ pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
     // The lock of the store prevents two processes from using the same token, so it comes first.
     let storage = engine::open_storage_to_serve(config, again).await?;
     let disk_full = storage.disk_full.clone();
-    let token = if again { None } else { with_open_timeout(check_before_start(config)).await? };
+    let token = if again { None } else { with_open_timeout(config, check_before_start(config)).await? };
     let port = match config.metrics {
         Some(address) => Some(MonitoringPort::bind(address).await?),
         None => None,
     };
-    let result = with_open_timeout(RunningMember::start(config, storage, token, again)).await;
+    let result = with_open_timeout(config, RunningMember::start(config, storage, token, again)).await;
     let running = result.map_err(|problem| retry_if_full(problem, &disk_full))?;
     // Ends with this function, before the member stops.
     let mut monitors = tokio::task::JoinSet::new();
@@ -62,12 +61,14 @@ pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
     }
     process::notify_systemd("READY=1\nSTATUS=serving");
     tracing::info!(code = Event::MemberReady.code(), member = %running.member(), socket = %config.socket.display(), "ready");
+    let open_timeout = config.token.settings.timeouts.open;
+    let probe: &TokenProbe = &move || Box::pin(supervisor::try_token_in_new_process(open_timeout));
     let error = tokio::select! {
         signal = process::stop_signal() => {
             tracing::info!(code = Event::MemberStopping.code(), signal, "stopping");
             None
         }
-        error = running.failed(&|| Box::pin(supervisor::try_token_in_new_process())) => Some(error),
+        error = running.failed(probe) => Some(error),
         never = client_folder::keep_updated(config) => match never {},
     };
     match &error {
@@ -113,9 +114,10 @@ fn retry_if_full(problem: CommandError, disk_full: &AtomicBool) -> CommandError 
 
 /// Opens the token with a timeout, because its library may hang in C_Initialize.
 async fn with_open_timeout<T>(
+    config: &Config,
     work: impl Future<Output = Result<T, CommandError>>,
 ) -> Result<T, CommandError> {
-    let limit = limits::TOKEN_OPEN;
+    let limit = config.token.settings.timeouts.open;
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
         let what = format!("its library did not open it within {} s", limit.as_secs());
         Err(engine::wait_for_token(&what))

@@ -18,6 +18,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
@@ -94,9 +95,14 @@ impl StopSignals {
 }
 
 /// Runs the member's process, and restarts it if necessary. Returns the exit code.
-pub async fn supervise(socket: &Path) -> Result<u8, CommandError> {
+pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8, CommandError> {
     let mut signals = StopSignals::new().map_err(|e| CommandError::io("listening for signals", &e))?;
     let mut backoff = RestartBackoff::default();
+    // systemd stops a unit that takes too long to start, unless its timeout is extended.
+    let start_timeout = open_timeout.max(limits::TOKEN_OPEN) * 2;
+    if open_timeout > limits::TOKEN_OPEN {
+        notify_systemd(&format!("EXTEND_TIMEOUT_USEC={}", start_timeout.as_micros()));
+    }
     let (mut again, mut note) = (false, None);
     loop {
         let start = Clock.now();
@@ -131,8 +137,7 @@ pub async fn supervise(socket: &Path) -> Result<u8, CommandError> {
         drop(note.take());
         // The log has the same information.
         note = RestartNote::write(socket, &message).ok();
-        // systemd stops a unit that takes too long to start, unless its timeout is extended.
-        let extension = pause + limits::TOKEN_OPEN * 2;
+        let extension = pause + start_timeout;
         notify_systemd(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS=waits: {message}", extension.as_micros()));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
@@ -190,10 +195,10 @@ fn spawn(again: bool) -> std::io::Result<(Child, ExitReceiver)> {
 
 /// Tests whether a new process can use the token. Called by the member's process, with whose arguments it is started.
 /// None if that process gives no result.
-pub async fn try_token_in_new_process() -> Option<Result<(), String>> {
+pub async fn try_token_in_new_process(limit: Duration) -> Option<Result<(), String>> {
     let mut command = Command::new(program_path().ok()?);
     command.args(std::env::args_os().skip(1)).arg("--try-token").stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(limits::TOKEN_OPEN, command.output()).await.ok()?.ok()?;
+    let output = tokio::time::timeout(limit, command.output()).await.ok()?.ok()?;
     if output.status.success() {
         return Some(Ok(()));
     }
@@ -223,7 +228,6 @@ fn member_arguments(parent: u32, exit_pipe: RawFd, again: bool) -> Vec<OsString>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn member_restarts_on_request_and_after_every_end_that_it_did_not_choose() {

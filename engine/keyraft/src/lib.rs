@@ -113,6 +113,8 @@ pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
 pub use keyraft_client::objects::NamedMechanism as Mechanism;
 #[cfg(feature = "member")]
+pub use keyraft_token::{Adaptation, DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
+#[cfg(feature = "member")]
 pub use member::{Member, MemberOptions};
 pub use server::Server;
 pub use signing_key::{Signature, SigningKey};

@@ -9,12 +9,11 @@ use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking};
 use keyraft_client::domain::MemberId;
 use keyraft_client::failover::ClientOptions;
-use keyraft_client::limits;
 use keyraft_client::protocol::{Answer, ClientRequest, FailureKind};
 use keyraft_engine::admission::{Domain, Invitation};
 use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, StartError, data_dir};
 use keyraft_engine::raft::Timings;
-use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig};
+use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenSettings};
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -48,7 +47,8 @@ pub struct MemberOptions {
     dir: PathBuf,
     name: String,
     address: String,
-    library: Option<(PathBuf, String)>,
+    library: Option<(PathBuf, SlotChoice)>,
+    settings: TokenSettings,
     pin: Zeroizing<String>,
     domain: (String, Zeroizing<String>),
 }
@@ -63,6 +63,7 @@ impl MemberOptions {
             name: address.clone(),
             address,
             library: None,
+            settings: TokenSettings::default(),
             pin: Zeroizing::default(),
             domain: (String::new(), Zeroizing::default()),
         }
@@ -77,7 +78,19 @@ impl MemberOptions {
     /// Uses the initialised token with this label in a PKCS#11 library, instead of the embedded one.
     #[must_use]
     pub fn token_library(self, path: impl Into<PathBuf>, label: impl Into<String>) -> Self {
-        Self { library: Some((path.into(), label.into())), ..self }
+        Self { library: Some((path.into(), SlotChoice::Label(label.into()))), ..self }
+    }
+
+    /// Like [`MemberOptions::token_library`], but selects the token by the number of its slot.
+    #[must_use]
+    pub fn token_slot(self, path: impl Into<PathBuf>, slot: u64) -> Self {
+        Self { library: Some((path.into(), SlotChoice::Number(slot))), ..self }
+    }
+
+    /// Sets what only some devices need: a string for C_Initialize, timeouts, sessions and the dialect.
+    #[must_use]
+    pub fn token_settings(self, settings: TokenSettings) -> Self {
+        Self { settings, ..self }
     }
 
     /// Sets the user PIN of the token. An embedded token is created with it.
@@ -148,11 +161,12 @@ impl MemberOptions {
         let port = port.ok_or_else(|| Error::Refused(format!("'{}' is not host:port", self.address)))?;
         let listen = self.address.parse().unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
         let (source, slot) = match &self.library {
-            Some((path, label)) => {
-                (ModuleSource::Library { path: path.clone() }, SlotChoice::Label(label.clone()))
-            }
+            Some((path, slot)) => (ModuleSource::Library { path: path.clone() }, slot.clone()),
             None => (ModuleSource::Embedded { dir: self.dir.join("token") }, SlotChoice::Only),
         };
+        self.settings.check().map_err(|(name, valid)| {
+            Error::Refused(format!("MemberOptions::token_settings: for {name}, use {valid}"))
+        })?;
         if self.pin.is_empty() {
             return Err(Error::Refused("MemberOptions::token_pin is missing".into()));
         }
@@ -170,7 +184,7 @@ impl MemberOptions {
                 pin,
                 residency: None,
                 fips: None,
-                settings: Default::default(),
+                settings: self.settings.clone(),
             },
             domain,
             timings: Timings::default(),
@@ -196,8 +210,11 @@ impl MemberOptions {
 async fn start(config: MemberConfig) -> Result<Member, Error> {
     let engine = start_engine(&config).await?;
     let local = LocalMember::new(engine.service());
-    let group =
-        blocking::Group::new(Link::Member(local.clone()), ClientOptions::new(1, limits::OVERALL), None)?;
+    let group = blocking::Group::new(
+        Link::Member(local.clone()),
+        ClientOptions::new(1, config.token.settings.timeouts.change()),
+        None,
+    )?;
     let (id, mut supervisor) = (engine.member(), JoinSet::new());
     let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
     supervisor.spawn(supervise(engine, config, local.clone(), failed, stopped));

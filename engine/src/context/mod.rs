@@ -27,6 +27,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Roster, RosterRow};
 use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState, State};
+use keyraft_token::TokenTimeouts;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +41,8 @@ pub(crate) struct Context {
     pub consensus: Consensus,
     pub state: Arc<AppliedState>,
     pub links: Arc<dyn Peers>,
+    /// What the tokens of other members are allowed.
+    pub timeouts: TokenTimeouts,
 }
 
 impl Context {

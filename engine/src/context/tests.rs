@@ -44,6 +44,15 @@ impl Context {
         let (state, links) = (consensus.state().clone(), Arc::new(CrashingPeers));
         let (group, epoch) =
             state.read(|state| state.group().map(|row| (row.id, row.epoch))).expect("exists");
-        Arc::new(Self { me: MemberId(1), group, epoch, clock: Default::default(), consensus, state, links })
+        Arc::new(Self {
+            me: MemberId(1),
+            group,
+            epoch,
+            clock: Default::default(),
+            consensus,
+            state,
+            links,
+            timeouts: Default::default(),
+        })
     }
 }

@@ -221,8 +221,9 @@ impl Engine {
         let own_info = own_member_info(&config, &identity, &token).await?;
         let (me, group, epoch) = (identity.member, identity.group, identity.epoch);
         let (mut tasks, progress) = (Tasks::default(), Arc::new(Progress::default()));
+        let timeouts = token.timeouts().for_others();
         let parts = Parts {
-            cx: Arc::new(Context { me, group, epoch, clock, consensus, state, links }),
+            cx: Arc::new(Context { me, group, epoch, clock, consensus, state, links, timeouts }),
             token,
             keys,
             progress: progress.clone(),

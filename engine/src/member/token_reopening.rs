@@ -53,8 +53,9 @@ pub(super) async fn wait_until_needed(
 }
 
 async fn try_in_this_process(config: &MemberConfig) -> Result<(), String> {
-    match tokio::time::timeout(limits::TOKEN_OPEN, try_token(config)).await {
+    let limit = config.token.settings.timeouts.open;
+    match tokio::time::timeout(limit, try_token(config)).await {
         Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("its library did not answer within {} s", limits::TOKEN_OPEN.as_secs())),
+        Err(_) => Err(format!("its library did not answer within {} s", limit.as_secs())),
     }
 }

@@ -15,7 +15,6 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Generation,
     KeyAlgorithm, Mechanism, ObjectClass, ObjectId, SessionObjectId,
 };
-use keyraft_core::limits;
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
     SlotAnswer, SlotCall,
@@ -181,7 +180,7 @@ impl Objects {
     ) -> ApiResult<(Generation, Vec<EnvelopeContent>)> {
         let generation = self.keyring.writable_generation().await?;
         let creation =
-            tokio::time::timeout(limits::GENERATE_ATTEMPT, self.create_on_token(source, generation));
+            tokio::time::timeout(self.token.timeouts().generate, self.create_on_token(source, generation));
         let text = format!("the token of {} did not answer in time", self.cx.me);
         Ok((generation, creation.await.map_err(|_| ApiError::new(FailureKind::TokenFailed, text))??))
     }

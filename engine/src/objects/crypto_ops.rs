@@ -32,7 +32,10 @@ impl Objects {
         let used = self.permitted_key(key, kind, mechanism, data, caller)?;
         let before = self.version_of(key);
         let output = self
-            .with_timeout(use_limit(kind, mechanism), self.token.operate(used, kind, mechanism, data))
+            .with_timeout(
+                use_limit(kind, mechanism, self.token.timeouts()),
+                self.token.operate(used, kind, mechanism, data),
+            )
             .await?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
         Ok(SlotAnswer::Output(SecretBytes(output)))
@@ -155,7 +158,7 @@ impl Objects {
         let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
         inputs::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
         let wrap = self.token.wrap_key(mechanism, by.used_key(), target.used_key());
-        let wrapped = self.with_timeout(limits::ATTEMPT, wrap).await?;
+        let wrapped = self.with_timeout(self.token.timeouts().use_key, wrap).await?;
         self.serving.check_lease()?;
         self.check_still_exists(wrapping, KeyUsage::Wrap)?;
         self.check_still_exists(key, KeyUsage::Sign)?;
@@ -174,7 +177,7 @@ impl Objects {
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }
         self.serving.check_may_answer()?;
-        let random = self.with_timeout(limits::ATTEMPT, self.token.random(bytes)).await;
+        let random = self.with_timeout(self.token.timeouts().use_key, self.token.random(bytes)).await;
         let output = random.map_err(|failure| match failure.kind {
             // The request is valid: another member's token can execute what this one cannot.
             FailureKind::Refused => ApiError::new(FailureKind::TokenFailed, failure.message),

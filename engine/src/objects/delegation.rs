@@ -79,7 +79,7 @@ impl Objects {
                 format!("{} does not answer", self.cx.named(member)),
             ));
         }
-        let limit = attempt_limit(&call.request).min(call.time_left());
+        let limit = attempt_limit(&call.request, self.cx.timeouts).min(call.time_left());
         self.cx.call_member(member, calls::delegate(call), limit).await
     }
 

@@ -68,7 +68,7 @@ impl Objects {
                 return Ok(None);
             }
             let call = self.router.next_attempt(call, lost, until);
-            let limit = attempt_limit(&call.request).min(call.time_left());
+            let limit = attempt_limit(&call.request, self.cx.timeouts).min(call.time_left());
             self.router.forward_to(member, ClientRequest::Slot(Box::new(call)), limit).await.map(Some)
         };
         let accept = |member, result: ApiResult<Option<Answer>>| {

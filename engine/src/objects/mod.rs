@@ -47,7 +47,7 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyRef, Sealed, SlotAnswer, SlotCall, SlotReply,
     SlotRequest,
 };
-use keyraft_token::Token;
+use keyraft_token::{Token, TokenTimeouts};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -93,17 +93,17 @@ pub(crate) fn is_change(request: &SlotRequest) -> bool {
 }
 
 /// The timeout of one attempt at another member.
-pub(crate) fn attempt_limit(request: &SlotRequest) -> Duration {
+pub(crate) fn attempt_limit(request: &SlotRequest, timeouts: TokenTimeouts) -> Duration {
     match request {
-        SlotRequest::Create { .. } => limits::GENERATE_ATTEMPT,
-        SlotRequest::Use { kind, mechanism, .. } => use_limit(kind, mechanism),
-        _ => limits::ATTEMPT,
+        SlotRequest::Create { .. } => timeouts.generate,
+        SlotRequest::Use { kind, mechanism, .. } => use_limit(kind, mechanism, timeouts),
+        _ => timeouts.use_key,
     }
 }
 
 /// The time that a token has for an operation with a key.
-fn use_limit(kind: &UseKind, mechanism: &Mechanism) -> Duration {
-    if is_slow_signature(kind, mechanism) { limits::GENERATE_ATTEMPT } else { limits::ATTEMPT }
+fn use_limit(kind: &UseKind, mechanism: &Mechanism, timeouts: TokenTimeouts) -> Duration {
+    if is_slow_signature(kind, mechanism) { timeouts.generate } else { timeouts.use_key }
 }
 
 /// Creates, finds, uses, changes and deletes the group's objects.

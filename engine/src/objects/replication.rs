@@ -161,7 +161,7 @@ impl Objects {
             return Ok(RequestState::Created(ids.clone()));
         }
         let mut applied = self.cx.state.applied();
-        let result = tokio::time::timeout(limits::OVERALL, async {
+        let result = tokio::time::timeout(self.cx.timeouts.change(), async {
             while matches!(state, RequestState::Creating(_) | RequestState::Removing(_)) {
                 // Marked as seen before the check, so that an entry applied after it wakes this task again.
                 applied.borrow_and_update();

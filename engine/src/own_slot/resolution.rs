@@ -29,7 +29,7 @@ impl OwnSlot {
         if member == self.cx.me {
             return self.resolve_local_changes().await;
         }
-        let resolved = self.cx.call_member(member, calls::resolve_local_changes(), limits::GENERATE_ATTEMPT);
+        let resolved = self.cx.call_member(member, calls::resolve_local_changes(), self.cx.timeouts.generate);
         let reason = match resolved.await {
             Ok(findings) => return findings,
             Err(failure) => failure.message,
@@ -78,7 +78,7 @@ impl OwnSlot {
             self.objects.forget_member_object(local_object.content).await;
         }
         self.compare_soon();
-        let deadline = self.cx.clock.now() + limits::OVERALL;
+        let deadline = self.cx.clock.now() + self.cx.timeouts.change();
         loop {
             let missing: Vec<ObjectId> = old.deleted().filter(|object| self.is_missing(*object)).collect();
             if missing.is_empty() {

@@ -79,7 +79,7 @@ fn leave_reason(state: &State, reports: &MemberReports, now: Instant, id: Member
         return Some(LeaveReason::Unreachable);
     }
     // It sends reports, but an object has been waiting for it longer than an import may take.
-    let is_overdue = |since: &Instant| now.saturating_duration_since(*since) >= limits::IMPORT;
+    let is_overdue = |since: &Instant| now.saturating_duration_since(*since) >= reports.timeouts.write;
     let overdue = reports.waiting.iter().filter(|(_, since)| is_overdue(since));
     let objects = overdue.flat_map(|(request, _)| state.objects_of(*request));
     objects.filter(|(_, row)| needs_object(row, id)).find_map(|(object, _)| {

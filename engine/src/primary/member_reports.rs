@@ -6,6 +6,7 @@ use keyraft_core::domain::{LogIndex, MemberId, ObjectId, RequestId};
 use keyraft_core::limits;
 use keyraft_protocol::{ObjectStatus, Report, TokenHealth};
 use keyraft_state::{State, SyncState};
+use keyraft_token::TokenTimeouts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -64,6 +65,8 @@ pub struct MemberReports {
     pub term: u64,
     /// The leases that it granted.
     pub grants: Grants,
+    /// What the members' tokens are allowed.
+    pub timeouts: TokenTimeouts,
 }
 
 impl MemberReports {

@@ -94,7 +94,8 @@ impl Primary {
             let leads = now.leader == Some(self.cx.me) && now.ready;
             // What was known in an earlier term says nothing about changes under other leaders since.
             if leads && self.reports.lock().term != now.term {
-                *self.reports.lock() = MemberReports { term: now.term, ..MemberReports::default() };
+                *self.reports.lock() =
+                    MemberReports { term: now.term, timeouts: self.cx.timeouts, ..MemberReports::default() };
             }
             if !leads {
                 *self.reports.lock() = MemberReports::default();

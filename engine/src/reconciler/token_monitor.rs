@@ -66,7 +66,7 @@ pub async fn watch_token(
                 &progress,
                 format!("a call of its library has not returned for {} s", time.as_secs()),
             );
-            if time >= limits::TOKEN_HANG_MAX {
+            if time >= token.timeouts().restart() {
                 progress.give_up(format!(
                     "a call of the token's library has not returned for {} s",
                     time.as_secs()
@@ -75,7 +75,9 @@ pub async fn watch_token(
             continue;
         }
         if let Some(health) = health {
-            monitor.next_check = now + limits::HEALTH_CHECK_INTERVAL;
+            // A long interval must not delay the recovery.
+            let pause = if health.is_ok() { token.health_interval() } else { limits::HEALTH_CHECK_INTERVAL };
+            monitor.next_check = now + pause;
             process_health_check(health, &progress, &comparisons, &mut monitor, now);
         }
         if running_check.is_none() && now >= monitor.next_check {

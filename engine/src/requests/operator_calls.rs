@@ -37,7 +37,7 @@ impl Dispatcher {
             Some(member) if member != self.cx.me => {
                 self.check_known(member).await?;
                 *by = member;
-                let limit = attempt_limit(&call.request);
+                let limit = attempt_limit(&call.request, self.cx.timeouts);
                 self.router.forward_to(member, ClientRequest::Operator(Box::new(call)), limit).await
             }
             None if is_change || call.request.key_use().is_some() => {

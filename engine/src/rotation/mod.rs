@@ -70,7 +70,9 @@ impl Rotation {
         if to == self.cx.me {
             return self.answer_rotation_request(to, request).await;
         }
-        self.cx.call_member(to, calls::rotation(request), limits::ATTEMPT).await
+        // Rewrapping writes to a token, so it gets all the time that is configured beyond the default.
+        let limit = self.cx.timeouts.use_key + self.cx.timeouts.write.saturating_sub(limits::IMPORT);
+        self.cx.call_member(to, calls::rotation(request), limit).await
     }
 
     /// The first successful answer of this member or another in-sync member. Otherwise this member's error,

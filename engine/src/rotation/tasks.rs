@@ -62,7 +62,8 @@ impl Rotation {
                     }
                 }
                 Err(failure)
-                    if is_transient(&failure) && self.cx.clock.now() < last_success + limits::OVERALL =>
+                    if is_transient(&failure)
+                        && self.cx.clock.now() < last_success + self.cx.timeouts.change() =>
                 {
                     debug!(?task, %failure, "a step of the rotation is repeated");
                     sleep(limits::RETRY_PAUSE).await;

@@ -11,6 +11,10 @@ use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+/// No session is relied on after it was idle for this long. Utimaco ends sessions after 15 idle minutes.
+const IDLE_MAX: Duration = Duration::from_secs(240);
 
 /// A task that needs a session.
 pub(super) trait TokenJob: Send {
@@ -25,26 +29,39 @@ pub(super) trait TokenJob: Send {
 /// The session of a worker thread. It is opened when it is first needed, and closed after an error, because a
 /// failed operation can leave it in a state in which every call returns CKR_OPERATION_ACTIVE.
 #[derive(Default)]
-pub(super) struct WorkerSession(Option<Session>);
+pub(super) struct WorkerSession(Option<(Session, Instant)>);
 
 impl WorkerSession {
     pub fn with<T>(&mut self, inner: &TokenInner, work: impl FnOnce(&Session) -> Result<T>) -> Result<T> {
+        let now = Clock.now();
         let session = match self.0.take() {
-            Some(session) => session,
-            None => {
+            Some((session, used)) if now < used + IDLE_MAX => session,
+            idle => {
                 // Opening a session changes the token's session table, so it counts as a write.
                 let _exclusive = inner.object_lock.write();
+                drop(idle);
                 inner.module.open(inner.slot).map_err(broken)?
             }
         };
         let result = work(&session);
         if result.is_ok() {
-            self.0 = Some(session);
+            self.0 = Some((session, now));
         } else {
             let _exclusive = inner.object_lock.write();
             drop(session);
         }
         result
+    }
+}
+
+/// Uses the owner session if that is due. It cannot be replaced like the others, because its objects end with it. The
+/// caller holds the shared lock, which keeps the session's other users away.
+pub(super) fn keep_owner_alive(inner: &TokenInner, last_time: &Mutex<Instant>) {
+    let now = Clock.now();
+    if let Some(mut last_time) = last_time.try_lock().filter(|last_time| now >= **last_time + IDLE_MAX) {
+        *last_time = now;
+        // No library answers this from a cache. If the session is lost, the health check misses its objects.
+        let _ = inner.owner_session.random(16);
     }
 }
 
@@ -137,7 +154,7 @@ impl CallerSessions {
         Self { inner, calls, size, pool: Mutex::default(), freed: Condvar::default() }
     }
 
-    /// Runs `work` with a free session. Waits for one for at most [`limits::ATTEMPT`], and not at all while a
+    /// Runs `work` with a free session. Waits for one for at most the time of a use, and not at all while a
     /// call hangs.
     pub fn with<T>(&self, work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T>) -> Result<T> {
         let inner = self.inner.upgrade().ok_or(TokenError::Closed)?;
@@ -158,7 +175,7 @@ impl CallerSessions {
     }
 
     fn borrow(&self) -> Result<WorkerSession> {
-        let deadline = Clock.now() + limits::ATTEMPT;
+        let deadline = Clock.now() + self.calls.timeouts.use_key;
         let mut pool = self.pool.lock();
         loop {
             if pool.closed {

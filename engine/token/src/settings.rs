@@ -32,7 +32,7 @@ pub struct TokenTimeouts {
     pub write: Duration,
     /// Generating one key.
     pub generate: Duration,
-    /// Opening the token, or searching all of it.
+    /// Opening the token. A search of all its objects has at least as long.
     pub open: Duration,
 }
 
@@ -44,7 +44,7 @@ impl TokenSettings {
     /// The range of `health_interval` in milliseconds.
     pub const HEALTH_INTERVAL_MS: RangeInclusive<u32> = 200..=600_000;
     /// The range of each timeout in milliseconds.
-    pub const TIMEOUT_MS: RangeInclusive<u32> = 500..=600_000;
+    pub const TIMEOUT_MS: RangeInclusive<u32> = 500..=300_000;
 
     /// Checks the bounds.
     ///
@@ -105,6 +105,36 @@ impl fmt::Debug for TokenSettings {
     }
 }
 
+impl TokenTimeouts {
+    /// What a member allows the tokens of others, whose settings it does not know: never less than the defaults.
+    #[must_use]
+    pub fn for_others(self) -> Self {
+        let default = Self::default();
+        Self {
+            use_key: self.use_key.max(default.use_key),
+            write: self.write.max(default.write),
+            generate: self.generate.max(default.generate),
+            open: self.open.max(default.open),
+        }
+    }
+
+    /// The time for a change of the group: one token generates a key, then all import it.
+    pub fn change(self) -> Duration {
+        limits::OVERALL.max(self.generate + self.write)
+    }
+
+    /// The time after which a hanging call is not expected to return, so that only a new process helps.
+    pub fn restart(self) -> Duration {
+        let grace = limits::TOKEN_HANG_MAX.saturating_sub(limits::GENERATE_ATTEMPT);
+        limits::TOKEN_HANG_MAX.max(self.generate.max(self.health_check()) + grace)
+    }
+
+    /// A health check uses two keys, and may have to wait for a write.
+    pub(super) fn health_check(self) -> Duration {
+        limits::HEALTH_CHECK_TIMEOUT.max(self.use_key * 5 / 2).max(self.write)
+    }
+}
+
 impl Default for TokenTimeouts {
     fn default() -> Self {
         Self {
@@ -112,6 +142,34 @@ impl Default for TokenTimeouts {
             write: limits::IMPORT,
             generate: limits::GENERATE_ATTEMPT,
             open: limits::TOKEN_OPEN,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dependent_waits_grow_with_the_timeouts_and_never_shrink() {
+        let waits = |seconds: [u64; 4]| {
+            let [use_key, write, generate, open] = seconds.map(Duration::from_secs);
+            let own = TokenTimeouts { use_key, write, generate, open };
+            [own.health_check(), own.change(), own.restart(), own.for_others().write]
+                .map(|time| time.as_secs())
+        };
+        assert_eq!(waits([2, 5, 15, 120]), [5, 20, 20, 5]);
+        assert_eq!(waits([1, 1, 1, 1]), [5, 20, 20, 5]);
+        assert_eq!(waits([2, 30, 90, 120]), [30, 120, 95, 30]);
+        assert_eq!(waits([20, 5, 15, 120]), [50, 20, 55, 5]);
+    }
+
+    #[test]
+    fn all_configured_sessions_are_shared_out() {
+        assert_eq!(TokenSettings::default().session_shares(), (4, 4));
+        for sessions in TokenSettings::SESSIONS {
+            let (threads, callers) = TokenSettings { sessions, ..TokenSettings::default() }.session_shares();
+            assert!(threads >= 2 && callers >= 2 && threads + callers + 1 == sessions, "{sessions}");
         }
     }
 }

@@ -8,6 +8,7 @@ use super::library::{self, load};
 use super::tag::Tag;
 use super::template::{self, Template};
 use super::token_state::{HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
+use super::watchdog::RunningCalls;
 use super::{
     ModuleSource, Pin, Result, SlotChoice, TokenConfig, TokenError, fips, key_check, key_wrap, probe,
 };
@@ -60,7 +61,8 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner> {
     // SoftHSM accepts a login although it cannot write its files, and fails from then on.
     module.token_info(slot)?;
     let index = Mutex::new(Index { found, ..Index::default() });
-    let state = Arc::new(TokenState { profile, index, calls: Arc::default() });
+    let state =
+        Arc::new(TokenState { profile, index, calls: Arc::new(RunningCalls::new(config.settings.timeouts)) });
     Ok(TokenInner {
         module,
         slot,

@@ -2,14 +2,14 @@
 
 use super::backend::Session;
 use super::recovery_key::encrypt;
-use super::session_pool::WorkerSession;
+use super::session_pool::{WorkerSession, keep_owner_alive};
 use super::smk::Purpose;
 use super::token_state::TokenInner;
 use super::watchdog::Work;
 use super::worker_pool::{Task, WorkerPool};
 use super::{
     Inventory, MemberKeys, NewSmk, RecoveryKey, Result, SmkPresence, TokenConfig, TokenError,
-    TokenErrorCause, TransferMode, UsedKey, WrappedNewKey,
+    TokenErrorCause, TokenTimeouts, TransferMode, UsedKey, WrappedNewKey,
 };
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
@@ -381,7 +381,7 @@ impl Token {
     }
 
     /// [`Token::operate`] on the calling thread, which avoids a thread switch. Blocks during the operation,
-    /// and before that up to [`limits::ATTEMPT`] for a free session.
+    /// and before that up to [`TokenTimeouts::use_key`] for a free session.
     ///
     /// # Errors
     /// Like [`Token::operate`], or all sessions are in use.
@@ -415,6 +415,16 @@ impl Token {
             .inspect(|_| self.workers.caller_sessions.wake_waiting())
     }
 
+    /// How long its calls may take.
+    pub fn timeouts(&self) -> TokenTimeouts {
+        self.workers.state.calls.timeouts
+    }
+
+    /// The configured time between health checks.
+    pub fn health_interval(&self) -> Duration {
+        self.workers.health_interval
+    }
+
     /// True if a call was hanging when [`Token::check_for_hung_call`] was last called.
     pub fn is_hung(&self) -> bool {
         self.workers.state.calls.is_hung()
@@ -434,14 +444,15 @@ impl Token {
     /// alone proves nothing.
     ///
     /// # Errors
-    /// The token fails, or does not respond within [`limits::HEALTH_CHECK_TIMEOUT`]
-    /// ([`limits::GENERATE_ATTEMPT`] while it generates a key, which blocks some tokens).
+    /// The token fails, or does not respond in time. It has longer while it generates a key, which blocks some tokens.
     pub async fn check_health(&self) -> Result<()> {
         let busy = self.workers.generating.load(Ordering::Relaxed) > 0;
-        let limit = if busy { limits::GENERATE_ATTEMPT } else { limits::HEALTH_CHECK_TIMEOUT };
-        let check = self.run_task(Work::HealthCheck, |inner, worker| {
+        let (timeouts, kept_alive) = (self.timeouts(), self.workers.owner_kept_alive.clone());
+        let limit = timeouts.health_check().max(if busy { timeouts.generate } else { Duration::ZERO });
+        let check = self.run_task(Work::HealthCheck, move |inner, worker| {
             worker.with(inner, |session| {
                 let _shared = inner.object_lock.read();
+                keep_owner_alive(inner, &kept_alive);
                 inner.run_health_check(session)
             })
         });

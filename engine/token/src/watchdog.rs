@@ -1,6 +1,6 @@
 //! Tracks the calls that are in progress at the token, and detects those that hang.
 
-use super::{Result, TokenError};
+use super::{Result, TokenError, TokenTimeouts};
 use keyraft_core::limits;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -24,13 +24,13 @@ pub(super) enum Work {
 }
 
 impl Work {
-    fn limit(self) -> Option<Duration> {
+    fn limit(self, timeouts: TokenTimeouts) -> Option<Duration> {
         match self {
-            Self::Use => Some(limits::ATTEMPT),
-            Self::HealthCheck => Some(limits::HEALTH_CHECK_TIMEOUT),
-            Self::Write => Some(limits::IMPORT),
-            Self::Generate => Some(limits::GENERATE_ATTEMPT),
-            Self::Search => Some(limits::TOKEN_SEARCH),
+            Self::Use => Some(timeouts.use_key),
+            Self::HealthCheck => Some(timeouts.health_check()),
+            Self::Write => Some(timeouts.write),
+            Self::Generate => Some(timeouts.generate),
+            Self::Search => Some(timeouts.open.max(limits::TOKEN_SEARCH)),
             Self::Batch => None,
         }
     }
@@ -40,6 +40,7 @@ impl Work {
 struct Running {
     number: u64,
     work: Work,
+    limit: Option<Duration>,
     since: Instant,
     /// The number of calls that started later and have returned.
     overtaken: u32,
@@ -61,6 +62,7 @@ struct Inner {
 /// The calls in progress at a token.
 #[derive(Default)]
 pub(super) struct RunningCalls {
+    pub timeouts: TokenTimeouts,
     inner: Mutex<Inner>,
     /// While a call hangs: how long it had been in progress when this was detected.
     hangs: watch::Sender<Option<Duration>>,
@@ -91,12 +93,23 @@ impl Drop for Call<'_> {
 }
 
 impl RunningCalls {
+    pub fn new(timeouts: TokenTimeouts) -> Self {
+        Self { timeouts, ..Self::default() }
+    }
+
     /// Registers a call.
     pub fn begin(&self, work: Work, now: Instant) -> Call<'_> {
         let mut inner = self.inner.lock();
         let number = inner.next;
         inner.next += 1;
-        inner.running.push(Running { number, work, since: now, overtaken: 0, hangs: false });
+        inner.running.push(Running {
+            number,
+            work,
+            limit: work.limit(self.timeouts),
+            since: now,
+            overtaken: 0,
+            hangs: false,
+        });
         Call { calls: self, number }
     }
 
@@ -143,13 +156,12 @@ impl RunningCalls {
 /// counted as hanging.
 fn overdue(running: &mut [Running], last_return: Option<Instant>, now: Instant) -> Option<Duration> {
     let is_overdue = |call: &Running| {
-        let Some(limit) = call.work.limit() else { return false };
+        let Some(limit) = call.limit else { return false };
         let end = call.since + limit;
         let waits_for_longer_call = || {
             running.iter().any(|other| {
                 // The health check is as fast as an operation, but may have to wait longer.
-                let longer =
-                    other.work.limit().filter(|longer| *longer > limit && other.work != Work::HealthCheck);
+                let longer = other.limit.filter(|longer| *longer > limit && other.work != Work::HealthCheck);
                 longer.is_some_and(|longer| other.since <= end && now < other.since + longer)
             })
         };
@@ -195,6 +207,21 @@ mod tests {
         drop(call);
         assert_eq!(calls.check_hanging(start + limits::ATTEMPT * 2), None);
         assert!(calls.refuse_hanging().is_ok());
+    }
+
+    #[test]
+    fn each_kind_of_call_hangs_at_its_configured_timeout() {
+        let [use_key, write, generate, open] = [1, 40, 90, 200].map(Duration::from_secs);
+        let (calls, start) =
+            (RunningCalls::new(TokenTimeouts { use_key, write, generate, open }), Clock.now());
+        for (work, limit) in
+            [(Work::Use, use_key), (Work::Write, write), (Work::Generate, generate), (Work::Search, open)]
+        {
+            let _call = calls.begin(work, start);
+            assert_eq!(calls.check_hanging(start), None);
+            assert_eq!(calls.check_hanging(start + limit - MOMENT), None, "{work:?}");
+            assert_eq!(calls.check_hanging(start + limit), Some(limit), "{work:?}");
+        }
     }
 
     #[test]

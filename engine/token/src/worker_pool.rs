@@ -13,7 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 /// An open token and its worker threads. Dropping it closes the token and waits for the threads.
@@ -21,6 +21,9 @@ pub(super) struct WorkerPool {
     pub queue: Arc<Queue>,
     pub caller_sessions: CallerSessions,
     pub state: Arc<TokenState>,
+    pub health_interval: Duration,
+    /// When a health check last used the owner session.
+    pub owner_kept_alive: Arc<Mutex<Instant>>,
     /// The number of key generations and slow signatures in progress, which may block a token for seconds.
     pub generating: AtomicUsize,
     /// Keeps slow signatures from taking all threads, and from filling the queue ahead of imports.
@@ -67,6 +70,8 @@ impl WorkerPool {
             queue: queue.clone(),
             caller_sessions: CallerSessions::new(Arc::downgrade(&inner), state.calls.clone(), callers),
             state,
+            health_interval: config.settings.health_interval,
+            owner_kept_alive: Arc::new(Mutex::new(Clock.now())),
             generating: AtomicUsize::new(0),
             slow_signatures: Arc::new(Semaphore::new(limits::TOKEN_SLOW_SIGNATURES_MAX.min(threads / 2))),
             calls: AtomicU64::new(0),

@@ -308,7 +308,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TIMEOUT,
         OPTIONAL,
         "120000",
-        "The time to open or search the token, by default 120000.",
+        "The time to open the token at a start, by default 120000.",
     ),
     key(
         "token",

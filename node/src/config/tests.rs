@@ -136,7 +136,7 @@ fn invalid_values_are_reported_with_their_key() {
         ("token", "slot", "1", "token.slot", "remove it"),
         ("token", "initialize_args", "\"x\"", "token.initialize_args", "remove it"),
         ("token", "sessions", "4", "token.sessions", "5 to 64"),
-        ("token", "use_timeout_ms", "2", "token.use_timeout_ms", "500 to 600000"),
+        ("token", "use_timeout_ms", "2", "token.use_timeout_ms", "500 to 300000"),
         ("token", "dialect", "\"luna\"", "token.dialect", "[token.dialect]"),
         ("token", "dialect", "{ always = ['nss-db'], never = ['nss-db'] }", "token.dialect", "only one"),
         ("token.dialect", "never", "['omit:CKA_CLASS']", "token.dialect.never", "omit:CKA_COPYABLE"),

@@ -41,6 +41,7 @@ mod standby; // standby members and recovery
 mod store_attacks; // altered and rolled back stores
 mod telemetry; // diagnostics
 mod token_outage; // tokens that go away, and refused PINs
+mod token_settings; // timeouts, sessions and the slot of a token
 mod topology; // applications with host configurations
 mod under_load; // all faults under load
 mod upgrade; // members and modules of different releases
