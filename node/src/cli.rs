@@ -169,6 +169,9 @@ pub enum Command {
     /// Make this machine a member of a new or an existing group: write its configuration and secrets, start it,
     /// and configure the machine's applications. Asks on a terminal without --new-group and --join
     Setup(Box<Setup>),
+    /// Create the configured token for 'setup', with the security officer's PIN from standard input
+    #[command(hide = true)]
+    SetupToken,
     /// Create a group with this machine's token as its first member
     Init(Init),
     /// Print an invitation for one new member

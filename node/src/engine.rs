@@ -54,10 +54,29 @@ pub struct CreatedMember {
 /// Creates the configured token for a member that has lost its own, with the configured user PIN. Uses the
 /// token of an earlier attempt if there is one.
 pub fn replace_token(config: &Config, so_pin: &str) -> Result<(), CommandError> {
+    create_token(config, so_pin, true)
+}
+
+/// Creates the token ahead of `init` or `join` with `--create-token`, which continue with it. Reads the security
+/// officer's PIN from standard input.
+pub fn create_first_token(config: &Config) -> Result<(), CommandError> {
+    data_dir::check_vacant(&config.data).map_err(data_dir_error)?;
+    // A recorded attempt allows `init` to delete the store.
+    let earlier = setup_attempt::load(&config.data).map_err(data_dir_error)?;
+    if Storage::exists(&config.data) && earlier.is_none_or(|attempt| attempt.recovered_member) {
+        return Err(new_member::setup_error(setup::SetupError::IdentityMissing(config.data.clone())));
+    }
+    let input = std::io::Read::take(std::io::stdin(), limits::TEXT_MAX_BYTES as u64);
+    let so_pin = std::io::read_to_string(input).map_err(|e| CommandError::io("reading the PIN", &e))?;
+    create_token(config, &Zeroizing::new(so_pin), false)
+}
+
+fn create_token(config: &Config, so_pin: &str, recovered_member: bool) -> Result<(), CommandError> {
     let pin = new_token_pin(read_token_pin(config)?)?;
-    let earlier =
-        setup_attempt::load(&config.data).map_err(data_dir_error)?.filter(|attempt| attempt.recovered_member);
-    let attempt = earlier.unwrap_or(SetupAttempt { recovered_member: true, ..SetupAttempt::default() });
+    let earlier = setup_attempt::load(&config.data)
+        .map_err(data_dir_error)?
+        .filter(|attempt| attempt.recovered_member == recovered_member);
+    let attempt = earlier.unwrap_or(SetupAttempt { recovered_member, ..SetupAttempt::default() });
     let token = token_config(config, slot_choice(config), Some(pin));
     let created = setup::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
     created.map_err(new_member::setup_error)

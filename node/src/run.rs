@@ -100,6 +100,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Client(ClientCommand::Config { sockets }) => client_config(cli, sockets),
         Command::Dashboard(options) => runtime(false)?
             .block_on(async { crate::dashboard::run(connect(cli).await?, options, cli.global.json).await }),
+        Command::SetupToken => engine::create_first_token(&prepare_offline_command(cli)?),
         Command::Setup(options) => setup::run(cli, options, runtime(false)?),
         Command::Invite { life, with_secrets: true } => invite_with_secrets(cli, *life),
         Command::Manuals { dir } => manuals::write(dir),
@@ -157,6 +158,7 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             Command::Init(_)
             | Command::Join(_)
             | Command::Setup(_)
+            | Command::SetupToken
             | Command::Invite { with_secrets: true, .. }
             | Command::ForceQuorum(_)
             | Command::Migrate(_)

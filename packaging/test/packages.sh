@@ -1,6 +1,7 @@
 # The steps that test the packages. Each starts with what the previous one has left. run.sh reads this file.
 
 module=/usr/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)/pkcs11/libkeyraft_pkcs11.so
+drop_ins=/etc/systemd/system/keyraft.service.d
 
 build_packages() {
     # It mostly waits for downloads, so it runs until the machines need it.
@@ -160,7 +161,7 @@ setup_continues_after_failures() {
     local join='keyraft setup --join - --module /usr/lib/softhsm/libsofthsm2.so --token-label c'
     remove_member c m3
     eventually on a "! grep $(address c) /etc/keyraft/client.toml"
-    on c 'apt install -y softhsm2 libengine-pkcs11-openssl openssl && usermod -aG softhsm keyraft'
+    on c 'apt install -y softhsm2 libengine-pkcs11-openssl openssl'
 
     refuses 2 'create a group or join one' on c keyraft setup
     on a keyraft invite >"$work/plain"
@@ -172,13 +173,17 @@ setup_continues_after_failures() {
 
     # The token is created, and the group refuses the secret.
     on c '(umask 077; echo this is not the right secret >wrong)'
-    refuses 4 "not created.*'keyraft setup' again" on c "$join --domain-secret-file wrong" <"$work/plain"
-    # The member is created, and the unit does not let it write to SoftHSM's directory.
+    refuses 4 "SupplementaryGroups=softhsm.*added the user keyraft to the group softhsm.*not created.*'keyraft setup' again" \
+        on c "$join --domain-secret-file wrong" <"$work/plain"
+    # The member is created, and does not find its token for a reason that no trial can show.
+    on c "cat >$drop_ins/broken.conf" <<'END'
+[Service]
+ExecStart=
+ExecStart=env SOFTHSM2_CONF=/nonexistent keyraft serve
+END
     refuses 7 'waits for its token.*journalctl -u keyraft' on c "$join" <"$work/invitation"
     refuses 4 'has created a member' on c keyraft setup --new-group
-    on c 'mkdir /etc/systemd/system/keyraft.service.d && systemctl stop keyraft &&
-        printf "[Service]\nReadWritePaths=/var/lib/softhsm\n" >/etc/systemd/system/keyraft.service.d/token.conf &&
-        systemctl daemon-reload'
+    on c "systemctl stop keyraft && rm $drop_ins/broken.conf && systemctl daemon-reload"
     prints "'c' is set up as m4" on c keyraft setup
     eventually has_members_in_sync c 3
     sign c
@@ -217,6 +222,39 @@ setup_asks_on_a_terminal() {
     prints "of group 'trial' at localhost:7500.*Start the member" on a "install -d -o app /srv/trial && $as_application \
         script --quiet --return --command 'keyraft --config /srv/trial/k.toml setup --data /srv/trial/data' /dev/null" <"$work/answers"
     on a 'test -e /srv/trial/client.toml -a ! -e /srv/trial/recovery.key'
+}
+
+# A new group on the machine c, with SoftHSM's files in a home directory, which the unit hides.
+setup_opens_the_sandbox_for_the_token() {
+    local slot setup='keyraft setup --new-group --module /usr/lib/softhsm/libsofthsm2.so' variable=SOFTHSM2_CONF=/home/hsm/conf
+    local reset='systemctl stop keyraft && rm -rf /etc/keyraft /var/lib/keyraft'
+    on c "$reset && install -d /home/hsm && install -d -o keyraft '/home/hsm/my tokens' /home/hsm/unused
+        echo 'directories.tokendir = /home/hsm/my tokens' | install -m 644 /dev/stdin /home/hsm/conf
+        printf '[Service]\nExecStart=sleep infinity\n' >/run/systemd/system/pkcsslotd.service && systemctl start pkcsslotd
+        umask 077; echo token-1234 >right; echo wrong-1234 >wrong"
+    slot=$(on c "$variable runuser -u keyraft -- softhsm2-util --init-token --free --label hidden --pin token-1234 --so-pin 5678")
+    setup+=" --token-slot ${slot##* }"
+    # The service does not have the variables of root's shell.
+    refuses 8 'no token matches.*--token-env' on c "$variable $setup --token-pin-file right"
+    setup+=" --token-env $variable"
+    refuses 8 'refuses the PIN' on c "$setup --token-pin-file wrong"
+    refuses 8 CKR_ARGUMENTS_BAD on c "$setup --token-pin-file right --token-initialize-args-file wrong"
+    prints '^root:keyraft 640$' on c 'stat --format "%U:%G %a" /etc/keyraft/keyraft.toml'
+    on c "test ! -e /var/lib/keyraft/identity -a ! -e $drop_ins/50-keyraft-setup.conf"
+
+    prints "wrote $drop_ins/50-keyraft-setup.conf.*is set up as m1" on c "$setup --token-pin-file right"
+    diff - <(on c "grep -v '^#' $drop_ins/50-keyraft-setup.conf") <<'END'
+[Unit]
+After=pkcsslotd.service
+[Service]
+ReadWritePaths="-/home/hsm/my tokens"
+ProtectHome=read-only
+END
+    on c keyraft key create ec:p256 --label web
+    prints '^$' on c 'systemctl list-units --all --no-legend "keyraft-*"; find /run/systemd/system -name "keyraft*"'
+    # The next member does not inherit the permissions.
+    on c "$reset && keyraft setup --new-group"
+    prints '^yes$' on c systemctl show --property ProtectHome --value keyraft
 }
 
 # A new group on the machine b, with the earlier packages.

@@ -111,6 +111,7 @@ step setup_takes_existing_secrets
 step setup_asks_on_a_terminal
 step manual_replaces_a_dead_member
 step manual_restores_a_backup
+step setup_opens_the_sandbox_for_the_token
 step upgrade_restarts_the_member
 step build_image
 step containers_form_a_group

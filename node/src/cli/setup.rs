@@ -44,11 +44,32 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_NO_RECOVERY_KEY", value_parser = BoolishValueParser::new())]
     pub no_recovery_key: bool,
     /// PKCS#11 library of this member's token. By default the embedded token
-    #[arg(long, env = "KEYRAFT_MODULE", value_name = "FILE", requires = "token_label")]
+    #[arg(long, env = "KEYRAFT_MODULE", value_name = "FILE", requires = "token_choice")]
     pub module: Option<PathBuf>,
     /// Label of the token in that library
-    #[arg(long, env = "KEYRAFT_TOKEN_LABEL", value_name = "LABEL", requires = "module")]
+    #[arg(
+        long,
+        env = "KEYRAFT_TOKEN_LABEL",
+        value_name = "LABEL",
+        requires = "module",
+        group = "token_choice"
+    )]
     pub token_label: Option<String>,
+    /// Number of the slot of an existing token, instead of its label
+    #[arg(
+        long,
+        env = "KEYRAFT_TOKEN_SLOT",
+        value_name = "NUMBER",
+        requires = "token_pin_file",
+        group = "token_choice"
+    )]
+    pub token_slot: Option<u64>,
+    /// Environment variable that the library needs. Can be repeated
+    #[arg(long, env = "KEYRAFT_TOKEN_ENV", value_name = "NAME=VALUE", requires = "module")]
+    pub token_env: Vec<String>,
+    /// File with a string for the library's C_Initialize
+    #[arg(long, env = "KEYRAFT_TOKEN_INITIALIZE_ARGS_FILE", value_name = "FILE", requires = "module")]
+    pub token_initialize_args_file: Option<PathBuf>,
     /// File (mode 600) with the user PIN of that token, if it exists. By default setup creates the token
     #[arg(long, env = "KEYRAFT_TOKEN_PIN_FILE", value_name = "FILE", requires = "module")]
     pub token_pin_file: Option<PathBuf>,

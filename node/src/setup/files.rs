@@ -177,7 +177,14 @@ impl Installation {
         if fs::read_dir(&self.data).map_or(true, |mut entries| entries.next().is_none()) {
             create_dir(&self.data, Access { mode: 0o700, ..member })?;
         }
-        replace_file(&self.config, &plan.config, Access::PUBLIC)
+        let may_hold_secret =
+            Config::parse(&self.config, &plan.config)?.token.settings.initialize_args.is_some();
+        let access = match (may_hold_secret, member.group) {
+            (false, _) => Access::PUBLIC,
+            (true, None) => private,
+            (true, group) => Access { user: None, group, mode: 0o640 },
+        };
+        replace_file(&self.config, &plan.config, access)
     }
 
     /// Renames a private recovery key unless the group gets its public half. It is never deleted, because it may
@@ -208,6 +215,11 @@ impl Installation {
     /// The folder for `client add`, which only this user can enter.
     pub fn staged_client(&self) -> PathBuf {
         self.path(UNFINISHED).join(CLIENT_FOLDER)
+    }
+
+    /// The file for what a trial of the token prints.
+    pub fn trial_output(&self) -> PathBuf {
+        self.path(UNFINISHED).join("trial-output")
     }
 
     /// Gives the staged client to the applications.
@@ -262,7 +274,7 @@ fn has_member(data: &Path) -> Result<bool, CommandError> {
 
 /// Creates a directory, and its missing parents so that everyone may enter them. Refuses a link, which the
 /// member's user could have placed there to get another directory.
-fn create_dir(path: &Path, access: Access) -> Result<(), CommandError> {
+pub(super) fn create_dir(path: &Path, access: Access) -> Result<(), CommandError> {
     if let Some(parent) = path.parent().filter(|parent| !parent.exists()) {
         create_dir(parent, Access { user: None, group: None, mode: 0o755 })?;
     }
@@ -276,7 +288,7 @@ fn create_dir(path: &Path, access: Access) -> Result<(), CommandError> {
     create().map_err(|e| file_error("creating", path, &e))
 }
 
-fn file_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
+pub(super) fn file_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
     let problem = CommandError::io(format_args!("{doing} {}", path.display()), error);
     match error.kind() {
         io::ErrorKind::PermissionDenied => {

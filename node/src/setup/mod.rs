@@ -8,9 +8,11 @@ mod address; // the default addresses of a member
 mod files; // the files of an installation, with their owners and modes
 mod invitation; // an invitation with the secrets that a new machine needs
 mod options; // makes the plan from the options
+mod permissions; // what a token may need beyond the sandbox
 mod plan; // what will be set up
 mod processes; // creates and starts the member as its own user
 mod questions; // asks on a terminal
+mod sandbox; // tries the token in the unit, and writes its drop-in
 
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
@@ -62,6 +64,9 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
         Progress::Vacant => {
             let plan = options::read_plan(options, &installation)?;
             installation.write(&plan)?;
+            if installation.uses_systemd {
+                sandbox::prepare(&installation, &plan, options.module.is_some())?;
+            }
             processes::create_member(&installation, &plan)?;
         }
     }

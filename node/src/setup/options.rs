@@ -14,8 +14,10 @@ use crate::exit::{CommandError, Exit};
 use crate::secret::{SecretPurpose, SecretSource};
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
-use std::io::IsTerminal;
-use std::path::PathBuf;
+use keyraft_token::TokenSettings;
+use std::fs::File;
+use std::io::{IsTerminal, Read};
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 const DOMAIN_SECRET_BYTES: usize = 32;
@@ -96,6 +98,7 @@ fn config_text(
     let token = [
         ("module", Some(module)),
         ("label", options.token_label.clone()),
+        ("initialize_args", options.token_initialize_args_file.as_deref().map(initialize_args).transpose()?),
         ("pin_file", Some(files::TOKEN_PIN.into())),
     ];
     let domain = [
@@ -109,8 +112,35 @@ fn config_text(
         for (key, value) in keys.iter().filter_map(|(key, value)| Some((key, value.as_deref()?))) {
             text.push_str(&format!("{key} = {}\n", toml::Value::from(value)));
         }
+        if section == "token" {
+            text.extend(options.token_slot.map(|slot| format!("slot = {slot}\n")));
+            text.push_str(&environment_line(&options.token_env)?);
+        }
     }
     Ok(text)
+}
+
+fn environment_line(variables: &[String]) -> Result<String, CommandError> {
+    let pairs =
+        variables.iter().map(|text| text.split_once('=').map(|(name, value)| (name.into(), value.into())));
+    let table: toml::Table = pairs
+        .collect::<Option<_>>()
+        .ok_or_else(|| CommandError::usage("a --token-env has no value", "write it as NAME=VALUE"))?;
+    Ok(if table.is_empty() {
+        String::new()
+    } else {
+        format!("environment = {}\n", toml::Value::Table(table))
+    })
+}
+
+fn initialize_args(path: &Path) -> Result<String, CommandError> {
+    // The configuration refuses a text that is too long, so it is enough to read more than that.
+    let (mut text, limit) = (String::new(), 2 * TokenSettings::INITIALIZE_ARGS_MAX_BYTES as u64);
+    File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text)).map_err(|e| {
+        let help = "give --token-initialize-args-file a file with text in UTF-8";
+        CommandError::usage(format!("cannot read {}: {e}", path.display()), help)
+    })?;
+    Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).into())
 }
 
 fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>, CommandError> {
@@ -133,5 +163,21 @@ fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>, CommandError> {
             let private = Some(Zeroizing::new(to_pem("PRIVATE KEY", private.as_ref())));
             Ok(Some(RecoveryKey { public: to_pem("PUBLIC KEY", public.as_ref()), private }))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_options_reach_the_configuration_as_they_are() {
+        let line = environment_line(&["A.B=x=\"1\"\n[log]".into()]).expect("is valid");
+        let table: toml::Table = line.parse().expect("is TOML");
+        assert_eq!(table["environment"]["A.B"].as_str(), Some("x=\"1\"\n[log]"));
+        assert_eq!(environment_line(&["A".into()]).expect_err("has no value").exit, Exit::Usage);
+        let file = tempfile::NamedTempFile::new().expect("is created");
+        std::fs::write(&file, "\u{feff}configdir='sql:/a' \r\n").expect("writes");
+        assert_eq!(initialize_args(file.path()).expect("reads"), "configdir='sql:/a' ");
     }
 }

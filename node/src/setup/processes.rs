@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-const UNIT: &str = "keyraft.service";
+pub(super) const UNIT: &str = "keyraft.service";
 const JOURNAL: &str = "'journalctl -u keyraft'";
 
 /// This program as the member's user, with the member's configuration.
@@ -25,11 +25,15 @@ fn keyraft(installation: &Installation) -> Result<Command, CommandError> {
         let user = files::MEMBER_USER;
         command.args(["--reuid", user, "--regid", user, "--init-groups", "--"]).arg(program);
     }
+    if installation.uses_systemd {
+        // Libraries look for their configuration there, and have to find the same as in the unit.
+        command.env("HOME", "/var/lib/keyraft");
+    }
     command.arg("--config").arg(&installation.config).current_dir("/").env_remove(INVITATION_VARIABLE);
     Ok(command)
 }
 
-fn start_error(command: &Command, error: &std::io::Error) -> CommandError {
+pub(super) fn start_error(command: &Command, error: &std::io::Error) -> CommandError {
     CommandError::io(format_args!("running {}", command.get_program().display()), error)
 }
 
