@@ -107,6 +107,10 @@ impl Control {
                 forward();
                 code
             }
+            Effect::Reset => {
+                crate::real::reset();
+                forward()
+            }
             Effect::Hang => {
                 while self.has_rule(&rule) {
                     std::thread::sleep(POLL_INTERVAL);

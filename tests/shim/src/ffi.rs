@@ -1,10 +1,11 @@
-//! The C interface, and the only file of the shim with `unsafe`: its function list, and that of the real
-//! module.
+//! The shim's function list. A call passes the restrictions, the faults and the profile, in this order.
 
 #![allow(unsafe_code, reason = "the C interface of the shim and of the real module")]
 #![allow(non_snake_case, reason = "the functions have their PKCS#11 names")]
 
+use crate::emulation;
 use crate::faults::Control;
+use crate::real::RUNNING;
 use crate::restrictions::{Restrictions, refuse};
 use cryptoki_sys::{
     self as sys, CK_ATTRIBUTE, CK_BBOOL, CK_BYTE, CK_FLAGS, CK_FUNCTION_LIST, CK_INFO, CK_MECHANISM,
@@ -15,55 +16,12 @@ use cryptoki_sys::{
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ffi::c_void;
-use std::ptr::{NonNull, null_mut};
+use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 const GENERAL_ERROR: CK_RV = 0x05;
 const ARGUMENTS_BAD: CK_RV = 0x07;
 const FUNCTION_NOT_SUPPORTED: CK_RV = 0x54;
-/// The path of SoftHSM in Debian.
-const DEFAULT_MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
-
-/// The real module, which is never unloaded.
-struct Real {
-    list: NonNull<CK_FUNCTION_LIST>,
-    _library: libloading::Library,
-}
-
-// SAFETY: the list never changes, and its functions may be called by any thread if the module was initialised
-// for that.
-unsafe impl Send for Real {}
-// SAFETY: as above.
-unsafe impl Sync for Real {}
-
-impl Real {
-    fn load() -> Result<Self, String> {
-        let path = std::env::var("KEYRAFT_SHIM_MODULE").unwrap_or_else(|_| DEFAULT_MODULE.into());
-        // SAFETY: loading runs the library's constructors. The variable contains the path of a PKCS#11
-        // module.
-        let library =
-            unsafe { libloading::Library::new(&path) }.map_err(|error| format!("{path}: {error}"))?;
-        type GetFunctionList = unsafe extern "C" fn(*mut *mut CK_FUNCTION_LIST) -> CK_RV;
-        // SAFETY: C_GetFunctionList has this type in every PKCS#11 version.
-        let get = unsafe { library.get::<GetFunctionList>(b"C_GetFunctionList\0") }
-            .map_err(|error| format!("{path}: {error}"))?;
-        let mut list = null_mut();
-        // SAFETY: `list` is a local variable.
-        let code = unsafe { get(&raw mut list) };
-        let list = NonNull::new(list).filter(|_| code == 0);
-        let list = list.ok_or_else(|| format!("{path}: C_GetFunctionList returned {code:#x}"))?;
-        Ok(Self { list, _library: library })
-    }
-
-    /// The real module of this process. None if it cannot be loaded, which is reported once.
-    fn own() -> Option<&'static CK_FUNCTION_LIST> {
-        static OWN: OnceLock<Option<Real>> = OnceLock::new();
-        let own =
-            OWN.get_or_init(|| Self::load().inspect_err(|error| eprintln!("keyraft-shim: {error}")).ok());
-        // SAFETY: the list was returned by C_GetFunctionList of a library that is never unloaded.
-        own.as_ref().map(|real| unsafe { real.list.as_ref() })
-    }
-}
 
 /// The PIN of the simulated token with a protected authentication path.
 fn own_pin() -> Option<&'static str> {
@@ -77,11 +35,17 @@ macro_rules! forward {
     ($($name:ident($($argument:ident: $kind:ty),*);)*) => {
         $(
             unsafe extern "C" fn $name($($argument: $kind),*) -> CK_RV {
-                let Some(real) = Real::own() else { return GENERAL_ERROR };
+                let Some(real) = emulation::functions() else { return GENERAL_ERROR };
                 let Some(function) = real.$name else { return FUNCTION_NOT_SUPPORTED };
-                // SAFETY: the arguments come from the caller, who has to satisfy the requirements of the real
-                // function.
-                Control::own().around(stringify!($name), || unsafe { function($($argument),*) })
+                Control::own().around(stringify!($name), || {
+                    if let Err(code) = emulation::enter(stringify!($name)) {
+                        return code;
+                    }
+                    let _running = RUNNING.read();
+                    // SAFETY: the arguments come from the caller, who has to satisfy the requirements of the
+                    // real function.
+                    unsafe { function($($argument),*) }
+                })
             }
         )*
 
@@ -171,7 +135,7 @@ pub unsafe extern "C" fn C_GetFunctionList(out: *mut *mut CK_FUNCTION_LIST) -> C
     if out.is_null() {
         return ARGUMENTS_BAD;
     }
-    let Some(real) = Real::own() else { return GENERAL_ERROR };
+    let Some(real) = emulation::functions() else { return GENERAL_ERROR };
     let list = LIST.get_or_init(|| {
         let mut list = list(real);
         let restrictions = Restrictions::own();

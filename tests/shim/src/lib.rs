@@ -8,6 +8,8 @@
 //! | --- | --- |
 //! | `KEYRAFT_SHIM_MODULE` | the real module. By default SoftHSM in Debian |
 //! | `KEYRAFT_SHIM_RULES` | the file with the rules. Without it, or if it does not exist, there are none |
+//! | `KEYRAFT_SHIM_PROFILE` | emulates a vendor's device: the name or path of a profile (tests/shim/profiles/README.md) |
+//! | `KEYRAFT_SHIM_TRACE` | prints the profile's rule for each call that it refuses |
 //! | `KEYRAFT_SHIM_PIN` | simulates a token with a protected authentication path, which has this PIN |
 //! | `KEYRAFT_SHIM_FIPS` | simulates a token in FIPS mode: it has a validation object, and refuses what is not approved |
 //! | `KEYRAFT_SHIM_OBJECTS` | simulates a token with space for this number of token and session objects |
@@ -27,6 +29,7 @@
 //! | `fail CKR` | is not executed, and returns this number (decimal, or hexadecimal with 0x) |
 //! | `disconnect CKR` | and all later ones return this number until C_Initialize, like the client of a remote token |
 //! | `lie CKR` | is executed, but returns this number |
+//! | `reset` | follows a reset of the device: sessions are closed, the login has ended, handles are invalid |
 //! | `hang` | waits until its rule is removed from the file, then is executed |
 //! | `abort` | ends the process like a crash of the library |
 //! | `exit STATUS` | ends the process with this exit status |
@@ -39,7 +42,14 @@
 //! With a protected authentication path, the token's info has the flag `CKF_PROTECTED_AUTHENTICATION_PATH`.
 //! C_Login of the user without a PIN succeeds, and one with a PIN is passed on.
 
+mod emulation; // applies a profile to calls
 mod faults; // simulates the faults
-mod ffi; // the C interface, and the only file with `unsafe`
+mod ffi; // the C interface
+mod names; // the constants that profiles can name
+mod profile; // what a vendor's device does with a call
+mod profile_syntax; // reads profiles
+mod real; // the real module
 mod restrictions; // FIPS mode, and a limit of objects
 pub mod rules; // the rules
+#[cfg(test)]
+mod tests;

@@ -16,6 +16,8 @@ pub enum Effect {
     Disconnect(u64),
     /// Executes the call, and returns this CKR_ constant.
     Lie(u64),
+    /// Resets the device before the call.
+    Reset,
     /// Waits until the rule is removed.
     Hang,
     /// Ends the process.
@@ -82,6 +84,7 @@ fn rule(line: &str) -> Result<Rule, String> {
         "fail" => Effect::Fail(number("fail", &mut words)?),
         "disconnect" => Effect::Disconnect(number("disconnect", &mut words)?),
         "lie" => Effect::Lie(number("lie", &mut words)?),
+        "reset" => Effect::Reset,
         "hang" => Effect::Hang,
         "abort" => Effect::Abort,
         "exit" => {
@@ -89,7 +92,7 @@ fn rule(line: &str) -> Result<Rule, String> {
         }
         other => {
             return Err(format!(
-                "'{other}' is none of delay, serve, fail, disconnect, lie, hang, abort, exit"
+                "'{other}' is none of delay, serve, fail, disconnect, lie, reset, hang, abort, exit"
             ));
         }
     };
