@@ -18,7 +18,7 @@ pub use audit::{audit_verification, cef_line, syslog_line};
 pub use domains::{domain_warnings, domains};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;
-pub use member_state::{recovery_json, recovery_text, synchronized};
+pub use member_state::{recovery_json, recovery_text, synchronized, with_refused_keys};
 pub use operations::operations;
 pub use quotas::quotas;
 pub use smk::smk;

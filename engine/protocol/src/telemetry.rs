@@ -35,6 +35,11 @@ pub struct MemberHealthReport {
     pub clock: UnixMillis,
 }
 
+impl MemberHealthReport {
+    /// How `refuses` begins if keys that its token refuses keep the member out of the in-sync set.
+    pub const CANNOT_HOLD: &str = "the member cannot hold";
+}
+
 /// A member in the answer to HealthReports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberHealth {

@@ -7,20 +7,18 @@ use super::{
     Admission, DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, Invitation,
     JoinerIdentity, MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
 };
+use crate::blocking::spawn_blocking;
 use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
 use crate::keyring::{check_joining_token, passes_by_value_implicitly};
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
-use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, InviteId, KeyAlgorithm, LeaveReason, MemberId, MemberInfo,
-    ServingRole,
-};
+use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
 };
-use keyraft_state::{Command, CommandResult, Rejection, SyncState};
+use keyraft_state::{Command, CommandResult, Phase, Rejection, State, SyncState};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use tracing::{info, warn};
@@ -259,24 +257,21 @@ impl Admission {
     }
 
     /// See [`check_joining_token`].
-    async fn check_post_quantum_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> ApiResult<()> {
+    async fn check_existing_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> ApiResult<()> {
         // After a start, the index of objects is complete only later than the state.
         self.quorum.wait_read_index().await?;
-        self.cx.state.read(|state| {
-            let is_needed = |object| match kind {
-                JoinKind::NewMember(_) => true,
-                JoinKind::NewToken(member) => state.object(object).is_some_and(|row| row.is_held_by(member)),
-            };
-            let exists = |key: &KeyAlgorithm| {
-                let class = [(A::CLASS, V::Number(key.resident_class().number()))];
-                let key_type = [(A::KEY_TYPE, V::Number(key.key_type()))];
-                let template = class.into_iter().chain(key_type).chain(key.size_attributes()).collect();
-                !self.index.search(&template, true, None, 1, is_needed).objects.is_empty()
-            };
-            let needed: Vec<_> = KeyAlgorithm::post_quantum().filter(exists).collect();
-            let needs_option = passes_by_value_implicitly(state);
-            check_joining_token(&joiner.name, &joiner.profile, &needed, needs_option)
-        })
+        let (state, index, joiner) = (self.cx.state.read(State::clone), self.index.clone(), joiner.clone());
+        let check = spawn_blocking(move || {
+            let needed = state.objects().filter(|(_, row)| match kind {
+                JoinKind::NewMember(_) => row.class.is_resident() && !matches!(row.phase, Phase::Deleting(_)),
+                JoinKind::NewToken(member) => row.is_held_by(member),
+            });
+            let keys = needed.filter_map(|(object, _)| Some((object, index.entry(object)?)));
+            let (partial_keys, needs_option) =
+                (state.options().partial_keys, passes_by_value_implicitly(&state));
+            check_joining_token(&joiner.name, &joiner.profile, keys, partial_keys, needs_option)
+        });
+        check.await.map_err(internal)?
     }
 
     /// Commits a join, at the primary. Repeating it returns the same member.
@@ -286,13 +281,13 @@ impl Admission {
             JoinKind::NewMember(invite) => match self.admitted_before(&info) {
                 Some(member) => Ok(member),
                 None => {
-                    self.check_post_quantum_keys(kind, &info).await?;
+                    self.check_existing_keys(kind, &info).await?;
                     self.admit(invite, info).await
                 }
             },
             JoinKind::NewToken(member) => {
                 self.check_silent(member).await?;
-                self.check_post_quantum_keys(kind, &info).await?;
+                self.check_existing_keys(kind, &info).await?;
                 let name = info.name.clone();
                 // The content of its old token is lost, so it has to be readmitted to the in-sync set.
                 let reason = LeaveReason::TokenFailed("its token was replaced".into());

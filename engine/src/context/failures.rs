@@ -96,6 +96,11 @@ pub fn truncated(text: &str) -> String {
     text[..end].to_string()
 }
 
+/// A label for a message: in quotes, truncated, and without control characters.
+pub(crate) fn quoted_label(label: &str) -> String {
+    format!("'{}'", truncated(label).replace(char::is_control, "\u{fffd}"))
+}
+
 /// The error for an answer that does not belong to its request.
 pub(crate) fn unexpected_answer(member: impl std::fmt::Display) -> ApiError {
     internal(format!("{member} sent an unexpected answer"))

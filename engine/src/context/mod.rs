@@ -12,8 +12,8 @@ pub(crate) use crate::timer::ticks;
 pub use domain_overlap::DomainTable;
 pub(crate) use domain_overlap::{in_sync_domains, member_domains};
 pub(crate) use failures::{
-    consensus_failure, internal, link_failure, rejection_failure, token_failure, truncated, unexpected,
-    unexpected_answer,
+    consensus_failure, internal, link_failure, quoted_label, rejection_failure, token_failure, truncated,
+    unexpected, unexpected_answer,
 };
 pub(crate) use tasks::Tasks;
 

@@ -5,11 +5,12 @@ use super::Diagnostics;
 use super::status::{MemberFailures, coverage_state};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal, truncated};
+use crate::reconciler::ObjectIndex;
 use futures::future::join_all;
-use keyraft_core::domain::{MemberId, ObjectId};
+use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState};
-use keyraft_state::{Object, Phase, State, SyncState};
+use keyraft_state::{Phase, State, SyncState};
 
 /// What is known about the objects in a member's token.
 struct MemberProgress {
@@ -31,7 +32,8 @@ impl Diagnostics {
             state.members().map(|(id, row)| (id, row.sync_state == SyncState::InSync)).collect();
         let members = join_all(members.into_iter().map(|(id, in_sync)| self.progress_of(id, in_sync))).await;
         // A pass over a million objects would delay the other tasks of this thread.
-        let search = spawn_blocking(move || find_gaps(state.objects(), &members));
+        let index = self.index.clone();
+        let search = spawn_blocking(move || find_gaps(&state, &index, &members));
         let mut gaps = search.await.map_err(internal)?;
         for row in &mut gaps.rows {
             if let Some(entry) = self.index.entry(row.object) {
@@ -56,16 +58,22 @@ impl Diagnostics {
 }
 
 /// The rows have no labels yet.
-fn find_gaps<'a>(
-    objects: impl Iterator<Item = (ObjectId, &'a Object)>,
-    members: &[MemberProgress],
-) -> CoverageGaps {
+fn find_gaps(state: &State, index: &ObjectIndex, members: &[MemberProgress]) -> CoverageGaps {
     let silent = members.iter().filter(|row| row.failures.is_none()).map(|row| row.member).collect();
     let mut gaps = CoverageGaps { silent, ..CoverageGaps::default() };
-    for (id, object) in objects.filter(|(_, object)| !matches!(object.phase, Phase::Deleting(_))) {
+    for (id, object) in state.objects().filter(|(_, object)| !matches!(object.phase, Phase::Deleting(_))) {
+        let entry = index.entry(id);
+        let unsupported = |member| entry.as_ref()?.unsupported_by(&state.member(member)?.info.profile);
         let cells = members.iter().map(|row| CoverageCell {
             member: row.member,
-            state: coverage_state(object, id, row.member, &row.failures, row.reached),
+            state: coverage_state(
+                object,
+                unsupported(row.member),
+                id,
+                row.member,
+                &row.failures,
+                row.reached,
+            ),
         });
         let mut missing = cells
             .filter(|cell| !matches!(cell.state, CoverageState::Present | CoverageState::Unknown))

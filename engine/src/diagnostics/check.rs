@@ -56,7 +56,8 @@ impl Diagnostics {
                 self.cx.named(*member)
             ));
         }
-        for (id, failure) in self.progress.reconcile_failures() {
+        findings.extend(self.refused_keys_finding());
+        for (id, failure) in self.unexpected_failures() {
             findings.push(format!("object {id}: {} (tried {} times)", failure.reason, failure.tries));
         }
         findings.extend(self.certificate_findings().await?);

@@ -2,10 +2,11 @@
 //! not answer are listed.
 
 use super::{Diagnostics, KnownMember};
-use crate::context::calls;
+use crate::context::{calls, quoted_label};
+use crate::reconciler::ReconcileFailure;
 use crate::telemetry::GaugeValues;
 use keyraft_core::clock::wrong_clocks;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, ObjectId, PartialKeys};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, FailureKind, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
@@ -59,12 +60,16 @@ impl Diagnostics {
         } else {
             Vec::new()
         };
+        let in_sync = self.cx.state.read(|state| state.in_sync().contains(&self.cx.me));
+        let unsupported = if self.allows_partial_keys() { 0 } else { self.progress.unsupported_count() };
         MemberHealthReport {
-            refuses: self.refusal_reason(),
+            refuses: self
+                .refusal_reason()
+                .map(|why| self.refused_keys_finding().filter(|_| !in_sync).unwrap_or(why)),
             serves: self.serving.check_may_use_keys().is_ok(),
             token: self.progress.token(),
             reached: self.progress.reached(),
-            reconcile_failures: self.progress.reconcile_failures().len() as u64,
+            reconcile_failures: (self.unexpected_failures().len() + unsupported) as u64,
             rate: *self.rate.lock(),
             pending: self.operation_log.metrics().pending(),
             audit_problem: self.audit.audit_finding(),
@@ -73,6 +78,35 @@ impl Diagnostics {
             last_contacts,
             clock: self.cx.clock.unix(),
         }
+    }
+
+    fn allows_partial_keys(&self) -> bool {
+        self.cx.state.read(|state| state.options().partial_keys == PartialKeys::Allow)
+    }
+
+    /// The failed imports and deletions, without the refusals that the group allows.
+    pub(super) fn unexpected_failures(&self) -> BTreeMap<ObjectId, ReconcileFailure> {
+        let (mut failures, is_allowed) = (self.progress.reconcile_failures(), self.allows_partial_keys());
+        failures.retain(|_, failure| !(is_allowed && failure.refused));
+        failures
+    }
+
+    /// Says which existing key the token refuses and what helps, unless the group allows that.
+    pub(super) fn refused_keys_finding(&self) -> Option<String> {
+        let (object, count) = self.progress.first_refused().filter(|_| !self.allows_partial_keys())?;
+        let repair = match self.progress.unsupported_count() {
+            0 => {
+                "If it is an EC key from an older release, 'keyraft smk rotate' may repair it. Otherwise use"
+            }
+            _ => "Use",
+        };
+        Some(format!(
+            "{} {count} of the group's keys, such as {} (object {object}): {}. {repair} another token, delete such \
+             keys, or let it serve the others with 'keyraft option set partial_keys allow'",
+            MemberHealthReport::CANNOT_HOLD,
+            quoted_label(&self.index.entry(object)?.label),
+            self.progress.refusal(object)?
+        ))
     }
 
     /// One line for each member whose wall clock is wrong.

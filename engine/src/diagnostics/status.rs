@@ -3,7 +3,7 @@
 use super::Diagnostics;
 use crate::context::calls;
 use crate::keyring::{may_pass_by_value, smk_status};
-use keyraft_core::domain::{KeyAlgorithm, MemberId, ObjectId, Role};
+use keyraft_core::domain::{KeyAlgorithm, MemberId, ObjectId, Role, UnsupportedReason};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiResult, CoverageCell, CoverageRow, CoverageState, GroupStatus, MemberStatus,
@@ -110,6 +110,7 @@ impl Diagnostics {
                         member: *member,
                         state: coverage_state(
                             replicated,
+                            state.member(*member).and_then(|row| entry.unsupported_by(&row.info.profile)),
                             object,
                             *member,
                             reconcile_failures,
@@ -166,6 +167,7 @@ impl Diagnostics {
 
 pub(super) fn coverage_state(
     entry: &keyraft_state::Object,
+    unsupported: Option<UnsupportedReason>,
     object: ObjectId,
     member: MemberId,
     reconcile_failures: &MemberFailures,
@@ -173,6 +175,9 @@ pub(super) fn coverage_state(
 ) -> CoverageState {
     if let Some(refusal) = entry.excluded.get(&member) {
         return CoverageState::Excluded { why: refusal.reason.clone() };
+    }
+    if let Some(reason) = unsupported {
+        return CoverageState::Excluded { why: reason.for_existing_key() };
     }
     let Some(reconcile_failures) = reconcile_failures else { return CoverageState::Unknown };
     if let Some((why, tries)) = reconcile_failures.get(&object) {

@@ -1,11 +1,14 @@
 //! Decides which members do not get a key, how it reaches the others, and whether the group allows that. Pure.
 
+use crate::context::quoted_label;
+use crate::virtual_slot::Entry;
 use keyraft_core::domain::{
-    FipsMixed, KeyAlgorithm, MemberId, PartialKeys, TokenCapabilities, UnsupportedReason,
+    FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys, TokenCapabilities, UnsupportedReason,
 };
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Refusal, State};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// True if new keys of this type may be replicated by value (decisions 10 and 24).
 pub(crate) fn may_pass_by_value(state: &State, algorithm: KeyAlgorithm) -> bool {
@@ -83,49 +86,121 @@ pub(crate) fn excluded_members(
     Ok(excluded)
 }
 
-/// Checks a joining token against the post-quantum keys that it would `need`. `needs_option` is true if they were
-/// replicated by value only because all tokens are embedded.
+/// Checks a joining token against the existing `keys` that it would have to hold. `needs_option` is true if
+/// post-quantum keys were replicated by value only because all tokens are embedded.
 pub(crate) fn check_joining_token(
     name: &str,
     token: &TokenCapabilities,
-    need: &[KeyAlgorithm],
+    keys: impl Iterator<Item = (ObjectId, Arc<Entry>)>,
+    partial_keys: PartialKeys,
     needs_option: bool,
 ) -> ApiResult<()> {
-    // It would never be in sync, and the slot would stop offering the mechanisms of these keys.
-    let text = if let Some(missing) = need.iter().find(|key| !token.generates(**key)) {
-        format!(
-            "the token of '{name}' does not support keys of type {missing}, which the group has. Choose another \
-             token, or delete these keys: 'keyraft key list' shows them"
-        )
-    } else if needs_option && !need.is_empty() && !token.is_embedded() {
-        format!(
+    let (mut first, mut count, mut has_post_quantum) = (None, 0_u64, false);
+    for (object, entry) in keys {
+        let Some(algorithm) = entry.algorithm else { continue };
+        has_post_quantum |= algorithm.is_post_quantum();
+        // The state machine excludes a member in FIPS mode.
+        if let Some(why) = entry.unsupported_by(token).filter(|why| *why != UnsupportedReason::NotApproved) {
+            first.get_or_insert((object, entry, algorithm, why));
+            count += 1;
+        }
+    }
+    let text = match first {
+        Some((object, entry, algorithm, why)) if partial_keys == PartialKeys::Refuse => format!(
+            "'{name}' does not support keys of type {algorithm}, such as {} (object {object}): {}. It cannot hold \
+             {count} of the group's keys, so it was not admitted. Choose another token, delete such keys, or let it \
+             serve the others with 'keyraft option set partial_keys allow'",
+            quoted_label(&entry.label),
+            why.for_existing_key()
+        ),
+        // A member decrypts the envelopes of all keys, also of those that its token cannot hold.
+        _ if needs_option && has_post_quantum && !token.is_embedded() => format!(
             "'{name}' does not have the embedded token, and the group's post-quantum keys would pass through its \
              memory. Allow that with 'keyraft option set allow_inmemory_import true', and try again"
-        )
-    } else {
-        return Ok(());
+        ),
+        _ => return Ok(()),
     };
     Err(ApiError::new(FailureKind::Refused, text))
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
-    use keyraft_core::domain::{MechanismInfo, MlDsa, MlKem, WrapAlgorithm};
+    use crate::virtual_slot::index::EntryHasher;
+    use keyraft_core::domain::WrapAlgorithm::{self, Cloned, InEnvelope, Rfc5649};
+    use keyraft_core::domain::{
+        AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, MechanismInfo, Version,
+        WrappedKey,
+    };
+
+    /// A key that may only sign. Its label is its type and a line break.
+    pub fn key(kind: &str, form: WrapAlgorithm) -> Arc<Entry> {
+        let algorithm: KeyAlgorithm = kind.parse().expect("is a key type");
+        let attributes = [(A::LABEL, V::Bytes(format!("{kind}\n").into())), (A::SIGN, V::Bool(true))].into();
+        let record =
+            AttributeRecord { class: algorithm.resident_class(), algorithm: Some(algorithm), attributes };
+        let content =
+            EnvelopeContent { record, wrapped: Some(WrappedKey { algorithm: form, bytes: vec![1] }) };
+        Arc::new(EntryHasher::default().entry_of_content(Version(1), &content))
+    }
+
+    /// It unwraps AES-256, imports Ed25519 by value, and has not announced its ML-DSA yet.
+    fn token() -> TokenCapabilities {
+        let number = cryptoki_sys::CKM_ML_DSA_KEY_PAIR_GEN;
+        let generator = MechanismInfo { number, min_key: 0, max_key: 0, flags: 0 };
+        TokenCapabilities {
+            wrap_formats: [Rfc5649].into(),
+            supported_key_types: [KeyAlgorithm::Aes { bits: 256 }].into(),
+            supported_in_memory: [KeyAlgorithm::Ed25519].into(),
+            exact_lengths: false,
+            ..crate::virtual_slot::mechanisms::tests::token(&[generator], false)
+        }
+    }
+
+    /// Empty if the token may join.
+    fn refusal(
+        token: &TokenCapabilities,
+        key: Arc<Entry>,
+        partial: PartialKeys,
+        needs_option: bool,
+    ) -> String {
+        let result = check_joining_token("b", token, [(ObjectId(7), key)].into_iter(), partial, needs_option);
+        result.err().map(|error| error.message).unwrap_or_default()
+    }
+
+    #[test]
+    fn token_joins_only_if_it_holds_each_key_as_stored_or_partial_keys_are_allowed() {
+        let embedded = TokenCapabilities { wrap_formats: [Rfc5649, InEnvelope].into(), ..token() };
+        for (token, kind, form, reason) in [
+            (token(), "aes:256", Cloned, None),
+            (token(), "ed25519", InEnvelope, None),
+            (token(), "ed25519", Rfc5649, Some("stored wrapped")),
+            (token(), "ed25519", Cloned, Some("stored wrapped")),
+            (token(), "secret:21", Rfc5649, Some("multiple of 8")),
+            (token(), "ec:p521", Rfc5649, Some("'ec:p521\u{fffd}' (object 7)")),
+            (token(), "ml-dsa:65", Rfc5649, None),
+            (embedded, "ml-dsa:65", Rfc5649, Some("stored wrapped")),
+            (TokenCapabilities { fips: true, ..token() }, "rsa:1024", Rfc5649, None),
+        ] {
+            let text = refusal(&token, key(kind, form), PartialKeys::Refuse, false);
+            let explains = |reason| text.contains(reason) && text.contains("partial_keys allow");
+            assert!(reason.map_or(text.is_empty(), explains), "{kind}: {text}");
+            assert_eq!(refusal(&token, key(kind, form), PartialKeys::Allow, false), "");
+        }
+    }
 
     #[test]
     fn other_token_joins_only_if_it_supports_the_keys_and_may_see_their_values() {
-        let (signing, kem) = (KeyAlgorithm::MlDsa(MlDsa::MlDsa65), KeyAlgorithm::MlKem(MlKem::MlKem768));
-        let generator = MechanismInfo { number: signing.generator(), min_key: 0, max_key: 0, flags: 0 };
-        let mut token = crate::virtual_slot::mechanisms::tests::token(&[generator], false);
-        token.wrap_formats.insert(WrapAlgorithm::Rfc5649);
-        let refusal = |token: &TokenCapabilities, need: &[KeyAlgorithm], needs_option| {
-            check_joining_token("b", token, need, needs_option).err().map(|error| error.message)
-        };
-        assert_eq!((refusal(&token, &[], true), refusal(&token, &[signing], false)), (None, None));
-        assert!(refusal(&token, &[signing], true).is_some_and(|text| text.contains("allow_inmemory_import")));
-        assert!(refusal(&token, &[signing, kem], false).is_some_and(|text| text.contains("ml-kem:768")));
-        token.wrap_formats.insert(WrapAlgorithm::InEnvelope);
-        assert_eq!(refusal(&token, &[signing], true), None);
+        let (mut token, signing, kem) =
+            (token(), key("ml-dsa:65", InEnvelope), key("ml-kem:768", InEnvelope));
+        assert_eq!(refusal(&token, key("aes:256", Rfc5649), PartialKeys::Refuse, true), "");
+        assert_eq!(refusal(&token, signing.clone(), PartialKeys::Refuse, false), "");
+        assert!(
+            refusal(&token, signing.clone(), PartialKeys::Refuse, true).contains("allow_inmemory_import")
+        );
+        assert!(refusal(&token, kem.clone(), PartialKeys::Refuse, false).contains("ml-kem:768"));
+        assert!(refusal(&token, kem, PartialKeys::Allow, true).contains("allow_inmemory_import"));
+        token.wrap_formats.insert(InEnvelope);
+        assert_eq!(refusal(&token, signing, PartialKeys::Refuse, true), "");
     }
 }

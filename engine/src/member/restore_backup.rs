@@ -118,7 +118,7 @@ impl VerifiedBackup {
             if let Some(algorithm) = content.record.algorithm.filter(|_| content.record.class.is_resident())
                 && let Err(reason) = info.profile.supports(algorithm, by_value)
             {
-                unsupported.insert(name.object, reason.to_string());
+                unsupported.insert(name.object, reason.for_existing_key());
             }
             Ok(store.put_contents(&[(name, envelope)]).map_err(ConsensusError::from)?)
         })?;

@@ -24,9 +24,8 @@ impl Objects {
         }
         let exclusion = used_keys(request).into_iter().find_map(|key| {
             let KeyRef::Object(object) = key else { return None };
-            let refusal =
-                self.cx.state.read(|state| state.object(*object)?.excluded.get(&self.cx.me).cloned())?;
-            Some(format!("{} does not have object {object}: {}", self.cx.named(self.cx.me), refusal.reason))
+            let reason = self.serving.exclusion_from(*object)?;
+            Some(format!("{} does not have object {object}: {reason}", self.cx.named(self.cx.me)))
         });
         exclusion.map_or(failure, |text| ApiError::new(FailureKind::Unsupported, text))
     }

@@ -113,7 +113,7 @@ impl Replica {
                 None => self.index.remove(id),
                 Some(name) if !self.has_envelope_key(name) => failures.lock().push((id, NotIndexed::Waiting)),
                 Some(name) => match self.open(name) {
-                    Ok(content) => entries.push((id, hasher.entry_of(name.version, &content.record))),
+                    Ok(content) => entries.push((id, hasher.entry_of_content(name.version, &content))),
                     Err(reason) => failures.lock().push((id, NotIndexed::Unreadable(reason))),
                 },
             }

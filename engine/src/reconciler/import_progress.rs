@@ -1,9 +1,9 @@
 //! The progress of this member's reconciler, for `status`, `coverage` and the primary.
 
-use keyraft_core::domain::{LogIndex, ObjectId};
+use keyraft_core::domain::{LogIndex, ObjectId, UnsupportedReason};
 use keyraft_protocol::{Fitness, ObjectReport, Report, TokenHealth};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -39,6 +39,8 @@ struct Inner {
     reached: LogIndex,
     pending: Vec<ObjectReport>,
     reconcile_failures: BTreeMap<ObjectId, ReconcileFailure>,
+    /// Existing keys of types that the token lacks. They may be many, and trying them again is useless.
+    unsupported: BTreeMap<ObjectId, UnsupportedReason>,
     token: TokenHealth,
 }
 
@@ -52,6 +54,7 @@ impl Default for Progress {
                 reached: LogIndex(0),
                 pending: Vec::new(),
                 reconcile_failures: BTreeMap::new(),
+                unsupported: BTreeMap::new(),
                 token: TokenHealth::Healthy,
             }),
         }
@@ -72,6 +75,46 @@ impl Progress {
     /// The objects that failed, with reason and number of attempts.
     pub fn reconcile_failures(&self) -> BTreeMap<ObjectId, ReconcileFailure> {
         self.inner.lock().reconcile_failures.clone()
+    }
+
+    /// The number of existing keys whose type the token lacks. They are not among the failures.
+    pub fn unsupported_count(&self) -> usize {
+        self.inner.lock().unsupported.len()
+    }
+
+    /// Why the healthy token does not hold a key that the log does not exclude it from.
+    pub fn refusal(&self, object: ObjectId) -> Option<String> {
+        let inner = self.inner.lock();
+        let refused = inner.reconcile_failures.get(&object).filter(|failure| failure.refused);
+        let unsupported = || inner.unsupported.get(&object).map(|why| why.for_existing_key());
+        refused.map(|failure| failure.reason.clone()).or_else(unsupported)
+    }
+
+    /// One of the keys with a [`Progress::refusal`], preferably of an unsupported type, and the number of all.
+    pub fn first_refused(&self) -> Option<(ObjectId, usize)> {
+        let inner = self.inner.lock();
+        let refused = || inner.reconcile_failures.iter().filter(|(_, row)| row.refused).map(|(id, _)| id);
+        let first = *inner.unsupported.keys().chain(refused()).next()?;
+        Some((first, inner.unsupported.len() + refused().count()))
+    }
+
+    /// True if it is the first such key.
+    pub(super) fn note_unsupported(&self, object: ObjectId, why: UnsupportedReason) -> bool {
+        let unsupported = &mut self.inner.lock().unsupported;
+        unsupported.insert(object, why).is_none() && unsupported.len() == 1
+    }
+
+    /// Forgets the unsupported keys among `compared` that the token no longer needs.
+    pub(super) fn retain_unsupported(
+        &self,
+        compared: &BTreeSet<ObjectId>,
+        is_needed: impl Fn(ObjectId) -> bool,
+    ) {
+        if self.unsupported_count() > 0 {
+            for object in compared.iter().filter(|object| !is_needed(**object)) {
+                self.inner.lock().unsupported.remove(object);
+            }
+        }
     }
 
     /// The token's health.

@@ -2,7 +2,7 @@
 
 use crate::virtual_slot::Entry;
 use crate::virtual_slot::index::{EntryHasher, Index, Page};
-use keyraft_core::domain::{AttributeRecord, Attributes, ObjectId, Version};
+use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, Version};
 use parking_lot::RwLock;
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ pub struct ObjectIndex(RwLock<Index>);
 
 impl ObjectIndex {
     /// Adds an object, or replaces an older version.
-    pub fn enter(&self, object: ObjectId, version: Version, record: &AttributeRecord) {
-        self.0.write().enter(object, version, record);
+    pub fn enter(&self, object: ObjectId, version: Version, content: &EnvelopeContent) {
+        let entry = self.hasher().entry_of_content(version, content);
+        self.0.write().insert(object, entry);
     }
 
     /// See [`Index::hasher`].

@@ -1,6 +1,8 @@
 //! Compares the replicated state with the token's content, and lists what to do. Pure.
 
-use keyraft_core::domain::{ContentKey, MemberId, ObjectId, Residency, TokenCapabilities, Version};
+use keyraft_core::domain::{
+    ContentKey, MemberId, ObjectId, PartialKeys, Residency, TokenCapabilities, Version,
+};
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
 use keyraft_state::{Phase, State, SyncState};
@@ -50,6 +52,13 @@ pub fn plan(
         }
     }
     plan
+}
+
+/// True if a member counts as up to date without the existing keys that its healthy token refuses. One that is in sync,
+/// such as a restored one, serves its other keys anyway, and changes must not wait for it in vain.
+pub fn may_lack_keys(state: &State, me: MemberId) -> bool {
+    state.options().partial_keys == PartialKeys::Allow
+        || state.member(me).is_some_and(|row| row.sync_state == SyncState::InSync)
 }
 
 /// Says which keys a token has accepted before a restart and has lost only because they were session objects. `before` is

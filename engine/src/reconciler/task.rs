@@ -3,7 +3,7 @@
 
 use super::compare::{Differences, NotIndexed, Replica, Scope};
 use super::import_progress::{Progress, ReconcileFailure, retry_pause};
-use super::plan::{Step, held_before_restart};
+use super::plan::{Step, held_before_restart, may_lack_keys};
 use super::stored_keys::StoredKeys;
 use super::sync_report::comparison;
 use crate::blocking::spawn_blocking;
@@ -12,7 +12,7 @@ use crate::raft::UncommittedObject;
 use crate::telemetry::{LogThrottle, Metrics};
 use crate::timer::ticks;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, Residency};
+use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, Residency, UnsupportedReason};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
@@ -122,7 +122,11 @@ impl Reconciler {
         let Replica { me, state, token, .. } = &*self.replica;
         let is_imported = |id| token.imported_version(id).is_some();
         let (compared, steps) = (&differences.compared, &differences.plan.steps);
-        state.read(|state| comparison(state, *me, compared, steps, &backlog.reconcile_failures, is_imported))
+        let (mut failures, next) = (backlog.reconcile_failures.clone(), self.clock.now());
+        for (id, reason) in compared.iter().filter_map(|id| Some((*id, self.progress.refusal(*id)?))) {
+            failures.insert(id, ReconcileFailure { reason, tries: 1, refused: true, next });
+        }
+        state.read(|state| comparison(state, *me, compared, steps, &failures, is_imported))
     }
 
     /// Compares once, and executes the steps.
@@ -162,13 +166,19 @@ impl Reconciler {
         self.import_uncommitted(&mut uncommitted).await;
         let failed = std::mem::take(&mut backlog.failed);
         backlog.reconcile_failures.retain(|id, _| failed.contains(id) || !differences.compared.contains(id));
-        let pending = self.replica.state.read(|state| {
+        let me = self.replica.me;
+        let (pending, may_lack) = self.replica.state.read(|state| {
+            let is_needed = |id| state.object(id).is_some_and(|row| row.is_held_by(me));
+            self.progress.retain_unsupported(&differences.compared, is_needed);
             let mut pending = self.pending(state, &backlog.reconcile_failures);
             pending.extend(uncommitted.iter().filter_map(|object| self.report_uncommitted(state, object)));
-            pending
+            (pending, may_lack_keys(state, me))
         });
         let is_complete = backlog.scope.objects.is_empty()
-            && backlog.reconcile_failures.keys().all(|id| pending.iter().any(|row| row.object == *id));
+            && (may_lack || self.progress.unsupported_count() == 0)
+            && backlog.reconcile_failures.iter().all(|(id, failure)| {
+                (may_lack && failure.refused) || pending.iter().any(|row| row.object == *id)
+            });
         self.progress.note_round(scanned, pending, backlog.reconcile_failures.clone(), is_complete);
         differences
     }
@@ -186,9 +196,8 @@ impl Reconciler {
         let opened: Vec<_> = objects.iter_mut().filter_map(open).collect();
         let resident: Vec<_> =
             opened.iter().filter(|(_, content)| content.record.class.is_resident()).cloned().collect();
-        let enter = || {
-            opened.iter().for_each(|(name, content)| index.enter(name.object, name.version, &content.record))
-        };
+        let enter =
+            || opened.iter().for_each(|(name, content)| index.enter(name.object, name.version, content));
         // The token's thread begins first.
         let (results, ()) = tokio::join!(biased; self.import_opened(resident), async { enter() });
         results.iter().filter(|(_, result)| result.is_ok()).for_each(|_| self.metrics.imported(true));
@@ -245,12 +254,16 @@ impl Reconciler {
         (*steps, backlog.listed) = self
             .on_thread(move |replica| {
                 let was_held = held_before_restart(&before, replica.me, replica.token.profile());
-                let is_readable = |name: ContentKey| replica.index.version(name.object) == Some(name.version);
+                let is_usable = |name: ContentKey| {
+                    let entry =
+                        replica.index.entry(name.object).filter(|entry| entry.version == name.version);
+                    entry.is_some_and(|entry| entry.unsupported_by(replica.token.profile()).is_none())
+                };
                 let mut listed = Vec::new();
                 remaining.retain(|step| match *step {
                     Step::Import(name)
                         if was_held(name)
-                            && is_readable(name)
+                            && is_usable(name)
                             && replica.can_import(name)
                             && replica.token.list_key(name) =>
                     {
@@ -349,7 +362,9 @@ impl Reconciler {
     fn record_results(&self, results: Vec<ImportResult>, backlog: &mut Backlog) {
         for (object, result) in results {
             self.metrics.imported(result.is_ok());
-            if let Err(error) = result {
+            if let Err(error) = result
+                && !self.record_unsupported(object, &error)
+            {
                 let tries = backlog.reconcile_failures.get(&object).map_or(0, |failure| failure.tries) + 1;
                 // A single error code of this kind may be a temporary problem of the device, and the key may
                 // even have been imported.
@@ -358,6 +373,23 @@ impl Reconciler {
                 self.record_failure(backlog, object, error.to_string(), refused);
             }
         }
+    }
+
+    /// Records an existing key of a type that the token lacks. False for other errors, and where the log will exclude
+    /// this member or abort the creation.
+    fn record_unsupported(&self, object: ObjectId, error: &TokenError) -> bool {
+        let TokenError::UnsupportedReason { algorithm, why } = *error else { return false };
+        let exists = |state: &State| state.object(object).is_some_and(|row| row.phase == Phase::Active);
+        if why == UnsupportedReason::NotApproved || !self.replica.state.read(exists) {
+            return false;
+        }
+        if self.progress.note_unsupported(object, why) {
+            warn!(
+                code = Event::KeyNotOnAllMembers.code(), %object, %algorithm, reason = why.for_existing_key(),
+                "this member cannot hold a key of the group: 'keyraft coverage' lists all such keys"
+            );
+        }
+        true
     }
 
     fn record_failure(&self, backlog: &mut Backlog, object: ObjectId, reason: String, refused: bool) {

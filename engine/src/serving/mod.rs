@@ -9,7 +9,7 @@ use crate::discovery::Processes;
 use crate::primary::{Lease, Primary};
 use crate::quorum::Quorum;
 use crate::reconciler::Progress;
-use keyraft_core::domain::{LogIndex, MemberId};
+use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, TokenHealth};
 use keyraft_state::SyncState;
@@ -81,6 +81,12 @@ impl Serving {
             Err(failure) if failure.kind == FailureKind::Standby => Ok(()),
             other => other,
         }
+    }
+
+    /// Why this member does not have a key although it may be in sync.
+    pub fn exclusion_from(&self, object: ObjectId) -> Option<String> {
+        let logged = self.cx.state.read(|state| state.object(object)?.excluded.get(&self.cx.me).cloned());
+        logged.map(|refusal| refusal.reason).or_else(|| self.progress.refusal(object))
     }
 
     /// Fails from a failed health check of this member's token until one passes.

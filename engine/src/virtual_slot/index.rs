@@ -5,7 +5,8 @@
 use super::object_flags::{FLAGS, Flags, ObjectFlags};
 use super::redact::{has_public_value, remove_secret_value, visible};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ObjectClass, ObjectId, Version,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
+    ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
 };
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -28,9 +29,20 @@ pub struct Entry {
     hashes: Box<[u64]>,
     /// The length of its attribute values.
     bytes: u32,
+    /// True if tokens have to unwrap it. A rotation does not change that.
+    is_wrapped: bool,
 }
 
 impl Entry {
+    /// Why a token cannot hold this key in the form in which it is stored, as far as its capabilities show that.
+    pub fn unsupported_by(&self, token: &TokenCapabilities) -> Option<UnsupportedReason> {
+        let algorithm = self.algorithm.filter(|_| self.class.is_resident())?;
+        if token.has_not_announced(algorithm) {
+            return (self.is_wrapped && token.is_embedded()).then_some(UnsupportedReason::InMemoryOnly);
+        }
+        token.supports(algorithm, !self.is_wrapped).err()
+    }
+
     /// For a public key: the part of its record that a token needs to use it.
     pub fn public_key(&self) -> Option<AttributeRecord> {
         (self.class == ObjectClass::PublicKey).then(|| {
@@ -246,8 +258,14 @@ impl Index {
 pub struct EntryHasher(RandomState);
 
 impl EntryHasher {
-    /// The entry of a record.
-    pub fn entry_of(&self, version: Version, record: &AttributeRecord) -> Entry {
+    /// The entry of a replicated object.
+    pub fn entry_of_content(&self, version: Version, content: &EnvelopeContent) -> Entry {
+        let is_wrapped =
+            content.wrapped.as_ref().is_some_and(|key| key.algorithm != WrapAlgorithm::InEnvelope);
+        Entry { is_wrapped, ..self.entry_of(version, &content.record) }
+    }
+
+    fn entry_of(&self, version: Version, record: &AttributeRecord) -> Entry {
         // Without a value or a ciphertext, the record is visible as it is, and need not be copied.
         let has_value = [A::VALUE, A::CIPHERTEXT].iter().any(|a| record.attributes.contains_key(a))
             || has_public_value(record);
@@ -274,6 +292,7 @@ impl EntryHasher {
             // A copy has the exact size. Shrinking would leave the rest of the vector as a gap.
             hashes: hashes.as_slice().into(),
             bytes: u32::try_from(record.value_bytes()).unwrap_or(u32::MAX),
+            is_wrapped: false,
         }
     }
 

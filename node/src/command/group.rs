@@ -11,7 +11,7 @@ use crate::output::{self, CommandOutput, Risks};
 use crate::secret;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    DirectChanges, GroupOption, OPTIONS, ObjectId, Role, ServiceMode, ServingRole, WeakKeys,
+    DirectChanges, GroupOption, OPTIONS, ObjectId, PartialKeys, Role, ServiceMode, ServingRole, WeakKeys,
 };
 use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
 use serde_json::json;
@@ -65,6 +65,7 @@ pub(super) async fn status_view(client: Requests<'_>) -> Result<CommandOutput, C
         client.request_if_allowed(&group, typed::callers()),
         risks(client, &group)
     )?;
+    let group = output::with_refused_keys(group, reports.as_deref().unwrap_or_default());
     let callers = callers.unwrap_or_default();
     let addresses = if reports.is_some() { client.request(typed::addresses()).await? } else { Vec::new() };
     Ok(output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix()))
@@ -128,7 +129,13 @@ pub(crate) async fn coverage(client: Requests<'_>, json: bool) -> Result<Vec<Cov
 
 pub(super) async fn member(client: Requests<'_>, command: &Member) -> Result<CommandOutput, CommandError> {
     match command {
-        Member::List => Ok(output::members(&client.status().await?)),
+        Member::List => {
+            let (group, mut reports) = (client.status().await?, None);
+            if group.members.iter().any(|member| !member.in_sync && member.reason.is_none()) {
+                reports = client.request_if_allowed(&group, typed::health_reports()).await?;
+            }
+            Ok(output::members(&output::with_refused_keys(group, &reports.unwrap_or_default())))
+        }
         Member::Remove { member } => remove_member(client, member).await,
         Member::Forget { member } => forget_member(client, member).await,
         Member::Priority { member, priority } => {
@@ -227,6 +234,10 @@ fn option_note(option: GroupOption) -> &'static str {
             ": the next 'keyraft synchronize' adds objects that were created in a member's own slot to the \
              group. Objects that were deleted there are deleted in the whole group"
         }
+        GroupOption::PartialKeys(PartialKeys::Refuse) => {
+            ": a member that has joined without some keys cannot rejoin after its next absence. 'keyraft status' names \
+             such members"
+        }
         GroupOption::AuditUses(true) => {
             ": each use adds about 250 bytes to a member's audit log, whose oldest records are deleted beyond \
              audit_keep_mib"
@@ -265,7 +276,6 @@ fn parse_option(name: &str, value: &str) -> Result<GroupOption, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::PartialKeys;
 
     #[test]
     fn options_are_parsed_by_name() {

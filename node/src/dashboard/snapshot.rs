@@ -3,7 +3,7 @@
 use crate::command;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{self, MemberClient, Requests, request};
-use crate::output::Risks;
+use crate::output::{Risks, with_refused_keys};
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_core::limits;
@@ -45,12 +45,12 @@ impl Snapshot {
             request(client, limit, typed::activity()),
             request(client, limit, typed::coverage_gaps()),
         );
-        let (status, risks) = status?;
+        let ((status, risks), reports) = (status?, reports?);
         Ok(Self {
             now: Clock.unix(),
-            status,
+            status: with_refused_keys(status, &reports),
             risks,
-            reports: reports?,
+            reports,
             addresses: addresses.map_err(|failure| failure.message),
             activity: activity.map_err(|failure| failure.message),
             gaps: gaps.map_err(|failure| failure.message),

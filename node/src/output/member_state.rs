@@ -1,9 +1,23 @@
 //! The roles and the recovery of members, and the result of `synchronize`.
 
 use super::{CommandOutput, printable, table};
-use keyraft_core::domain::{AutoRecovery, MemberId};
-use keyraft_protocol::{Compared, ComparisonRow, ComparisonTotals, MemberStatus};
+use keyraft_core::domain::{AutoRecovery, LeaveReason, MemberId};
+use keyraft_protocol::{
+    Compared, ComparisonRow, ComparisonTotals, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus,
+};
 use serde_json::{Value, json};
+
+/// Adds the reason of the members that will not catch up because their tokens refuse keys. Only they know it.
+pub fn with_refused_keys(mut status: GroupStatus, reports: &[MemberHealth]) -> GroupStatus {
+    for member in status.members.iter_mut().filter(|member| !member.in_sync) {
+        let health = reports.iter().find(|health| health.member == member.member);
+        let refusal = health.and_then(|health| health.report.as_ref()?.refuses.as_ref());
+        if let Some(why) = refusal.filter(|why| why.starts_with(MemberHealthReport::CANNOT_HOLD)) {
+            member.reason = Some(LeaveReason::TokenFailed(why.clone()));
+        }
+    }
+    status
+}
 
 /// Whether a member is in sync. If not, why, and what it waits for.
 pub(super) fn sync_state(member: &MemberStatus) -> String {

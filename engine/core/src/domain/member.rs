@@ -91,6 +91,18 @@ pub enum UnsupportedReason {
     NotApproved,
 }
 
+impl UnsupportedReason {
+    /// The reason for a key that exists, whose stored form no option changes.
+    pub fn for_existing_key(self) -> String {
+        match self {
+            Self::InMemoryOnly => {
+                "its token cannot unwrap this key type, and the key is stored wrapped".into()
+            }
+            other => other.to_string(),
+        }
+    }
+}
+
 impl TokenCapabilities {
     /// Checks whether this token supports a key type. `in_memory` tells whether keys may be imported by
     /// value.
