@@ -49,6 +49,8 @@ pub struct CreatedMember {
     pub member: MemberId,
     /// True if an offline recovery key can decrypt the group's keys.
     pub recoverable: bool,
+    /// What depends on some of the members, if the group has just admitted it.
+    pub dependencies: Option<member::Dependencies>,
 }
 
 /// Creates the configured token for a member that has lost its own, with the configured user PIN. Uses the
@@ -129,7 +131,12 @@ pub async fn recover(config: &Config, storage: Storage) -> Result<CreatedMember,
     let member = member_config(config)?;
     let report =
         member::rejoin_with_new_token(&member, storage.log, storage.store).await.map_err(start_error)?;
-    Ok(CreatedMember { group: report.group, member: report.member, recoverable: true })
+    Ok(CreatedMember {
+        group: report.group,
+        member: report.member,
+        recoverable: true,
+        dependencies: Some(report.dependencies),
+    })
 }
 
 /// Reads the data directory of a member whose group has lost all of its tokens, and checks that the recovery

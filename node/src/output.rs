@@ -2,6 +2,7 @@
 
 mod addresses; // `address list`
 mod audit; // `audit`
+mod dependencies; // what depends on some of the members
 mod domains; // `domain list`
 mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
@@ -15,6 +16,7 @@ mod vacancies; // the places of former members
 
 pub use addresses::{AddressRow, addresses};
 pub use audit::{audit_verification, cef_line, syslog_line};
+pub use dependencies::DependencyView;
 pub use domains::{domain_warnings, domains};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;

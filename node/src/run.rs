@@ -243,6 +243,14 @@ fn is_member_running(cli: &Cli) -> Result<bool, CommandError> {
     Ok(is_named || std::os::unix::net::UnixStream::connect(socket_path(cli)?).is_ok())
 }
 
+fn created_member_output(text: String, created: &CreatedMember) -> CommandOutput {
+    let output = CommandOutput::line(text, created_member_json(created));
+    match &created.dependencies {
+        Some(dependencies) => crate::output::DependencyView::new(dependencies, |_| true).append_to(output),
+        None => output,
+    }
+}
+
 fn created_member_json(created: &engine::CreatedMember) -> serde_json::Value {
     json!({"group": created.group.to_string(), "member": created.member.to_string(), "recoverable": created.recoverable})
 }
@@ -280,7 +288,7 @@ fn recover(cli: &Cli, options: &Recover) -> Result<(), CommandError> {
         "{} of group {} can use its token again: start it with 'keyraft serve'",
         created.member, created.group
     );
-    print(cli, &CommandOutput::line(text, created_member_json(&created)))
+    print(cli, &created_member_output(text, &created))
 }
 
 /// Creates or unlocks the token, if the options ask for that. True if an existing token accepts the PIN now.
@@ -348,7 +356,7 @@ fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
         "created group {} '{}' with this member as {}: start it with 'keyraft serve'",
         created.group, options.label, created.member
     );
-    print(cli, &CommandOutput::line(text, created_member_json(&created)))?;
+    print(cli, &created_member_output(text, &created))?;
     engine::clear_attempt(&config)
 }
 
@@ -408,7 +416,7 @@ fn join(cli: &Cli, options: &Join) -> Result<(), CommandError> {
         }
     };
     let text = format!("joined group {} as {}: start it with 'keyraft serve'", created.group, created.member);
-    print(cli, &CommandOutput::line(text, created_member_json(&created)))?;
+    print(cli, &created_member_output(text, &created))?;
     engine::clear_attempt(&config)
 }
 

@@ -172,6 +172,10 @@ pub enum ClientRequest {
 }
 
 impl ClientRequest {
+    /// The `client` with which Explain asks what depends on some of the members. The answer is Findings. No client has
+    /// this name, so older releases answer with no operations.
+    pub const DEPENDENCIES: &str = "\0dependencies";
+
     /// How long the caller still waits: [`limits::OVERALL`] unless it is specified, at most
     /// [`limits::CALLER_WAITS_MAX`].
     pub fn time_left(&self) -> Duration {

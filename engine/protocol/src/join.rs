@@ -64,7 +64,8 @@ pub struct Delivery {
     pub certificate: Vec<u8>,
     /// The members, so that it can connect to them before it has the replicated state.
     pub roster: Roster,
-    /// Warnings about the cloning domains of the group with the new member.
+    /// Warnings about the cloning domains of the group with the new member. For a release that reads it, one line
+    /// says in JSON what depends on some of the members.
     pub warnings: Vec<String>,
     /// The SMK (wrapped for the joining member's transport key) and the envelope key of every live
     /// generation, encrypted with the key of the handshake.

@@ -66,6 +66,8 @@ requests! {
     coverage(after: Option<ObjectId>) -> (Vec<CoverageRow>, bool) =
         R::Coverage { after }, A::Coverage { rows, more } => (rows, more);
     coverage_gaps() -> CoverageGaps = R::CoverageGaps, A::CoverageGaps(gaps) => gaps;
+    dependencies() -> Vec<String> = R::Explain { client: Some(R::DEPENDENCIES.into()), last: 0 },
+        A::Findings(lines) => lines, A::Operations { .. } => Vec::new();
     explain(client: Option<String>, last: u32) -> (Vec<Operation>, Vec<MemberId>) =
         R::Explain { client, last }, A::Operations { rows, silent } => (rows, silent);
     audit_heads(member: MemberId) -> Vec<(MemberId, Result<HeldAuditHeads, ApiError>)> =

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
-use crate::keyring::{check_joining_token, passes_by_value_implicitly};
+use crate::keyring::{Dependencies, check_joining_token, passes_by_value_implicitly};
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
 use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole};
@@ -336,6 +336,8 @@ impl Admission {
             [] => Vec::new(),
             request => self.access.certify(&group.authority, request, member)?,
         };
+        let mut warnings = self.cx.domain_warnings();
+        warnings.extend(self.dependencies_for(member).await);
         let delivery = Box::new(Delivery {
             group: group.id,
             epoch: group.epoch,
@@ -343,7 +345,7 @@ impl Admission {
             member,
             certificate,
             roster: self.cx.roster(),
-            warnings: self.cx.domain_warnings(),
+            warnings,
             sealed,
         });
         // A member with a new token has no signing request, and has its places already.
@@ -352,6 +354,13 @@ impl Admission {
             Some(notice) => JoinAnswer::AdmittedWithNotice { delivery, notice },
             None => JoinAnswer::Admitted(delivery),
         })
+    }
+
+    /// What depends on some of the members after an admission. None for an older release, which would log the line.
+    async fn dependencies_for(&self, member: MemberId) -> Option<String> {
+        let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
+        state.member(member).filter(|row| row.info.profile.has_tested_parameters())?;
+        spawn_blocking(move || Dependencies::of(&state, &index, true, |_, _| false).to_line()).await.ok()
     }
 
     pub async fn invite(&self, life_seconds: u64, serving_role: ServingRole) -> ApiResult<Answer> {

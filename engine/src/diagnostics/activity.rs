@@ -1,16 +1,18 @@
 //! What the dashboard shows beyond the status: recent activity, and the objects that are not on every member.
-//! Both are answered without a quorum.
+//! All are answered without a quorum.
 
 use super::Diagnostics;
 use super::status::{MemberFailures, coverage_state};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal, truncated};
+use crate::keyring::Dependencies;
 use crate::reconciler::ObjectIndex;
 use futures::future::join_all;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 use keyraft_state::{Phase, State, SyncState};
+use std::collections::BTreeMap;
 
 /// What is known about the objects in a member's token.
 struct MemberProgress {
@@ -41,6 +43,23 @@ impl Diagnostics {
             }
         }
         Ok(Answer::CoverageGaps(gaps))
+    }
+
+    /// The keys and mechanisms that depend on some of the members.
+    pub async fn dependencies(&self) -> ApiResult<Answer> {
+        let ask = |member| async move {
+            (
+                member,
+                self.reconcile_failures_of(member, limits::HEALTH_REPORT_TIMEOUT).await.unwrap_or_default(),
+            )
+        };
+        let failures = BTreeMap::from_iter(join_all(self.cx.members().into_iter().map(ask)).await);
+        let has_failed =
+            move |member, object| failures.get(&member).is_some_and(|all| all.contains_key(&object));
+        let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
+        let lacks_types = self.progress.unsupported_count() > 0;
+        let search = spawn_blocking(move || Dependencies::of(&state, &index, lacks_types, has_failed));
+        Ok(Answer::Findings(vec![search.await.map_err(internal)?.to_line()]))
     }
 
     async fn progress_of(&self, member: MemberId, in_sync: bool) -> MemberProgress {

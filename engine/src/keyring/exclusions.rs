@@ -105,11 +105,17 @@ pub(crate) fn check_joining_token(
             count += 1;
         }
     }
-    let text = match first {
-        Some((object, entry, algorithm, why)) if partial_keys == PartialKeys::Refuse => format!(
+    let remedy = match partial_keys {
+        PartialKeys::Refuse => Some("let it serve the others with 'keyraft option set partial_keys allow'"),
+        // The releases that test no parameters also wait for every key.
+        PartialKeys::Allow => {
+            (!token.has_tested_parameters()).then_some("upgrade it, so that it can serve the others")
+        }
+    };
+    let text = match first.zip(remedy) {
+        Some(((object, entry, algorithm, why), remedy)) => format!(
             "'{name}' does not support keys of type {algorithm}, such as {} (object {object}): {}. It cannot hold \
-             {count} of the group's keys, so it was not admitted. Choose another token, delete such keys, or let it \
-             serve the others with 'keyraft option set partial_keys allow'",
+             {count} of the group's keys, so it was not admitted. Choose another token, delete such keys, or {remedy}",
             quoted_label(&entry.label),
             why.for_existing_key()
         ),
@@ -148,13 +154,15 @@ pub(super) mod tests {
     fn token() -> TokenCapabilities {
         let number = cryptoki_sys::CKM_ML_DSA_KEY_PAIR_GEN;
         let generator = MechanismInfo { number, min_key: 0, max_key: 0, flags: 0 };
-        TokenCapabilities {
+        let mut token = TokenCapabilities {
             wrap_formats: [Rfc5649].into(),
             supported_key_types: [KeyAlgorithm::Aes { bits: 256 }].into(),
             supported_in_memory: [KeyAlgorithm::Ed25519].into(),
             exact_lengths: false,
             ..crate::virtual_slot::mechanisms::tests::token(&[generator], false)
-        }
+        };
+        token.record_parameters(&[], false);
+        token
     }
 
     /// Empty if the token may join.
@@ -187,6 +195,8 @@ pub(super) mod tests {
             assert!(reason.map_or(text.is_empty(), explains), "{kind}: {text}");
             assert_eq!(refusal(&token, key(kind, form), PartialKeys::Allow, false), "");
         }
+        let older = TokenCapabilities { mechanisms: Vec::new(), ..token() };
+        assert!(refusal(&older, key("ed25519", Rfc5649), PartialKeys::Allow, false).contains("upgrade it"));
     }
 
     #[test]

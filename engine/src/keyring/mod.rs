@@ -1,8 +1,10 @@
 //! The generations of the SMK that a member has, and what it encrypts and decrypts with their envelope keys.
 
+mod dependencies; // what only some members have (pure)
 mod exclusions; // the members that do not get a new key (pure)
 mod generations; // the generations that requests use
 
+pub use dependencies::{Dependencies, Dependency, DependencyKind};
 pub(crate) use exclusions::passes_by_value_implicitly;
 pub(crate) use exclusions::{check_joining_token, excluded_members, may_pass_by_value};
 pub(crate) use generations::smk_status;

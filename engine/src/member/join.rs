@@ -9,6 +9,7 @@ use crate::admission::{
 };
 use crate::context::{roster_of, unexpected_answer};
 use crate::discovery::SeedAddresses;
+use crate::keyring::Dependencies;
 use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use futures::TryFutureExt;
@@ -34,6 +35,8 @@ pub struct JoinReport {
     pub group: GroupId,
     /// This member.
     pub member: MemberId,
+    /// What depends on some of the members from now on.
+    pub dependencies: Dependencies,
 }
 
 /// Joins a group with an invitation. Identity and keys are on disk and in the token when this returns.
@@ -57,7 +60,7 @@ pub async fn join_through(
     let token = open_token(config).await?;
     let joined = join_with(config, &invitation, connector, &token, tls_key).await;
     token.close().await;
-    save_identity(config, &joined?)
+    save_identity(config, joined?)
 }
 
 /// The TLS key of an earlier attempt in this data directory, or a new one, which is stored. If the earlier
@@ -73,9 +76,12 @@ fn reuse_or_create_tls_key(config: &MemberConfig) -> Result<Zeroizing<Vec<u8>>, 
     Ok(key)
 }
 
-fn save_identity(config: &MemberConfig, identity: &Identity) -> Result<JoinReport, StartError> {
-    data_dir::save(&config.dir, identity)?;
-    Ok(JoinReport { group: identity.group, member: identity.member })
+fn save_identity(
+    config: &MemberConfig,
+    (identity, dependencies): (Identity, Dependencies),
+) -> Result<JoinReport, StartError> {
+    data_dir::save(&config.dir, &identity)?;
+    Ok(JoinReport { group: identity.group, member: identity.member, dependencies })
 }
 
 async fn join_with(
@@ -84,7 +90,7 @@ async fn join_with(
     connector: &dyn JoinConnector,
     token: &Token,
     tls_key: Zeroizing<Vec<u8>>,
-) -> Result<Identity, StartError> {
+) -> Result<(Identity, Dependencies), StartError> {
     token.set_group(invitation.group);
     let keys = token.get_or_create_member_keys().await?;
     let signing_request = pki::signing_request(&tls_key)?;
@@ -140,14 +146,14 @@ pub async fn rejoin_with_new_token<L: LogStorage>(
     let token = open_token(config).await?;
     let recovered = request_secrets(config, &old, &token).await;
     token.close().await;
-    save_identity(config, &recovered?)
+    save_identity(config, recovered?)
 }
 
 async fn request_secrets(
     config: &MemberConfig,
     old: &Identity,
     token: &Token,
-) -> Result<Identity, StartError> {
+) -> Result<(Identity, Dependencies), StartError> {
     token.set_group(old.group);
     let keys = token.get_or_create_member_keys().await?;
     let tls = pki::fingerprint(&old.certificate)?;
@@ -174,8 +180,8 @@ async fn request_secrets(
         match admitted.await {
             Ok((handshake, delivery)) => {
                 let Identity { feature_level, certificate, tls_key, .. } = old.clone();
-                let new = install_secrets(token, handshake, delivery, tls_key).await?;
-                return Ok(Identity { feature_level, certificate, ..new });
+                let (new, dependencies) = install_secrets(token, handshake, delivery, tls_key).await?;
+                return Ok((Identity { feature_level, certificate, ..new }, dependencies));
             }
             Err(error) => {
                 if !attempts.continue_after(&row.address, &error).await {
@@ -236,7 +242,7 @@ async fn install_secrets(
     handshake: ExpectDelivery,
     delivery: Delivery,
     tls_key: Zeroizing<Vec<u8>>,
-) -> Result<Identity, StartError> {
+) -> Result<(Identity, Dependencies), StartError> {
     let Secrets { generations } = handshake.open(&delivery.sealed, delivery.group, delivery.member)?;
     let mut locked_generations = Vec::with_capacity(generations.len());
     for secrets in generations {
@@ -247,10 +253,14 @@ async fn install_secrets(
             locked_envelope_key: token.encrypt_to_self(secrets.envelope_key.expose()).await?,
         });
     }
+    let mut dependencies = Dependencies::default();
     for warning in &delivery.warnings {
-        tracing::warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}");
+        match Dependencies::from_line(warning) {
+            Some(found) => dependencies = found,
+            None => tracing::warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}"),
+        }
     }
-    Ok(Identity {
+    let identity = Identity {
         feature_level: Release::current().oldest_level,
         group: delivery.group,
         epoch: delivery.epoch,
@@ -259,5 +269,6 @@ async fn install_secrets(
         tls_key,
         roster: delivery.roster,
         generations: locked_generations,
-    })
+    };
+    Ok((identity, dependencies))
 }

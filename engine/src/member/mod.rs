@@ -17,6 +17,7 @@ mod token_login; // opens and unlocks the token, and remembers refused PINs
 mod token_reopening; // decides when a failed token is opened anew
 
 pub use crate::data_dir::{self, old_data_dir};
+pub use crate::keyring::{Dependencies, Dependency, DependencyKind};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
     unlock_stopped,

@@ -151,6 +151,9 @@ impl Dispatcher {
             ClientRequest::Adopt(adoption) => self.objects.adopt(*adoption, until).await,
             ClientRequest::CompareAndSet(request) => self.objects.compare_and_set(*request, until).await,
             ClientRequest::HealthReports => Ok(self.diagnostics.health_reports().await),
+            ClientRequest::Explain { client: Some(name), .. } if name == ClientRequest::DEPENDENCIES => {
+                Box::pin(self.diagnostics.dependencies()).await
+            }
             ClientRequest::Explain { client, last } => Ok(self.diagnostics.explain(client, last).await),
         }
     }

@@ -7,12 +7,14 @@ use crate::cli::{Command, Member, Options, PinCommand, PinRole};
 use crate::exit::CommandError;
 use crate::member_client::Requests;
 use crate::option_warning::option_warning;
-use crate::output::{self, CommandOutput, Risks};
+use crate::output::{self, CommandOutput, DependencyView, Risks};
 use crate::secret;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     DirectChanges, GroupOption, OPTIONS, ObjectId, PartialKeys, Role, ServiceMode, ServingRole, WeakKeys,
 };
+use keyraft_core::limits;
+use keyraft_engine::member::Dependencies;
 use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
 use serde_json::json;
 use std::io::IsTerminal;
@@ -27,7 +29,7 @@ pub(super) async fn run(
         Command::Invite { life, .. } => {
             Ok(member_roles::invitation(&client.request(typed::invite(*life)).await?))
         }
-        Command::Check => findings(&client.request(typed::check()).await?, json),
+        Command::Check => check(client, json).await,
         Command::Synchronize => {
             let spinner = spinner("comparing the group's state with every member's token", json);
             let answer = client.request(typed::synchronize()).await;
@@ -49,7 +51,7 @@ pub(super) async fn run(
             Some(lines) if lines.is_empty() => {
                 Ok(CommandOutput::done("the token works: there is nothing to recover"))
             }
-            Some(lines) => findings(&lines, json),
+            Some(lines) => findings(&lines, output::findings(&lines), json),
         },
         // `run` in the crate root handles all other commands.
         other => Err(CommandError::usage(format!("{other:?} needs no running member"), "")),
@@ -80,22 +82,47 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
         if is_copy { Err(Ok(Risks { is_copy, copies, ..Risks::default() })) } else { Ok(copies) }
     };
     let dependents = client.request_if_allowed(group, typed::dependent_applications());
-    let others = async { Ok(tokio::join!(dependents, client.places(group))) };
-    let (copies, (dependents, places)) = match tokio::try_join!(copies, others) {
+    // One after the other, because a command has five connections.
+    let in_turn = async { (client.places(group).await, dependencies(client, group).await) };
+    let others = async { Ok(tokio::join!(dependents, in_turn)) };
+    let (copies, (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
         Ok(all) => all,
         Err(result) => return result,
     };
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
-    Ok(Risks { places: places?, dependents, copies, is_copy: false })
+    Ok(Risks { places: places?, dependencies: dependencies?, dependents, copies, is_copy: false })
+}
+
+/// Empty if this caller has no permission, or the member runs an older release.
+async fn dependencies(client: Requests<'_>, group: &GroupStatus) -> Result<Dependencies, CommandError> {
+    let lines = client.request_if_allowed(group, typed::dependencies()).await?.unwrap_or_default();
+    Ok(lines.first().and_then(|line| Dependencies::from_line(line)).unwrap_or_default())
+}
+
+/// `check` of a running member. Dependencies are notes, and do not change its exit code.
+async fn check(client: Requests<'_>, json: bool) -> Result<CommandOutput, CommandError> {
+    let ask = async {
+        let group = client.status().await.ok()?;
+        Some((dependencies(client, &group).await.ok()?, group.members))
+    };
+    // A copy of a member refuses this until the deadline, and its finding must still be shown.
+    let notes = async { Ok(tokio::time::timeout(limits::ATTEMPT, ask).await.ok().flatten()) };
+    let (lines, notes) = tokio::try_join!(client.request(typed::check()), notes)?;
+    let mut view = output::findings(&lines);
+    if let Some((dependencies, members)) = notes {
+        let is_in_sync = |id| members.iter().any(|row| row.member == id && row.in_sync);
+        view = DependencyView::new(&dependencies, is_in_sync).append_to(view);
+    }
+    findings(&lines, view, json)
 }
 
 /// The problems that a member found: an error if there are any.
-fn findings(lines: &[String], json: bool) -> Result<CommandOutput, CommandError> {
+fn findings(lines: &[String], view: CommandOutput, json: bool) -> Result<CommandOutput, CommandError> {
     if lines.is_empty() {
-        return Ok(output::findings(lines));
+        return Ok(view);
     }
-    super::print(&output::findings(lines), json)?;
+    super::print(&view, json)?;
     Err(super::found(lines))
 }
 

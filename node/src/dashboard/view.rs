@@ -4,7 +4,7 @@
 use super::advice;
 use super::snapshot::Snapshot;
 use crate::output;
-use keyraft_core::domain::{IsolatedService, MemberId, ServingRole, pkcs11_names};
+use keyraft_core::domain::{MemberId, ServingRole, pkcs11_names};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Callers, ClientActivity, CoverageCell, CoverageGaps, CoverageRow, CoverageState, EventLevel, LoggedEvent,
@@ -49,7 +49,7 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         "findings": verdict["findings"],
         "notes": notes,
         "steps": steps,
-        "tolerance": tolerance(&verdict, status.options.isolated_service),
+        "tolerance": verdict["members_to_spare"],
         "service": verdict["service"]["sentence"],
         "members": members.map(|(row, role)| member(snapshot, row, role, &shares)).collect::<Value>(),
         "objects": status.objects,
@@ -59,16 +59,6 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         "applications": applications(snapshot),
         "events": events(snapshot),
     })
-}
-
-/// How many more members may fail before keys cannot be changed, and before they cannot be used. Null if that has
-/// happened.
-fn tolerance(verdict: &Value, isolated_service: IsolatedService) -> Value {
-    let serving = verdict["members_serving"].as_u64().and_then(|serving| serving.checked_sub(1));
-    let voters = verdict["voters_to_spare"].as_u64().filter(|_| verdict["can_change"] == true);
-    let both = serving.zip(voters).map(|(serving, voters)| serving.min(voters));
-    let uses = if isolated_service == IsolatedService::Fence { both } else { serving };
-    json!({"changes": both, "uses": uses})
 }
 
 /// The part of all operations that each member executes. Empty without load. A member's rate counts what it

@@ -38,7 +38,12 @@ impl NewMember {
     pub async fn init(self, group: InitGroup) -> Result<CreatedMember, CommandError> {
         let created = setup::create_group(&self.member, self.new_token.as_ref(), group).await;
         let report = created.map_err(|error| self.map_error(error))?;
-        Ok(CreatedMember { group: report.group, member: report.member, recoverable: report.recoverable })
+        Ok(CreatedMember {
+            group: report.group,
+            member: report.member,
+            recoverable: report.recoverable,
+            dependencies: None,
+        })
     }
 
     /// Creates a group from a backup with this member.
@@ -60,7 +65,12 @@ impl NewMember {
             },
             error => self.map_error(error),
         })?;
-        Ok(CreatedMember { group: report.group, member: report.member, recoverable: true })
+        Ok(CreatedMember {
+            group: report.group,
+            member: report.member,
+            recoverable: true,
+            dependencies: Some(report.dependencies),
+        })
     }
 
     /// The error of a member that could not be created.
@@ -109,7 +119,12 @@ pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMem
 /// The member in the data directory.
 pub fn existing_member(config: &Config) -> Result<CreatedMember, CommandError> {
     let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
-    Ok(CreatedMember { group: identity.group, member: identity.member, recoverable: true })
+    Ok(CreatedMember {
+        group: identity.group,
+        member: identity.member,
+        recoverable: true,
+        dependencies: None,
+    })
 }
 
 /// Called after the command has printed its result: repeating it would create another member.

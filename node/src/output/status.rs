@@ -8,6 +8,7 @@ mod service; // which mode, members, addresses and sites serve
 pub use places::SingleMember;
 
 use super::addresses::AddressRow;
+use super::dependencies::DependencyView;
 use super::member_state::{recovery_text, sync_state};
 use super::vacancies::Vacancy;
 use super::{CommandOutput, members, options, printable, smk, table};
@@ -20,6 +21,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
+use keyraft_engine::member::{Dependencies, DependencyKind};
 use keyraft_protocol::{
     Callers, DependentApplication, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth,
 };
@@ -35,6 +37,8 @@ struct MemberRow<'a> {
     /// Milliseconds since the primary's last contact with it. 0 if it has just answered.
     last_contact_ms: Option<u64>,
     now: UnixMillis,
+    /// The number of the group's secret and private keys. 0 if unknown.
+    keys: u64,
 }
 
 impl MemberRow<'_> {
@@ -117,6 +121,14 @@ impl MemberRow<'_> {
         })
     }
 
+    /// True if it uses keys, even if it could not import some.
+    fn serves(&self) -> bool {
+        let has_other_keys = |report: &MemberHealthReport| {
+            report.refuses.is_none() && (1..self.keys).contains(&report.reconcile_failures)
+        };
+        self.member.in_sync && (self.problem().is_none() || self.health_report().is_some_and(has_other_keys))
+    }
+
     /// True if the member does not count for a quorum, as far as is known.
     fn is_lost(&self) -> bool {
         match self.health {
@@ -195,6 +207,8 @@ pub struct Risks {
     pub places: Places,
     /// The connected applications that could use no other member.
     pub dependents: Vec<DependentApplication>,
+    /// The keys and mechanisms that only some members have.
+    pub dependencies: Dependencies,
     /// One line for each copy of a member that is running.
     pub copies: Vec<String>,
     /// True if the process that has answered is such a copy.
@@ -221,9 +235,64 @@ pub fn status_with_risks(
     risks: &Risks,
     now: UnixMillis,
 ) -> CommandOutput {
-    let Risks { places, dependents, copies, is_copy } = risks;
+    let Risks { places, dependents, dependencies, copies, is_copy } = risks;
     let (singles, vacancies) =
         (SingleMember::find(status, addresses, places), Vacancy::find(places, |_| true));
+    let rows = member_rows(status, reports, dependencies.keys, now);
+    let addresses: Vec<_> =
+        addresses.iter().map(|address| AddressRow::new(address, reports.unwrap_or_default())).collect();
+    let mut problems: Vec<String> = copies.iter().map(|copy| printable(copy)).collect();
+    let mut notes = notes(status, &rows);
+    notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
+    notes.extend(dependents.iter().map(dependent_applications::warning));
+    let serves = |id| rows.iter().any(|row| row.member.member == id && row.serves());
+    let dependencies = DependencyView::new(dependencies, serves);
+    notes.extend(dependencies.notes());
+    let service = service::describe(status, reports, &addresses, callers);
+    let list = |lines: &[String]| lines.iter().map(|line| format!("\n  - {line}")).collect::<String>();
+    // At a copy, all other findings follow from that.
+    let (summary, details) = if *is_copy {
+        ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
+    } else {
+        problems.extend(findings(status, &rows));
+        problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
+        let outage =
+            singles.first().map(SingleMember::effect).or_else(|| dependent_applications::effect(dependents));
+        let details = format!(
+            "{}\n\n{}\n\n{}\n\n{}\n\n{}",
+            list(&notes),
+            service.text,
+            group_summary(status),
+            member_table(COLUMNS, &rows),
+            member_table(DETAIL_COLUMNS, &rows)
+        );
+        (summary_line(status, &rows, problems.is_empty(), outage, dependencies.effect()), details)
+    };
+    let text = format!("{summary}{}{details}", list(&problems));
+    let mut members = members(status).json;
+    for (fields, row) in members.as_array_mut().into_iter().flatten().zip(&rows) {
+        if let (Value::Object(fields), Value::Object(additional_fields)) = (fields, row.json()) {
+            fields.extend(additional_fields);
+        }
+    }
+    let mut json = json(status, &rows, &summary, &problems, &notes, members);
+    json["can_change"] = (json["can_change"] == true && !is_copy).into();
+    json["dependent_applications"] = dependents.iter().map(dependent_applications::json).collect();
+    json["single_member_host_configs"] = singles.iter().map(SingleMember::json).collect();
+    json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();
+    dependencies.add_fields(&mut json);
+    json["members_to_spare"] = members_to_spare(status, &rows, json["can_change"] == true, &dependencies);
+    json["service"] = service.json;
+    json["verdict"] = summary.split([':', ',']).next().map(str::to_lowercase).into();
+    CommandOutput { text, json }
+}
+
+fn member_rows<'a>(
+    status: &'a GroupStatus,
+    reports: Option<&'a [MemberHealth]>,
+    keys: u64,
+    now: UnixMillis,
+) -> Vec<MemberRow<'a>> {
     let last_contact_of_primary = |member: MemberId| {
         let contacts = reports?
             .iter()
@@ -243,55 +312,35 @@ pub fn status_with_risks(
             },
         )
     };
-    let rows: Vec<MemberRow> = status
+    status
         .members
         .iter()
         .map(|member| {
             let (health, last_contact_ms) = row(member.member);
-            MemberRow { member, role: role(status, member), health, last_contact_ms, now }
+            MemberRow { member, role: role(status, member), health, last_contact_ms, now, keys }
         })
-        .collect();
-    let addresses: Vec<_> =
-        addresses.iter().map(|address| AddressRow::new(address, reports.unwrap_or_default())).collect();
-    let mut problems: Vec<String> = copies.iter().map(|copy| printable(copy)).collect();
-    let mut notes = notes(status, &rows);
-    notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
-    notes.extend(dependents.iter().map(dependent_applications::warning));
-    let service = service::describe(status, reports, &addresses, callers);
-    let list = |lines: &[String]| lines.iter().map(|line| format!("\n  - {line}")).collect::<String>();
-    // At a copy, all other findings follow from that.
-    let (summary, details) = if *is_copy {
-        ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
-    } else {
-        problems.extend(findings(status, &rows));
-        problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
-        let outage =
-            singles.first().map(SingleMember::effect).or_else(|| dependent_applications::effect(dependents));
-        let details = format!(
-            "{}\n\n{}\n\n{}\n\n{}\n\n{}",
-            list(&notes),
-            service.text,
-            group_summary(status),
-            member_table(COLUMNS, &rows),
-            member_table(DETAIL_COLUMNS, &rows)
-        );
-        (summary_line(status, &rows, problems.is_empty(), outage), details)
+        .collect()
+}
+
+/// How many more members may fail before some change, and before some use of a key, becomes impossible. Null if none
+/// is possible now.
+fn members_to_spare(
+    status: &GroupStatus,
+    rows: &[MemberRow],
+    can_change: bool,
+    dependencies: &DependencyView,
+) -> Value {
+    let serving = serving(rows).checked_sub(1);
+    let both =
+        serving.filter(|_| can_change).map(|serving| serving.min(Quorum::of(rows).expendable_voters()));
+    let uses = if status.options.isolated_service == IsolatedService::Fence { both } else { serving };
+    let limited = |spare: Option<usize>, kinds: &[DependencyKind]| {
+        spare.map(|spare| dependencies.members_to_spare(kinds).map_or(spare, |limit| spare.min(limit)))
     };
-    let text = format!("{summary}{}{details}", list(&problems));
-    let mut members = members(status).json;
-    for (fields, row) in members.as_array_mut().into_iter().flatten().zip(&rows) {
-        if let (Value::Object(fields), Value::Object(additional_fields)) = (fields, row.json()) {
-            fields.extend(additional_fields);
-        }
-    }
-    let mut json = json(status, &rows, &summary, &problems, &notes, members);
-    json["can_change"] = (json["can_change"] == true && !is_copy).into();
-    json["dependent_applications"] = dependents.iter().map(dependent_applications::json).collect();
-    json["single_member_host_configs"] = singles.iter().map(SingleMember::json).collect();
-    json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();
-    json["service"] = service.json;
-    json["verdict"] = summary.split([':', ',']).next().map(str::to_lowercase).into();
-    CommandOutput { text, json }
+    json!({
+        "changes": limited(both, &[DependencyKind::Creation]),
+        "uses": limited(uses, &[DependencyKind::Keys, DependencyKind::Mechanisms]),
+    })
 }
 
 /// The exit code for a result of [`status`], which follows from its first word.
@@ -304,8 +353,15 @@ pub fn status_exit(view: &CommandOutput) -> Exit {
 }
 
 /// The first lines of `status`. They never report a healthy group without a warning if the loss of one more
-/// member would prevent changes. `outage` says which applications the loss of one member would stop.
-fn summary_line(status: &GroupStatus, rows: &[MemberRow], is_well: bool, outage: Option<String>) -> String {
+/// member would prevent changes. `outage` says which applications the loss of one member would stop, and `partial_loss`
+/// which keys or mechanisms are lost or endangered.
+fn summary_line(
+    status: &GroupStatus,
+    rows: &[MemberRow],
+    is_well: bool,
+    outage: Option<String>,
+    partial_loss: Option<String>,
+) -> String {
     let (all, quorum) = (rows.len(), Quorum::of(rows));
     if all == 0 {
         return "DOWN: this member has joined, but has not connected to the group yet: check the network, and \
@@ -317,7 +373,12 @@ fn summary_line(status: &GroupStatus, rows: &[MemberRow], is_well: bool, outage:
         let primary =
             rows.iter().find(|row| row.role == "primary").map(MemberRow::display_name).unwrap_or_default();
         let which = if all == 1 { "it" } else { "one" };
-        return match next.effect().map(|effect| format!("if {which} fails, {effect}")).or(outage) {
+        return match next
+            .effect()
+            .map(|effect| format!("if {which} fails, {effect}"))
+            .or(outage)
+            .or(partial_loss)
+        {
             None => format!("OK: {all} of {all} members are in sync, the primary is {primary}"),
             Some(effect) => format!("OK, no redundancy: {all} of {all} members in sync; {effect}"),
         };
@@ -338,7 +399,8 @@ fn summary_line(status: &GroupStatus, rows: &[MemberRow], is_well: bool, outage:
         Some(missing_quorum) => format!("keys can be used, but CANNOT be changed: {missing_quorum}"),
         None => "keys can be used and changed".into(),
     };
-    format!("DEGRADED: {serving} of {all} members serve; {keys}{next_loss}")
+    let partial_loss = partial_loss.map(|effect| format!("; {effect}")).unwrap_or_default();
+    format!("DEGRADED: {serving} of {all} members serve; {keys}{next_loss}{partial_loss}")
 }
 
 /// Remarks that do not need immediate attention.

@@ -72,6 +72,8 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
     let messages = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         eprint!("{messages}");
+        let result = String::from_utf8_lossy(&output.stdout);
+        result.lines().filter(|line| line.starts_with("note: ")).for_each(|note| eprintln!("{note}"));
         return Ok(());
     }
     let exit = Exit::ALL.iter().find(|exit| output.status.code() == Some(exit.code().into()));

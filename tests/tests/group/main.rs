@@ -45,3 +45,4 @@ mod token_settings; // timeouts, sessions and the slot of a token
 mod topology; // applications with host configurations
 mod under_load; // all faults under load
 mod upgrade; // members and modules of different releases
+mod weaker_tokens; // tokens that cannot hold existing keys

@@ -87,9 +87,10 @@ async fn shows_a_healthy_group(browser: &Browser) {
     let health = browser.wait_for("#health", &["All is well", "3 of 3 members are in sync"]).await;
     assert!(!health.contains("What to do"), "{health}");
     assert_eq!(browser.evaluate("location.hash + document.cookie"), "", "scripts can read a secret");
-    browser
-        .wait_for("#tolerance", &["1 more may fail, and keys can still be created", "2 more may fail"])
-        .await;
+    browser.wait_for("#health", &["only m1, m2 can use", "CKM_ECDSA_SHA"]).await;
+    let tolerance =
+        ["1 more may fail, and keys can still be created", "1 more may fail, and keys can still be used"];
+    browser.wait_for("#tolerance", &tolerance).await;
     for member in ["m1", "m2", "m3"] {
         let parts = ["in sync", "works", env!("CARGO_PKG_VERSION")];
         browser.wait_for(&format!("#members [data-key={member}]"), &parts).await;

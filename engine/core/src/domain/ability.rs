@@ -79,7 +79,7 @@ pub fn members_by_ability<'a, M: Clone>(
 ) -> BTreeMap<Ability, Vec<M>> {
     let (mut all, mut are_tested) = (BTreeMap::<_, Vec<M>>::new(), true);
     for (member, token) in members {
-        are_tested &= token.mechanism(REFUSED_PARAMETERS).is_some();
+        are_tested &= token.has_tested_parameters();
         for ability in token.abilities() {
             all.entry(ability).or_default().push(member.clone());
         }
@@ -133,6 +133,11 @@ impl TokenCapabilities {
     /// True if it lists a mechanism for a function (CKF_).
     pub fn lists(&self, number: u64, function: u64) -> bool {
         self.mechanism(number).is_some_and(|info| info.flags & function != 0)
+    }
+
+    /// False for a member of an older release.
+    pub fn has_tested_parameters(&self) -> bool {
+        self.mechanism(REFUSED_PARAMETERS).is_some()
     }
 
     /// True if it encrypts by AES-GCM only with IVs that it generates.

@@ -259,6 +259,11 @@ impl SupportedMechanism {
         TABLE.binary_search_by_key(&number, |row| row.number).ok().map(|at| &TABLE[at])
     }
 
+    /// The entry with the name of a CKM_ constant.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        TABLE.iter().find(|row| row.name == name)
+    }
+
     /// True for the mechanisms of ML-DSA, ML-KEM and SLH-DSA.
     pub fn is_post_quantum(&self) -> bool {
         matches!(self.key_type, CKK_ML_DSA | CKK_ML_KEM | CKK_SLH_DSA)
@@ -333,7 +338,7 @@ pub fn has_usage(class: ObjectClass, key_type: u64, usage: AttributeType) -> boo
 }
 
 /// The function (CKF_) that a usage permits.
-fn function(usage: AttributeType) -> u64 {
+pub fn function(usage: AttributeType) -> u64 {
     use AttributeType as A;
     match usage {
         A::ENCRYPT => CKF_ENCRYPT,

@@ -14,6 +14,10 @@ pub const LATENCY_WINDOW: Duration = Duration::from_secs(60);
 pub const LOAD_WINDOW: Duration = Duration::from_secs(3);
 /// Objects in one answer about those that are not on every member.
 pub const COVERAGE_GAPS_MAX: usize = 50;
+/// Rows in the list of what depends on some of the members.
+pub const DEPENDENCIES_MAX: usize = 32;
+/// Keys or mechanisms that the text of such a row names.
+pub const DEPENDENCY_EXAMPLES_MAX: usize = 3;
 /// How long the dashboard's link can be opened.
 pub const DASHBOARD_LINK_LIFE: Duration = Duration::from_secs(600);
 /// How long the dashboard answers with the same data before it asks the member again.

@@ -25,7 +25,7 @@ fn snapshot(size: u64) -> Snapshot {
 
 #[test]
 fn tolerance_depends_on_the_quorum_and_on_fencing() {
-    use IsolatedService::{Fence, Serve};
+    use keyraft_core::domain::IsolatedService::{Fence, Serve};
     for (size, lost, mode, changes, uses) in [
         (1, 0, Serve, Some(0), Some(0)),
         (5, 0, Serve, Some(2), Some(4)),

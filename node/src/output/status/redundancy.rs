@@ -68,5 +68,5 @@ impl NextLoss {
 
 /// The members that can use keys, including standby members, which serve if no active one does.
 pub(super) fn serving(rows: &[MemberRow]) -> usize {
-    rows.iter().filter(|row| row.member.in_sync && row.problem().is_none()).count()
+    rows.iter().filter(|row| row.serves()).count()
 }

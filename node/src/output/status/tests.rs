@@ -281,3 +281,44 @@ fn members_with_an_older_version_are_named() {
         (&json!("0.2.0"), &json!(1))
     );
 }
+
+#[test]
+fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
+    use DependencyKind::{Creation, Keys, Mechanisms, Unused};
+    for (kind, members, lost, end, spare, note) in [
+        (
+            Unused,
+            &[1][..],
+            0,
+            "the primary is m2 ('n2')",
+            (1, 2),
+            "not needed by any existing key: x\u{fffd}",
+        ),
+        (Keys, &[], 0, "the primary is m2 ('n2')", (1, 2), "no member can use 2 keys: x\u{fffd} and 1 more"),
+        (Keys, &[1, 3], 0, "the primary is m2 ('n2')", (1, 1), "only m1, m3 can use 2 keys (1 may fail)"),
+        (Mechanisms, &[1], 0, "if m1 fails, 2 mechanisms cannot be used", (1, 0), "(none may fail)"),
+        (
+            Creation,
+            &[1],
+            0,
+            "if m1 fails, 2 key types cannot be created",
+            (0, 2),
+            "m3 is an importing member",
+        ),
+        (Keys, &[1, 3], 1, "if m3 fails, 2 keys cannot be used", (0, 0), "(none may fail)"),
+        (Keys, &[1], 1, "2 keys cannot be used now", (0, 0), "(none serves now)"),
+    ] {
+        let members = members.iter().copied().map(MemberId).collect();
+        let rows =
+            vec![keyraft_engine::member::Dependency { kind, members, count: 2, names: vec!["x\x1b".into()] }];
+        let dependencies = Dependencies { rows, importing: vec![MemberId(3)], keys: 5 };
+        let reports = [1, 2, 3].map(|id| health(id, (id != lost).then(|| report(TokenHealth::Healthy, &[]))));
+        let risks = Risks { dependencies, ..Risks::default() };
+        let view = status_with_risks(&group_of(3), Some(&reports), &[], &Callers::default(), &risks, NOW);
+        let first = view.text.lines().next().unwrap_or_default();
+        assert!(first.ends_with(end) && view.text.contains(note), "{}", view.text);
+        assert_eq!(view.json["members_to_spare"], json!({"changes": spare.0, "uses": spare.1}), "{first}");
+        assert_eq!(view.json["well"], spare.0 > 0 && spare.1 > 0, "{first}");
+        assert_eq!(status_exit(&view), if lost == 0 { Exit::Done } else { Exit::Degraded });
+    }
+}

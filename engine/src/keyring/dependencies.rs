@@ -1,0 +1,242 @@
+//! Finds the keys and mechanisms that only some members have, for `join`, `status` and `check`. Pure.
+
+use crate::context::quoted_label;
+use crate::reconciler::ObjectIndex;
+use crate::virtual_slot::Entry;
+use cryptoki_sys::{CKF_ENCRYPT, CKM_AES_GCM, CKM_RSA_PKCS_OAEP};
+use keyraft_core::domain::mechanism_table::function;
+use keyraft_core::domain::{
+    Ability, FUNCTIONS, KeyAlgorithm, MemberId, ObjectId, SupportedMechanism, TokenCapabilities,
+    members_by_ability,
+};
+use keyraft_core::limits::{DEPENDENCIES_MAX, DEPENDENCY_EXAMPLES_MAX};
+use keyraft_state::{Phase, State};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What depends on some of the members. It travels as JSON in a line of text, which every release can decode.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dependencies {
+    /// Those with the fewest members first.
+    pub rows: Vec<Dependency>,
+    /// The members that hold key types which they cannot create.
+    pub importing: Vec<MemberId>,
+    /// The number of all secret and private keys.
+    pub keys: u64,
+}
+
+/// Everything of one kind that the same members have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dependency {
+    /// What they have.
+    pub kind: DependencyKind,
+    /// The members, whether they serve now or not.
+    pub members: Vec<MemberId>,
+    /// The number of keys, mechanisms or key types.
+    pub count: usize,
+    /// Their names. Of keys, only the first ones.
+    pub names: Vec<String>,
+}
+
+/// What is lost with the members of a [`Dependency`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DependencyKind {
+    /// Secret and private keys.
+    Keys,
+    /// Mechanisms or parameters that an existing key permits.
+    Mechanisms,
+    /// Creating and rewrapping keys of the types that exist.
+    Creation,
+    /// Mechanisms, parameters and key types that no existing key needs.
+    #[serde(other)]
+    Unused,
+}
+
+/// Keys that are equal for this purpose.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KeyClass {
+    algorithm: KeyAlgorithm,
+    is_resident: bool,
+    /// CKF_
+    functions: u64,
+    allowed: Box<[u64]>,
+    holders: Vec<MemberId>,
+}
+
+type Tokens<'a> = BTreeMap<MemberId, &'a TokenCapabilities>;
+
+impl Dependencies {
+    /// `has_failed` says whether a member could not import an object. Unless a token `may_lack_types`, a group of equal
+    /// tokens needs no pass over the index.
+    pub(crate) fn of(
+        state: &State,
+        index: &ObjectIndex,
+        may_lack_types: bool,
+        has_failed: impl Fn(MemberId, ObjectId) -> bool,
+    ) -> Self {
+        let tokens: Tokens = state.members().map(|(id, row)| (id, &row.info.profile)).collect();
+        let are_equal = tokens.values().zip(tokens.values().skip(1)).all(|(one, other)| {
+            one.is_same_kind(other) && one.supported_in_memory == other.supported_in_memory
+        });
+        let mut keys = 0;
+        let entries =
+            state.objects().filter(|(_, row)| row.phase == Phase::Active).filter_map(|(id, row)| {
+                keys += u64::from(row.class.is_resident());
+                let lacks = |member: &MemberId| row.excluded.contains_key(member) || has_failed(*member, id);
+                let lacking: Vec<_> = tokens.keys().copied().filter(lacks).collect();
+                let is_everywhere = are_equal && !may_lack_types && lacking.is_empty();
+                if is_everywhere { None } else { Some((id, index.entry(id)?, lacking)) }
+            });
+        let rows = find_rows(&tokens, entries);
+        let importing = tokens.iter().filter(|(_, token)| is_importing(token)).map(|(id, _)| *id).collect();
+        Self { rows, importing, keys }
+    }
+
+    pub(crate) fn to_line(&self) -> String {
+        serde_json::to_string(self).expect("it contains no maps")
+    }
+
+    /// None for any other line.
+    pub fn from_line(line: &str) -> Option<Self> {
+        serde_json::from_str(line).ok()
+    }
+}
+
+fn is_importing(token: &TokenCapabilities) -> bool {
+    token.supported_key_types.iter().any(|key| token.supports(*key, false).is_ok() && !token.generates(*key))
+}
+
+/// Each object comes with the members that lack it for other reasons than their capabilities.
+fn find_rows(
+    tokens: &Tokens,
+    objects: impl Iterator<Item = (ObjectId, Arc<Entry>, Vec<MemberId>)>,
+) -> Vec<Dependency> {
+    let (mut rows, mut classes) = (BTreeMap::new(), BTreeSet::new());
+    let mut add = |kind, members: &[MemberId], name: &dyn Fn() -> String| {
+        let new = || Dependency { kind, members: members.to_vec(), count: 0, names: Vec::new() };
+        let row = rows.entry((kind, members.to_vec())).or_insert_with(new);
+        row.count += 1;
+        if kind != DependencyKind::Keys || row.count <= DEPENDENCY_EXAMPLES_MAX {
+            row.names.push(name());
+        }
+    };
+    for (id, entry, lacking) in objects {
+        let Some(algorithm) = entry.algorithm.map(KeyAlgorithm::representative) else { continue };
+        let holds =
+            |member: &MemberId| !lacking.contains(member) && entry.unsupported_by(tokens[member]).is_none();
+        let holders: Vec<_> = tokens.keys().copied().filter(holds).collect();
+        let is_resident = entry.class.is_resident();
+        if is_resident && holders.len() < tokens.len() {
+            add(DependencyKind::Keys, &holders, &|| format!("{} (object {id})", quoted_label(&entry.label)));
+        }
+        let usages = entry.class.usages().iter().filter(|usage| entry.flags.is_set(**usage));
+        let functions = usages.fold(0, |functions, usage| functions | function(*usage));
+        classes.insert(KeyClass {
+            algorithm,
+            is_resident,
+            functions,
+            allowed: entry.allowed.clone(),
+            holders,
+        });
+    }
+    for (ability, able) in members_by_ability(tokens.iter().map(|(id, token)| (*id, *token))) {
+        let (kind, name) = match ability {
+            Ability::Creates(key) if tokens.values().any(|token| token.has_not_announced(key)) => continue,
+            _ if able.len() == tokens.len() => continue,
+            Ability::Creates(key) => (DependencyKind::Creation, key.to_string()),
+            other => (DependencyKind::Mechanisms, other.to_string()),
+        };
+        let users: BTreeSet<_> =
+            classes.iter().filter(|class| class.needs(ability)).map(|class| &class.holders).collect();
+        if users.is_empty() {
+            add(DependencyKind::Unused, &able, &|| name.clone());
+        }
+        // A call needs the key and the mechanism on one member. If all holders have it, the key's row says enough.
+        let both = users.into_iter().filter_map(|holders| {
+            let both: Vec<_> = holders.iter().copied().filter(|member| able.contains(member)).collect();
+            (1..holders.len()).contains(&both.len()).then_some(both)
+        });
+        for members in both.collect::<BTreeSet<_>>() {
+            add(kind, &members, &|| name.clone());
+        }
+    }
+    let mut rows: Vec<_> = rows.into_values().collect();
+    rows.sort_by_key(|row| (row.kind == DependencyKind::Unused, row.members.len()));
+    rows.truncate(DEPENDENCIES_MAX);
+    rows
+}
+
+impl KeyClass {
+    fn needs(&self, ability: Ability) -> bool {
+        let (row, functions) = match ability {
+            Ability::Creates(key) => return self.is_resident && key.representative() == self.algorithm,
+            Ability::Oaep(_) => (SupportedMechanism::find(CKM_RSA_PKCS_OAEP), FUNCTIONS),
+            Ability::CallersIv => (SupportedMechanism::find(CKM_AES_GCM), CKF_ENCRYPT),
+            Ability::Mechanism(name) => (SupportedMechanism::named(name), FUNCTIONS),
+        };
+        row.is_some_and(|row| {
+            row.key_type == self.algorithm.key_type()
+                && row.functions & functions & self.functions != 0
+                && (self.allowed.is_empty() || self.allowed.contains(&row.number))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::exclusions::tests::key;
+    use super::*;
+    use cryptoki_sys::{CKM_EC_KEY_PAIR_GEN, CKM_ECDH1_DERIVE, CKM_ECDSA, CKM_ECDSA_SHA3_256};
+    use keyraft_core::domain::{Curve, MechanismInfo, WrapAlgorithm::Rfc5649};
+
+    fn token(numbers: &[u64]) -> TokenCapabilities {
+        let info = |&number: &u64| MechanismInfo { number, min_key: 0, max_key: 0, flags: FUNCTIONS };
+        TokenCapabilities {
+            wrap_formats: [Rfc5649].into(),
+            supported_key_types: [KeyAlgorithm::Ec(Curve::P256)].into(),
+            ..crate::virtual_slot::mechanisms::tests::token(
+                &numbers.iter().map(info).collect::<Vec<_>>(),
+                false,
+            )
+        }
+    }
+
+    #[test]
+    fn mechanism_counts_only_where_a_key_that_permits_it_is_held() {
+        let full = token(&[CKM_EC_KEY_PAIR_GEN, CKM_ECDSA, CKM_ECDSA_SHA3_256, CKM_ECDH1_DERIVE]);
+        let importing = token(&[CKM_ECDSA]);
+        assert!(is_importing(&importing) && !is_importing(&full));
+        let tokens: Tokens = (1..).map(MemberId).zip([&full, &full, &importing]).collect();
+        let rows = |kind, copies, lacking: &[u64]| -> Vec<String> {
+            let object =
+                |id| (ObjectId(id), key(kind, Rfc5649), lacking.iter().copied().map(MemberId).collect());
+            let describe = |row: Dependency| {
+                let members: Vec<_> = row.members.iter().map(|member| member.0).collect();
+                format!("{:?} {members:?} {}/{}", row.kind, row.names.len(), row.count)
+            };
+            find_rows(&tokens, (0..copies).map(object)).into_iter().map(describe).collect()
+        };
+        assert_eq!(rows("ec:p256", 0, &[]), ["Unused [1, 2] 3/3"]);
+        assert_eq!(rows("ed25519", 1, &[]), ["Keys [] 1/1", "Unused [1, 2] 3/3"]);
+        // The key may not derive.
+        let ecdh = "Unused [1, 2] 1/1";
+        assert_eq!(rows("ec:p256", 2, &[]), ["Mechanisms [1, 2] 1/1", "Creation [1, 2] 1/1", ecdh]);
+        assert_eq!(rows("ec:p256", 9, &[3]), ["Keys [1, 2] 3/9", ecdh]);
+        assert_eq!(
+            rows("ec:p256", 1, &[1]),
+            ["Mechanisms [2] 1/1", "Creation [2] 1/1", "Keys [2, 3] 1/1", ecdh]
+        );
+    }
+
+    #[test]
+    fn line_keeps_its_format_and_tolerates_additions() {
+        let line =
+            r#"{"rows":[{"kind":"keys","members":[1],"count":4,"names":["k"]}],"importing":[2],"keys":5}"#;
+        assert_eq!(Dependencies::from_line(line).expect("is read").to_line(), line);
+        let newer = Dependencies::from_line(&line.replace(r#""kind":"keys""#, r#""kind":"new","field":1"#));
+        assert_eq!(newer.expect("is read").rows[0].kind, DependencyKind::Unused);
+        assert!((0..line.len()).all(|end| Dependencies::from_line(&line[..end]).is_none()));
+    }
+}

@@ -1,0 +1,116 @@
+//! The keys and mechanisms that depend on some of the members, in `join`, `status` and `check`.
+
+use super::{CommandOutput, printable};
+use keyraft_core::domain::MemberId;
+use keyraft_core::limits::DEPENDENCY_EXAMPLES_MAX;
+use keyraft_engine::member::{Dependencies, Dependency, DependencyKind as Kind};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// The dependencies, each with those of its members that serve.
+pub struct DependencyView<'a> {
+    rows: Vec<(&'a Dependency, Vec<MemberId>)>,
+    importing: &'a [MemberId],
+}
+
+impl<'a> DependencyView<'a> {
+    /// `serves` includes standby members, which execute what no active one can.
+    pub fn new(all: &'a Dependencies, serves: impl Fn(MemberId) -> bool) -> Self {
+        let serving =
+            |row: &Dependency| row.members.iter().copied().filter(|member| serves(*member)).collect();
+        Self { rows: all.rows.iter().map(|row| (row, serving(row))).collect(), importing: &all.importing }
+    }
+
+    /// Adds the notes to the output of a command that has no others.
+    pub fn append_to(&self, mut output: CommandOutput) -> CommandOutput {
+        let notes = self.notes();
+        output.text.extend(notes.iter().map(|note| format!("\nnote: {note}")));
+        output.json["notes"] = notes.into();
+        self.add_fields(&mut output.json);
+        output
+    }
+
+    pub(super) fn add_fields(&self, fields: &mut Value) {
+        let rows = self.rows.iter().map(|(row, serving)| {
+            json!({
+                "kind": row.kind,
+                "count": row.count,
+                "names": row.names,
+                "members": ids(&row.members),
+                "members_to_spare": serving.len().checked_sub(1),
+            })
+        });
+        fields["dependencies"] = rows.collect();
+        fields["importing_members"] = ids(self.importing).into();
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        let (unused, needed): (Vec<_>, Vec<_>) =
+            self.rows.iter().partition(|(row, _)| row.kind == Kind::Unused);
+        let mut notes: Vec<_> = needed.into_iter().map(|(row, serving)| note(row, serving.len())).collect();
+        let unused: BTreeSet<_> = unused.into_iter().flat_map(|(row, _)| &row.names).collect();
+        if !unused.is_empty() {
+            let names = examples(unused.iter().copied(), unused.len());
+            notes.push(format!("not on every member, and not needed by any existing key: {names}"));
+        }
+        notes.extend(self.importing.iter().map(|member| {
+            format!("{member} is an importing member: it uses key types that another member must create and rewrap")
+        }));
+        notes
+    }
+
+    /// What is lost now, or else what the loss of one member would take away.
+    pub(super) fn effect(&self) -> Option<String> {
+        let (row, serving) = self.counted().min_by_key(|(row, serving)| (serving.len(), row.kind))?;
+        let (what, verb) = (counted_noun(row), if row.kind == Kind::Creation { "created" } else { "used" });
+        match serving[..] {
+            [] => Some(format!("{what} cannot be {verb} now")),
+            [member] => Some(format!("if {member} fails, {what} cannot be {verb}")),
+            _ => None,
+        }
+    }
+
+    /// How many more members may fail before something of these kinds is lost. None if nothing limits that.
+    pub(super) fn members_to_spare(&self, kinds: &[Kind]) -> Option<usize> {
+        let rows = self.counted().filter(|(row, _)| kinds.contains(&row.kind));
+        rows.map(|(_, serving)| serving.len().saturating_sub(1)).min()
+    }
+
+    /// A key that no member can hold, as after a restore into a weaker token, does not depend on any.
+    fn counted(&self) -> impl Iterator<Item = &(&'a Dependency, Vec<MemberId>)> {
+        self.rows.iter().filter(|(row, _)| row.kind != Kind::Unused && !row.members.is_empty())
+    }
+}
+
+fn note(row: &Dependency, serving: usize) -> String {
+    let (what, names) = (counted_noun(row), examples(row.names.iter(), row.count));
+    let verb = if row.kind == Kind::Creation { "create" } else { "use" };
+    let spare = match serving {
+        _ if row.members.is_empty() => return format!("no member can {verb} {what}: {names}"),
+        0 => "none serves now".into(),
+        1 => "none may fail".into(),
+        more => format!("{} may fail", more - 1),
+    };
+    format!("only {} can {verb} {what} ({spare}): {names}", ids(&row.members).join(", "))
+}
+
+fn counted_noun(row: &Dependency) -> String {
+    let noun = match row.kind {
+        Kind::Keys => "key",
+        Kind::Mechanisms | Kind::Unused => "mechanism",
+        Kind::Creation => "key type",
+    };
+    format!("{} {noun}{}", row.count, if row.count == 1 { "" } else { "s" })
+}
+
+fn examples<'a>(names: impl Iterator<Item = &'a String>, count: usize) -> String {
+    let shown: Vec<_> = names.take(DEPENDENCY_EXAMPLES_MAX).map(|name| printable(name)).collect();
+    match count.saturating_sub(shown.len()) {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+fn ids(members: &[MemberId]) -> Vec<String> {
+    members.iter().map(ToString::to_string).collect()
+}
