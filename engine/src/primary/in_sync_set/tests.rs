@@ -212,6 +212,18 @@ fn silent_member_leaves_the_in_sync_set_and_create_continues() {
 }
 
 #[test]
+fn importing_member_has_the_configured_time() {
+    let mut group = TestGroup::creating();
+    group.reports.timeouts.write = limits::IMPORT * 2;
+    for is_overdue in [false, true] {
+        group.advance(limits::IMPORT);
+        group.report_imported(1, 1);
+        group.receive_report(2, &[], TokenHealth::Healthy);
+        assert_eq!(group.decide().contains(&LEAVE), is_overdue);
+    }
+}
+
+#[test]
 fn pause_of_the_primary_does_not_count_as_silence() {
     let mut group = TestGroup::new();
     group.create_object(1, 1);

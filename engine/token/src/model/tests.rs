@@ -315,6 +315,17 @@ async fn calls_take_the_configured_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn health_check_uses_the_owner_session_only_when_that_is_due() {
+    let (model, token, _) = with_key(5).await;
+    *token.workers.owner_kept_alive.lock() -= Duration::from_secs(300);
+    for is_due in [true, false] {
+        // Only the result of the owner session's call is ignored.
+        model.state.lock().failing_calls.push_back(true);
+        assert_eq!(token.check_health().await.is_ok(), is_due);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_to_a_hung_token_finish_after_it_recovers() {
     let (model, token, key) = with_key(6).await;
     model.set_hung(true);
