@@ -1,22 +1,26 @@
 //! `key copy`: clones objects for another group, and creates those that another group has cloned. Runs at the
-//! primary. [`crate::admission::key_copy`] authenticates the groups.
+//! primary, which asks other members for what its token cannot wrap.
+//! [`crate::admission::key_copy`] authenticates the groups.
 
 use crate::admission::key_copy::CopiedObjects;
 use crate::admission::{Admission, key_copy};
-use crate::context::{Context, internal, token_failure};
+use crate::context::{Context, calls, internal, token_failure, unexpected_answer};
 use crate::keyring::{Keyring, may_pass_by_value};
 use crate::objects::{ObjectSource, Objects};
 use crate::quorum::Quorum;
 use crate::rotation::Rotation;
+use crate::router::Losses;
+use crate::serving::Serving;
 use crate::transport::random_bytes;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, CloneRecipients, CloningKey, Envelope, EnvelopeContent,
-    Generation, ObjectId, WrapAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, CloneRecipients, CloningKey, Envelope,
+    EnvelopeContent, Generation, MemberId, ObjectId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
-use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
+use keyraft_core::limits::{ATTEMPT, OBJECTS_PER_REQUEST_MAX};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Change, CopyTarget, FailureKind, KeyCopyAnswer, KeyCopyRequest,
+    Answer, ApiError, ApiResult, Change, ClientRequest, CopyTarget, FailureKind, KeyCopyAnswer,
+    KeyCopyRequest, RotationAnswer, RotationRequest,
 };
 use keyraft_token::{Token, TransferMode};
 use std::sync::Arc;
@@ -30,6 +34,7 @@ pub(crate) struct KeyCopies {
     token: Token,
     quorum: Arc<Quorum>,
     keyring: Arc<Keyring>,
+    serving: Arc<Serving>,
     rotation: Arc<Rotation>,
     admission: Arc<Admission>,
     objects: Arc<Objects>,
@@ -39,14 +44,84 @@ impl KeyCopies {
     pub async fn execute_key_copy(&self, request: KeyCopyRequest, until: Instant) -> ApiResult<Answer> {
         let answer = match request {
             KeyCopyRequest::Prepare(change) => KeyCopyAnswer::Prepared(self.prepare_copy(change).await?),
-            KeyCopyRequest::Export { target, objects } => {
-                KeyCopyAnswer::Exported(self.export_copy(&target, &objects).await?)
-            }
+            KeyCopyRequest::Export { target, objects } => match self.export_copy(&target, &objects).await {
+                Err(refusal) if refusal.needs_another_token() && self.cx.leads() => {
+                    let request = KeyCopyRequest::Export { target, objects };
+                    self.ask_other_members(refusal, |member| self.step_at(member, request.clone())).await?
+                }
+                exported => KeyCopyAnswer::Exported(exported?),
+            },
             KeyCopyRequest::Import { target, objects } => {
                 KeyCopyAnswer::Imported(self.import_copy(&target, &objects, until).await?)
             }
         };
         Ok(Answer::KeyCopy(Box::new(answer)))
+    }
+
+    /// The first success of another in-sync member, after this member's token has refused a key.
+    async fn ask_other_members<T, F: Future<Output = ApiResult<T>>>(
+        &self,
+        refusal: ApiError,
+        ask: impl Fn(MemberId) -> F,
+    ) -> ApiResult<T> {
+        let mut last =
+            ApiError::new(refusal.kind, format!("{}. No other member can do this", refusal.message));
+        let mut losses = Losses::default();
+        for member in self.serving.in_serving_order(self.cx.me) {
+            match ask(member).await {
+                Err(failure) if failure.needs_another_token() => {}
+                Err(failure) => {
+                    losses.count(&failure)?;
+                    last = failure;
+                }
+                answer => return answer,
+            }
+        }
+        Err(last)
+    }
+
+    async fn step_at(&self, member: MemberId, request: KeyCopyRequest) -> ApiResult<KeyCopyAnswer> {
+        let call = calls::forward(ClientRequest::KeyCopy(Box::new(request)));
+        match self.cx.call_member(member, call, ATTEMPT).await? {
+            Answer::KeyCopy(answer) => Ok(*answer),
+            _ => Err(unexpected_answer(member)),
+        }
+    }
+
+    async fn clone_for(
+        &self,
+        recipient: CloningKey,
+        generation: Generation,
+        record: &AttributeRecord,
+        key: &WrappedKey,
+    ) -> ApiResult<WrappedKey> {
+        let cloning = Some(CloneRecipients { tokens: vec![recipient], recovery: None });
+        let cloned =
+            self.token.rewrap(generation, TransferMode { cloning, ..generation.into() }, record, key).await;
+        cloned.map_err(|error| token_failure(self.cx.me, &error))
+    }
+
+    /// Hands a received key on to another member's token, which wraps it for this group. For that, this token wraps
+    /// only the object key.
+    async fn rewrap_at(
+        &self,
+        member: MemberId,
+        change: Change,
+        generation: Generation,
+        record: &AttributeRecord,
+        key: &WrappedKey,
+    ) -> ApiResult<WrappedKey> {
+        let KeyCopyAnswer::Prepared(target) = self.step_at(member, KeyCopyRequest::Prepare(change)).await?
+        else {
+            return Err(unexpected_answer(member));
+        };
+        let key = self.clone_for(target.token, generation, record, key).await?;
+        let request =
+            RotationRequest::Rewrap { from: generation, to: generation, record: record.clone(), key };
+        match self.cx.call_member(member, calls::rotation(request), ATTEMPT).await? {
+            RotationAnswer::Rewrapped(key) => Ok(key),
+            _ => Err(unexpected_answer(member)),
+        }
     }
 
     async fn prepare_copy(&self, change: Change) -> ApiResult<CopyTarget> {
@@ -92,10 +167,7 @@ impl KeyCopies {
             )));
         }
         if let Some(key) = content.wrapped.as_mut().filter(|key| key.algorithm != WrapAlgorithm::InEnvelope) {
-            let cloning = Some(CloneRecipients { tokens: vec![recipient], recovery: None });
-            let transfer = TransferMode { cloning, ..name.generation.into() };
-            let cloned = self.token.rewrap(name.generation, transfer, &content.record, key).await;
-            *key = cloned.map_err(|error| token_failure(self.cx.me, &error))?;
+            *key = self.clone_for(recipient, name.generation, &content.record, key).await?;
         }
         Ok(content)
     }
@@ -122,7 +194,7 @@ impl KeyCopies {
         let generation = self.keyring.writable_generation().await?;
         let mut received = Vec::new();
         for content in contents {
-            received.push((generation, self.receive_object(content, generation).await?));
+            received.push((generation, self.receive_object(target.change, content, generation).await?));
         }
         let objects = self
             .objects
@@ -135,6 +207,7 @@ impl KeyCopies {
     /// Wraps the key of a copied object like a new key of this group.
     async fn receive_object(
         &self,
+        change: Change,
         mut content: EnvelopeContent,
         generation: Generation,
     ) -> ApiResult<EnvelopeContent> {
@@ -147,7 +220,14 @@ impl KeyCopies {
         let Some(key) = &mut content.wrapped else { return Ok(content) };
         match key.algorithm {
             WrapAlgorithm::Cloned => {
-                *key = self.rotation.rewrap_here(generation, generation, &content.record, key).await?;
+                let (record, cloned) = (&content.record, &*key);
+                *key = match self.rotation.rewrap_here(generation, generation, record, cloned).await {
+                    Err(refusal) if refusal.needs_another_token() => {
+                        let rewrap = |member| self.rewrap_at(member, change, generation, record, cloned);
+                        self.ask_other_members(refusal, rewrap).await?
+                    }
+                    rewrapped => rewrapped?,
+                };
             }
             WrapAlgorithm::InEnvelope if by_value => {}
             WrapAlgorithm::InEnvelope => {

@@ -22,6 +22,7 @@ mod slot; // the state of a group: identity, login, session objects
 
 mod create; // creates objects
 mod digest; // hashes in the application's process
+mod generated_iv; // IVs of AES-GCM that the application leaves to the token
 mod initialization; // C_Initialize and forks
 mod message; // message-based operations
 mod module; // slots, sessions and all functions, in safe Rust

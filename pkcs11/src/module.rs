@@ -424,7 +424,7 @@ pub(crate) fn begin_verify_signature(
 
 /// Executes a step of the current operation. The operation stays active if `continues` returns true for the
 /// result of the step, and ends otherwise.
-fn run_step<T>(
+pub(crate) fn run_step<T>(
     session: &Session,
     kind: OperationKind,
     continues: impl Fn(&Result<T>) -> bool,

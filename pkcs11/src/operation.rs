@@ -15,8 +15,9 @@ use crate::precheck;
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;
 use cryptoki_sys::{
-    CKM_AES_CBC, CKM_RSA_X_509, CKR_DATA_LEN_RANGE, CKR_KEY_HANDLE_INVALID, CKR_MECHANISM_INVALID,
-    CKR_OPERATION_NOT_INITIALIZED, CKR_SIGNATURE_LEN_RANGE, CKR_USER_NOT_LOGGED_IN,
+    CKM_AES_CBC, CKM_RSA_X_509, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_KEY_HANDLE_INVALID,
+    CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID, CKR_OPERATION_NOT_INITIALIZED,
+    CKR_SIGNATURE_LEN_RANGE, CKR_USER_NOT_LOGGED_IN,
 };
 use keyraft_client::domain::{
     AttributeRecord, AttributeType as A, AttributeValue, KeyAlgorithm, Mechanism, Parameters, UseKind,
@@ -30,6 +31,9 @@ use zeroize::Zeroizing;
 
 /// Operations with more data than this count as long.
 const MUCH_DATA_BYTES: usize = 64 * 1024;
+
+/// Writes an IV to the application's CK_GCM_PARAMS, unless it is the one that was written last.
+pub(crate) type ReturnIv = Arc<dyn Fn(&[u8]) -> Result<()> + Send + Sync>;
 
 /// The data collected so far.
 #[derive(Clone)]
@@ -59,6 +63,8 @@ pub(crate) struct KeyedOperation {
     pub kind: OperationKind,
     /// True after the context-specific login of the user.
     pub authenticated: bool,
+    /// Set if the application has asked for a generated IV.
+    pub return_iv: Option<ReturnIv>,
     key: Object,
     record: Arc<AttributeRecord>,
     mechanism: Mechanism,
@@ -98,6 +104,7 @@ impl KeyedOperation {
         Ok(Self {
             kind,
             authenticated: false,
+            return_iv: None,
             key,
             mechanism,
             collected: CollectedData::Empty,
@@ -223,7 +230,20 @@ impl KeyedOperation {
         if data.len() > self.kind.data_max_bytes() {
             return Err(Rv(CKR_DATA_LEN_RANGE));
         }
-        self.run(slot, &self.mechanism, data, signature)
+        let result = self.run(slot, &self.mechanism, data, signature);
+        let (Some(return_iv), Parameters::Gcm { iv, .. }) = (&self.return_iv, &self.mechanism.parameters)
+        else {
+            return result;
+        };
+        match (result, self.mechanism.with_generated_iv()) {
+            // The tokens that serve accept only their own IVs.
+            (Err(Rv(CKR_MECHANISM_PARAM_INVALID)), Some(generating)) => {
+                let output = self.run(slot, &generating, data, None)?;
+                let (iv, ciphertext) = output.split_at_checked(iv.len()).ok_or(Rv(CKR_DEVICE_ERROR))?;
+                return_iv(iv).map(|()| ciphertext.to_vec().into())
+            }
+            (result, _) => result.and_then(|ciphertext| return_iv(iv).map(|()| ciphertext)),
+        }
     }
 
     fn run_digest(

@@ -323,9 +323,10 @@ impl Key {
         let mut output = vec![0; mechanism.prefix_bytes()];
         fill_random(&mut output)?;
         let token_mechanism = mechanism.mechanism(&output, &[]);
-        let encrypted =
-            self.operate(self.public_object()?, UseKind::Encrypt, token_mechanism, data.to_vec())?;
-        output.extend_from_slice(&encrypted);
+        let (key, data) = (self.public_object()?, SecretBytes(data.to_vec().into()));
+        let (encrypted, _) =
+            run_blocking(self.group.0.encrypt_with_any_iv(key, token_mechanism, &mut output, data))?;
+        output.extend_from_slice(&encrypted.0);
         Ok(output)
     }
 

@@ -19,12 +19,15 @@ impl Call<'_> {
     pub async fn encrypt(&self) -> Result<Vec<Item>> {
         let (key, parameters) = self.key(&[Tag::IV_COUNTER_NONCE, AAD]).await?;
         let given = self.payload.optional(Tag::IV_COUNTER_NONCE, Item::bytes)?;
-        let generated = generate_iv(&parameters, given.is_some())?;
+        let mut generated = generate_iv(&parameters, given.is_some())?;
         let mechanism = self.cipher(&key, &parameters, generated.as_deref().or(given))?;
         // Before KMIP 1.4, the tag stays at the end of the data.
         let tag_bytes = if self.version >= Version::V1_4 { mechanism::tag_bytes(&mechanism) } else { 0 };
         let data = secret(self.payload.require(Tag::DATA)?.bytes()?);
-        let (output, _) = self.objects.use_key(key.row.object, UseKind::Encrypt, mechanism, data).await?;
+        let (output, _) = match &mut generated {
+            Some(iv) => self.objects.encrypt_with_any_iv(key.row.object, mechanism, iv, data).await?,
+            None => self.objects.use_key(key.row.object, UseKind::Encrypt, mechanism, data).await?,
+        };
         let (data, tag) = output.0.split_at(output.0.len().saturating_sub(tag_bytes));
         let mut payload = vec![key.identifier(), Tag::DATA.bytes(data)];
         payload.extend(generated.map(|iv| Tag::IV_COUNTER_NONCE.bytes(&iv)));

@@ -12,6 +12,8 @@ use std::fmt;
 
 /// Ends the message of an unconfirmed refusal. Older releases could not decode another field.
 const UNCONFIRMED: &str = " (according to a member without a quorum, which may have missed a change)";
+/// Ends the message of a token's refusal of what keyraft has checked, for the same reason.
+const TOKEN_LIMIT: &str = " (another kind of token may accept this)";
 
 /// What a caller should do after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +136,22 @@ impl ApiError {
     /// True if a member that is up to date may accept what was refused.
     pub fn is_unconfirmed(&self) -> bool {
         self.message.ends_with(UNCONFIRMED)
+    }
+
+    /// The same refusal, of a parameter or a size that is valid as far as keyraft can tell.
+    #[must_use]
+    pub fn token_limit(self) -> Self {
+        Self { message: self.message + TOKEN_LIMIT, ..self }
+    }
+
+    /// True after [`ApiError::token_limit`].
+    pub fn is_token_limit(&self) -> bool {
+        self.retry_advice() == RetryAdvice::Fail && self.message.ends_with(TOKEN_LIMIT)
+    }
+
+    /// True if a member with another token may execute what was refused.
+    pub fn needs_another_token(&self) -> bool {
+        self.kind == FailureKind::Unsupported || self.is_token_limit()
     }
 
     /// True if it means that an object does not exist.

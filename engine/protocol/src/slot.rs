@@ -102,8 +102,8 @@ impl SlotCall {
 }
 
 /// A call to the virtual slot by an operator: root or the member's own user at its socket, or a program that
-/// contains the member. Operators need no PIN. They may do what the logged-in user may, and use the mechanisms
-/// that only some members support. They get an error instead of an answer that may be outdated.
+/// contains the member. Operators need no PIN. They may do what the logged-in user may. They get an error
+/// instead of an answer that may be outdated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OperatorCall {
     /// Execute it at this member. If None, any in-sync member uses a key, and the member that received the call
@@ -353,15 +353,15 @@ impl SlotRequest {
     }
 
     /// The mechanism that a key is used with, and the function (CKF_). None if no key is used.
-    pub fn key_use(&self) -> Option<(u64, u64)> {
+    pub fn key_use(&self) -> Option<(&Mechanism, u64)> {
         match self {
-            Self::Use { kind, mechanism, .. } => Some((mechanism.number, kind.function())),
-            Self::Wrap { mechanism, .. } => Some((mechanism.number, CKF_WRAP)),
+            Self::Use { kind, mechanism, .. } => Some((mechanism, kind.function())),
+            Self::Wrap { mechanism, .. } => Some((mechanism, CKF_WRAP)),
             Self::Create { by, .. } => match &**by {
-                CreateMethod::Unwrap { mechanism, .. } => Some((mechanism.number, CKF_UNWRAP)),
-                CreateMethod::Derive { mechanism, .. } => Some((mechanism.number, CKF_DERIVE)),
-                CreateMethod::Encapsulate { mechanism, .. } => Some((mechanism.number, CKF_ENCAPSULATE)),
-                CreateMethod::Decapsulate { mechanism, .. } => Some((mechanism.number, CKF_DECAPSULATE)),
+                CreateMethod::Unwrap { mechanism, .. } => Some((mechanism, CKF_UNWRAP)),
+                CreateMethod::Derive { mechanism, .. } => Some((mechanism, CKF_DERIVE)),
+                CreateMethod::Encapsulate { mechanism, .. } => Some((mechanism, CKF_ENCAPSULATE)),
+                CreateMethod::Decapsulate { mechanism, .. } => Some((mechanism, CKF_DECAPSULATE)),
                 CreateMethod::Generate { .. }
                 | CreateMethod::GeneratePair { .. }
                 | CreateMethod::Create { .. }
@@ -448,7 +448,7 @@ pub struct SlotInfo {
     pub label: String,
     /// The value of `born` for a client program that starts now.
     pub applied: LogIndex,
-    /// The mechanisms that all members have in common, by number.
+    /// The mechanisms that at least one serving member has, by number.
     pub mechanisms: Vec<MechanismInfo>,
     /// True if members without a quorum do not answer (`isolated_service = fence`).
     pub fences: bool,

@@ -2,7 +2,7 @@
 
 use crate::raft::ConsensusError;
 use crate::transport::LinkError;
-use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_PIN_LOCKED, CKR_USER_PIN_NOT_INITIALIZED};
+use cryptoki_sys::*;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
@@ -35,7 +35,14 @@ pub fn consensus_failure(error: &ConsensusError) -> ApiError {
 /// Converts an error of a token into an error for the caller.
 pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
     let kind = match error.cause() {
-        _ if matches!(error, TokenError::UnsupportedReason { .. } | TokenError::NotApproved(_)) => {
+        _ if matches!(
+            error,
+            TokenError::UnsupportedReason { .. }
+                | TokenError::NotApproved(_)
+                | TokenError::NotExported(_)
+                | TokenError::NotReadable
+        ) =>
+        {
             FailureKind::Unsupported
         }
         TokenErrorCause::Refused => FailureKind::Refused,
@@ -44,7 +51,40 @@ pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
         TokenErrorCause::Missing => FailureKind::NotInSync,
         TokenErrorCause::Limit => FailureKind::Busy,
     };
-    ApiError::new(kind, format!("{me}: {error}"))
+    let failure = ApiError::new(kind, format!("{me}: {error}"));
+    if may_be_token_limit(error) { failure.token_limit() } else { failure }
+}
+
+/// True for the errors with which tokens refuse a parameter, a size or a use that they do not implement. Wrong
+/// signatures and ciphertexts have other codes, and wrong lengths never reach a token.
+fn may_be_token_limit(error: &TokenError) -> bool {
+    const CODES: [u64; 18] = [
+        CKR_ARGUMENTS_BAD,
+        CKR_ATTRIBUTE_VALUE_INVALID,
+        CKR_CURVE_NOT_SUPPORTED,
+        CKR_DATA_LEN_RANGE,
+        CKR_DOMAIN_PARAMS_INVALID,
+        CKR_ENCRYPTED_DATA_LEN_RANGE,
+        CKR_FUNCTION_NOT_SUPPORTED,
+        CKR_KEY_FUNCTION_NOT_PERMITTED,
+        CKR_KEY_NOT_WRAPPABLE,
+        CKR_KEY_SIZE_RANGE,
+        CKR_KEY_TYPE_INCONSISTENT,
+        CKR_KEY_UNEXTRACTABLE,
+        CKR_MECHANISM_INVALID,
+        CKR_MECHANISM_PARAM_INVALID,
+        CKR_TEMPLATE_INCOMPLETE,
+        CKR_TEMPLATE_INCONSISTENT,
+        CKR_UNWRAPPING_KEY_SIZE_RANGE,
+        CKR_WRAPPING_KEY_SIZE_RANGE,
+    ];
+    match error {
+        TokenError::Call { code, cause: TokenErrorCause::Refused | TokenErrorCause::Caller(_), .. } => {
+            CODES.contains(code) || *code >= CKR_VENDOR_DEFINED
+        }
+        TokenError::GeneratesIvs => true,
+        _ => false,
+    }
 }
 
 /// Converts an error of a connection into an error for the caller.

@@ -116,8 +116,7 @@ impl Distributor {
             return result;
         }
         // This member may have taken over in the meantime.
-        *by = self.cx.me;
-        self.objects.slot_here(&self.router.next_attempt(call, call.members_lost, until)).await
+        self.objects.execute_or_delegate(&self.router.next_attempt(call, call.members_lost, until), by).await
     }
 
     /// The pool for this state. It is replaced when the in-sync set, a weight or the algorithm changes.

@@ -160,7 +160,7 @@ pub(super) fn assemble(
         objects,
         comparisons
     );
-    let key_copies = feature!(KeyCopies, cx, token, quorum, keyring, rotation, admission, objects);
+    let key_copies = feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects);
 
     audit.audit_event("member start", format!("group {}, epoch {}", cx.group, cx.epoch));
     let (me, group, state) = (cx.me, cx.group, cx.state.clone());

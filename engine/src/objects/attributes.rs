@@ -138,7 +138,9 @@ impl Objects {
         let is_state_only = swap.attributes.keys().eq([&A::STATE]);
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
         let (content, grows) = if let Some(client) = &swap.release_to {
-            (self.cx.run_until(swap.until, Box::pin(self.release_key(name, old, client))).await?, false)
+            let change = Change { request: request.id, watermark: request.watermark };
+            let released = Box::pin(self.release_key(change, name, old, client, swap.until));
+            (self.cx.run_until(swap.until, released).await?, false)
         } else {
             let permission =
                 if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };

@@ -3,6 +3,7 @@
 
 use super::{Objects, OpenedObject, SlotError};
 use crate::context::{internal, token_failure};
+use crate::keyring::may_pass_by_value;
 use crate::transport::random_bytes;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
@@ -12,8 +13,8 @@ use cryptoki_sys::{
     CKR_UNWRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Generation,
-    KeyAlgorithm, Mechanism, ObjectClass, ObjectId, SessionObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, FipsMixed,
+    Generation, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, SessionObjectId,
 };
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
@@ -123,10 +124,14 @@ impl Objects {
             Some(state) => self.created(self.wait_finished(change.request, state).await?)?,
             None => {
                 let source = self.cx.run_until(until, Box::pin(self.plan_create(by, caller))).await?;
-                let created = self.create_and_replicate(context, &source, call.owner(), until).await;
+                let created = match self.check_own_abilities(call) {
+                    Ok(()) => self.create_and_replicate(context, &source, call.owner(), until).await,
+                    Err(refusal) => Err(refusal),
+                };
                 match created.map_err(|failure| self.explain_missing_key(&call.request, failure)) {
-                    Err(refusal) if refusal.kind == FailureKind::Unsupported => {
-                        let source = Box::pin(self.delegate_creation(call, refusal, until)).await?;
+                    Err(refusal) if refusal.needs_another_token() => {
+                        let created = Box::pin(self.delegate_creation(call, refusal, until)).await?;
+                        let source = ObjectSource::Delegated(created);
                         self.create_and_replicate(context, &source, call.owner(), until).await?
                     }
                     created => created?,
@@ -187,11 +192,11 @@ impl Objects {
 
     /// Creates session objects. Nothing of them is stored here.
     async fn create_session_objects(&self, source: &ObjectSource) -> ApiResult<Vec<CreatedObject>> {
-        self.check_key_type(source.key_algorithm())?;
+        self.check_session_key_type(source.key_algorithm())?;
         let (generation, contents) = self.create_local_objects(source).await?;
-        // The type of an unwrapped or derived key is only known now. All members must be able to import it.
+        // The type of an unwrapped or derived key is only known now.
         for content in contents.iter().filter(|content| content.record.class.is_resident()) {
-            self.check_key_type(content.record.algorithm)?;
+            self.check_session_key_type(content.record.algorithm)?;
         }
         let seal = |mut content: EnvelopeContent| {
             let unique = self.new_session_name()?;
@@ -204,6 +209,26 @@ impl Objects {
             })
         };
         contents.into_iter().map(seal).collect()
+    }
+
+    /// Like [`Objects::check_key_type`], but one member that supports the type is enough, because the others delegate
+    /// the uses of a session key. `fips_mixed` still applies.
+    fn check_session_key_type(&self, algorithm: Option<KeyAlgorithm>) -> ApiResult<()> {
+        let has_holder = |key: KeyAlgorithm| {
+            self.cx.state.read(|state| {
+                let tokens = || state.members().map(|(_, row)| &row.info.profile);
+                state.feature_level() >= key.feature_level()
+                    && tokens().any(|token| token.supports(key, may_pass_by_value(state, key)).is_ok())
+                    && (state.options().fips_mixed == FipsMixed::Exclude
+                        || tokens().all(|token| token.check_approved(key).is_ok()))
+            })
+        };
+        match self.check_key_type(algorithm) {
+            Err(refusal) if refusal.kind == FailureKind::Refused && algorithm.is_some_and(has_holder) => {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
     }
 
     pub(super) fn new_session_name(&self) -> ApiResult<SessionObjectId> {

@@ -60,6 +60,7 @@ impl Objects {
             // This may require waiting.
             Err(failure) if failure.is_not_found() && self.cx.needs_lease() => None,
             Err(failure) if failure.kind == FailureKind::Unsupported => None,
+            Err(failure) if failure.is_token_limit() && self.has_other_kind_of_token() => None,
             Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.is_doubtful() => {
                 Some(Err(failure))
             }
@@ -77,6 +78,7 @@ impl Objects {
     ) -> Result<SlotAnswer, SlotError> {
         let usage = KeyUsage::from(kind);
         let caller = self.check_call(call)?;
+        self.check_own_abilities(call)?;
         if let KeyRef::Object(object) = key
             && self.cx.active_content(*object).is_none()
         {

@@ -1,19 +1,19 @@
-//! Delegates a call that this member's token may not or cannot execute to a member whose token can: the use of
-//! a key or mechanism that is not approved in FIPS mode, or the creation of a key of an unsupported type.
+//! Delegates a call that this member's token may not or cannot execute to a member whose token can: it lacks the key,
+//! the mechanism or a parameter, is in FIPS mode, or only imports keys of this type.
 
-use super::create::ObjectSource;
+use super::delegates::Delegates;
 use super::{Objects, SlotError, attempt_limit, to_slot_result};
 use crate::context::{calls, internal, unexpected_answer};
 use crate::router::Losses;
 use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::sealed;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{EnvelopeContent, Generation, MemberId};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, CreateMethod, FailureKind, KeyRef, Persistence, RetryAdvice, SlotAnswer,
-    SlotCall, SlotReply, SlotRequest,
+    Answer, ApiError, ApiResult, CreateMethod, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall,
+    SlotReply, SlotRequest,
 };
-use keyraft_state::SyncState;
+use keyraft_state::{Member, State, SyncState};
 use std::time::Instant;
 
 impl Objects {
@@ -30,8 +30,41 @@ impl Objects {
         exclusion.map_or(failure, |text| ApiError::new(FailureKind::Unsupported, text))
     }
 
-    /// Asks the other in-sync members in turn, standby members last, after `by` has refused a call as
-    /// unsupported. `by` is set to the member that executed it.
+    /// Refuses a call for which this member's token is known to lack something that another member's has. If all lack
+    /// it, the token answers with its own code.
+    pub(super) fn check_own_abilities(&self, call: &SlotCall) -> ApiResult<()> {
+        let Some((mechanism, function)) = call.request.key_use().filter(|_| !call.to_member_slot) else {
+            return Ok(());
+        };
+        let own = self.token.profile();
+        let Some(missing) = own.missing_ability(mechanism, function) else { return Ok(()) };
+        let is_able = |row: &Member| row.info.profile.missing_ability(mechanism, function).is_none();
+        if !self.cx.state.read(|state| state.members().any(|(id, row)| id != self.cx.me && is_able(row))) {
+            return Ok(());
+        }
+        let (me, mode) = (self.cx.named(self.cx.me), if own.fips { " in FIPS mode" } else { "" });
+        let text = format!("the token of {me} does not support {missing} for this function{mode}");
+        Err(ApiError::new(FailureKind::Unsupported, text))
+    }
+
+    pub(super) fn has_other_kind_of_token(&self) -> bool {
+        self.cx.state.read(|state| state.members().any(|(id, _)| !has_same_kind(state, id, self.cx.me)))
+    }
+
+    /// Executes a call here, unless it needs another token. `by` is set to the member that executed it.
+    pub async fn execute_or_delegate(&self, call: &SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
+        let until = self.cx.clock.now() + call.time_left();
+        *by = self.cx.me;
+        match self.slot_here(call).await {
+            Err(refusal) if refusal.needs_another_token() => {
+                Box::pin(self.delegate(call, Losses::of_call(call), refusal, until, by)).await
+            }
+            result => result,
+        }
+    }
+
+    /// Asks the other in-sync members that may be able to execute a call in turn, standby members last, after `by` has
+    /// refused it. `by` is set to the member that executed it.
     pub(super) async fn delegate(
         &self,
         call: &SlotCall,
@@ -40,32 +73,35 @@ impl Objects {
         until: Instant,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
-        let members = self.serving.in_serving_order(*by);
-        let mut unavailable = self.cx.state.read(|state| {
-            let mut away = state.members().filter(|(_, row)| row.sync_state != SyncState::InSync);
-            away.find(|(_, row)| !row.info.profile.fips).map(|(member, _)| format!("{member} is not in sync"))
-        });
-        let send = |member, lost| self.delegate_to(member, self.router.next_attempt(call, lost, until));
-        let accept = |member, result: ApiResult<Answer>| match result {
-            Err(failure) if failure.kind == FailureKind::Unsupported => None,
-            Err(failure) if failure.retry_advice() != RetryAdvice::Fail => {
-                unavailable = Some(failure.message);
-                None
+        let (members, state) = (self.serving.in_serving_order(*by), self.cx.state.read(State::clone));
+        let token = |member| state.member(member).map(|row| &row.info.profile);
+        let mut delegates = Delegates::new(&call.request, token(*by), refusal);
+        for (member, row) in state.members().filter(|(_, row)| row.sync_state != SyncState::InSync) {
+            // An equal token can only help with a key that this one lacks.
+            let may_differ = !has_same_kind(&state, member, *by)
+                || !row.info.profile.fips && call.request.key_use().is_some();
+            if may_differ && delegates.may_execute(&row.info.profile) {
+                delegates
+                    .add(None, ApiError::new(FailureKind::NotInSync, format!("{member} is not in sync")));
             }
-            result => Some((member, result)),
-        };
-        if let Some((member, result)) = losses.try_in_turn(members, send, accept).await? {
+        }
+        for member in members {
+            if !token(member).is_some_and(|token| delegates.may_execute(token)) {
+                continue;
+            }
+            let result =
+                match self.delegate_to(member, self.router.next_attempt(call, losses.total(), until)).await {
+                    Err(failure) => {
+                        losses.count(&failure)?;
+                        let Some(failure) = delegates.add(token(member), failure) else { continue };
+                        Err(failure)
+                    }
+                    answer => answer,
+                };
             *by = member;
             return result;
         }
-        Err(match unavailable {
-            // Callers repeat the call after this kind, and do not count it against this member.
-            Some(why) => ApiError::new(
-                FailureKind::NotPrimary { primary: None },
-                format!("{refusal}. No other member can do this now: {why}"),
-            ),
-            None => ApiError::new(FailureKind::Refused, format!("{refusal}. No other member can do this")),
-        })
+        Err(delegates.end())
     }
 
     async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
@@ -89,7 +125,7 @@ impl Objects {
         call: &SlotCall,
         refusal: ApiError,
         until: Instant,
-    ) -> Result<ObjectSource, SlotError> {
+    ) -> Result<Vec<(Generation, EnvelopeContent)>, SlotError> {
         // The other member has to know the current generation, options and members.
         let call = SlotCall { seen: self.cx.state.read(|state| state.applied()), ..call.clone() };
         let mut by = self.cx.me;
@@ -115,7 +151,7 @@ impl Objects {
                 .map_err(|error| internal(format!("the key that {by} created is unreadable: {error}")))?;
             Ok((sealed.generation, content))
         });
-        Ok(ObjectSource::Delegated(opened.collect::<ApiResult<_>>()?))
+        Ok(opened.collect::<ApiResult<_>>()?)
     }
 
     /// Executes a delegated call with all checks of an ordinary one. It is not passed on again.
@@ -134,6 +170,7 @@ impl Objects {
     async fn delegated_answer(&self, call: &SlotCall) -> Result<SlotAnswer, SlotError> {
         self.wait_for_seen_index(call).await?;
         let caller = CallerContext { delegated: true, ..self.check_call(call)? };
+        self.check_own_abilities(call)?;
         match &call.request {
             SlotRequest::Use { key, kind, mechanism, data } => {
                 self.slot_use(key, kind, mechanism, &data.0, caller).await
@@ -151,6 +188,11 @@ impl Objects {
                 }
                 Ok(SlotAnswer::Created(created))
             }
+            SlotRequest::SetAttributes { key: KeyRef::Object(object), attributes, .. }
+                if call.who.is_operator() =>
+            {
+                Ok(SlotAnswer::Created(vec![self.release_for_primary(*object, attributes).await?]))
+            }
             _ => {
                 Err(ApiError::new(FailureKind::BadRequest, "only the work of a token can be delegated")
                     .into())
@@ -163,6 +205,12 @@ impl Objects {
     pub(super) fn check_may_serve(&self, caller: CallerContext) -> ApiResult<()> {
         if caller.delegated { self.serving.check_may_answer() } else { self.serving.check_may_use_keys() }
     }
+}
+
+/// True if the tokens of two members can be expected to refuse the same calls.
+pub(super) fn has_same_kind(state: &State, one: MemberId, other: MemberId) -> bool {
+    let rows = state.member(one).zip(state.member(other));
+    rows.is_some_and(|(one, other)| one.info.profile.is_same_kind(&other.info.profile))
 }
 
 /// The keys that a token needs for a request.

@@ -29,7 +29,7 @@ impl FallbackOutcome {
                 None
             }
             // After a doubtful error, this member's own answer stands unless another token can execute the call.
-            Err(refusal) if refusal.kind == FailureKind::Unsupported && self.doubtful => None,
+            Err(refusal) if refusal.needs_another_token() && self.doubtful => None,
             final_result => Some(final_result),
         }
     }

@@ -28,8 +28,7 @@ impl Objects {
         let (user_pin, so_pin) = self.logins.pin_states(&call.who);
         let info = self.cx.state.read(|state| {
             let group = state.group()?;
-            let shared =
-                mechanisms::offered(state.members().map(|(_, row)| &row.info.profile), state.feature_level());
+            let shared = mechanisms::of_group(state);
             let weak = state.options().weak_keys == WeakKeys::Allow;
             Some(SlotInfo {
                 group: group.id,

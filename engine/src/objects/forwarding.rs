@@ -1,5 +1,6 @@
 //! Decides which other members get a call that this one cannot execute.
 
+use super::delegation::has_same_kind;
 use super::fallback::FallbackOutcome;
 use super::{Objects, attempt_limit, is_change};
 use crate::context::internal;
@@ -21,7 +22,7 @@ impl Objects {
             // The caller may reach members that this one is cut off from.
             Err(failure) if call.ranked && failure.kind == FailureKind::NoQuorum => return Err(failure),
             Err(failure) if failure.retry_advice() != RetryAdvice::Fail => failure,
-            Err(refusal) if refusal.kind == FailureKind::Unsupported => {
+            Err(refusal) if refusal.needs_another_token() => {
                 *by = self.cx.me;
                 return Box::pin(self.delegate(&call, Losses::of_call(&call), refusal, until, by)).await;
             }
@@ -61,6 +62,13 @@ impl Objects {
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
         let is_standby = outcome.is_standby();
+        let mut members = self.serving.in_serving_order(self.cx.me);
+        if outcome.is_doubtful() {
+            // Some tokens refuse a parameter with such a code, and an equal token would only confirm that.
+            self.cx
+                .state
+                .read(|state| members.sort_by_key(|member| has_same_kind(state, *member, self.cx.me)));
+        }
         let send = |member, lost| async move {
             let is_late = || self.cx.clock.now() >= until;
             // A connection that the cut ends must not count as a member that this call has crashed.
@@ -77,7 +85,7 @@ impl Objects {
             outcome.add(result)
         };
         let mut losses = Losses::of_call(call);
-        match losses.try_in_turn(self.serving.in_serving_order(self.cx.me), send, accept).await? {
+        match losses.try_in_turn(members, send, accept).await? {
             Some(Ok(answer)) => {
                 if outcome.is_doubtful() {
                     self.token.report_suspected_failure();
@@ -85,14 +93,13 @@ impl Objects {
                 self.confirm_empty_search(&self.router.next_attempt(call, losses.total(), until), answer)
                     .await
             }
-            Some(Err(refusal)) if refusal.kind == FailureKind::Unsupported => {
+            Some(Err(refusal)) if refusal.needs_another_token() => {
                 self.delegate(call, losses, refusal, until, by).await
             }
             Some(Err(failure)) => Err(failure),
             // After the timeout of the active members, this standby member may serve itself.
             None if is_standby => {
-                *by = self.cx.me;
-                self.slot_here(&self.router.next_attempt(call, call.members_lost, until)).await
+                self.execute_or_delegate(&self.router.next_attempt(call, call.members_lost, until), by).await
             }
             None => Err(outcome.end()),
         }

@@ -1,17 +1,18 @@
 //! Gives a key its owner: when a client registers it, and when an operator releases it.
 
-use super::Objects;
 use super::create::ObjectSource;
-use crate::context::token_failure;
+use super::{Objects, SlotError, by_operator};
+use crate::context::{token_failure, unexpected_answer};
 use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::template::ImportedObject;
 use crate::virtual_slot::{key_owner, template};
-use cryptoki_sys::CKR_ATTRIBUTE_READ_ONLY;
+use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    WrapAlgorithm,
+    ObjectId, WrapAlgorithm,
 };
-use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, SlotRequest};
+use std::time::Instant;
 
 impl Objects {
     /// Checks a C_CreateObject whose caller becomes the owner of the key.
@@ -39,6 +40,46 @@ impl Objects {
 
     /// The next version of a key that an operator releases to a client. Runs at the primary.
     pub(super) async fn release_key(
+        &self,
+        change: Change,
+        name: ContentKey,
+        old: EnvelopeContent,
+        client: &ApplicationName,
+        until: Instant,
+    ) -> ApiResult<EnvelopeContent> {
+        let refusal = match self.release_here(name, old, client).await {
+            Err(refusal) if refusal.needs_another_token() => refusal,
+            result => return result,
+        };
+        let attributes = [(A::OWNER, V::Bytes(client.to_string().into_bytes()))].into();
+        let call =
+            by_operator(SlotRequest::SetAttributes { change, key: KeyRef::Object(name.object), attributes });
+        // If that member has read a later version, the log rejects the replacement of this one.
+        match self.delegate_creation(&call, refusal, until).await.map(|mut released| released.pop()) {
+            Ok(Some((_, content))) => Ok(content),
+            Err(SlotError::Failed(failure)) => Err(failure),
+            Ok(None) | Err(SlotError::Unknown(_)) => Err(unexpected_answer("a member")),
+        }
+    }
+
+    /// The same for a primary whose token cannot read the key, encrypted like a session object.
+    pub(super) async fn release_for_primary(
+        &self,
+        object: ObjectId,
+        change: &Attributes,
+    ) -> ApiResult<CreatedObject> {
+        let client = key_owner::released_to(change).ok_or_else(|| {
+            ApiError::new(FailureKind::BadRequest, "of all changes, only a release can be delegated")
+        })?;
+        let name = self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID).await?;
+        let content = self.release_here(name, self.keyring.content(name)?, &client).await?;
+        let temporary = self.new_session_name()?;
+        let key = self.seal_session(temporary, self.keyring.writable_generation().await?, content)?;
+        self.session_objects.lock().forget(temporary);
+        Ok(CreatedObject { key, record: None, warnings: Vec::new() })
+    }
+
+    async fn release_here(
         &self,
         name: ContentKey,
         old: EnvelopeContent,

@@ -5,6 +5,7 @@
 mod attributes; // changes and deletes objects
 mod create; // creates objects
 mod crypto_ops; // operations with keys
+mod delegates; // which members get a refused call (pure)
 mod delegation; // calls that need another member's token
 mod delete; // deletes objects
 mod encapsulation; // checks encapsulations
@@ -31,7 +32,6 @@ use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::serving::Serving;
 use crate::transport::random_bytes;
-use crate::virtual_slot::mechanisms::offered_one;
 use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::sealed;
 use crate::virtual_slot::sealed::{DecryptedSessionObjects, Opened};
@@ -39,7 +39,7 @@ use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use futures::FutureExt;
 use keyraft_core::domain::{
     ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, LoginForChanges, Mechanism, ObjectId,
-    Principal, SessionObjectId, UseKind, is_slow_signature,
+    Principal, SessionObjectId, SupportedMechanism, UseKind, is_slow_signature,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -176,6 +176,10 @@ impl Objects {
             _ => {}
         }
         let caller = self.check_call(call)?;
+        // The primary finishes a change itself, and delegates only the work of the token.
+        if !is_change(&call.request) {
+            self.check_own_abilities(call)?;
+        }
         match &call.request {
             SlotRequest::Read(object) => self.slot_read(*object, caller).await,
             SlotRequest::ReadAhead { object, next } => self.slot_read_ahead(*object, next, caller).await,
@@ -213,8 +217,7 @@ impl Objects {
 
     /// Checks a call before it is executed, and determines the role of the caller. The common rules for all
     /// calls are enforced here: changes of token objects need a login, and the slot must support the
-    /// mechanism. An operator may use the mechanisms that only some members support, with keys that only
-    /// these have.
+    /// mechanism. An operator may also use a mechanism that no token lists.
     pub fn check_call(&self, call: &SlotCall) -> ApiResult<CallerContext> {
         let role = self.logins.ticket_role(call)?;
         if role.is_none()
@@ -225,12 +228,15 @@ impl Objects {
             self.quotas.warn_about_client(Event::ChangeWithoutLogin, &call.who, &text);
             return Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text));
         }
-        if let Some((number, function)) = call.request.key_use().filter(|_| !call.who.is_operator()) {
-            let mechanism_info = self.cx.state.read(|state| {
-                let members = || state.members().filter(|(id, _)| !call.to_member_slot || *id == self.cx.me);
-                offered_one(|| members().map(|(_, row)| &row.info.profile), number)
+        if let Some((&Mechanism { number, .. }, function)) =
+            call.request.key_use().filter(|_| !call.who.is_operator())
+        {
+            let is_listed = self.cx.state.read(|state| {
+                let mut members = state.members().filter(|(id, _)| !call.to_member_slot || *id == self.cx.me);
+                members.any(|(_, row)| row.info.profile.lists(number, function))
             });
-            if mechanism_info.is_none_or(|info| info.flags & function == 0) {
+            if !is_listed || SupportedMechanism::find(number).is_none_or(|row| row.functions & function == 0)
+            {
                 let text = format!("mechanism {number:#x} is not supported for this function");
                 return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, text));
             }

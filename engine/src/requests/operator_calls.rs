@@ -8,7 +8,7 @@ use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, FailureKind, OperatorCall, RetryAdvice, SlotCall,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, OperatorCall, RetryAdvice, SlotCall, SlotRequest,
 };
 
 fn slot_call(call: OperatorCall) -> SlotCall {
@@ -40,7 +40,10 @@ impl Dispatcher {
                 let limit = attempt_limit(&call.request, self.cx.timeouts);
                 self.router.forward_to(member, ClientRequest::Operator(Box::new(call)), limit).await
             }
-            None if is_change || call.request.key_use().is_some() => {
+            None if is_change
+                || call.request.key_use().is_some()
+                || matches!(call.request, SlotRequest::Create { .. }) =>
+            {
                 self.operator_call_anywhere(slot_call(call), by).await
             }
             _ => self.operator_call_here(call).await,

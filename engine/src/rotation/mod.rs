@@ -17,7 +17,7 @@ use crate::router::Losses;
 use crate::serving::Serving;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiResult, RotationAnswer, RotationRequest};
+use keyraft_protocol::{ApiError, ApiResult, RetryAdvice, RotationAnswer, RotationRequest};
 use keyraft_state::{Command, RotationChange};
 use keyraft_token::Token;
 use std::path::PathBuf;
@@ -76,19 +76,22 @@ impl Rotation {
     }
 
     /// The first successful answer of this member or another in-sync member. Otherwise this member's error,
-    /// unless the request has cost two members.
+    /// unless its token never can do this and another one may later, or the request has cost two members.
     async fn ask_any_member(&self, request: RotationRequest) -> ApiResult<RotationAnswer> {
-        let own = self.answer_rotation_request(self.cx.me, request.clone()).await;
+        let mut own = self.answer_rotation_request(self.cx.me, request.clone()).await;
         if own.is_ok() {
             return own;
         }
         let send = |member, _| self.send_rotation_request(member, request.clone());
         let accept = |member: MemberId, result: ApiResult<RotationAnswer>| {
-            result
-                .inspect_err(
-                    |failure| tracing::debug!(%member, %failure, "a member could not rewrap an object"),
-                )
-                .ok()
+            let Err(failure) = result else { return result.ok() };
+            tracing::debug!(%member, %failure, "a member could not rewrap an object");
+            if own.as_ref().is_err_and(ApiError::needs_another_token)
+                && failure.retry_advice() != RetryAdvice::Fail
+            {
+                own = Err(failure);
+            }
+            None
         };
         let answer =
             Losses::default().try_in_turn(self.serving.in_serving_order(self.cx.me), send, accept).await;

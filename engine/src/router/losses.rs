@@ -30,7 +30,7 @@ impl Losses {
     }
 
     /// Counts a lost member if that is why an attempt has failed. An error if no other member may get the request.
-    pub(super) fn count(&mut self, failure: &ApiError) -> ApiResult<()> {
+    pub fn count(&mut self, failure: &ApiError) -> ApiResult<()> {
         if failure.kind != FailureKind::MemberLost {
             return Ok(());
         }

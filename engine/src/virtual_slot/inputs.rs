@@ -59,7 +59,7 @@ pub fn check_wrap(
         let text = format!(
             "this token would append zeros to a key of type {key}, and unwrap another key: wrap it with RSA"
         );
-        return Err(ApiError::pkcs11(CKR_KEY_SIZE_RANGE, text));
+        return Err(ApiError::pkcs11(CKR_KEY_SIZE_RANGE, text).token_limit());
     }
     Ok(())
 }

@@ -1,38 +1,45 @@
-//! The mechanisms that all members' tokens have and that groups support.
+//! The mechanisms that at least one member's token has and that groups support.
 
-use cryptoki_sys::CKM_RSA_PKCS_KEY_PAIR_GEN;
+use cryptoki_sys::{CKF_HW, CKM_RSA_PKCS_KEY_PAIR_GEN};
 use keyraft_core::domain::{
-    FeatureLevel, MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS, fips,
+    FeatureLevel, MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS,
 };
+use keyraft_state::{State, SyncState};
+use std::collections::BTreeMap;
 
-/// The mechanisms of a slot with these members, in a group at this level. See [`offered_one`].
+/// The mechanisms of the group's slot: those of the members in sync. A token that generates IVs always counts, because
+/// an application that relies on it would otherwise encrypt with its zeroed IV.
+pub fn of_group(state: &State) -> Vec<MechanismInfo> {
+    let rows = state.members().map(|(_, row)| row);
+    let serving = rows.filter(|row| row.sync_state == SyncState::InSync || row.info.profile.generates_ivs());
+    offered(serving.map(|row| &row.info.profile), state.feature_level())
+}
+
+/// The mechanisms of a slot with these members, in a group at this level, by number. Each has the key sizes and the
+/// functions of any member.
 pub fn offered<'a>(
     members: impl Iterator<Item = &'a TokenCapabilities>,
     level: FeatureLevel,
 ) -> Vec<MechanismInfo> {
-    let members: Vec<_> = members.collect();
-    let candidates =
-        members.iter().min_by_key(|member| member.fips).map_or(&[][..], |member| &member.mechanisms);
-    let is_usable = |info: &&MechanismInfo| {
+    let is_usable = |info: &MechanismInfo| {
         level >= FeatureLevel::POST_QUANTUM
             || SupportedMechanism::find(info.number).is_some_and(|row| !row.is_post_quantum())
     };
-    candidates
-        .iter()
-        .filter(is_usable)
-        .filter_map(|info| offered_one(|| members.iter().copied(), info.number))
-        .collect()
-}
-
-/// What the members have in common of one mechanism. Members in FIPS mode delegate what is not approved, so for
-/// such a mechanism only the other members count, if there are any.
-pub fn offered_one<'a, I: Iterator<Item = &'a TokenCapabilities>>(
-    members: impl Fn() -> I,
-    number: u64,
-) -> Option<MechanismInfo> {
-    let is_delegated = || !fips::is_fully_approved(number) && members().any(|member| !member.fips);
-    let executing = members().filter(|member| !(member.fips && is_delegated()));
-    shared_one(executing.map(|member| &member.mechanisms[..]), number)
+    let listed = members.flat_map(|member| member.mechanisms.iter().copied());
+    let mut all = BTreeMap::new();
+    for theirs in listed.filter_map(SupportedMechanism::offer).filter(is_usable) {
+        let ours = all.entry(theirs.number).or_insert(theirs);
+        ours.min_key = ours.min_key.min(theirs.min_key);
+        ours.max_key = ours.max_key.max(theirs.max_key);
+        // CKF_HW is a promise about every call.
+        ours.flags = (ours.flags | theirs.flags) & !((ours.flags ^ theirs.flags) & CKF_HW);
+    }
+    if let Some(info) = all.get_mut(&CKM_RSA_PKCS_KEY_PAIR_GEN) {
+        let [smallest, .., largest] = RSA_BITS.map(u64::from);
+        info.min_key = info.min_key.max(smallest);
+        info.max_key = info.max_key.min(largest);
+    }
+    all.into_values().collect()
 }
 
 /// The same list for a group that allows weak keys.
@@ -41,32 +48,6 @@ pub fn with_weak_keys(mut shared: Vec<MechanismInfo>) -> Vec<MechanismInfo> {
         info.min_key = WEAK_RSA_BITS.into();
     }
     shared
-}
-
-/// The common part of one mechanism: the largest minimum key size, the smallest maximum key size, and the
-/// common flags. None if a token does not have the mechanism, or if groups do not support it. The members'
-/// lists are sorted by number.
-fn shared_one<'a>(
-    members: impl IntoIterator<Item = &'a [MechanismInfo]>,
-    number: u64,
-) -> Option<MechanismInfo> {
-    let mut shared: Option<MechanismInfo> = None;
-    for member in members {
-        let theirs = member.binary_search_by_key(&number, |info| info.number).ok().map(|at| member[at])?;
-        shared = Some(shared.map_or(theirs, |ours| MechanismInfo {
-            number,
-            min_key: ours.min_key.max(theirs.min_key),
-            max_key: ours.max_key.min(theirs.max_key),
-            flags: ours.flags & theirs.flags,
-        }));
-    }
-    let mut info = SupportedMechanism::offer(shared?)?;
-    if info.number == CKM_RSA_PKCS_KEY_PAIR_GEN {
-        let [smallest, .., largest] = RSA_BITS.map(u64::from);
-        info.min_key = info.min_key.max(smallest);
-        info.max_key = info.max_key.min(largest);
-    }
-    Some(info)
 }
 
 #[cfg(test)]
@@ -94,16 +75,16 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn member_in_fips_mode_limits_only_the_approved_mechanisms() {
+    fn member_in_fips_mode_takes_no_mechanism_away() {
         let [md5, ecdsa, hashed] =
             [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
         let members = [token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false)];
-        assert_eq!(offered(members.iter(), FeatureLevel::FIRST), [md5, ecdsa]);
+        assert_eq!(offered(members.iter(), FeatureLevel::FIRST), [md5, ecdsa, hashed]);
         assert_eq!(offered(members[..1].iter(), FeatureLevel::FIRST), [ecdsa]);
     }
 
     #[test]
-    fn slot_offers_only_mechanisms_that_all_members_share() {
+    fn slot_offers_the_supported_mechanisms_of_any_member() {
         let one = [
             info(0, 512, 16384, 0x1_0000),
             info(1, 512, 4096, CKF_SIGN | 0x100),
@@ -114,14 +95,15 @@ pub(crate) mod tests {
         ];
         let two = [
             info(0, 1024, 16384, 0x1_0000),
-            info(1, 1024, 8192, CKF_SIGN),
+            info(1, 1024, 8192, CKF_SIGN | CKF_HW),
             info(0x120, 0, 0, 0x8000),
             info(0x291, 0, 0, CKF_SIGN),
             info(0x8000_0001, 0, 0, 0x8_0000),
         ];
         let found = offered([token(&one, false), token(&two, false)].iter(), FeatureLevel::FIRST);
-        assert_eq!(found, [info(0, 2048, 4096, 0x1_0000), info(1, 1024, 4096, CKF_SIGN)]);
+        let [rsa, ecdsa] = [info(1, 512, 8192, CKF_SIGN | 0x100), one[4]];
+        assert_eq!(found, [info(0, 2048, 4096, 0x1_0000), rsa, ecdsa]);
         assert_eq!(offered([].iter(), FeatureLevel::FIRST), []);
-        assert_eq!(with_weak_keys(found), [info(0, 1024, 4096, 0x1_0000), info(1, 1024, 4096, CKF_SIGN)]);
+        assert_eq!(with_weak_keys(found), [info(0, 1024, 4096, 0x1_0000), rsa, ecdsa]);
     }
 }

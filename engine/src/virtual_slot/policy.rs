@@ -8,8 +8,8 @@ use cryptoki_sys::{
     CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN, CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, MechanismError, ObjectClass,
-    SupportedMechanism, UseKind,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, Mechanism, MechanismError,
+    ObjectClass, SupportedMechanism, UseKind,
 };
 use keyraft_protocol::{ApiError, ApiResult, Role};
 
@@ -143,7 +143,7 @@ pub fn may_use(
     if !traits.state.permits(usage.flag()) {
         return Err(ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, format!("the key is {}", traits.state)));
     }
-    if !traits.allowed.is_empty() && !traits.allowed.contains(&mechanism) {
+    if !traits.allowed.is_empty() && !traits.allowed.contains(&Mechanism::standard_number(mechanism)) {
         return Err(ApiError::pkcs11(
             CKR_MECHANISM_INVALID,
             "CKA_ALLOWED_MECHANISMS does not contain the mechanism",

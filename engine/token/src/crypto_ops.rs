@@ -9,11 +9,11 @@ use super::tag::Tag;
 use super::template::Template;
 use super::token_state::TokenInner;
 use super::{Inventory, Result, TokenError, UsedKey, trim};
-use cryptoki_sys::{CKF_WRAP, CKR_SIGNATURE_INVALID};
+use cryptoki_sys::{CKF_WRAP, CKM_AES_GCM, CKR_SIGNATURE_INVALID};
 use keyraft_core::domain::input_lengths::{data_max_bytes, fits_counter};
 use keyraft_core::domain::{
-    AttributeType as A, Mechanism, MechanismError, Parameters, UseKind, is_slow_signature,
-    oaep_overhead_bytes,
+    AttributeType as A, CKM_KEYRAFT_AES_GCM, Mechanism, MechanismError, Parameters, UseKind,
+    is_slow_signature, oaep_overhead_bytes,
 };
 use keyraft_core::limits;
 use std::collections::BTreeMap;
@@ -33,6 +33,15 @@ impl TokenInner {
             return Err(TokenError::TooLong(data.len()));
         }
         check_mechanism(&self.state.profile, mechanism, kind.function(), data)?;
+        match (mechanism.number, kind) {
+            (CKM_AES_GCM, UseKind::Encrypt) if self.state.profile.generates_ivs() => {
+                return Err(TokenError::GeneratesIvs);
+            }
+            (CKM_KEYRAFT_AES_GCM, _) if !self.state.profile.generates_ivs() => {
+                return Err(MechanismError::NotSupported(mechanism.number).into());
+            }
+            _ => {}
+        }
         if is_slow_signature(kind, mechanism) && self.state.profile.is_embedded() {
             // This token copies the key in C_SignInit. So imports, and the calls behind them, need not wait for seconds.
             let mut raw = RawMechanism::new(mechanism);

@@ -159,6 +159,11 @@ pub enum TokenError {
     /// The token is in FIPS mode, and may not use the mechanism with this name in this way.
     #[error("the token is in FIPS mode, and this use of {0} is not approved")]
     NotApproved(&'static str),
+    /// The token does not encrypt with an IV of the caller.
+    #[error(
+        "the token generates the IVs of AES-GCM: pass 12 zero bytes to a current module, or leave the IV to keyraft"
+    )]
+    GeneratesIvs,
     /// A key in the token differs from the original.
     #[error("the key in the token differs from the group's record: {0}")]
     Differs(&'static str),
@@ -297,7 +302,7 @@ impl TokenError {
                 TokenErrorCause::Caller(CKR_ATTRIBUTE_VALUE_INVALID)
             }
             Self::KeyLength(_) => TokenErrorCause::Caller(CKR_KEY_SIZE_RANGE),
-            Self::Mechanism(MechanismError::BadParameter(_)) => {
+            Self::Mechanism(MechanismError::BadParameter(_)) | Self::GeneratesIvs => {
                 TokenErrorCause::Caller(CKR_MECHANISM_PARAM_INVALID)
             }
             Self::Mechanism(MechanismError::KeyTooSmall) => TokenErrorCause::Caller(CKR_KEY_SIZE_RANGE),

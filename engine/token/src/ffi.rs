@@ -160,7 +160,7 @@ impl Module {
     }
 
     /// The token's mechanisms, by number. An incomplete list is an error, because the group supports only
-    /// what all members list.
+    /// what its members list.
     pub fn mechanisms(&self, slot: u64) -> CallResult<Vec<MechanismInfo>> {
         let mut count = 0;
         call!(self, C_GetMechanismList(slot, null_mut(), &raw mut count))?;
@@ -491,7 +491,12 @@ impl Session {
         // Some tokens read the parameter only when they get the data, so it lives until then.
         let mut raw = RawMechanism::new(mechanism);
         self.begin(operation, &mut raw, key)?;
-        self.finish(operation, mechanism.number, data)
+        let output = self.finish(operation, mechanism.number, data)?;
+        if matches!(operation, Operation::Encrypt) {
+            raw.with_generated_iv(mechanism, output)
+        } else {
+            Ok(output)
+        }
     }
 
     /// The first half of [`Session::run`].

@@ -37,11 +37,9 @@ pub(super) fn check_mechanism(
 ) -> Result<()> {
     SupportedMechanism::check(mechanism, function)?;
     // A token may be stricter than the table, and omit a mechanism that is approved for legacy use.
-    let is_listed = || {
-        let at = profile.mechanisms.binary_search_by_key(&mechanism.number, |info| info.number);
-        at.is_ok_and(|at| profile.mechanisms[at].flags & function != 0)
-    };
-    if !profile.fips || fips::is_approved_use(mechanism, function, data) && is_listed() {
+    if !profile.fips
+        || fips::is_approved_use(mechanism, function, data) && profile.lists(mechanism.number, function)
+    {
         return Ok(());
     }
     Err(TokenError::NotApproved(SupportedMechanism::find(mechanism.number).map_or("it", |row| row.name)))

@@ -1,14 +1,15 @@
 //! Templates and mechanisms as C structures, together with the data that they point to.
 
+use super::error::{CallResult, Fault};
 use super::template::Template;
 use cryptoki_sys::{
     CK_AES_CBC_ENCRYPT_DATA_PARAMS, CK_AES_CTR_PARAMS, CK_ATTRIBUTE, CK_BBOOL, CK_CCM_PARAMS,
     CK_ECDH1_DERIVE_PARAMS, CK_EDDSA_PARAMS, CK_GCM_PARAMS, CK_HASH_SIGN_ADDITIONAL_CONTEXT, CK_HKDF_PARAMS,
     CK_KEY_DERIVATION_STRING_DATA, CK_MECHANISM, CK_RSA_AES_KEY_WRAP_PARAMS, CK_RSA_PKCS_OAEP_PARAMS,
     CK_RSA_PKCS_PSS_PARAMS, CK_SIGN_ADDITIONAL_CONTEXT, CK_ULONG, CKF_HKDF_SALT_DATA, CKF_HKDF_SALT_NULL,
-    CKZ_DATA_SPECIFIED,
+    CKR_MECHANISM_PARAM_INVALID, CKZ_DATA_SPECIFIED,
 };
-use keyraft_core::domain::{AttributeType, AttributeValue, Mechanism, Parameters};
+use keyraft_core::domain::{AttributeType, AttributeValue, CKM_KEYRAFT_AES_GCM, Mechanism, Parameters};
 use std::any::Any;
 use std::ffi::c_void;
 use std::ptr::null_mut;
@@ -72,7 +73,7 @@ impl RawTemplate {
 /// A mechanism as a C structure, with the parameters that it points to.
 pub(super) struct RawMechanism {
     raw: CK_MECHANISM,
-    _data: ParameterData,
+    data: ParameterData,
 }
 
 impl RawMechanism {
@@ -82,12 +83,34 @@ impl RawMechanism {
             Parameters::Bytes(value) => (data.buffer(value).cast(), length(value)),
             other => data.structure(other).map_or((null_mut(), 0), |structure| data.keep(structure)),
         };
-        let raw = CK_MECHANISM { mechanism: mechanism.number, pParameter: pointer, ulParameterLen: size };
-        Self { raw, _data: data }
+        let raw = CK_MECHANISM {
+            mechanism: Mechanism::standard_number(mechanism.number),
+            pParameter: pointer,
+            ulParameterLen: size,
+        };
+        Self { raw, data }
     }
 
     pub fn pointer(&mut self) -> *mut CK_MECHANISM {
         &raw mut self.raw
+    }
+
+    /// The result of an encryption with `requested`, after the IV that the token was asked to generate. A ciphertext is
+    /// refused if the token has replaced the caller's IV, because nobody could decrypt it, or has kept the zeroed one.
+    pub fn with_generated_iv(
+        &self,
+        requested: &Mechanism,
+        ciphertext: Zeroizing<Vec<u8>>,
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
+        let (Parameters::Gcm { iv, .. }, Some(used)) = (&requested.parameters, self.data.buffers.first())
+        else {
+            return Ok(ciphertext);
+        };
+        match (requested.number == CKM_KEYRAFT_AES_GCM, **used != *iv) {
+            (false, false) => Ok(ciphertext),
+            (true, true) => Ok([used.as_slice(), &ciphertext].concat().into()),
+            _ => Err(Fault { call: "C_Encrypt", code: CKR_MECHANISM_PARAM_INVALID }),
+        }
     }
 }
 
@@ -201,5 +224,25 @@ impl ParameterData {
             pSourceData: self.buffer(label).cast(),
             ulSourceDataLen: length(label),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cryptoki_sys::CKM_AES_GCM;
+
+    #[test]
+    fn ciphertext_is_returned_only_with_an_iv_that_the_caller_learns() {
+        let output = |number, written: u8| {
+            let parameters = Parameters::Gcm { iv: vec![0; 2], aad: vec![5], tag_bits: 128 };
+            let mechanism = Mechanism { number, parameters };
+            let mut raw = RawMechanism::new(&mechanism);
+            assert_eq!(raw.raw.mechanism, CKM_AES_GCM);
+            raw.data.buffers[0].fill(written);
+            raw.with_generated_iv(&mechanism, vec![9].into()).ok().map(|output| output.to_vec())
+        };
+        assert_eq!([0, 7].map(|iv| output(CKM_AES_GCM, iv)), [Some(vec![9]), None]);
+        assert_eq!([0, 7].map(|iv| output(CKM_KEYRAFT_AES_GCM, iv)), [None, Some(vec![7, 7, 9])]);
     }
 }

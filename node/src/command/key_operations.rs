@@ -32,7 +32,22 @@ impl KeyOperation {
         let objects = client.objects()?.at(self.at);
         let (kind, mechanism) = (self.kind.clone(), self.mechanism.clone());
         let data = SecretBytes(self.data.clone());
-        let (output, by) = objects.use_key(self.object, kind, mechanism, data).await?;
+        Self::with_member(objects.use_key(self.object, kind, mechanism, data).await?)
+    }
+
+    /// The same for an [`encryption`]. A token that generates its IVs replaces `iv`.
+    async fn encrypt(
+        self,
+        client: Requests<'_>,
+        iv: &mut Vec<u8>,
+    ) -> Result<(Zeroizing<Vec<u8>>, MemberId), CommandError> {
+        let (objects, data) = (client.objects()?.at(self.at), SecretBytes(self.data));
+        Self::with_member(objects.encrypt_with_any_iv(self.object, self.mechanism, iv, data).await?)
+    }
+
+    fn with_member(
+        (output, by): (SecretBytes, Option<MemberId>),
+    ) -> Result<(Zeroizing<Vec<u8>>, MemberId), CommandError> {
         by.map(|by| (output.0, by)).ok_or_else(|| {
             CommandError::new(
                 Exit::Unexpected,
@@ -205,8 +220,8 @@ pub(super) async fn encrypt(
     check_aad(named, cipher)?;
     let data = streams::read(cipher.streams.input.as_deref())?;
     let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
-    let (operation, prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
-    let (ciphertext, by) = operation.run(client).await?;
+    let (operation, mut prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
+    let (ciphertext, by) = operation.encrypt(client, &mut prefix).await?;
     let bytes = &[&prefix[..], &ciphertext].concat();
     OperationResult { name: "ciphertext", bytes, encoding: cipher.encoding, named, by }
         .write(&cipher.streams, json)

@@ -71,6 +71,9 @@ macro_rules! function {
     (@ $state:tt [$a:ident: Option<Mechanism>, $($more:tt)*] $body:expr) => {
         function!(@one $state [$a *mut CK_MECHANISM, parameters::optional_mechanism] [$($more)*] $body);
     };
+    (@ $state:tt [$a:ident: Option<EncryptionMechanism>, $($more:tt)*] $body:expr) => {
+        function!(@one $state [$a *mut CK_MECHANISM, parameters::encryption_mechanism] [$($more)*] $body);
+    };
     (@ $state:tt [$a:ident: Option<BareMechanism>, $($more:tt)*] $body:expr) => {
         function!(@one $state [$a *mut CK_MECHANISM, parameters::bare_mechanism] [$($more)*] $body);
     };

@@ -2,12 +2,15 @@
 
 use super::input::{BAD, bytes, optional, to_usize};
 use crate::message;
+use crate::operation::ReturnIv;
 use crate::rv::{Result, Rv};
 use crate::session::Session;
 use cryptoki_sys::*;
-use keyraft_client::domain::{Mechanism, ParameterShape, Parameters, SupportedMechanism};
+use keyraft_client::domain::{GENERATED_IV_BYTES, Mechanism, ParameterShape, Parameters, SupportedMechanism};
 use keyraft_client::limits;
+use parking_lot::Mutex;
 use std::ffi::c_void;
+use std::sync::Arc;
 
 /// Reads a parameter structure, which must have exactly this size.
 ///
@@ -71,7 +74,45 @@ pub(super) unsafe fn optional_mechanism(raw: *const CK_MECHANISM) -> Result<Opti
     Ok(Some(Mechanism { number: raw.mechanism, parameters }))
 }
 
-/// The same, for operations whose parameters are given with each message.
+/// The same for C_EncryptInit, with the way to replace a zeroed IV of CKM_AES_GCM.
+///
+/// # Safety
+/// Like [`mechanism`]. On a slot with a token that generates IVs, a zeroed one is writable until the encryption ends, as
+/// that token demands. It is replaced on no other slot.
+pub(super) unsafe fn encryption_mechanism(
+    raw: *const CK_MECHANISM,
+) -> Result<(Option<Mechanism>, Option<ReturnIv>)> {
+    // SAFETY: by this function's contract.
+    let mechanism = unsafe { optional_mechanism(raw)? };
+    if !mechanism
+        .as_ref()
+        .is_some_and(|mechanism| mechanism.number == CKM_AES_GCM && mechanism.has_zeroed_iv())
+    {
+        return Ok((mechanism, None));
+    }
+    // SAFETY: both structures were just read.
+    let gcm = unsafe { raw.read_unaligned().pParameter.cast::<CK_GCM_PARAMS>().read_unaligned() };
+    let (address, written) = (gcm.pIv.expose_provenance(), Mutex::new([0; GENERATED_IV_BYTES]));
+    let return_iv = move |iv: &[u8]| {
+        let mut written = written.lock();
+        if *written == *iv {
+            return Ok(());
+        }
+        let buffer = std::ptr::with_exposed_provenance_mut::<[u8; GENERATED_IV_BYTES]>(address);
+        // SAFETY: by this function's contract.
+        if unsafe { buffer.read() } != *written {
+            // The application uses the memory for something else, and would not find the IV there.
+            return Err(Rv(CKR_MECHANISM_PARAM_INVALID));
+        }
+        *written = iv.try_into().map_err(|_| Rv(CKR_DEVICE_ERROR))?;
+        // SAFETY: as above.
+        unsafe { buffer.write(*written) };
+        Ok(())
+    };
+    Ok((mechanism, Some(Arc::new(return_iv))))
+}
+
+/// Like [`optional_mechanism`], for operations whose parameters are given with each message.
 ///
 /// # Safety
 /// `raw` is NULL or points to a mechanism.

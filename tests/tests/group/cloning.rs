@@ -152,7 +152,7 @@ async fn recovery_key_leaves_the_token_and_an_edited_store_redirects_no_key() {
     assert_eq!(embedded_objects(&group.members[0], id).await.smks, []);
 }
 
-async fn operator_folder(group: &Group) -> String {
+pub async fn operator_folder(group: &Group) -> String {
     let folder = group.path("operator").display().to_string();
     group.json(0, &["operator", "add", "copies", "--out", &folder]).await;
     group.wait_applied().await;
@@ -165,7 +165,7 @@ async fn assert_not_copied(source: &Group, key: &str, to: &str, exit: Exit, why:
 }
 
 /// Every member of the group has the key, with the same public key or check value and the same protection.
-async fn check_copy(group: &Group, original: &CreatedKey) {
+pub async fn check_copy(group: &Group, original: &CreatedKey) {
     let socket = &group.members[0].socket;
     let rows: Vec<_> = list(socket).await.into_iter().filter(|row| label(row) == original.label).collect();
     assert_eq!(rows.len(), original.rows.len());

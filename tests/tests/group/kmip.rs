@@ -102,7 +102,7 @@ fn run_steps(group: &Group, port: u16, clients: &Path, steps: &[&str]) {
 }
 
 /// Stores keys as Register did at feature level 2: sensitive, not extractable, and without an owner.
-async fn register_as_at_level_2(group: &Group) {
+pub async fn register_as_at_level_2(group: &Group) {
     let value = zeroize::Zeroizing::new((0..32).collect::<Vec<u8>>());
     let ec = PrivateKey { algorithm: KeyAlgorithm::Ec(Curve::P256), values: vec![value.clone()] };
     let date = ttlv::encode(&[Tag::INITIAL_DATE.with(ttlv::Value::DateTime(1))]);

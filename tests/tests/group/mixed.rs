@@ -1,27 +1,28 @@
 //! SoftHSM and the embedded token in one group. Keys that both support are equal on both. Others are refused.
 
-use cryptoki_sys::{CKM_AES_CBC, CKM_AES_OFB, CKR_MECHANISM_INVALID};
+use cryptoki_sys::{
+    CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKM_AES_KEY_GEN, CKM_AES_OFB, CKM_GENERIC_SECRET_KEY_GEN,
+    CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKM_SHA256, CKM_SHA512_HMAC,
+};
 use keyraft_client::objects::NamedMechanism;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, KeyAlgorithm, LogIndex, Mechanism, Parameters,
+    AttributeType, AttributeValue, ClientId, KeyAlgorithm, LogIndex, Mechanism, MechanismInfo, Parameters,
     RequestId, UnsupportedReason, UseKind,
 };
-use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, Change, CreateMethod, FailureKind, Persistence, SecretBytes, SlotAnswer, SlotRequest,
+    Answer, ApiError, Change, CreateMethod, FailureKind, Persistence, SecretBytes, SlotAnswer, SlotRequest,
 };
-use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::clients::{Target, set_user_pin};
-use keyraft_tests::commands::{make_primary, remove_member};
+use keyraft_tests::commands::make_primary;
+use keyraft_tests::group::Member;
 use keyraft_tests::keys::{
-    CreatedKey, DATA, check_usable, create_at, list, show, use_key, wait_for_partial_coverage,
+    CreatedKey, DATA, check_usable, create_at, list, objects, show, use_key, wait_for_partial_coverage,
     wait_replicated,
 };
 use keyraft_tests::slot_calls::call;
 use keyraft_tests::test_application::TestApplication;
-
-const MECHANISM_INVALID: &str = "0x70";
+use keyraft_tests::{Group, STEP_LIMIT};
 
 #[tokio::test]
 pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
@@ -94,40 +95,6 @@ async fn key_type_unsupported_by_one_member_is_refused_or_partial() {
     for member in [0, 2] {
         let id = group.members[member].id;
         check_usable(&group.members[1].socket, &key, id, &[]).await;
-    }
-}
-
-/// The module does not list the mechanism. A program that sends requests to a member directly receives the
-/// same error.
-#[tokio::test]
-async fn members_refuse_a_mechanism_that_one_of_them_lacks() {
-    let group = Group::form(&[Embedded, SoftHsm]).await;
-    let template = [AttributeType::PRIVATE, AttributeType::ENCRYPT].into_iter().zip([false, true]);
-    let template = template.map(|(attribute, flag)| (attribute, AttributeValue::Bool(flag)));
-    let length = (AttributeType::VALUE_LEN, AttributeValue::Number(32));
-    let template: Attributes = template.chain([length]).collect();
-    let generate = CreateMethod::Generate { mechanism: Mechanism::plain(0x1080), template };
-    let request = RequestId { client: ClientId { born: LogIndex(1), nonce: 7 }, sequence: 1 };
-    let change = Change { request, watermark: 1 };
-    let create = SlotRequest::Create { change, keep: Persistence::Session, by: Box::new(generate) };
-    let created = match call(&group.members[0].socket, LogIndex(0), 0, create).await {
-        Ok(Answer::Slot(reply)) => reply.answer,
-        other => panic!("{other:?}"),
-    };
-    let SlotAnswer::Created(created) = created else { panic!("{created:?}") };
-    // The embedded token supports both.
-    for member in &group.members {
-        let encrypt = |number| SlotRequest::Use {
-            key: created[0].key.clone(),
-            kind: UseKind::Encrypt,
-            mechanism: Mechanism { number, parameters: Parameters::Bytes(vec![7; 16]) },
-            data: SecretBytes(zeroize::Zeroizing::new(vec![1; 16])),
-        };
-        let shared = call(&member.socket, LogIndex(0), 0, encrypt(CKM_AES_CBC)).await;
-        assert!(shared.is_ok(), "{}: {shared:?}", member.name);
-        let failure =
-            call(&member.socket, LogIndex(0), 0, encrypt(CKM_AES_OFB)).await.expect_err("is refused");
-        assert_eq!(failure.ckr(), CKR_MECHANISM_INVALID, "{}: {failure}", member.name);
     }
 }
 
@@ -206,41 +173,119 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
     check_all_usable(&group, &keys).await;
 }
 
-/// SoftHSM supports ECDSA, but not in combination with a hash. An application does not have to be restarted
-/// when such a member joins or leaves.
-#[tokio::test]
-async fn applications_see_mechanisms_of_the_current_members() {
-    let mut group = Group::prepare(&[Embedded, SoftHsm]);
-    let create_token = ["--create-token", "--so-pin-file", "so-pin"];
-    group.json(0, &[&["init", "--label", "test"][..], &create_token].concat()).await;
-    group.start(0).await;
-    set_user_pin(&group).await;
-    let target = Target::group("changing members", &group);
-    let config = group.path("client.toml");
-    let start = || TestApplication::with_config(&config);
-    let mut first = start();
-    let session = first.login();
-    let key = first.request_ok(&format!("ec {session} token shared"));
-    let (sha2, sha3) = (format!("sign-hashed {session} {key}"), format!("sign-hashed {session} {key} sha3"));
-    for command in [&sha2, &sha3] {
-        assert_eq!(first.request_ok(command), "64", "{command} on {}", target.name);
+/// An application's call to a member.
+async fn ask(member: &Member, request: SlotRequest) -> Result<SlotAnswer, ApiError> {
+    match call(&member.socket, LogIndex(0), 0, request).await? {
+        Answer::Slot(reply) => Ok(reply.answer),
+        other => panic!("{other:?}"),
     }
+}
 
-    group.join(1, 0, &create_token).await.assert_success();
+async fn mechanisms(member: &Member) -> Vec<MechanismInfo> {
+    match ask(member, SlotRequest::Info).await {
+        Ok(SlotAnswer::Info(info)) => info.mechanisms,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// SoftHSM lacks AES-OFB, refuses HMAC keys that are shorter than the hash, and cannot hold a secret of 21 bytes.
+async fn check_session_keys(group: &Group) {
+    let ofb = Mechanism { number: CKM_AES_OFB, parameters: Parameters::Bytes(vec![7; 16]) };
+    for (generator, bytes, kind, mechanism) in [
+        (CKM_AES_KEY_GEN, 32, UseKind::Encrypt, ofb),
+        (CKM_GENERIC_SECRET_KEY_GEN, 32, UseKind::Sign, Mechanism::plain(CKM_SHA512_HMAC)),
+        (CKM_GENERIC_SECRET_KEY_GEN, 21, UseKind::Sign, Mechanism::plain(CKM_SHA512_HMAC)),
+    ] {
+        let template = [
+            (AttributeType::PRIVATE, AttributeValue::Bool(false)),
+            (AttributeType::VALUE_LEN, AttributeValue::Number(bytes)),
+        ];
+        let by = Box::new(CreateMethod::Generate {
+            mechanism: Mechanism::plain(generator),
+            template: template.into(),
+        });
+        let request = RequestId { client: ClientId { born: LogIndex(1), nonce: 7 }, sequence: 1 };
+        let create =
+            SlotRequest::Create { change: Change { request, watermark: 1 }, keep: Persistence::Session, by };
+        let created = ask(&group.members[1], create).await;
+        let Ok(SlotAnswer::Created(created)) = created else { panic!("{bytes} bytes: {created:?}") };
+        let request = SlotRequest::Use {
+            key: created[0].key.clone(),
+            kind,
+            mechanism,
+            data: SecretBytes(vec![1; 16].into()),
+        };
+        match (ask(&group.members[0], request.clone()).await, ask(&group.members[1], request).await) {
+            (Ok(SlotAnswer::Output(one)), Ok(SlotAnswer::Output(other))) => assert_eq!(one.0, other.0),
+            other => panic!("{bytes} bytes: {other:?}"),
+        }
+    }
+}
+
+/// Decrypts by OAEP with SHA-256 through each member, and with a label, which SoftHSM would ignore.
+async fn check_oaep(group: &Group, key: &CreatedKey) {
+    for (hash, mgf, label) in [(CKM_SHA256, CKG_MGF1_SHA256, ""), (CKM_SHA_1, CKG_MGF1_SHA1, "label")] {
+        let oaep = || Mechanism {
+            number: CKM_RSA_PKCS_OAEP,
+            parameters: Parameters::Oaep { hash, mgf, label: label.into() },
+        };
+        for member in &group.members {
+            let (objects, public) = (objects(&member.socket, STEP_LIMIT), key.public().expect("is a pair"));
+            let encrypted =
+                objects.use_key(public, UseKind::Encrypt, oaep(), SecretBytes(DATA.to_vec().into())).await;
+            let decrypted = objects
+                .use_key(key.token_object(), UseKind::Decrypt, oaep(), encrypted.expect("encrypts").0)
+                .await;
+            let (clear, by) = decrypted.expect("decrypts");
+            assert_eq!((clear.0.as_slice(), by), (DATA, Some(group.members[0].id)));
+        }
+    }
+}
+
+#[tokio::test]
+async fn join_of_softhsm_takes_no_mechanism_or_parameter_away() {
+    let mut group = Group::prepare(&[Embedded, SoftHsm]);
+    let softhsm = group.members.pop().expect("is prepared");
+    group.create_group().await;
+    set_user_pin(&group).await;
+    let before = mechanisms(&group.members[0]).await;
+    let rsa = create_at(&group.members[0].socket, "rsa", KeyAlgorithm::Rsa { bits: 2048 })
+        .await
+        .expect("is created");
+
+    group.members.push(softhsm);
+    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
-    assert_eq!(first.request_ok(&sha2), "64", "the module computes the hash");
-    let mut second = start();
-    assert_eq!(second.login(), session);
-    for application in [&mut first, &mut second] {
-        assert_eq!(application.request_error(&sha3), MECHANISM_INVALID);
+    group.members[1].id = group.status(1).await.answered_by;
+    let after = mechanisms(&group.members[1]).await;
+    for old in before {
+        let new = after.iter().find(|new| new.number == old.number).expect("is still offered");
+        assert!(
+            old.flags & !new.flags == 0 && new.min_key <= old.min_key && new.max_key >= old.max_key,
+            "{old:?} {new:?}"
+        );
+    }
+    check_session_keys(&group).await;
+    check_oaep(&group, &rsa).await;
+
+    make_primary(&group, 1).await;
+    let _target = Target::group("mixed tokens", &group);
+    let mut application = TestApplication::with_config(&group.path("client.toml"));
+    let session = application.login();
+    let ec = application.request_ok(&format!("ec {session} token shared"));
+    let oaep = format!("oaep {session} {} {}", rsa.public().expect("is a pair").0, rsa.token_object().0);
+    for (mode, count) in [("active-passive", 10), ("distributed", 10), ("balanced", 100)] {
+        group.json(0, &["option", "set", "service_mode", mode]).await;
+        for _ in 0..count {
+            application.request_ok(&oaep);
+        }
+        assert_eq!(application.request_ok(&format!("sign-hashed {session} {ec} sha3")), "64", "{mode}");
     }
 
-    let id = group.status(1).await.answered_by.to_string();
-    remove_member(&group, &id).await;
-    // A removed member may never learn of its removal, and would answer with the old mechanisms.
-    group.kill(1);
-    // Until then the module uses the list of mechanisms that it has just requested.
-    tokio::time::sleep(limits::TOKEN_INFO_REUSE).await;
-    assert_eq!(second.request_ok(&sha3), "64", "all members support it again");
+    // Without the embedded token, the slot shrinks, and SoftHSM's own code reaches the application.
+    group.json(1, &["member", "remove", &group.members[0].id.to_string()]).await;
+    group.kill(0);
+    assert!(mechanisms(&group.members[1]).await.iter().all(|info| info.number != CKM_AES_OFB));
+    assert_eq!(application.request_error(&oaep), "0x7", "CKR_ARGUMENTS_BAD");
 }

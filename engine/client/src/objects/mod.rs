@@ -3,6 +3,7 @@
 
 pub mod ecdsa; // the formats of ECDSA signatures
 mod encapsulation; // ML-KEM
+mod encryption; // IVs that tokens generate
 mod key_copy; // copies between groups
 mod key_release; // gives a registered key to its client
 mod management; // host configurations

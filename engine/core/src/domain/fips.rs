@@ -31,7 +31,7 @@ pub fn is_approved_key(algorithm: KeyAlgorithm) -> bool {
 /// The functions (CKF_) for which a mechanism is approved.
 #[rustfmt::skip]
 fn approved_functions(number: u64) -> u64 {
-    match number {
+    match Mechanism::standard_number(number) {
         // Key generation: SP 800-133, FIPS 186-5 A.
         CKM_AES_KEY_GEN | CKM_GENERIC_SECRET_KEY_GEN | CKM_RSA_PKCS_KEY_PAIR_GEN | CKM_EC_KEY_PAIR_GEN
         | CKM_EC_EDWARDS_KEY_PAIR_GEN => CKF_GENERATE | CKF_GENERATE_KEY_PAIR,
@@ -88,11 +88,6 @@ pub fn is_approved_use(mechanism: &Mechanism, function: u64, data: &[u8]) -> boo
         _ => true,
     };
     are_arguments_approved && approved_functions(mechanism.number) & function != 0
-}
-
-/// True if a mechanism is approved for every function that groups support with it.
-pub fn is_fully_approved(number: u64) -> bool {
-    SupportedMechanism::find(number).is_some_and(|row| row.functions & !approved_functions(number) == 0)
 }
 
 /// A token's mechanism, limited to its approved functions. None if none is left.

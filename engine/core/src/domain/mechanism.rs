@@ -168,6 +168,11 @@ impl Mechanism {
         })
     }
 
+    /// True for the parameter of GCM that asks some tokens to generate an IV.
+    pub fn has_zeroed_iv(&self) -> bool {
+        matches!(&self.parameters, Parameters::Gcm { iv, .. } if *iv == [0; GENERATED_IV_BYTES])
+    }
+
     /// The CKM_ constant by which tokens and CKA_ALLOWED_MECHANISMS know a mechanism.
     pub fn standard_number(number: u64) -> u64 {
         if number == CKM_KEYRAFT_AES_GCM { CKM_AES_GCM } else { number }

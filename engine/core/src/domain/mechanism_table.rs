@@ -8,7 +8,7 @@
 //! CKM_CONCATENATE_*, CKM_XOR_BASE_AND_DATA and CKM_EXTRACT_KEY_FROM_KEY.
 
 use super::attribute::{AttributeType, ObjectClass};
-use super::mechanism::{Mechanism, MechanismInfo, Parameters};
+use super::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
 use super::operation::UseKind;
 use crate::limits;
 use cryptoki_sys::*;
@@ -251,6 +251,7 @@ table! {
     CKM_AES_KEY_WRAP_PKCS7: CKK_AES, P::OptionalIv(8), ENCRYPTS | WRAPS;
     CKM_HKDF_DERIVE: CKK_GENERIC_SECRET, P::Hkdf, CKF_DERIVE;
     CKM_HKDF_DATA: CKK_GENERIC_SECRET, P::Hkdf, CKF_DERIVE;
+    CKM_KEYRAFT_AES_GCM: CKK_AES, P::Gcm, CKF_ENCRYPT;
 }
 
 impl SupportedMechanism {
@@ -285,7 +286,9 @@ impl SupportedMechanism {
         if found.functions & function == 0 {
             return Err(MechanismError::WrongFunction(found.name));
         }
-        if !is_valid_parameter(found.parameter, &mechanism.parameters) {
+        if !is_valid_parameter(found.parameter, &mechanism.parameters)
+            || found.number == CKM_KEYRAFT_AES_GCM && !mechanism.has_zeroed_iv()
+        {
             return Err(MechanismError::BadParameter(found.name));
         }
         Ok(())

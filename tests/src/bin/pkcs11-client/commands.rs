@@ -92,6 +92,10 @@ impl CommandRunner {
             "encrypt" => format_value(
                 module.encrypt_zeros(session()?, object()?).map(|ciphertext| format!("{ciphertext:02x?}")),
             ),
+            "oaep" => format_done(module.oaep(session()?, [object()?, number(3)?])),
+            "gcm" => format_value(
+                module.gcm(session()?, object()?, [number(3)? as u8; 12]).map(|iv| format!("{iv:?}")),
+            ),
             "find" => format_value(module.find(session()?, words.get(2)?).map(|found| format!("{found:?}"))),
             "destroy" => format_done(module.destroy(session()?, object()?)),
             "many-sessions" => format_value(self.many_sessions(number(1)?, number(2)? as CK_OBJECT_HANDLE)),

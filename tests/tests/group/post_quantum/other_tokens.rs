@@ -28,7 +28,7 @@ async fn softhsm_joins_only_without_such_keys_and_new_ones_need_two_options() {
     group.wait_in_sync().await;
     let cannot = group.status(0).await.members.swap_remove(1).cannot;
     assert_eq!(cannot.iter().filter(|(kind, _)| kind.is_post_quantum()).count(), 18, "{cannot:?}");
-    assert_eq!(count_offered_types(&group.members[0]).await, 0);
+    assert_eq!(count_offered_types(&group.members[0]).await, 18);
 
     check_refused(&group, "allow_inmemory_import true").await;
     group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;

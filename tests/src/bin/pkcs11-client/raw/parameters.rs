@@ -16,6 +16,8 @@ pub enum Parameter {
     Eddsa(bool),
     /// CK_MAC_GENERAL_PARAMS
     MacBytes(CK_ULONG),
+    /// Any structure, and its size.
+    Structure(CK_VOID_PTR, usize),
 }
 
 /// CK_HKDF_PARAMS with a salt.
@@ -59,6 +61,7 @@ fn with_mechanism<T>(
             eddsa.phFlag = CK_BBOOL::from(prehash);
             ((&raw mut eddsa).cast(), size_of::<CK_EDDSA_PARAMS>())
         }
+        Parameter::Structure(pointer, size) => (pointer, size),
         Parameter::MacBytes(_) => ((&raw mut bytes).cast(), size_of::<CK_ULONG>()),
     };
     let mut mechanism =
@@ -67,6 +70,43 @@ fn with_mechanism<T>(
 }
 
 impl Module {
+    /// Encrypts with the first key, and checks that the second one decrypts the result.
+    fn check_decrypts<P>(
+        &self,
+        session: CK_SESSION_HANDLE,
+        number: CK_MECHANISM_TYPE,
+        mut parameter: P,
+        keys: [CK_OBJECT_HANDLE; 2],
+    ) -> CallResult<()> {
+        let mechanism = (number, Parameter::Structure((&raw mut parameter).cast(), size_of::<P>()));
+        let ciphertext = self.run(session, OperationKind::Encrypt, mechanism, keys[0], b"data")?;
+        assert_eq!(self.run(session, OperationKind::Decrypt, mechanism, keys[1], &ciphertext)?, b"data");
+        Ok(())
+    }
+
+    /// Encrypts and decrypts by RSA-OAEP with SHA-256.
+    pub fn oaep(&self, session: CK_SESSION_HANDLE, keys: [CK_OBJECT_HANDLE; 2]) -> CallResult<()> {
+        let oaep = CK_RSA_PKCS_OAEP_PARAMS {
+            hashAlg: CKM_SHA256,
+            mgf: CKG_MGF1_SHA256,
+            source: CKZ_DATA_SPECIFIED,
+            ..Default::default()
+        };
+        self.check_decrypts(session, CKM_RSA_PKCS_OAEP, oaep, keys)
+    }
+
+    /// Encrypts and decrypts by AES-GCM. Returns what the buffer of the IV contains afterwards.
+    pub fn gcm(
+        &self,
+        session: CK_SESSION_HANDLE,
+        key: CK_OBJECT_HANDLE,
+        mut iv: [u8; 12],
+    ) -> CallResult<[u8; 12]> {
+        let gcm = CK_GCM_PARAMS { pIv: iv.as_mut_ptr(), ulIvLen: 12, ulTagBits: 128, ..Default::default() };
+        self.check_decrypts(session, CKM_AES_GCM, gcm, [key; 2])?;
+        Ok(iv)
+    }
+
     /// Executes a complete operation, and returns the output.
     pub fn run(
         &self,

@@ -1,0 +1,90 @@
+//! Decides which members get a call that a token has refused, and what the caller learns if none executes it. Pure.
+
+use keyraft_core::domain::TokenCapabilities;
+use keyraft_protocol::{ApiError, FailureKind, RetryAdvice, SlotRequest};
+
+/// The search for a member that can execute a request.
+pub(super) struct Delegates<'a> {
+    request: &'a SlotRequest,
+    refusal: ApiError,
+    /// The request may be wrong, so no token of the same kind as these is asked.
+    refused_by: Vec<&'a TokenCapabilities>,
+    /// Why a member that may be able to execute it has not.
+    unavailable: Option<String>,
+}
+
+impl<'a> Delegates<'a> {
+    /// Begins with the refusal of the member that has this token.
+    pub fn new(request: &'a SlotRequest, token: Option<&'a TokenCapabilities>, refusal: ApiError) -> Self {
+        let refused_by = token.filter(|_| refusal.is_token_limit()).into_iter().collect();
+        Self { request, refusal, refused_by, unavailable: None }
+    }
+
+    /// False if a token is known to refuse the request.
+    pub fn may_execute(&self, token: &TokenCapabilities) -> bool {
+        let key_use = self.request.key_use();
+        key_use.is_none_or(|(mechanism, function)| token.missing_ability(mechanism, function).is_none())
+            && !self.refused_by.iter().any(|refusing| refusing.is_same_kind(token))
+    }
+
+    /// Adds the error of a member. Returns it if it is the final result.
+    pub fn add(&mut self, token: Option<&'a TokenCapabilities>, failure: ApiError) -> Option<ApiError> {
+        if failure.is_token_limit() {
+            self.refused_by.extend(token);
+            if !self.refusal.is_token_limit() {
+                self.refusal = failure;
+            }
+        } else if failure.retry_advice() != RetryAdvice::Fail {
+            self.unavailable = Some(failure.message);
+        } else if failure.kind != FailureKind::Unsupported {
+            return Some(failure);
+        }
+        None
+    }
+
+    /// The error if no member has executed the request.
+    pub fn end(self) -> ApiError {
+        let refusal = self.refusal;
+        match self.unavailable {
+            // A wrong request must not wait for a member that is down.
+            _ if refusal.is_token_limit() => refusal,
+            // Callers repeat the call after this kind, and do not count it against this member.
+            Some(why) => ApiError::new(
+                FailureKind::NotPrimary { primary: None },
+                format!("{refusal}. No other member can do this now: {why}"),
+            ),
+            None => ApiError::new(FailureKind::Refused, format!("{refusal}. No other member can do this")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::virtual_slot::mechanisms::tests::token;
+    use cryptoki_sys::{CKR_ARGUMENTS_BAD, CKR_KEY_SIZE_RANGE, CKR_SIGNATURE_INVALID};
+
+    #[test]
+    fn refused_parameter_is_tried_once_for_each_kind_of_token_and_keeps_its_code() {
+        let (one, other, request) = (token(&[], false), token(&[], true), SlotRequest::Info);
+        let limit = |code| ApiError::pkcs11(code, "refused").token_limit();
+        let mut delegates = Delegates::new(&request, Some(&one), limit(CKR_KEY_SIZE_RANGE));
+        assert_eq!(delegates.add(Some(&other), ApiError::new(FailureKind::Busy, "busy")), None);
+        assert!(!delegates.may_execute(&one) && delegates.may_execute(&other));
+        assert_eq!(delegates.add(Some(&other), limit(CKR_ARGUMENTS_BAD)), None);
+        assert!(!delegates.may_execute(&other));
+        assert_eq!(delegates.end().ckr(), CKR_KEY_SIZE_RANGE);
+    }
+
+    #[test]
+    fn unsupported_call_waits_for_a_member_and_ends_with_wrong_data() {
+        let request = SlotRequest::Info;
+        let begin = || Delegates::new(&request, None, ApiError::new(FailureKind::Unsupported, "it cannot"));
+        assert_eq!(begin().end().kind, FailureKind::Refused);
+        let mut delegates = begin();
+        assert_eq!(delegates.add(None, ApiError::new(FailureKind::NotInSync, "away")), None);
+        assert_eq!(delegates.end().retry_advice(), RetryAdvice::RetryElsewhere);
+        let wrong = ApiError::pkcs11(CKR_SIGNATURE_INVALID, "wrong");
+        assert_eq!(begin().add(None, wrong.clone()), Some(wrong));
+    }
+}

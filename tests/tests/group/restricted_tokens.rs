@@ -1,0 +1,88 @@
+//! Tokens that only import private keys, or that generate their IVs. The shim plays them.
+
+use crate::cloning::{check_copy, operator_folder};
+use crate::kmip::register_as_at_level_2;
+use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_protocol::FailureKind;
+use keyraft_tests::Group;
+use keyraft_tests::TokenKind::{Embedded, Shim};
+use keyraft_tests::clients::{Target, add_client, set_user_pin};
+use keyraft_tests::commands::make_primary;
+use keyraft_tests::group::Member;
+use keyraft_tests::keys::{check_usable, create_at};
+use keyraft_tests::rotation::wait_for_rotation;
+use keyraft_tests::test_application::TestApplication;
+
+const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
+
+/// A group of one member with this profile, and an embedded member that has not joined yet.
+async fn found(profile: &str) -> (Group, Member) {
+    let mut group = Group::prepare(&[Shim, Embedded]);
+    let other = group.members.pop().expect("is prepared");
+    group.members[0].set_shim_variable("KEYRAFT_SHIM_PROFILE", profile);
+    group.create_group().await;
+    (group, other)
+}
+
+/// As a standby, the other member does not lead, and executes only what is delegated to it.
+async fn add_standby(group: &mut Group, other: Member) {
+    group.members.push(other);
+    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
+    group.start(1).await;
+    group.wait_in_sync().await;
+    group.members[1].id = group.status(1).await.answered_by;
+    group.json(0, &["member", "standby", &group.members[1].id.to_string()]).await;
+    make_primary(group, 0).await;
+}
+
+#[tokio::test]
+async fn another_member_creates_rewraps_copies_and_releases_for_a_primary_that_only_imports() {
+    let ((mut group, other), remote) = tokio::join!(found("luna7"), Group::form(&[Embedded]));
+    let socket = group.members[0].socket.clone();
+    let refusal = create_at(&socket, "web", P256).await.expect_err("no member wraps it");
+    assert!(refusal.kind == FailureKind::Refused && refusal.message.contains("only imports"), "{refusal}");
+
+    add_standby(&mut group, other).await;
+    let key = create_at(&socket, "web", P256).await.expect("is delegated");
+    register_as_at_level_2(&group).await;
+    group.json(0, &["smk", "rotate"]).await;
+    wait_for_rotation(&group, 0).await;
+    check_usable(&socket, &key, group.members[0].id, &[]).await;
+
+    add_client(&group).await;
+    for label in ["earlier", "earlier-ec"] {
+        group.json(0, &["key", "release", label, "--to", "web"]).await;
+        assert!(group.run(0, &["key", "show", label]).await.stdout.contains("client:web"), "{label}");
+    }
+
+    group.json(0, &["key", "copy", "web", "--to", &operator_folder(&remote).await]).await;
+    check_copy(&remote, &key).await;
+    group.json(0, &["key", "delete", "web"]).await;
+    remote.json(0, &["key", "copy", "web", "--to", &operator_folder(&group).await]).await;
+    group.json(0, &["member", "activate", &group.members[1].id.to_string()]).await;
+    group.wait_applied().await;
+    check_copy(&group, &key).await;
+}
+
+#[tokio::test]
+async fn generated_iv_reaches_the_caller_and_its_own_goes_to_another_member() {
+    let (mut group, other) = found("cloudhsm").await;
+    set_user_pin(&group).await;
+    let _target = Target::group("generated IVs", &group);
+    let mut application = TestApplication::with_config(&group.path("client.toml"));
+    let session = application.login();
+    let key = application.request_ok(&format!("aes {session} token disk"));
+    let [zeroed, own] = [0, 7].map(|byte| format!("gcm {session} {key} {byte}"));
+    let mut ivs = std::collections::BTreeSet::from([format!("{:?}", [0; 12])]);
+    assert!((0..2).all(|_| ivs.insert(application.request_ok(&zeroed))), "{ivs:?}");
+    assert_eq!(application.request_error(&own), "0x71", "CKR_MECHANISM_PARAM_INVALID");
+
+    let [clear, encrypted] = ["clear", "encrypted"].map(|name| group.path(name).display().to_string());
+    std::fs::write(&clear, "order 1").expect("is written");
+    group.run(0, &["key", "encrypt", "disk", "--in", &clear, "--out", &encrypted]).await.assert_success();
+    assert_eq!(group.run(0, &["key", "decrypt", "disk", "--in", &encrypted]).await.stdout, "order 1");
+
+    add_standby(&mut group, other).await;
+    assert_eq!(application.request_ok(&own), format!("{:?}", [7; 12]));
+    assert!(ivs.insert(application.request_ok(&zeroed)), "a zeroed IV is still replaced: {ivs:?}");
+}
