@@ -101,9 +101,13 @@ async fn first_generation(
     envelope_key: &EnvelopeKey,
 ) -> Result<Smk, StartError> {
     let recovery_key = group.recovery_key.as_deref();
+    if let Some(key) = recovery_key {
+        token.prove_restore(key).await?;
+    }
     let (smk, cloning) = match group.replication {
         Replication::Smk => (token.create_smk(FIRST_GENERATION, recovery_key).await?, None),
         Replication::Cloning => {
+            token.prove_cloning().await?;
             let tokens = vec![token.get_or_create_cloning_key().await?];
             let no_smk = NewSmk { self_blob: Vec::new(), recovery: Some(Vec::new()) };
             (no_smk, Some(tags::cloned_for(envelope_key, tokens, recovery_key)))

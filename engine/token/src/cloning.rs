@@ -1,10 +1,13 @@
 //! Wraps and unwraps keys without an SMK: see [`ClonedKey`]. Object keys and agreed keys are sensitive session
 //! objects that last for one call. Callers of [`TokenInner`] hold the exclusive lock.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
 use super::cloning_key::{WRAPPING_KEY, agree};
 use super::key_wrap::{self, GeneratedKey};
-use super::smk::{oaep, parse_rsa};
+use super::known_key::generate_object_key;
+use super::public_key::wrap_for;
+use super::session::Session;
+use super::smk::{parse_rsa, smk_template};
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
@@ -13,7 +16,7 @@ use super::watchdog::Work;
 use super::{Result, Token, TokenError};
 use keyraft_core::domain::{
     AttributeType as A, Attributes, CloneRecipients, ClonedKey, CloningKey, Generation, KeyAlgorithm,
-    Mechanism, ObjectClass, WrappedKey,
+    ObjectClass, WrappedKey,
 };
 use std::collections::BTreeMap;
 
@@ -48,13 +51,8 @@ impl TokenInner {
     ) -> Result<WrappedKey> {
         let mut temporary = TempObjects::new(session);
         let object_key = temporary.add(generate_object_key(session)?);
-        let wrapped = key_wrap::wrap_and_verify(
-            session,
-            (&self.abilities.rfc5649, object_key),
-            algorithm,
-            requested,
-            key,
-        )?;
+        let wrapped =
+            key_wrap::wrap_and_verify(session, (&session.rfc5649(), object_key), algorithm, requested, key)?;
         self.wrap_object_key(session, object_key, wrapped, recipients)
     }
 
@@ -87,8 +85,8 @@ impl TokenInner {
         let mut temporary = TempObjects::new(session);
         // An object key needs the same protection as an SMK.
         let object_key =
-            temporary.add(self.unwrap_object_key(session, generation, &cloned, &self.smk_template(None))?);
-        Ok(session.unwrap(&self.abilities.rfc5649, object_key, &cloned.wrapped, template)?)
+            temporary.add(self.unwrap_object_key(session, generation, &cloned, &smk_template(None))?);
+        session.unwrap(&session.rfc5649(), object_key, &cloned.wrapped, template)
     }
 
     fn wrap_object_key(
@@ -104,15 +102,15 @@ impl TokenInner {
         for recipient in &recipients.tokens {
             let mut temporary = TempObjects::new(session);
             let agreed = temporary.add(agree(session, private, recipient, A::WRAP)?);
-            object_keys.insert(*recipient, session.wrap(&self.abilities.rfc5649, agreed, object_key)?);
+            object_keys.insert(*recipient, session.wrap(&session.rfc5649(), agreed, object_key)?);
         }
         let recovery =
-            recipients.recovery.as_ref().map(|spki| self.wrap_for(session, object_key, &parse_rsa(spki)?));
+            recipients.recovery.as_ref().map(|spki| wrap_for(session, object_key, &parse_rsa(spki)?));
         let cloned = ClonedKey { wrapped, ephemeral, object_keys, recovery: recovery.transpose()? };
         // No member imports a rewrapped key before the old envelope is deleted, so the sender tests its own copy.
         if let Some((agreed, own)) = self.agree_as_recipient(session, &cloned, A::WRAP)? {
             temporary.add(agreed);
-            if session.wrap(&self.abilities.rfc5649, agreed, object_key)? != own {
+            if session.wrap(&session.rfc5649(), agreed, object_key)? != own {
                 return Err(TokenError::Differs("the two sides of its key agreement get different keys"));
             }
         }
@@ -128,11 +126,11 @@ impl TokenInner {
     ) -> Result<Handle> {
         if let Some((agreed, own)) = self.agree_as_recipient(session, cloned, A::UNWRAP)? {
             let mut temporary = TempObjects::new(session);
-            return Ok(session.unwrap(&self.abilities.rfc5649, temporary.add(agreed), own, template)?);
+            return session.unwrap(&session.rfc5649(), temporary.add(agreed), own, template);
         }
         let recovery = recovery_key(&self.state.index.lock(), generation).zip(cloned.recovery.as_ref());
         let (recovery, wrapped) = recovery.ok_or(TokenError::NotARecipient)?;
-        Ok(session.unwrap(&oaep(), recovery, wrapped, template)?)
+        session.unwrap_by_oaep(recovery, wrapped, template)
     }
 
     /// The key that this token agrees on with the sender, and the object key under it. None if it is no recipient.
@@ -146,14 +144,6 @@ impl TokenInner {
         let Some(own) = cloned.object_keys.get(&public) else { return Ok(None) };
         Ok(Some((agree(session, private, &cloned.ephemeral, usage)?, own)))
     }
-}
-
-/// Generates an object key as a session object.
-pub(super) fn generate_object_key(session: &Session) -> Result<Handle> {
-    let template = template::key(WRAPPING_KEY, false, true, true)
-        .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP)
-        .extend(WRAPPING_KEY.size_attributes());
-    Ok(session.generate(&Mechanism::plain(WRAPPING_KEY.generator()), &template)?)
 }
 
 /// The recovery key, if a restore has stored it in the place of a generation's SMK.

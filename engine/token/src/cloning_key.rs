@@ -1,10 +1,12 @@
 //! The token's cloning key: a P-256 pair whose private key can only agree on keys (ECDH). In a group without an SMK
 //! it is the only way to the group's keys.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
 use super::public_key::read_public;
+use super::session::Session;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
+use super::template::Template;
 use super::token_state::TokenInner;
 use super::{Result, SmkPresence, TokenError, key_check, template};
 use aws_lc_rs::signature::ParsedPublicKey;
@@ -39,9 +41,9 @@ impl TokenInner {
         }
         let tag = Tag::Cloning(self.group()?);
         let mut unverified = TempObjects::new(&self.owner_session);
-        let (public, private) =
-            self.generate_agreement_pair(&self.owner_session, &mut unverified, Some(tag))?;
-        self.enforce_protection(private, true, false)?;
+        let (public, private) = generate_agreement_pair(&self.owner_session, &mut unverified, |half| {
+            half.flag(A::TOKEN, true).tagged(tag).read_only()
+        })?;
         let key = read_point(&self.owner_session, public)?;
         if !self.is_pair(private, &key)? {
             return Err(TokenError::Differs("the two sides of its key agreement get different keys"));
@@ -58,7 +60,7 @@ impl TokenInner {
         session: &Session,
         temporary: &mut TempObjects<'_>,
     ) -> Result<(Handle, CloningKey)> {
-        let (public, private) = self.generate_agreement_pair(session, temporary, None)?;
+        let (public, private) = generate_agreement_pair(session, temporary, |half| half)?;
         Ok((private, read_point(session, public)?))
     }
 
@@ -101,34 +103,37 @@ impl TokenInner {
     /// True if both sides of an agreement get the same key.
     fn is_pair(&self, private: Handle, public: &CloningKey) -> Result<bool> {
         // A failed operation can invalidate its session.
-        let session = self.module.open(self.slot)?;
+        let session = self.open_session()?;
         let mut temporary = TempObjects::new(&session);
         let (ephemeral, ephemeral_public) = self.generate_ephemeral(&session, &mut temporary)?;
         let sender = temporary.add(agree(&session, ephemeral, public, A::ENCRYPT)?);
         let receiver = temporary.add(agree(&session, private, &ephemeral_public, A::ENCRYPT)?);
         Ok(key_check::encrypt_zeros(&session, sender)? == key_check::encrypt_zeros(&session, receiver)?)
     }
+}
 
-    /// Returns the public and the private key: token objects with a tag, otherwise session objects.
-    fn generate_agreement_pair(
-        &self,
-        session: &Session,
-        temporary: &mut TempObjects<'_>,
-        tag: Option<Tag>,
-    ) -> Result<(Handle, Handle)> {
-        let public = template::object(ObjectClass::PublicKey, PAIR.key_type(), tag.is_some())
-            // Otherwise it could be destroyed without the PIN.
-            .flag(A::PRIVATE, true)
-            .extend(PAIR.size_attributes());
-        let private = template::key(PAIR, tag.is_some(), true, false)
-            .usages(ObjectClass::PrivateKey, |usage| usage == A::DERIVE);
-        let [public, private] = [public, private].map(|half| match tag {
-            Some(tag) => self.abilities.make_read_only(half.tagged(tag)),
-            None => half,
-        });
-        let (public, private) =
-            session.generate_pair(&Mechanism::plain(PAIR.generator()), &public, &private)?;
-        Ok((temporary.add(public), temporary.add(private)))
+/// Returns the public and the private key. `complete` adds to both templates.
+pub(super) fn generate_agreement_pair(
+    session: &Session,
+    temporary: &mut TempObjects<'_>,
+    complete: impl Fn(Template) -> Template,
+) -> Result<(Handle, Handle)> {
+    let public = template::object(ObjectClass::PublicKey, PAIR.key_type(), false)
+        // Otherwise it could be destroyed without the PIN.
+        .flag(A::PRIVATE, true)
+        .extend(PAIR.size_attributes());
+    let private =
+        template::key(PAIR, false, true, false).usages(ObjectClass::PrivateKey, |usage| usage == A::DERIVE);
+    let (public, private) =
+        session.generate_pair(&Mechanism::plain(PAIR.generator()), &complete(public), &complete(private))?;
+    Ok((temporary.add(public), temporary.add(private)))
+}
+
+/// ECDH with a peer's point, whose result is the shared secret itself.
+pub(super) fn ecdh(public: Vec<u8>) -> Mechanism {
+    Mechanism {
+        number: CKM_ECDH1_DERIVE,
+        parameters: Parameters::Ecdh { kdf: CKD_NULL, shared: Vec::new(), public },
     }
 }
 
@@ -139,11 +144,11 @@ pub(super) fn agree(session: &Session, private: Handle, peer: &CloningKey, usage
     // Points of another curve would reveal the private key of a token that does not check them.
     ParsedPublicKey::new(key_check::ecdsa(Curve::P256), &point)
         .map_err(|_| TokenError::BadInput("a cloning key that is not on P-256"))?;
-    let parameters = Parameters::Ecdh { kdf: CKD_NULL, shared: Vec::new(), public: octet_string(&point) };
+
     let template = template::key(WRAPPING_KEY, false, true, false)
         .usages(ObjectClass::SecretKey, |granted| granted == usage)
         .extend(WRAPPING_KEY.size_attributes());
-    Ok(session.derive(&Mechanism { number: CKM_ECDH1_DERIVE, parameters }, private, &template)?)
+    session.derive(&ecdh(octet_string(&point)), private, &template)
 }
 
 fn read_point(session: &Session, public: Handle) -> Result<CloningKey> {

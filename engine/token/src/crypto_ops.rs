@@ -1,10 +1,11 @@
 //! Operations with keys.
 
-use super::backend::{Handle, Operation, Session};
+use super::backend::{Handle, Operation};
 use super::fips::check_mechanism;
 use super::raw::RawMechanism;
+use super::session::Session;
 use super::slot::{ObjectState, classify_object};
-use super::smk::{Purpose, oaep};
+use super::smk::Purpose;
 use super::tag::Tag;
 use super::template::Template;
 use super::token_state::TokenInner;
@@ -86,7 +87,9 @@ impl TokenInner {
         let key = self.member_key(Purpose::Unlock)?;
         let result = {
             let _shared = self.object_lock.read();
-            session.run(Operation::Decrypt, &oaep(), key.handle, ciphertext)
+            session
+                .oaep_hash()
+                .or_other(|hash| session.run(Operation::Decrypt, &hash.mechanism(), key.handle, ciphertext))
         };
         result.map_err(|fault| self.classify(fault.into()))
     }

@@ -1,8 +1,19 @@
 //! The form in which a token wants its calls. Vendors contradict each other, so all other code writes standard
 //! templates, and the dialect alone turns them into what this token accepts. Nothing here calls a token.
 
-use keyraft_core::domain::{AttributeType as A, pkcs11_names};
-use std::collections::BTreeSet;
+use super::tag::PUBLIC_SUFFIX;
+use super::template::Template;
+use cryptoki_sys::{
+    CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKK_EC, CKK_EC_EDWARDS, CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD,
+    CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKM_SHA256, CKO_PUBLIC_KEY,
+};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, KeyAlgorithm, Mechanism, Parameters, pkcs11_names,
+};
+use keyraft_core::key_encoding::octet_string;
+use spki::der::Decode;
+use spki::der::asn1::OctetStringRef;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -27,6 +38,8 @@ pub enum Adaptation {
     OpenPublicKeys,
     /// Points are sent without the DER OCTET STRING around them.
     RawPoints,
+    /// Points for ECDH are sent with it.
+    DerPoints,
     /// Ed25519 is named by the string "edwards25519".
     Ed25519Name,
     /// Ed25519 is named by the OID 1.3.6.1.4.1.11591.15.1.
@@ -45,11 +58,12 @@ pub enum Adaptation {
     Omit(A),
 }
 
-const NAMES: [(Adaptation, &str); 11] = [
+const NAMES: [(Adaptation, &str); 12] = [
     (Adaptation::ValueLen, "value-len"),
     (Adaptation::PrivatePublicKeys, "private-public-keys"),
     (Adaptation::OpenPublicKeys, "open-public-keys"),
     (Adaptation::RawPoints, "raw-points"),
+    (Adaptation::DerPoints, "der-points"),
     (Adaptation::Ed25519Name, "ed25519-name"),
     (Adaptation::Ed25519LegacyOid, "ed25519-legacy-oid"),
     (Adaptation::NssDb, "nss-db"),
@@ -59,7 +73,7 @@ const NAMES: [(Adaptation, &str); 11] = [
     (Adaptation::ImportByUnwrapping, "import-by-unwrapping"),
 ];
 
-/// The attributes that a template can do without.
+/// The attributes that a template can do without, those that tokens refuse most often first.
 const OPTIONAL: [A; 14] = [
     A::SIGN_RECOVER,
     A::VERIFY_RECOVER,
@@ -115,4 +129,230 @@ pub struct DialectOverrides {
     pub always: BTreeSet<Adaptation>,
     /// Never tried.
     pub never: BTreeSet<Adaptation>,
+}
+
+/// The ways in which a token creates an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Creation {
+    Generate,
+    Create,
+    Unwrap,
+    UnwrapByOaep,
+    /// Also encapsulation.
+    Derive,
+}
+
+/// The calls for which an adaptation holds: vendors have other rules for each function and key type.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Scope {
+    pub creation: Creation,
+    /// CKO_, of the private half for a pair.
+    class: u64,
+    /// CKK_. None for all types of the class.
+    key_type: Option<u64>,
+}
+
+impl Scope {
+    pub fn of(creation: Creation, template: &Template) -> Self {
+        let class = template.get_number(A::CLASS).unwrap_or_default();
+        Self { creation, class, key_type: template.get_number(A::KEY_TYPE) }
+    }
+
+    pub fn is_unwrap(self) -> bool {
+        matches!(self.creation, Creation::Unwrap | Creation::UnwrapByOaep)
+    }
+}
+
+/// The adaptations of one call.
+pub(super) type Form = BTreeSet<Adaptation>;
+
+/// What a token wants.
+pub(super) struct Dialect {
+    /// The number (CKM_) of RFC 5649.
+    pub wrap_mechanism: u64,
+    pub oaep_hash: OaepHash,
+    /// Under None, those for every call.
+    forms: BTreeMap<Option<Scope>, Form>,
+    never: Form,
+}
+
+impl Dialect {
+    /// The standard, except for what is configured.
+    pub fn new(overrides: &DialectOverrides) -> Self {
+        Self {
+            wrap_mechanism: overrides.wrap_mechanism.unwrap_or(CKM_AES_KEY_WRAP_KWP),
+            oaep_hash: overrides.oaep_hash.unwrap_or_default(),
+            forms: [(None, overrides.always.clone())].into(),
+            never: overrides.never.clone(),
+        }
+    }
+
+    pub fn form(&self, scope: Scope) -> Form {
+        let scopes = [None, Some(Scope { key_type: None, ..scope }), Some(scope)];
+        scopes.iter().filter_map(|scope| self.forms.get(scope)).flatten().copied().collect()
+    }
+
+    /// True if any call is adapted in this way.
+    pub fn has(&self, adaptation: Adaptation) -> bool {
+        self.forms.values().any(|form| form.contains(&adaptation))
+    }
+
+    pub fn allows(&self, adaptation: Adaptation) -> bool {
+        !self.never.contains(&adaptation)
+    }
+
+    /// Adapts the calls of a scope, or all calls, unless the configuration forbids it.
+    pub fn learn(&mut self, scope: Option<Scope>, adaptation: Adaptation) {
+        // These are policies for a whole class, and testing them with RSA would need another key generation.
+        let is_policy = matches!(adaptation, Adaptation::SensitiveOnly | Adaptation::ImportByUnwrapping);
+        let scope = scope.map(|scope| Scope { key_type: scope.key_type.filter(|_| !is_policy), ..scope });
+        if self.allows(adaptation) {
+            self.forms.entry(scope).or_default().insert(adaptation);
+        }
+    }
+
+    /// The adaptations of all calls, in the words of the configuration.
+    pub fn names(&self) -> Vec<String> {
+        let all: Form = self.forms.values().flatten().copied().collect();
+        all.iter().map(ToString::to_string).collect()
+    }
+}
+
+impl OaepHash {
+    pub(super) fn mechanism(self) -> Mechanism {
+        let (hash, mgf) = match self {
+            Self::Sha1 => (CKM_SHA_1, CKG_MGF1_SHA1),
+            Self::Sha256 => (CKM_SHA256, CKG_MGF1_SHA256),
+        };
+        Mechanism { number: CKM_RSA_PKCS_OAEP, parameters: Parameters::Oaep { hash, mgf, label: Vec::new() } }
+    }
+
+    /// Tries this hash and then the other one, because a ciphertext does not say which one its sender had.
+    pub(super) fn or_other<T, E>(self, attempt: impl Fn(Self) -> Result<T, E>) -> Result<T, E> {
+        let other = if self == Self::Sha1 { Self::Sha256 } else { Self::Sha1 };
+        attempt(self).or_else(|error| attempt(other).map_err(|_| error))
+    }
+}
+
+/// The numbers that may mean RFC 5649 on a token. Those of vendors collide, so each is tried only on its own.
+pub(super) fn wrap_mechanisms(manufacturer: &str) -> Vec<u64> {
+    const VENDORS: [(&[&str], u64); 2] = [
+        (&["safenet", "gemalto", "thales"], 0x8000_0171),
+        (&["amazon", "aws", "cavium", "marvell"], 0x8000_216F),
+    ];
+    let manufacturer = manufacturer.to_lowercase();
+    let own = VENDORS.into_iter().filter(|(names, _)| names.iter().any(|name| manufacturer.contains(name)));
+    [CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD].into_iter().chain(own.map(|(_, number)| number)).collect()
+}
+
+/// A template as a token with this form accepts it.
+pub(super) fn adapt_template(form: &Form, scope: Scope, template: &Template) -> Template {
+    const CKA_NSS_DB: A = A(0xD5A0_DB00);
+    let (class, key_type) = (template.get_number(A::CLASS), template.get_number(A::KEY_TYPE));
+    let is_public = class == Some(CKO_PUBLIC_KEY);
+    let names_ed25519 = key_type == Some(CKK_EC_EDWARDS) && template.get_bytes(A::EC_PARAMS).is_some();
+    let is_imported_ec = !is_public && key_type == Some(CKK_EC) && scope.creation != Creation::Generate;
+    let bytes = |attribute, value: &[u8]| Some((attribute, V::Bytes(value.to_vec())));
+    form.iter().fold(template.clone(), |adapted, adaptation| {
+        let change = match *adaptation {
+            Adaptation::Omit(attribute) => return adapted.without(attribute),
+            Adaptation::ValueLen if scope.is_unwrap() => {
+                template.length.map(|n| (A::VALUE_LEN, V::Number(n)))
+            }
+            Adaptation::PrivatePublicKeys if is_public => Some((A::PRIVATE, V::Bool(true))),
+            Adaptation::OpenPublicKeys if is_public => Some((A::PRIVATE, V::Bool(false))),
+            Adaptation::RawPoints => {
+                template.get_bytes(A::EC_POINT).and_then(|point| bytes(A::EC_POINT, raw_point(point)))
+            }
+            Adaptation::Ed25519Name if names_ed25519 => bytes(A::EC_PARAMS, b"\x13\x0Cedwards25519"),
+            Adaptation::Ed25519LegacyOid if names_ed25519 => {
+                bytes(A::EC_PARAMS, b"\x06\x09\x2B\x06\x01\x04\x01\xDA\x47\x0F\x01")
+            }
+            // NSS exports this value as the public key, which is optional, and not always known here.
+            Adaptation::NssDb if is_imported_ec => bytes(CKA_NSS_DB, &[]),
+            Adaptation::UniqueIds if is_public => template
+                .get_bytes(A::ID)
+                .and_then(|id| bytes(A::ID, &[id, PUBLIC_SUFFIX.as_bytes()].concat())),
+            Adaptation::SensitiveOnly if template.is_readable() => Some((A::SENSITIVE, V::Bool(true))),
+            _ => None,
+        };
+        change.into_iter().fold(adapted, |adapted, (attribute, value)| adapted.set(attribute, value))
+    })
+}
+
+/// The same for a mechanism.
+pub(super) fn adapt_mechanism(form: &Form, mechanism: &Mechanism) -> Mechanism {
+    let mut adapted = mechanism.clone();
+    if let Parameters::Ecdh { public, .. } = &mut adapted.parameters {
+        if form.contains(&Adaptation::RawPoints) {
+            *public = raw_point(public).to_vec();
+        } else if form.contains(&Adaptation::DerPoints) {
+            *public = octet_string(raw_point(public));
+        }
+    }
+    adapted
+}
+
+/// Both forms begin with the byte 4, so only the length tells them apart.
+fn raw_point(point: &[u8]) -> &[u8] {
+    let is_point =
+        |bytes: &&[u8]| KeyAlgorithm::classical().iter().any(|key| key.point_bytes() == Some(bytes.len()));
+    <&OctetStringRef>::from_der(point).ok().map(OctetStringRef::as_bytes).filter(is_point).unwrap_or(point)
+}
+
+/// The fewest of `candidates` with which a call works. Likely omissions are tried first, because a refusal is fast
+/// while a success may generate an RSA key. Each one is then tested for being needed, so that a brief error of the
+/// device teaches nothing.
+pub(super) fn search(candidates: &[Adaptation], works: impl Fn(&Form) -> bool) -> Option<Form> {
+    let (omissions, others): (Vec<_>, Vec<_>) =
+        candidates.iter().partition(|candidate| matches!(candidate, Adaptation::Omit(_)));
+    let combine = |(omitted, bits): (usize, usize)| -> Form {
+        let chosen = others.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1);
+        chosen.map(|(_, other)| other).chain(&omissions[..omitted]).copied().collect()
+    };
+    let all =
+        (0..=omissions.len()).flat_map(|omitted| (0..1 << others.len()).map(move |bits| (omitted, bits)));
+    let mut form = all.skip(1).map(combine).find(&works)?;
+    for adaptation in form.clone() {
+        form.remove(&adaptation);
+        if !works(&form) && !works(&form) {
+            form.insert(adaptation);
+        }
+    }
+    Some(form)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Adaptation::{Omit, RawPoints, ValueLen};
+    use super::*;
+    use std::cell::Cell;
+
+    #[test]
+    fn search_keeps_only_what_is_needed() {
+        let candidates = [ValueLen, RawPoints, Omit(A::COPYABLE), Omit(A::MODIFIABLE), Omit(A::WRAP)];
+        let needed = Form::from([RawPoints, Omit(A::COPYABLE), Omit(A::WRAP)]);
+        let found = search(&candidates, |form| form.is_superset(&needed) && !form.contains(&ValueLen));
+        assert_eq!(found, Some(needed));
+        assert_eq!(search(&candidates, |_| false), None);
+        for failures in 0..15 {
+            let calls = Cell::new(0);
+            let found = search(&candidates, |_| calls.replace(calls.get() + 1) >= failures);
+            assert_eq!(found, Some(Form::new()), "after an outage of {failures} calls");
+        }
+    }
+
+    #[test]
+    fn numbers_of_vendors_are_tried_only_on_their_tokens() {
+        assert_eq!(wrap_mechanisms("SoftHSM project"), [0x210B, 0x210A]);
+        assert_eq!(wrap_mechanisms("Safenet, Inc."), [0x210B, 0x210A, 0x8000_0171]);
+        assert_eq!(wrap_mechanisms("Marvell Semiconductors, Inc."), [0x210B, 0x210A, 0x8000_216F]);
+    }
+
+    #[test]
+    fn raw_point_that_looks_like_der_is_kept() {
+        let point = [&[4, 63][..], &[7; 63]].concat();
+        assert_eq!(raw_point(&point), point);
+        assert_eq!(raw_point(&octet_string(&point)), point);
+    }
 }

@@ -37,7 +37,7 @@ impl Token {
             let (algorithm, mut new_key) = inner.create_and_wrap_incoming(session, incoming, |incoming| {
                 inner.with_keys_exclusively([&key], |[key]| {
                     if let Some(ciphertext) = &ciphertext {
-                        return Ok(session.decapsulate(&mechanism, key, ciphertext, &incoming.template())?);
+                        return session.decapsulate(&mechanism, key, ciphertext, &incoming.template());
                     }
                     let (secret, ciphertext) = session.encapsulate(&mechanism, key, &incoming.template())?;
                     last = Some((A::CIPHERTEXT, V::Bytes(ciphertext)));

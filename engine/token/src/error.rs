@@ -2,12 +2,15 @@
 
 use super::finding::Finding;
 use cryptoki_sys::{
-    CKR_ARGUMENTS_BAD, CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
-    CKR_CRYPTOKI_NOT_INITIALIZED, CKR_DEVICE_REMOVED, CKR_HOST_MEMORY, CKR_KEY_HANDLE_INVALID,
-    CKR_KEY_SIZE_RANGE, CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID, CKR_OBJECT_HANDLE_INVALID,
-    CKR_PIN_EXPIRED, CKR_SESSION_CLOSED, CKR_SESSION_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT,
-    CKR_TOKEN_NOT_RECOGNIZED, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN,
-    CKR_USER_PIN_NOT_INITIALIZED, CKR_VENDOR_DEFINED, CKR_WRAPPING_KEY_HANDLE_INVALID,
+    CKR_ACTION_PROHIBITED, CKR_ARGUMENTS_BAD, CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_SENSITIVE,
+    CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID, CKR_CRYPTOKI_NOT_INITIALIZED,
+    CKR_DEVICE_REMOVED, CKR_FUNCTION_NOT_SUPPORTED, CKR_HOST_MEMORY, CKR_KEY_FUNCTION_NOT_PERMITTED,
+    CKR_KEY_HANDLE_INVALID, CKR_KEY_NOT_WRAPPABLE, CKR_KEY_SIZE_RANGE, CKR_KEY_UNEXTRACTABLE,
+    CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_PIN_EXPIRED,
+    CKR_SESSION_CLOSED, CKR_SESSION_HANDLE_INVALID, CKR_TEMPLATE_INCOMPLETE, CKR_TEMPLATE_INCONSISTENT,
+    CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_NOT_RECOGNIZED, CKR_UNWRAPPING_KEY_HANDLE_INVALID,
+    CKR_USER_NOT_LOGGED_IN, CKR_USER_PIN_NOT_INITIALIZED, CKR_VENDOR_DEFINED,
+    CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
@@ -280,6 +283,11 @@ pub enum TokenError {
         "the token creates only sensitive keys: set CKA_SENSITIVE=true, or add a member with another token"
     )]
     NotReadable,
+    /// A test does not risk the PIN.
+    #[error(
+        "one more wrong PIN would lock the token, so none was tried. Log in with the vendor's tool first"
+    )]
+    LastPinTry,
 }
 
 impl From<Fault> for TokenError {
@@ -322,6 +330,7 @@ impl TokenError {
             | Self::NotSetUp { .. }
             | Self::MayExist { .. }
             | Self::Unsuitable(_)
+            | Self::LastPinTry
             | Self::InUse
             | Self::WrongPin
             | Self::NeedsPin
@@ -369,6 +378,33 @@ impl TokenError {
             || self.is_ambiguous()
             || self.is_invalid_handle()
             || matches!(self, Self::Call { code: CKR_VENDOR_DEFINED.., .. })
+    }
+
+    /// True if the token objects to an attribute.
+    pub(super) fn is_about_template(&self) -> bool {
+        let codes = [
+            CKR_ATTRIBUTE_READ_ONLY,
+            CKR_ATTRIBUTE_TYPE_INVALID,
+            CKR_ATTRIBUTE_VALUE_INVALID,
+            CKR_TEMPLATE_INCOMPLETE,
+            CKR_TEMPLATE_INCONSISTENT,
+        ];
+        matches!(self, Self::Call { code, .. } if codes.contains(code))
+    }
+
+    /// True if it shows what the token does not do, so that waiting does not help.
+    pub(super) fn is_lasting_refusal(&self) -> bool {
+        let codes = [
+            CKR_ACTION_PROHIBITED,
+            CKR_ARGUMENTS_BAD,
+            CKR_FUNCTION_NOT_SUPPORTED,
+            CKR_KEY_FUNCTION_NOT_PERMITTED,
+            CKR_KEY_NOT_WRAPPABLE,
+            CKR_KEY_UNEXTRACTABLE,
+            CKR_MECHANISM_INVALID,
+            CKR_MECHANISM_PARAM_INVALID,
+        ];
+        self.is_about_template() || !matches!(self, Self::Call { code, .. } if !codes.contains(code))
     }
 
     /// True if the cause is concluded from the token's answers, which mean nothing if the token is broken.

@@ -9,7 +9,8 @@ use super::template::Template;
 use cryptoki_sys::{
     CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_FUNCTION_LIST_3_2, CK_INTERFACE,
     CK_MECHANISM_INFO, CK_TOKEN_INFO, CK_ULONG, CK_VERSION, CKF_OS_LOCKING_OK, CKF_RW_SESSION,
-    CKF_SERIAL_SESSION, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID, CKU_SO, CKU_USER,
+    CKF_SERIAL_SESSION, CKM_EDDSA, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID,
+    CKU_SO, CKU_USER,
 };
 use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo, SupportedMechanism};
 use std::ffi::CString;
@@ -324,6 +325,14 @@ impl Session {
         Ok(object)
     }
 
+    /// C_CopyObject.
+    pub fn copy(&self, object: Handle, template: &Template) -> CallResult<Handle> {
+        let mut template = RawTemplate::new(template);
+        let ((list, count), mut copy) = (template.parts(), 0);
+        call!(self.module, C_CopyObject(self.handle, object, list, count, &raw mut copy))?;
+        Ok(copy)
+    }
+
     /// C_WrapKey in a single call, because some tokens return a wrong length if only the length is requested.
     pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>> {
         let mut mechanism = RawMechanism::new(mechanism);
@@ -439,14 +448,22 @@ impl Session {
     /// Reads one attribute. Attributes are read one at a time, because a single one that a token does not
     /// support makes a whole list fail.
     pub fn read(&self, object: Handle, attribute: AttributeType) -> CallResult<Zeroizing<Vec<u8>>> {
-        let mut value = Zeroizing::new(vec![0; ATTRIBUTE_MAX_BYTES]);
-        let mut raw = CK_ATTRIBUTE {
-            type_: attribute.0,
-            pValue: value.as_mut_ptr().cast(),
-            ulValueLen: length(&value),
+        let get = |pointer: *mut u8, bytes: usize| {
+            let mut raw =
+                CK_ATTRIBUTE { type_: attribute.0, pValue: pointer.cast(), ulValueLen: bytes as CK_ULONG };
+            call!(self.module, C_GetAttributeValue(self.handle, object, &raw mut raw, 1))
+                .map(|()| to_usize(raw.ulValueLen))
         };
-        call!(self.module, C_GetAttributeValue(self.handle, object, &raw mut raw, 1))?;
-        value.truncate(to_usize(raw.ulValueLen));
+        let is_flag = [AttributeType::SENSITIVE, AttributeType::EXTRACTABLE].contains(&attribute);
+        let mut value = Zeroizing::new(vec![0; if is_flag { 1 } else { ATTRIBUTE_MAX_BYTES }]);
+        let bytes = match get(value.as_mut_ptr(), value.len()) {
+            // NSS says this of a buffer that is larger than a number.
+            Err(Fault { code: CKR_BUFFER_TOO_SMALL, .. }) => {
+                get(value.as_mut_ptr(), get(null_mut(), 0)?.min(value.len()))
+            }
+            result => result,
+        };
+        value.truncate(bytes?);
         Ok(value)
     }
 
@@ -520,6 +537,8 @@ impl Session {
     ) -> CallResult<Zeroizing<Vec<u8>>> {
         let capacity = match SupportedMechanism::find(mechanism) {
             Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
+            // NSS refuses a larger buffer.
+            _ if mechanism == CKM_EDDSA => 64,
             _ => data.len() + OUTPUT_OVERHEAD_BYTES,
         };
         // A token never receives the caller's own buffer: if it is too short, kryoptic terminates the

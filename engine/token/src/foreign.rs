@@ -1,11 +1,12 @@
 //! Foreign objects: keys and certificates in the token that keyraft did not create. They are read, copied and
 //! used here, but never changed or destroyed.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
 use super::error::Fault;
 use super::key_import::IncomingKey;
 use super::keys::{KeyMaterial, is_sensitive};
 use super::public_key::read_public;
+use super::session::Session;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
@@ -126,19 +127,19 @@ impl Token {
         self.with_session(Work::Generate, move |inner, session| {
             // The original may not permit the operations that verify a new key, so a temporary copy takes its place.
             let sensitive = is_sensitive(&attributes);
-            inner.check_supported(algorithm, !sensitive)?;
+            inner.check_exported(algorithm, !sensitive)?;
             let _exclusive = inner.object_lock.write();
             let class = check_unchanged(session, object)?;
             let mut incoming = IncomingKey::new(transfer, class, algorithm.key_type(), &attributes);
+            incoming.length = template::secret_bytes(algorithm).map(u64::from);
             let mut temporary = TempObjects::new(session);
             let copy = if sensitive {
-                let (mechanism, key) =
-                    (&inner.abilities.rfc5649, temporary.add(generate_wrapping_key(session)?));
+                let (mechanism, key) = (&session.rfc5649(), temporary.add(generate_wrapping_key(session)?));
                 let wrapped = session.wrap(mechanism, key, object.handle)?;
                 session.unwrap(mechanism, key, &wrapped, &incoming.template())?
             } else {
                 let value = key_wrap::read_value(session, object.handle, algorithm)?;
-                session.create(&key_wrap::with_value(incoming.template(), algorithm, &value)?)?
+                key_wrap::create(session, incoming.template(), algorithm, &value)?
             };
             temporary.add(copy);
             if (algorithm == KeyAlgorithm::Ed25519 || algorithm.is_post_quantum())
@@ -183,7 +184,7 @@ impl Token {
                 let material =
                     KeyMaterial::new(inner, generation, &content.record, content.wrapped.as_ref())?;
                 let copy = temporary.add(material.make(inner, false, None)?);
-                Ok(session.wrap(&inner.abilities.rfc5649, wrapping, copy)?)
+                Ok(session.wrap(&session.rfc5649(), wrapping, copy)?)
             });
             Ok(one? == other?)
         })
@@ -298,7 +299,7 @@ fn generate_wrapping_key(session: &Session) -> Result<Handle> {
     let template = template::key(algorithm, false, true, false)
         .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP)
         .extend(algorithm.size_attributes());
-    Ok(session.generate(&Mechanism::plain(algorithm.generator()), &template)?)
+    session.generate(&Mechanism::plain(algorithm.generator()), &template)
 }
 
 /// The public key in the token that verifies a signature of this private key.

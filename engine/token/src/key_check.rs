@@ -1,13 +1,14 @@
 //! Verifies a key by using it: the result is compared with that of another copy, or verified outside of the
 //! token with the recorded public key.
 
-use super::backend::{Handle, Operation, Session};
+use super::backend::{Handle, Operation};
 use super::public_key::{create_public, read_public};
+use super::session::Session;
 use super::temp_objects::TempObjects;
 use super::template;
 use super::{Result, TokenError};
 use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
-use aws_lc_rs::{digest, kem};
+use aws_lc_rs::{cipher, digest, hmac, kem};
 use const_oid::db::rfc5912::ID_SHA_256;
 use cryptoki_sys::{
     CKM_AES_ECB, CKM_ECDSA, CKM_EDDSA, CKM_ML_DSA, CKM_ML_KEM, CKM_RSA_PKCS, CKM_SHA_1, CKM_SHA_1_HMAC,
@@ -86,6 +87,41 @@ pub(super) fn verify_check_value(
 /// Checks that a private key belongs to a public key: it signs, and the signature is verified outside of the token.
 /// The caller holds the exclusive lock.
 pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) -> Result<()> {
+    match public.algorithm() {
+        KeyAlgorithm::MlKem(set) => check_ml_kem(session, key, set, public),
+        KeyAlgorithm::SlhDsa(_) => check_slh_dsa(session, key, public),
+        _ => sign_and_check(session, key, public).map(drop),
+    }
+}
+
+/// Checks that a secret has a value, by repeating its [`fingerprint`] outside of the token.
+pub(super) fn check_secret(
+    session: &Session,
+    key: Handle,
+    algorithm: KeyAlgorithm,
+    value: &[u8],
+) -> Result<()> {
+    const DIFFERS: TokenError = TokenError::Differs("its result is not that of the key's value");
+    let expected = if let KeyAlgorithm::Aes { bits } = algorithm {
+        let aes = [&cipher::AES_128, &cipher::AES_192, &cipher::AES_256][usize::from(bits / 64 - 2)];
+        let (key, mut block) = (cipher::UnboundCipherKey::new(aes, value), vec![0; 16]);
+        key.and_then(cipher::EncryptingKey::ecb)
+            .and_then(|key| key.encrypt(&mut block))
+            .map_err(|_| DIFFERS)?;
+        block
+    } else {
+        let hash = if value.len() < 32 { hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY } else { hmac::HMAC_SHA256 };
+        hmac::sign(&hmac::Key::new(hash, value), MESSAGE).as_ref().to_vec()
+    };
+    if fingerprint(session, key, algorithm)? == expected { Ok(()) } else { Err(DIFFERS) }
+}
+
+/// Signs, and verifies outside of the token. Returns the mechanism, the data and the signature.
+pub(super) fn sign_and_check(
+    session: &Session,
+    key: Handle,
+    public: &PublicKey,
+) -> Result<(Mechanism, Vec<u8>, Vec<u8>)> {
     let hash = |algorithm| digest::digest(algorithm, MESSAGE).as_ref().to_vec();
     let (mechanism, data, scheme): (_, _, &'static dyn VerificationAlgorithm) = match public.algorithm() {
         KeyAlgorithm::Rsa { .. } => {
@@ -112,15 +148,17 @@ pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) 
             };
             (CKM_ML_DSA, MESSAGE.to_vec(), scheme)
         }
-        KeyAlgorithm::MlKem(set) => return check_ml_kem(session, key, set, public),
-        KeyAlgorithm::SlhDsa(_) => return check_slh_dsa(session, key, public),
-        KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => {
-            return Err(TokenError::BadInput("a secret key does not sign"));
+        KeyAlgorithm::MlKem(_)
+        | KeyAlgorithm::SlhDsa(_)
+        | KeyAlgorithm::Aes { .. }
+        | KeyAlgorithm::GenericSecret { .. } => {
+            return Err(TokenError::BadInput("this key is not checked by a signature"));
         }
     };
     let signature = session.run(Operation::Sign, &Mechanism::plain(mechanism), key, &data)?;
     UnparsedPublicKey::new(scheme, public.key())
         .verify(MESSAGE, &signature)
+        .map(|()| (Mechanism::plain(mechanism), data, signature.to_vec()))
         .map_err(|_| TokenError::Differs("its signature does not verify with the recorded public key"))
 }
 
@@ -134,13 +172,12 @@ fn check_ml_kem(session: &Session, key: Handle, set: MlKem, public: &PublicKey) 
     };
     let public = kem::EncapsulationKey::new(scheme, public.key()).map_err(|_| DIFFERS)?;
     let (ciphertext, expected) = public.encapsulate().map_err(|_| DIFFERS)?;
-    // This secret protects nothing, so this process may read it.
-    let template =
-        template::key(KeyAlgorithm::GenericSecret { bytes: MlKem::SECRET_BYTES }, false, false, true);
+    let algorithm = KeyAlgorithm::GenericSecret { bytes: MlKem::SECRET_BYTES };
+    let template = template::key(algorithm, false, true, true).flag(A::SIGN, true);
     let mut temporary = TempObjects::new(session);
     let secret = session.decapsulate(&Mechanism::plain(CKM_ML_KEM), key, ciphertext.as_ref(), &template)?;
-    let is_same = session.read(temporary.add(secret), A::VALUE)?.as_slice() == expected.as_ref();
-    if is_same { Ok(()) } else { Err(DIFFERS) }
+    check_secret(session, temporary.add(secret), algorithm, expected.as_ref())
+        .map_err(|error| if matches!(error, TokenError::Differs(_)) { DIFFERS } else { error })
 }
 
 /// A signature can block the token for seconds. So the public key that is part of the private key is compared, if

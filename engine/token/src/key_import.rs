@@ -3,13 +3,15 @@
 //! application wants a readable key, if the type has to be imported by value, or to compute the public key of an
 //! Ed25519 key in the embedded token.
 
-use super::backend::{Handle, Session};
-use super::cloning::generate_object_key;
+use super::backend::Handle;
+use super::cloning_key::ecdh;
 use super::crypto_ops::check_modulus_length;
 use super::fips::check_mechanism;
 use super::key_wrap::{self, GeneratedKey};
 use super::keys::is_sensitive;
+use super::known_key::{KnownKey, generate_object_key};
 use super::public_key::read_public;
+use super::session::Session;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::TokenInner;
@@ -19,11 +21,12 @@ use aws_lc_rs::agreement;
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair, ParsedPublicKey};
 use cryptoki_sys::{
-    CKD_NULL, CKF_DERIVE, CKF_UNWRAP, CKK_AES, CKK_GENERIC_SECRET, CKM_ECDH1_DERIVE, CKM_SHA256,
+    CKF_DERIVE, CKF_UNWRAP, CKK_AES, CKK_GENERIC_SECRET, CKM_AES_KEY_WRAP, CKM_AES_KEY_WRAP_KWP,
+    CKM_AES_KEY_WRAP_PAD, CKM_SHA256,
 };
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, Mechanism, ObjectClass,
-    Parameters, UnsupportedReason, WrapAlgorithm,
+    UnsupportedReason, WrapAlgorithm,
 };
 use keyraft_core::key_encoding::{self, PublicKey};
 use keyraft_core::limits;
@@ -44,12 +47,16 @@ pub(super) struct IncomingKey {
     /// The temporary key is readable although the final key is sensitive, because its value is copied into
     /// the envelope.
     pub readable: bool,
+    /// The bytes of a secret, if they are known before the token has it.
+    pub length: Option<u64>,
 }
 
 impl IncomingKey {
     pub fn new(transfer: TransferMode, class: ObjectClass, key_type: u64, requested: &Attributes) -> Self {
         let (requested, overrides) = (requested.clone(), Attributes::new());
-        Self { transfer, class, key_type, requested, overrides, readable: false }
+        let length =
+            if let Some(V::Number(bytes)) = requested.get(&A::VALUE_LEN) { Some(*bytes) } else { None };
+        Self { transfer, class, key_type, requested, overrides, length, readable: false }
     }
 
     pub fn check(&self) -> Result<()> {
@@ -77,7 +84,9 @@ impl IncomingKey {
         let is_needed_for_check =
             |usage| kind.map(key_check::usage) == Some(usage) || usage == A::DERIVE && point_is_derived;
         let is_requested = |usage| self.requested.get(&usage) == Some(&V::Bool(true));
-        template::object(self.class, self.key_type, false)
+        let mut template = template::object(self.class, self.key_type, false);
+        template.length = self.length;
+        template
             .flag(A::PRIVATE, true)
             .flag(A::SENSITIVE, self.is_hidden())
             .flag(A::EXTRACTABLE, true)
@@ -129,7 +138,12 @@ impl Token {
         attributes: &Attributes,
     ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
         let (mechanism, wrapped) = (mechanism.clone(), wrapped.to_vec());
-        let incoming = IncomingKey::new(transfer.into(), class, key_type, attributes);
+        let mut incoming = IncomingKey::new(transfer.into(), class, key_type, attributes);
+        if key_type == CKK_AES
+            && [CKM_AES_KEY_WRAP, CKM_AES_KEY_WRAP_PAD, CKM_AES_KEY_WRAP_KWP].contains(&mechanism.number)
+        {
+            incoming.length = Some(wrapped.len().saturating_sub(WRAP_OVERHEAD_BYTES) as u64);
+        }
         self.with_session(Work::Write, move |inner, session| {
             if wrapped.len() > limits::WRAPPED_KEY_MAX_BYTES {
                 return Err(TokenError::TooLong(wrapped.len()));
@@ -140,7 +154,7 @@ impl Token {
             inner.create_and_wrap_incoming(session, incoming, |incoming| {
                 inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
                     check_modulus_length(session, &mechanism, unwrapping)?;
-                    Ok(session.unwrap(&mechanism, unwrapping, &wrapped, &incoming.template())?)
+                    session.unwrap(&mechanism, unwrapping, &wrapped, &incoming.template())
                 })
             })
         })
@@ -179,7 +193,7 @@ impl Token {
                         Some(length) => incoming.template().number(A::VALUE_LEN, length),
                         None => incoming.template(),
                     };
-                    Ok(session.derive(&mechanism, base, &template)?)
+                    session.derive(&mechanism, base, &template)
                 })
             })?;
             // The token may have made the key sensitive although this was not requested.
@@ -220,7 +234,7 @@ impl Token {
                     .flag(A::TOKEN, false)
                     .flag(A::PRIVATE, true);
                 let template = length.into_iter().fold(template, |t, length| t.number(A::VALUE_LEN, length));
-                Ok(session.derive(&mechanism, base, &template)?)
+                session.derive(&mechanism, base, &template)
             })?;
             let object = temporary.add(object);
             Ok(session.read(object, A::VALUE)?)
@@ -346,12 +360,14 @@ impl TokenInner {
             Some(_) => temporary.add(generate_object_key(session)?),
             None => self.smk(incoming.transfer.generation)?,
         };
-        let wrapped = session.wrap(&self.abilities.rfc5649, wrapping, key)?;
+        let wrapped = session.wrap(&session.rfc5649(), wrapping, key)?;
         let length = wrapped.len().saturating_sub(WRAP_OVERHEAD_BYTES);
         if incoming.key_type == CKK_AES {
             return Ok(length as u64);
         }
-        let copy = session.unwrap(&self.abilities.rfc5649, wrapping, &wrapped, &incoming.template())?;
+        let mut template = incoming.template();
+        template.length.get_or_insert(length as u64);
+        let copy = session.unwrap(&session.rfc5649(), wrapping, &wrapped, &template)?;
         let copy = temporary.add(copy);
         let digest = |key| session.digest_key(&Mechanism::plain(CKM_SHA256), key);
         if digest(copy)? != digest(key)? {
@@ -381,7 +397,8 @@ impl TokenInner {
             (_, KeyAlgorithm::Ec(curve)) => compute_public_point(session, key, curve)?,
             // No operation shows this public key. The embedded token has the value in this process anyway.
             (_, KeyAlgorithm::Ed25519) if is_embedded => {
-                let pair = Ed25519KeyPair::from_seed_unchecked(&self.read_copy(session, key, algorithm)?);
+                let pair =
+                    Ed25519KeyPair::from_seed_unchecked(&key_wrap::read_copy(session, key, algorithm)?);
                 pair.ok().and_then(|pair| PublicKey::from_point(algorithm, pair.public_key().as_ref()))
             }
             _ => None,
@@ -407,20 +424,24 @@ fn compute_public_point(session: &Session, key: Handle, curve: Curve) -> Result<
     let generator = agreement::PrivateKey::from_private_key(agreement, &one)
         .and_then(|one| one.compute_public_key().map_err(Into::into))
         .map_err(|_| TokenError::BadInput("a curve without a generator"))?;
-    let parameters = Parameters::Ecdh {
-        kdf: CKD_NULL,
-        shared: Vec::new(),
-        public: key_encoding::octet_string(generator.as_ref()),
-    };
+
     // This is half of a public key, so this process may read it.
     let template = template::object(ObjectClass::SecretKey, CKK_GENERIC_SECRET, false)
+        .flag(A::PRIVATE, true)
         .flag(A::SENSITIVE, false)
         .flag(A::EXTRACTABLE, true)
         .number(A::VALUE_LEN, length as u64);
     let mut temporary = TempObjects::new(session);
-    let mechanism = Mechanism { number: CKM_ECDH1_DERIVE, parameters };
-    let x_coordinate = temporary.add(session.derive(&mechanism, key, &template)?);
-    let x_coordinate = session.read(x_coordinate, A::VALUE)?;
+    let mechanism = ecdh(key_encoding::octet_string(generator.as_ref()));
+    let mut x_coordinate = match session.derive(&mechanism, key, &template) {
+        Err(TokenError::NotReadable) => {
+            let hidden =
+                temporary.add(session.derive(&mechanism, key, &template.flag(A::SENSITIVE, true))?);
+            KnownKey::one_time(session, |known| known.export(session, hidden))?
+        }
+        readable => session.read(temporary.add(readable?), A::VALUE)?.to_vec(),
+    };
+    x_coordinate.truncate(length);
     let points = [0x02, 0x03].into_iter().filter_map(|prefix| {
         let point =
             ParsedPublicKey::new(key_check::ecdsa(curve), [&[prefix], x_coordinate.as_slice()].concat())

@@ -1,11 +1,8 @@
 //! Reads the value of a wrapped key, for a registered key that an operator releases to its client.
 
-use super::backend::{Handle, Session};
-use super::cloning::generate_object_key;
 use super::temp_objects::TempObjects;
-use super::token_state::TokenInner;
 use super::watchdog::Work;
-use super::{Result, Token, key_check, key_wrap, template};
+use super::{Result, Token, key_wrap};
 use keyraft_core::domain::{AttributeRecord, Generation, KeyAlgorithm, WrappedKey};
 use zeroize::Zeroizing;
 
@@ -27,7 +24,7 @@ impl Token {
             let mut temporary = TempObjects::new(session);
             let (algorithm, original) =
                 inner.unwrap_extractable(session, &mut temporary, generation, &record, &wrapped)?;
-            let mut value = inner.read_copy(session, original.key, algorithm)?;
+            let mut value = key_wrap::read_copy(session, original.key, algorithm)?;
             if let KeyAlgorithm::Ec(curve) = algorithm {
                 // Some tokens leave out the leading zeros of a scalar, which PKCS#8 needs.
                 let zeros = vec![0; curve.coordinate_bytes().saturating_sub(value.len())];
@@ -38,24 +35,5 @@ impl Token {
             Ok(value)
         })
         .await
-    }
-}
-
-impl TokenInner {
-    /// The value of a sensitive key that is extractable.
-    pub(super) fn read_copy(
-        &self,
-        session: &Session,
-        key: Handle,
-        algorithm: KeyAlgorithm,
-    ) -> Result<Zeroizing<Vec<u8>>> {
-        let mut temporary = TempObjects::new(session);
-        // The SMK unwraps only sensitive keys, so a temporary key makes the readable copy.
-        let wrapping = temporary.add(generate_object_key(session)?);
-        let bytes = session.wrap(&self.abilities.rfc5649, wrapping, key)?;
-        let readable = template::key(algorithm, false, false, true)
-            .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
-        let copy = temporary.add(session.unwrap(&self.abilities.rfc5649, wrapping, &bytes, &readable)?);
-        key_wrap::read_value(session, copy, algorithm)
     }
 }

@@ -1,8 +1,11 @@
 //! Creates keys as session objects, and wraps them. Used for new keys and for the capability probe.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
+use super::dialect::{Adaptation, Creation, Scope};
 use super::key_check;
+use super::known_key::{KnownKey, generate_object_key};
 use super::public_key::read_public;
+use super::session::{Role, Session};
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::{Result, TokenError};
@@ -11,7 +14,7 @@ use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPa
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, Mechanism, ObjectClass,
 };
-use keyraft_core::key_encoding::{PrivateKey, PublicKey};
+use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 use zeroize::Zeroizing;
 
 /// A temporary session key: its handle, and for key pairs its public attributes.
@@ -32,28 +35,32 @@ pub(super) fn generate(
     algorithm: KeyAlgorithm,
     sensitive: bool,
 ) -> Result<GeneratedKey> {
-    generate_as(session, temporary, algorithm, (sensitive, true))
+    generate_as(session, temporary, algorithm, checkable(algorithm, sensitive, true))
 }
 
 /// A private key that can only sign, as a permanent session object, and its public key.
 pub(super) fn generate_signer(session: &Session, algorithm: KeyAlgorithm) -> Result<(Handle, PublicKey)> {
     let mut temporary = TempObjects::new(session);
-    let generated = generate_as(session, &mut temporary, algorithm, (true, false))?;
+    let generated = generate_as(session, &mut temporary, algorithm, checkable(algorithm, true, false))?;
     let public = generated.public.ok_or(TokenError::BadInput("a signer is a pair"))?;
     temporary.release(generated.key);
     Ok((generated.key, public))
 }
 
-fn generate_as(
+/// The template of a session key that permits only its check.
+pub(super) fn checkable(algorithm: KeyAlgorithm, sensitive: bool, extractable: bool) -> Template {
+    template::key(algorithm, false, sensitive, extractable)
+        .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm))
+}
+
+/// Generates a secret or a pair, with the template of the secret or private key.
+pub(super) fn generate_as(
     session: &Session,
     temporary: &mut TempObjects<'_>,
     algorithm: KeyAlgorithm,
-    (sensitive, extractable): (bool, bool),
+    base: Template,
 ) -> Result<GeneratedKey> {
-    let class = algorithm.resident_class();
     let mechanism = Mechanism::plain(algorithm.generator());
-    let base = template::key(algorithm, false, sensitive, extractable)
-        .usages(class, |usage| is_needed(algorithm, &Attributes::new(), usage));
     if !algorithm.is_pair() {
         let key = session.generate(&mechanism, &base.extend(algorithm.size_attributes()))?;
         return Ok(GeneratedKey { key: temporary.add(key), public: None });
@@ -114,11 +121,7 @@ pub(super) fn recreate_and_verify(
     let template = template::key(algorithm, false, is_verifiable, !is_verifiable)
         .usages(class, |usage| is_needed(algorithm, requested, usage));
     let mut temporary = TempObjects::new(session);
-    let copy = temporary.add(session.create(&with_value(template, algorithm, value)?)?);
-    let flags = (session.read_flag(copy, A::SENSITIVE), session.read_flag(copy, A::EXTRACTABLE));
-    if flags != (Some(is_verifiable), Some(!is_verifiable)) {
-        return Err(TokenError::ProtectionNotEnforced);
-    }
+    let copy = temporary.add(create(session, template, algorithm, value)?);
     let is_same = match &generated.public {
         Some(public) => key_check::check_private(session, copy, public).map(|()| true)?,
         None if is_verifiable => {
@@ -145,10 +148,7 @@ pub(super) fn from_value(
 ) -> Result<GeneratedKey> {
     let is_classical_pair = algorithm.is_pair() && !algorithm.is_post_quantum();
     let mut public = if is_classical_pair { Some(public_of(algorithm, value)?) } else { None };
-    let class = algorithm.resident_class();
-    let base = template::key(algorithm, false, sensitive, true)
-        .usages(class, |usage| is_needed(algorithm, &Attributes::new(), usage));
-    let key = temporary.add(session.create(&with_value(base, algorithm, value)?)?);
+    let key = temporary.add(create(session, checkable(algorithm, sensitive, true), algorithm, value)?);
     if algorithm.is_post_quantum() {
         // The token expands the seed anyway, so it also computes the public key.
         public = Some(read_public(session, key, algorithm)?);
@@ -156,7 +156,7 @@ pub(super) fn from_value(
     Ok(GeneratedKey { key, public })
 }
 
-/// A value in the shortest form that [`with_value`] accepts.
+/// A value in the shortest form that [`create`] accepts.
 pub(super) fn bare_value(algorithm: KeyAlgorithm, value: &[u8]) -> Zeroizing<Vec<u8>> {
     let bare = match algorithm {
         KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 => {
@@ -173,30 +173,62 @@ pub(super) fn bare_value(algorithm: KeyAlgorithm, value: &[u8]) -> Zeroizing<Vec
     bare.unwrap_or_else(|| Zeroizing::new(value.to_vec()))
 }
 
-/// Adds the attributes that contain a key's value.
-pub(super) fn with_value(template: Template, algorithm: KeyAlgorithm, value: &[u8]) -> Result<Template> {
-    let bare_fits = match algorithm {
-        KeyAlgorithm::Aes { bits } => value.len() == usize::from(bits / 8),
-        KeyAlgorithm::GenericSecret { bytes } => value.len() == usize::from(bytes),
-        KeyAlgorithm::Rsa { .. }
-        | KeyAlgorithm::MlDsa(_)
-        | KeyAlgorithm::MlKem(_)
-        | KeyAlgorithm::SlhDsa(_) => false,
-        KeyAlgorithm::Ec(curve) => value.len() <= curve.coordinate_bytes(),
-        KeyAlgorithm::Ed25519 => value.len() == 32,
+/// Creates a key from its value, by unwrapping if the token takes no secret in a template.
+pub(super) fn create(
+    session: &Session,
+    template: Template,
+    algorithm: KeyAlgorithm,
+    value: &[u8],
+) -> Result<Handle> {
+    const WAY: Adaptation = Adaptation::ImportByUnwrapping;
+    let (dialect, scope) = (&session.device.dialect, Scope::of(Creation::Create, &template));
+    let value = standard_value(algorithm, value)?;
+    let by_unwrapping = || KnownKey::one_time(session, |key| key.import(session, &value, &template));
+    if dialect.read().form(scope).contains(&WAY) {
+        return by_unwrapping();
+    }
+    let complete = template.clone().extend(algorithm.parameters_attribute());
+    let complete = match PrivateKey::parse(&value).filter(|_| algorithm.is_pair()) {
+        Some(key) => key.attributes().fold(complete, |template, (part, value)| template.bytes(part, value)),
+        None => complete.bytes(A::VALUE, &value),
     };
-    let template = template.extend(algorithm.parameters_attribute());
-    match PrivateKey::parse(value).filter(|_| algorithm.is_pair()) {
-        Some(key) if key.algorithm == algorithm => {
-            Ok(key.attributes().fold(template, |template, (part, value)| template.bytes(part, value)))
+    // The first key of each class decides, because another type may be one that the token cannot unwrap.
+    let decides = session.role == Role::Probe
+        && matches!(algorithm, KeyAlgorithm::Aes { .. } | KeyAlgorithm::Rsa { .. });
+    match session.create(&complete) {
+        Err(TokenError::Call { .. }) if decides && dialect.read().allows(WAY) => {
+            let unwrapped = by_unwrapping()?;
+            // The refusal may have been a brief outage.
+            match session.create(&complete) {
+                Ok(created) => session.destroy(created)?,
+                Err(_) => dialect.write().learn(Some(scope), WAY),
+            }
+            Ok(unwrapped)
         }
-        None if bare_fits => Ok(template.bytes(A::VALUE, value)),
-        _ => Err(TokenError::BadInput("the value is not a key of this type")),
+        result => result,
     }
 }
 
+/// A value as tokens wrap it: the bytes of a secret, or PKCS#8. An EC scalar gets its full length (RFC 5915).
+pub(super) fn standard_value(algorithm: KeyAlgorithm, value: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
+    const INVALID: TokenError = TokenError::BadInput("the value is not a key of this type");
+    if let Some(bytes) = template::secret_bytes(algorithm) {
+        return if value.len() == usize::from(bytes) { Ok(value.to_vec().into()) } else { Err(INVALID) };
+    }
+    let is_bare =
+        matches!(algorithm, KeyAlgorithm::Ec(_)) || algorithm == KeyAlgorithm::Ed25519 && value.len() == 32;
+    let bare = || is_bare.then(|| PrivateKey { algorithm, values: vec![value.to_vec().into()] });
+    let mut key =
+        PrivateKey::parse(value).or_else(bare).filter(|key| key.algorithm == algorithm).ok_or(INVALID)?;
+    if let (KeyAlgorithm::Ec(curve), [scalar]) = (algorithm, &mut key.values[..]) {
+        let zeros = vec![0; curve.coordinate_bytes().checked_sub(trim(scalar).len()).ok_or(INVALID)?];
+        *scalar = [&zeros, trim(scalar)].concat().into();
+    }
+    key.pkcs8().ok_or(INVALID)
+}
+
 /// The public key of an RSA, EC or Ed25519 key in PKCS#8.
-fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey> {
+pub(super) fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey> {
     const INVALID: TokenError = TokenError::BadInput("the value is no PKCS#8 private key of this type");
     let spki = match algorithm {
         // The library does not read weak keys. The signature check with the token verifies them as well.
@@ -224,7 +256,7 @@ fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey> {
     PublicKey::parse(spki.as_ref()).filter(|key| key.algorithm() == algorithm).ok_or(INVALID)
 }
 
-/// The value of a readable session key, in the form that [`with_value`] expects.
+/// The value of a readable session key, in the form that [`create`] expects.
 pub(super) fn read_value(
     session: &Session,
     key: Handle,
@@ -245,4 +277,18 @@ pub(super) fn read_value(
     let numbers = algorithm.value_attributes().iter().map(|number| session.read(key, *number));
     let values = numbers.collect::<Result<_, _>>()?;
     PrivateKey { algorithm, values }.pkcs8().ok_or(INVALID)
+}
+
+/// The value of a sensitive key that is extractable.
+pub(super) fn read_copy(
+    session: &Session,
+    key: Handle,
+    algorithm: KeyAlgorithm,
+) -> Result<Zeroizing<Vec<u8>>> {
+    let mut temporary = TempObjects::new(session);
+    // The SMK unwraps only sensitive keys, so a temporary key makes the readable copy.
+    let wrapping = temporary.add(generate_object_key(session)?);
+    let bytes = session.wrap(&session.rfc5649(), wrapping, key)?;
+    let copy = session.unwrap(&session.rfc5649(), wrapping, &bytes, &checkable(algorithm, false, true))?;
+    read_value(session, temporary.add(copy), algorithm)
 }

@@ -1,8 +1,10 @@
 //! The group's keys in this token: generation, import and deletion.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
+use super::dialect::Adaptation;
 use super::error::retry;
 use super::key_wrap::{self, GeneratedKey};
+use super::session::Session;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
@@ -28,7 +30,7 @@ impl TokenInner {
         algorithm: KeyAlgorithm,
         requested: &Attributes,
     ) -> Result<WrappedNewKey> {
-        self.check_supported(algorithm, transfer.by_value(algorithm))?;
+        self.check_exported(algorithm, transfer.by_value(algorithm))?;
         let sensitive = is_sensitive(requested) && !transfer.by_value(algorithm);
         let mut temporary = TempObjects::new(session);
         // Generating an RSA or SLH-DSA key takes long, but creates only a session object: other operations may continue.
@@ -71,6 +73,12 @@ impl TokenInner {
         }
         let supported = self.state.profile.supports(algorithm, in_memory);
         supported.map_err(|why: UnsupportedReason| TokenError::UnsupportedReason { algorithm, why })
+    }
+
+    /// The same for a key that this token has to pass to the others.
+    pub fn check_exported(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<()> {
+        self.check_supported(algorithm, in_memory)?;
+        if self.state.profile.generates(algorithm) { Ok(()) } else { Err(TokenError::NotExported(algorithm)) }
     }
 
     /// Refuses a key type that is not approved, if this token is in FIPS mode.
@@ -132,10 +140,22 @@ impl TokenInner {
         requested: &Attributes,
         key: &GeneratedKey,
     ) -> Result<WrappedKey> {
+        self.check_exported(algorithm, false)?;
+        let mut temporary = TempObjects::new(session);
+        let key = &mut GeneratedKey { key: key.key, public: key.public.clone() };
+        // kryoptic 1.5.4 drops the leading zeros of a scalar that it generates, and strict tokens refuse such a key.
+        // Its values are in this process anyway.
+        if let (KeyAlgorithm::Ec(curve), true) = (algorithm, self.state.profile.is_embedded()) {
+            let scalar = key_wrap::read_copy(session, key.key, algorithm)?;
+            if scalar.len() != curve.coordinate_bytes() {
+                let template = key_wrap::checkable(algorithm, true, true);
+                key.key = temporary.add(key_wrap::create(session, template, algorithm, &scalar)?);
+            }
+        }
         if let Some(recipients) = &transfer.cloning {
             return self.clone_key(session, recipients, algorithm, requested, key);
         }
-        let smk = (&self.abilities.rfc5649, self.smk(transfer.generation)?);
+        let smk = (&session.rfc5649(), self.smk(transfer.generation)?);
         let bytes = key_wrap::wrap_and_verify(session, smk, algorithm, requested, key)?;
         Ok(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes })
     }
@@ -254,23 +274,25 @@ impl TokenInner {
             after.tagged = vec![(key.name, handle)];
             return Ok(());
         }
-        let session_copy = key.make(self, false, false)?;
-        let verified_copy = candidates.into_iter().find(|handle| key.is_same(self, *handle, session_copy));
-        let handle = match verified_copy {
-            Some(handle) => Ok(handle),
-            None => key.make(self, true, true),
+        let mut temporary = TempObjects::new(&self.owner_session);
+        let needs_copy = self.session_copies || !candidates.is_empty();
+        let session_copy =
+            needs_copy.then(|| key.make(self, false, false)).transpose()?.map(|copy| temporary.add(copy));
+        let is_same = |handle: &&Handle| session_copy.is_some_and(|copy| key.is_same(self, **handle, copy));
+        let handle = match candidates.iter().find(is_same) {
+            Some(verified) => *verified,
+            None => {
+                if self.state.device.dialect.read().has(Adaptation::UniqueIds) {
+                    candidates.iter().try_for_each(|handle| self.discard(*handle))?;
+                }
+                key.make(self, true, true)
+                    .or_else(|error| self.clean_after_failure(key, before).and(Err(error)))?
+            }
         };
-        match handle {
-            Ok(handle) => {
-                after.session_copy = Some(session_copy);
-                after.tagged = vec![(key.name, handle)];
-                Ok(())
-            }
-            Err(error) => {
-                self.discard(session_copy).and(self.clean_after_failure(key, before))?;
-                Err(error)
-            }
-        }
+        after.session_copy =
+            session_copy.filter(|_| self.session_copies).inspect(|copy| temporary.release(*copy));
+        after.tagged = vec![(key.name, handle)];
+        Ok(())
     }
 
     /// A failed write to the token may have created a complete or partial copy, whatever the error. Complete
@@ -377,19 +399,17 @@ impl<'a> KeyMaterial<'a> {
         if let Some(tag) = tag {
             template = template.tagged(*tag);
         }
-        let handle = match self.source {
-            Source::Wrapped(blob, smk) => {
-                inner.owner_session.unwrap(&inner.abilities.rfc5649, smk, blob, &template)?
-            }
-            Source::Cloned(bytes, generation) => {
-                inner.unwrap_clone(&inner.owner_session, generation, bytes, &template)?
-            }
-            Source::Value(value) => {
-                inner.owner_session.create(&key_wrap::with_value(template, self.algorithm, value)?)?
-            }
+        let session = &inner.owner_session;
+        let make = |template: &Template| match self.source {
+            Source::Wrapped(blob, smk) => session.unwrap(&session.rfc5649(), smk, blob, template),
+            Source::Cloned(bytes, generation) => inner.unwrap_clone(session, generation, bytes, template),
+            Source::Value(value) => key_wrap::create(session, template.clone(), self.algorithm, value),
         };
-        inner.enforce_protection(handle, sensitive, extractable)?;
-        Ok(handle)
+        match make(&template) {
+            // Applications read the value from the record.
+            Err(TokenError::NotReadable) => make(&template.flag(A::SENSITIVE, true)),
+            result => result,
+        }
     }
 }
 
@@ -416,7 +436,7 @@ impl ImportedKey<'_> {
             return false;
         }
         // A failed operation can invalidate its session, so the checks use a separate one.
-        let Ok(session) = inner.module.open(inner.slot) else { return false };
+        let Ok(session) = inner.open_session() else { return false };
         match algorithm {
             other if !other.is_pair() && !key_check::has_fingerprint(other) => false,
             KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => {

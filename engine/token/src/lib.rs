@@ -27,14 +27,18 @@ mod key_release; // reads the value of a key that an operator releases
 mod key_wrap; // creates and wraps keys
 mod keys; // the group's keys in the token
 mod keys_in_use; // finds or imports the keys of an operation
+mod known_answers; // keys in the standard encoding
+mod known_key; // a wrapping key that this process knows
 mod library; // loads and reconnects the libraries of vendors
 #[cfg(feature = "test-hooks")]
 mod model; // a simulated token
 mod probe; // tests the capabilities of a token
+mod proofs; // what `init` tries before a group depends on it
 mod public_key; // reads and creates public keys
 mod raw; // templates and mechanisms as C structures
 mod recovery_key; // RSA operations outside of the token
 mod rotation; // replaces the SMK
+mod session; // creates keys in the token's dialect, and checks their protection
 mod session_object_cache; // keys that are in the token only while applications use them
 mod session_pool; // sessions, and the queue of tasks
 mod settings; // what only some devices need configured
@@ -48,6 +52,7 @@ mod temp_objects; // temporary session objects
 mod template; // attribute templates
 #[cfg(test)]
 mod tests;
+mod throwaway; // the objects of a rehearsal
 mod token_state; // the state of an open token
 mod watchdog; // detects calls that hang
 mod worker_pool; // the threads that call the token

@@ -1,6 +1,8 @@
 //! Reads a public key from a token, and creates one in it.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
+use super::session::Session;
+use super::temp_objects::TempObjects;
 use super::{Result, TokenError, template};
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, ObjectClass};
 use keyraft_core::key_encoding::PublicKey;
@@ -28,5 +30,12 @@ pub(super) fn create_public(session: &Session, public: &PublicKey, usages: &[A])
         .usages(ObjectClass::PublicKey, |usage| usages.contains(&usage))
         .extend(public_attributes)
         .extend(public.value());
-    Ok(session.create(&template)?)
+    session.create(&template)
+}
+
+/// Wraps a secret for an RSA key, by OAEP.
+pub(super) fn wrap_for(session: &Session, key: Handle, public: &PublicKey) -> Result<Vec<u8>> {
+    let mut temporary = TempObjects::new(session);
+    let recipient = temporary.add(create_public(session, public, &[A::WRAP])?);
+    Ok(session.wrap(&session.oaep_hash().mechanism(), recipient, key)?)
 }

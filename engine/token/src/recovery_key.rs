@@ -1,18 +1,28 @@
 //! RSA operations outside of the token: encryption to a member's key or to the offline recovery key, and
 //! decryption with the latter.
 
-use super::{Result, TokenError};
+use super::dialect::OaepHash;
+use super::{Result, TokenError, known_answers};
+use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rsa::{
-    OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, OaepPublicEncryptingKey, PrivateDecryptingKey,
-    PublicEncryptingKey,
+    KeySize, OAEP_SHA1_MGF1SHA1, OAEP_SHA256_MGF1SHA256, OaepAlgorithm, OaepPrivateDecryptingKey,
+    OaepPublicEncryptingKey, PrivateDecryptingKey, PublicEncryptingKey,
 };
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use std::fmt;
+use std::sync::LazyLock;
 use zeroize::Zeroizing;
 
-/// Encrypts to an RSA public key (SubjectPublicKeyInfo, RSA-OAEP with SHA-1).
-pub(super) fn encrypt(recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
+fn padding(hash: OaepHash) -> &'static OaepAlgorithm {
+    match hash {
+        OaepHash::Sha1 => &OAEP_SHA1_MGF1SHA1,
+        OaepHash::Sha256 => &OAEP_SHA256_MGF1SHA256,
+    }
+}
+
+/// Encrypts to an RSA public key (SubjectPublicKeyInfo) by OAEP.
+pub(super) fn encrypt(recipient: &[u8], hash: OaepHash, plaintext: &[u8]) -> Result<Vec<u8>> {
     /// The maximum for RSA-2048 with OAEP, less a margin for a longer hash.
     const PLAINTEXT_MAX_BYTES: usize = 190;
     const INVALID: TokenError = TokenError::BadInput("no RSA public key (SubjectPublicKeyInfo, DER)");
@@ -28,7 +38,7 @@ pub(super) fn encrypt(recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
     let key = PublicEncryptingKey::from_der(recipient).map_err(|_| INVALID)?;
     let key = OaepPublicEncryptingKey::new(key).map_err(|_| INVALID)?;
     let mut out = vec![0; key.ciphertext_size()];
-    let length = key.encrypt(&OAEP_SHA1_MGF1SHA1, plaintext, &mut out, None).map_err(|_| INVALID)?.len();
+    let length = key.encrypt(padding(hash), plaintext, &mut out, None).map_err(|_| INVALID)?.len();
     out.truncate(length);
     Ok(out)
 }
@@ -60,9 +70,27 @@ impl RecoveryKey {
         self.public.spki()
     }
 
-    /// Its type and size.
-    pub(super) fn algorithm(&self) -> KeyAlgorithm {
-        self.public.algorithm()
+    pub(super) fn public_key(&self) -> &PublicKey {
+        &self.public
+    }
+
+    /// A key that everybody knows, for tests of a token.
+    pub(super) fn fixed() -> Result<&'static Self> {
+        static KEY: LazyLock<Result<RecoveryKey>> = LazyLock::new(|| {
+            RecoveryKey::from_der(known_answers::private_key(known_answers::RSA).unwrap_or_default())
+        });
+        KEY.as_ref().map_err(Clone::clone)
+    }
+
+    /// A key that only this process knows.
+    pub(super) fn of_process() -> Result<&'static Self> {
+        static KEY: LazyLock<Result<RecoveryKey>> = LazyLock::new(|| {
+            let pkcs8 = PrivateDecryptingKey::generate(KeySize::Rsa2048).and_then(|key| key.as_der());
+            RecoveryKey::from_der(
+                pkcs8.map_err(|_| TokenError::BadInput("the system generates no RSA key"))?.as_ref(),
+            )
+        });
+        KEY.as_ref().map_err(Clone::clone)
     }
 
     /// The key, PKCS#8 in DER, for a token that unwraps with it.
@@ -70,7 +98,7 @@ impl RecoveryKey {
         &self.pkcs8
     }
 
-    /// Decrypts what was encrypted to its public key (RSA-OAEP with SHA-1).
+    /// Decrypts what was encrypted to its public key (RSA-OAEP).
     ///
     /// # Errors
     /// It was encrypted to another key, or altered.
@@ -78,10 +106,12 @@ impl RecoveryKey {
         const INVALID: TokenError = TokenError::BadInput("the recovery key does not decrypt it");
         let key = PrivateDecryptingKey::from_pkcs8(&self.pkcs8).map_err(|_| INVALID)?;
         let key = OaepPrivateDecryptingKey::new(key).map_err(|_| INVALID)?;
-        let mut out = Zeroizing::new(vec![0; key.min_output_size()]);
-        let length = key.decrypt(&OAEP_SHA1_MGF1SHA1, ciphertext, &mut out, None).map_err(|_| INVALID)?.len();
-        out.truncate(length);
-        Ok(out)
+        OaepHash::Sha1.or_other(|hash| {
+            let mut out = Zeroizing::new(vec![0; key.min_output_size()]);
+            let length = key.decrypt(padding(hash), ciphertext, &mut out, None).map_err(|_| INVALID)?.len();
+            out.truncate(length);
+            Ok(out)
+        })
     }
 }
 
@@ -105,7 +135,7 @@ mod tests {
         let pkcs8: Pkcs8V1Der = generated.as_der().expect("is written");
         let info = PrivateKeyInfoRef::try_from(pkcs8.as_ref()).expect("is a PrivateKeyInfo");
         let pkcs1 = info.private_key.as_bytes();
-        let ciphertext = encrypt(public.as_ref(), b"an envelope key").expect("encrypts");
+        let ciphertext = encrypt(public.as_ref(), OaepHash::Sha1, b"an envelope key").expect("encrypts");
         for form in [pkcs8.as_ref(), pkcs1] {
             let key = RecoveryKey::from_der(form).expect("is read");
             assert_eq!(key.public(), public.as_ref());

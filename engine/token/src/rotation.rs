@@ -1,8 +1,10 @@
 //! The token's part of a rotation: it generates the next SMK, wraps keys with it, and destroys retired SMKs.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
 use super::key_wrap::GeneratedKey;
-use super::smk::{Purpose, generate_extractable_smk, oaep, parse_rsa};
+use super::public_key::wrap_for;
+use super::session::Session;
+use super::smk::{Purpose, generate_extractable_smk, parse_rsa, smk_template};
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::token_state::TokenInner;
@@ -82,10 +84,10 @@ impl TokenInner {
         let _exclusive = self.object_lock.write();
         let mut temporary = TempObjects::new(session);
         let extractable = temporary.add(generate_extractable_smk(session)?);
-        let own = self.wrap_for(session, extractable, &transport.public)?;
-        let smk = temporary.add(session.unwrap(&oaep(), transport.handle, &own, &self.smk_template(None))?);
-        let self_blob = session.wrap(&self.abilities.rfc5649, smk, extractable)?;
-        let wrapped = recipients.iter().map(|key| self.wrap_for(session, extractable, &parse_rsa(key)?));
+        let own = wrap_for(session, extractable, &transport.public)?;
+        let smk = temporary.add(session.unwrap_by_oaep(transport.handle, &own, &smk_template(None))?);
+        let self_blob = session.wrap(&session.rfc5649(), smk, extractable)?;
+        let wrapped = recipients.iter().map(|key| wrap_for(session, extractable, &parse_rsa(key)?));
         Ok(GeneratedSmk { self_blob, wrapped: wrapped.collect::<Result<_, _>>()? })
     }
 
@@ -98,9 +100,27 @@ impl TokenInner {
         record: &AttributeRecord,
         wrapped: &WrappedKey,
     ) -> Result<WrappedKey> {
+        // An EC key is wrapped anew where that is possible, which repairs a short scalar.
+        let repairs = record
+            .algorithm
+            .is_some_and(|key| matches!(key, KeyAlgorithm::Ec(_)) && self.check_exported(key, false).is_ok());
         if let Some(recipients) = to.cloning.as_ref().filter(|_| wrapped.algorithm == WrapAlgorithm::Cloned) {
+            if repairs && let Ok(repaired) = self.wrap_anew(session, from, to, record, wrapped) {
+                return Ok(repaired);
+            }
             return self.change_recipients(session, from, &wrapped.bytes, recipients);
         }
+        self.wrap_anew(session, from, to, record, wrapped)
+    }
+
+    fn wrap_anew(
+        &self,
+        session: &Session,
+        from: Generation,
+        to: &TransferMode,
+        record: &AttributeRecord,
+        wrapped: &WrappedKey,
+    ) -> Result<WrappedKey> {
         let mut temporary = TempObjects::new(session);
         let (algorithm, key) = self.unwrap_extractable(session, &mut temporary, from, record, wrapped)?;
         self.wrap_session_key(session, to, algorithm, &record.attributes, &key)
@@ -116,13 +136,13 @@ impl TokenInner {
         wrapped: &WrappedKey,
     ) -> Result<(KeyAlgorithm, GeneratedKey)> {
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
-        self.check_supported(algorithm, false)?;
+        self.check_exported(algorithm, false)?;
         let extractable = template::key(algorithm, false, true, true)
             .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
         let unwrapped = if wrapped.algorithm == WrapAlgorithm::Cloned {
             self.unwrap_clone(session, from, &wrapped.bytes, &extractable)?
         } else {
-            session.unwrap(&self.abilities.rfc5649, self.smk(from)?, &wrapped.bytes, &extractable)?
+            session.unwrap(&session.rfc5649(), self.smk(from)?, &wrapped.bytes, &extractable)?
         };
         let key = GeneratedKey {
             key: temporary.add(unwrapped),
@@ -146,7 +166,7 @@ impl TokenInner {
         }
         let mut index = self.state.index.lock();
         index.found.remove(&tag);
-        let session_copy = index.smks.remove(&generation).and_then(|smk| smk.session_copy);
+        let session_copy = index.smks.remove(&generation).map(|smk| smk.session_copy);
         index.retired_smks.extend(session_copy.map(|copy| (generation, copy)));
         if index.retired_smks.len() > limits::RETIRED_GENERATIONS_MAX
             && let Some((_, oldest)) = index.retired_smks.pop_first()

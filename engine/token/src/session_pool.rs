@@ -1,7 +1,7 @@
 //! The sessions of a token, the queue of tasks for its worker threads, and the session pool for callers that
 //! execute PKCS#11 calls on their own thread.
 
-use super::backend::Session;
+use super::session::Session;
 use super::token_state::{TokenInner, broken};
 use super::watchdog::{RunningCalls, Work};
 use super::{Result, TokenError};
@@ -40,7 +40,7 @@ impl WorkerSession {
                 // Opening a session changes the token's session table, so it counts as a write.
                 let _exclusive = inner.object_lock.write();
                 drop(idle);
-                inner.module.open(inner.slot).map_err(broken)?
+                inner.open_session().map_err(broken)?
             }
         };
         let result = work(&session);

@@ -2,11 +2,14 @@
 //! others.
 
 use super::backend::{Handle, Module, Session, TokenInfo, User};
+use super::dialect::{Adaptation, Dialect};
 use super::embedded_dir::remove_unfinished_tokens;
 use super::error::{Fault, retry};
 use super::library::{self, load};
+use super::session::{self, Device, Role};
 use super::tag::Tag;
 use super::template::{self, Template};
+use super::throwaway::Throwaway;
 use super::token_state::{HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
 use super::watchdog::RunningCalls;
 use super::{
@@ -30,15 +33,22 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 /// Opens a token without starting its threads.
-pub(super) fn open(config: &TokenConfig) -> Result<TokenInner> {
+pub(super) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result<TokenInner> {
     let _library = library::hold();
     let (module, slot) = find(config)?;
     let slot_lock = SlotLock::take(module, slot)?;
     let info = module.token_info(slot)?;
-    let owner_session = open_user_session(module, slot, &info, config)?;
+    let is_rehearsal = throwaway.is_some();
+    if is_rehearsal && info.flags & CKF_USER_PIN_FINAL_TRY != 0 {
+        return Err(TokenError::LastPinTry);
+    }
+    let overrides = &config.settings.dialect;
+    let device = Arc::new(Device::new(module, slot, Dialect::new(overrides).into(), throwaway));
+    let owner_session =
+        session::Session::new(open_user_session(module, slot, &info, config)?, device.clone(), Role::Owner);
     // Partly created objects look like session objects, so this has to happen before the first session object
     // is created.
-    let found = remove_partial_objects(&owner_session)?;
+    let found = if is_rehearsal { BTreeMap::new() } else { remove_partial_objects(&owner_session)? };
     let default = match config.source {
         ModuleSource::Embedded { .. } => Residency::Session,
         ModuleSource::Library { .. } => Residency::Token,
@@ -48,9 +58,7 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner> {
     let residency = config.residency.unwrap_or(default);
     let identity = identity_of(info);
     let is_fips = config.fips.map_or_else(|| fips::has_fips_validation(&owner_session), Ok)?;
-    // The probe causes errors on purpose, and a failed operation can invalidate its session.
-    let (abilities, mut profile) =
-        probe::probe((module, slot), &module.open(slot)?, identity, residency, is_fips)?;
+    let (mut profile, findings) = probe::probe(&device, overrides, identity, residency, is_fips)?;
     if matches!(config.source, ModuleSource::Embedded { .. }) {
         profile.wrap_formats.insert(WrapAlgorithm::InEnvelope);
     }
@@ -61,15 +69,18 @@ pub(super) fn open(config: &TokenConfig) -> Result<TokenInner> {
     // SoftHSM accepts a login although it cannot write its files, and fails from then on.
     module.token_info(slot)?;
     let index = Mutex::new(Index { found, ..Index::default() });
-    let state =
-        Arc::new(TokenState { profile, index, calls: Arc::new(RunningCalls::new(config.settings.timeouts)) });
+    let state = Arc::new(TokenState {
+        device,
+        findings,
+        profile,
+        index,
+        calls: Arc::new(RunningCalls::new(config.settings.timeouts)),
+    });
     Ok(TokenInner {
-        module,
-        slot,
         owner_session,
         object_lock: RwLock::new(()),
         uses: AtomicU64::new(0),
-        abilities,
+        session_copies: config.settings.session_copies,
         state,
         health_check,
         _slot_lock: slot_lock,
@@ -107,7 +118,9 @@ pub fn try_operations(config: &TokenConfig) -> Result<()> {
     let _library = library::hold();
     let (module, slot) = find(config)?;
     let session = open_user_session(module, slot, &module.token_info(slot)?, config)?;
-    key_check::encrypt_zeros(&session, generate_encryption_key(&session, None)?)?;
+    let device = Device::new(module, slot, Dialect::new(&config.settings.dialect).into(), None);
+    let session = session::Session::new(session, device.into(), Role::Probe);
+    key_check::encrypt_zeros(&session, generate_encryption_key(&session, |template| template)?)?;
     module.token_info(slot)?;
     probe::check_signing(&session)
 }
@@ -316,28 +329,38 @@ fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>
     Ok(found)
 }
 
-/// The key for health checks. Created if the token does not have it.
-fn health_check_key(session: &Session, found: &BTreeMap<Tag, Vec<Handle>>) -> Result<Handle> {
-    if let Some(handle) = found.get(&Tag::HealthCheck).and_then(|handles| handles.first()) {
-        return Ok(*handle);
+/// The key for health checks. Created if the token does not have it. It also shows at every start whether token
+/// objects have CKA_COPYABLE: NSS 3.87 takes that for session objects only.
+fn health_check_key(session: &session::Session, found: &BTreeMap<Tag, Vec<Handle>>) -> Result<Handle> {
+    let stored = |template: Template| template.flag(A::TOKEN, true).tagged(Tag::HealthCheck).read_only();
+    let remedy = "A member stores a few keys: check that the token is writable and has room";
+    let key = match found.get(&Tag::HealthCheck).and_then(|handles| handles.first()) {
+        Some(key) => *key,
+        None => generate_encryption_key(session, stored).or_else(|_| {
+            let create =
+                || generate_encryption_key(session, |template| stored(template).without(A::COPYABLE));
+            create().map_err(|error| probe::unsuitable(&session.device, "store a key", error, remedy))
+        })?,
+    };
+    if retry(|| session.read_flag_if_present(key, A::COPYABLE))?.is_none() {
+        session.device.dialect.write().learn(None, Adaptation::Omit(A::COPYABLE));
     }
-    generate_encryption_key(session, Some(Tag::HealthCheck))
+    Ok(key)
 }
 
-/// A token object if it has a tag.
-fn generate_encryption_key(session: &Session, tag: Option<Tag>) -> Result<Handle> {
+fn generate_encryption_key(
+    session: &session::Session,
+    complete: impl Fn(Template) -> Template,
+) -> Result<Handle> {
     let algorithm = KeyAlgorithm::Aes { bits: 128 };
-    let mut template = template::key(algorithm, tag.is_some(), true, false)
+    let template = template::key(algorithm, false, true, false)
         .usages(ObjectClass::SecretKey, |usage| usage == A::ENCRYPT)
         .number(A::VALUE_LEN, 16);
-    if let Some(tag) = tag {
-        template = template.tagged(tag).flag(A::MODIFIABLE, false);
-    }
-    Ok(session.generate(&Mechanism::plain(algorithm.generator()), &template)?)
+    session.generate(&Mechanism::plain(algorithm.generator()), &complete(template))
 }
 
 /// The key that checks whether the token can sign, if it supports that.
-fn signer(session: &Session, profile: &TokenCapabilities) -> Option<(Handle, PublicKey)> {
+fn signer(session: &session::Session, profile: &TokenCapabilities) -> Option<(Handle, PublicKey)> {
     let kinds = [KeyAlgorithm::Ec(Curve::P256), KeyAlgorithm::Rsa { bits: 2048 }];
     let kind = kinds.into_iter().find(|kind| profile.supported_key_types.contains(kind))?;
     retry(|| key_wrap::generate_signer(session, kind)).ok()

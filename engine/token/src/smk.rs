@@ -3,29 +3,21 @@
 //!
 //! A group that replicates by cloning has no SMK: its blobs are empty, and the token's cloning key takes its place.
 
-use super::backend::{Handle, Session};
+use super::backend::Handle;
 use super::error::retry;
-use super::public_key::{create_public, read_public};
+use super::public_key::{read_public, wrap_for};
+use super::session::Session;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{MemberKey, Smk, TokenInner};
 use super::{NewSmk, RecoveryKey, Result, SmkPresence, TokenError, TokenErrorCause, key_wrap};
-use cryptoki_sys::{CKG_MGF1_SHA1, CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKR_VENDOR_DEFINED};
-use keyraft_core::domain::{
-    AttributeType as A, Generation, KeyAlgorithm, Mechanism, ObjectClass, Parameters,
-};
+use cryptoki_sys::CKR_VENDOR_DEFINED;
+use keyraft_core::domain::{AttributeType as A, Generation, KeyAlgorithm, Mechanism, ObjectClass};
 use keyraft_core::key_encoding::PublicKey;
 
-const SMK: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
+pub(super) const SMK: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 const MEMBER_KEY: KeyAlgorithm = KeyAlgorithm::Rsa { bits: 3072 };
-
-/// RSA-OAEP with SHA-1, the only form that all tokens support. The security of OAEP does not depend on
-/// collision resistance.
-pub(super) fn oaep() -> Mechanism {
-    let parameters = Parameters::Oaep { hash: CKM_SHA_1, mgf: CKG_MGF1_SHA1, label: Vec::new() };
-    Mechanism { number: CKM_RSA_PKCS_OAEP, parameters }
-}
 
 /// The purpose of each of the two RSA keys. If one key had both usages, C_Decrypt would return the SMK.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,37 +47,18 @@ impl TokenInner {
     }
 
     fn create_member_key(&self, purpose: Purpose, tag: Tag) -> Result<Handle> {
-        let usage = if purpose == Purpose::Transport { A::UNWRAP } else { A::DECRYPT };
         let public = template::object(ObjectClass::PublicKey, MEMBER_KEY.key_type(), false)
             .extend(MEMBER_KEY.size_attributes());
-        let mut private = template::key(MEMBER_KEY, true, true, false)
-            .usages(ObjectClass::PrivateKey, |u| u == usage)
-            .tagged(tag);
-        if purpose == Purpose::Transport {
-            private =
-                self.abilities.restrict_unwrapping(private, &[(A::SENSITIVE, true), (A::EXTRACTABLE, false)]);
-        }
-        let private = self.abilities.make_read_only(private);
+        let private = template::key(MEMBER_KEY, true, true, false).usages(ObjectClass::PrivateKey, |_| false);
+        let private = member_key_template(purpose, private.tagged(tag));
         #[cfg(feature = "test-hooks")]
         if let Some(key) = super::model::test_member_key(purpose as usize) {
-            return Ok(self.owner_session.create(&key_wrap::with_value(private, MEMBER_KEY, &key)?)?);
+            return key_wrap::create(&self.owner_session, private, MEMBER_KEY, &key);
         }
         let mechanism = Mechanism::plain(MEMBER_KEY.generator());
         let (public, private) = self.owner_session.generate_pair(&mechanism, &public, &private)?;
         self.owner_session.destroy(public)?;
-        self.enforce_protection(private, true, false)?;
         Ok(private)
-    }
-
-    /// The template of the SMK as a token object, or as a session object with at least the same protection.
-    pub fn smk_template(&self, tag: Option<Tag>) -> Template {
-        let mut template = template::key(SMK, tag.is_some(), true, false)
-            .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP);
-        template = self.abilities.restrict_unwrapping(template, &[(A::SENSITIVE, true)]);
-        if let Some(tag) = tag {
-            template = template.tagged(tag);
-        }
-        self.abilities.make_read_only(template)
     }
 
     /// Generates the SMK of a new generation.
@@ -104,15 +77,17 @@ impl TokenInner {
         }
         let mut temporary = TempObjects::new(session);
         let extractable_smk = temporary.add(generate_extractable_smk(session)?);
-        let wrapped = self.wrap_for(session, extractable_smk, &transport.public)?;
-        let recovery = recovery.map(|public| self.wrap_for(session, extractable_smk, &public)).transpose()?;
+        let wrapped = wrap_for(session, extractable_smk, &transport.public)?;
+        let recovery = recovery.map(|public| wrap_for(session, extractable_smk, &public)).transpose()?;
         let token =
-            self.owner_session.unwrap(&oaep(), transport.handle, &wrapped, &self.smk_template(Some(tag)))?;
-        let result = self.enforce_protection(token, true, false).and_then(|()| {
-            let self_blob = session.wrap(&self.abilities.rfc5649, token, extractable_smk)?;
-            self.register_smk(generation, token, &self_blob)?;
-            Ok(self_blob)
-        });
+            self.owner_session.unwrap_by_oaep(transport.handle, &wrapped, &smk_template(Some(tag)))?;
+        let result = session
+            .wrap(&session.rfc5649(), token, extractable_smk)
+            .map_err(TokenError::from)
+            .and_then(|self_blob| {
+                self.register_smk(generation, token, &self_blob)?;
+                Ok(self_blob)
+            });
         if result.is_err() {
             self.discard(token)?;
         }
@@ -175,8 +150,8 @@ impl TokenInner {
         let _exclusive = self.object_lock.write();
         let mut temporary = TempObjects::new(session);
         let template = template::key(SMK, false, true, true).usages(ObjectClass::SecretKey, |_| false);
-        let copy = temporary.add(session.unwrap(&self.abilities.rfc5649, smk, self_blob, &template)?);
-        self.wrap_for(session, copy, &recipient)
+        let copy = temporary.add(session.unwrap(&session.rfc5649(), smk, self_blob, &template)?);
+        wrap_for(session, copy, &recipient)
     }
 
     /// Imports a delivered SMK, verifies it with its own blob, and destroys it if it is a different one.
@@ -208,13 +183,10 @@ impl TokenInner {
         if !self.needs_smk(generation, self_blob)? {
             return Ok(());
         }
-        let algorithm = recovery.algorithm();
-        let template = template::key(algorithm, false, true, false)
-            .usages(ObjectClass::PrivateKey, |usage| usage == A::UNWRAP);
-        let template = key_wrap::with_value(template, algorithm, recovery.pkcs8())?;
+
         let _exclusive = self.object_lock.write();
         let mut temporary = TempObjects::new(&self.owner_session);
-        let unwrapper = temporary.add(self.owner_session.create(&template)?);
+        let unwrapper = temporary.add(import_recovery_key(&self.owner_session, recovery, None)?);
         self.unwrap_smk(generation, unwrapper, wrapped, self_blob)
     }
 
@@ -225,17 +197,11 @@ impl TokenInner {
         if self.has_generation(generation)? {
             return Ok(());
         }
-        let template = template::key(recovery.algorithm(), true, true, false)
-            .usages(ObjectClass::PrivateKey, |usage| usage == A::UNWRAP)
-            .tagged(tag);
-        let template = key_wrap::with_value(template, recovery.algorithm(), recovery.pkcs8())?;
+
         let mut temporary = TempObjects::new(session);
-        let stored = temporary.add(session.create(&self.abilities.make_read_only(template))?);
-        self.enforce_protection(stored, true, false)?;
+        let stored = temporary.add(import_recovery_key(session, recovery, Some(tag))?);
         // A token that does not unwrap with it has to say so before the restore changes anything.
-        let test_key = temporary.add(generate_extractable_smk(session)?);
-        let wrapped = self.wrap_for(session, test_key, &parse_rsa(recovery.public())?)?;
-        temporary.add(session.unwrap(&oaep(), stored, &wrapped, &self.smk_template(None))?);
+        check_unwrapping(session, stored, recovery.public_key())?;
         temporary.release(stored);
         self.state.index.lock().found.insert(tag, vec![stored]);
         Ok(())
@@ -262,9 +228,9 @@ impl TokenInner {
         self_blob: &[u8],
     ) -> Result<()> {
         let tag = Tag::Smk(self.group()?, generation);
-        let token = self.owner_session.unwrap(&oaep(), unwrapper, wrapped, &self.smk_template(Some(tag)))?;
-        let result = self.enforce_protection(token, true, false).and_then(|()| {
-            if self.can_unwrap(token, self_blob)? {
+        let token = self.owner_session.unwrap_by_oaep(unwrapper, wrapped, &smk_template(Some(tag)))?;
+        let result = self.can_unwrap(token, self_blob).and_then(|is_same| {
+            if is_same {
                 self.register_smk(generation, token, self_blob)
             } else {
                 Err(TokenError::Differs("the delivered SMK does not decrypt its own wrapped copy"))
@@ -285,9 +251,13 @@ impl TokenInner {
     /// Records an SMK and creates a session copy for operations. It is unwrapped from its own blob, so its
     /// protection is not weaker than that of the token object.
     fn register_smk(&self, generation: Generation, token: Handle, self_blob: &[u8]) -> Result<()> {
-        let copy =
-            self.owner_session.unwrap(&self.abilities.rfc5649, token, self_blob, &self.smk_template(None))?;
-        let session_copy = self.enforce_protection(copy, true, false).ok().map(|()| copy);
+        let session_copy = self.owner_session.unwrap(
+            &self.owner_session.rfc5649(),
+            token,
+            self_blob,
+            &smk_template(None),
+        )?;
+
         let group = self.group()?;
         let mut index = self.state.index.lock();
         index.found.remove(&Tag::Smk(group, generation));
@@ -298,23 +268,66 @@ impl TokenInner {
     /// RFC 5649 protects the integrity, so only the right SMK unwraps its blob. An error means that the token
     /// is broken.
     fn can_unwrap(&self, smk: Handle, self_blob: &[u8]) -> Result<bool> {
-        let template = self.smk_template(None);
-        match retry(|| self.owner_session.unwrap(&self.abilities.rfc5649, smk, self_blob, &template)) {
+        let template = smk_template(None);
+        match retry(|| self.owner_session.unwrap(&self.owner_session.rfc5649(), smk, self_blob, &template)) {
             Ok(copy) => Ok(self.owner_session.destroy(copy).map(|()| true)?),
-            // A vendor's code does not say that this is another key.
-            Err(fault) if fault.code >= CKR_VENDOR_DEFINED => Err(fault.into()),
-            Err(fault) => match self.diagnose(fault.into()) {
+            // Neither a vendor's code nor an error after the unwrapping says that this is another key.
+            Err(
+                error @ (TokenError::Call { code: CKR_VENDOR_DEFINED.., .. }
+                | TokenError::ProtectionNotEnforced),
+            ) => Err(error),
+            Err(error @ TokenError::Call { call, .. }) if call != "C_UnwrapKey" => Err(error),
+            Err(error) => match self.diagnose(error) {
                 error if error.cause() == TokenErrorCause::Failed => Err(error),
                 _ => Ok(false),
             },
         }
     }
+}
 
-    pub fn wrap_for(&self, session: &Session, key: Handle, public: &PublicKey) -> Result<Vec<u8>> {
-        let mut temporary = TempObjects::new(session);
-        let recipient = temporary.add(create_public(session, public, &[A::WRAP])?);
-        Ok(session.wrap(&oaep(), recipient, key)?)
+/// Adds the usage and the protection of one of the member's RSA keys.
+pub(super) fn member_key_template(purpose: Purpose, template: Template) -> Template {
+    match purpose {
+        Purpose::Transport => template
+            .flag(A::UNWRAP, true)
+            .nested(A::UNWRAP_TEMPLATE, &[(A::SENSITIVE, true), (A::EXTRACTABLE, false)]),
+        Purpose::Unlock => template.flag(A::DECRYPT, true),
     }
+    .read_only()
+}
+
+/// The template of the SMK as a token object, or as a session object with the same protection.
+pub(super) fn smk_template(tag: Option<Tag>) -> Template {
+    let template = template::key(SMK, tag.is_some(), true, false)
+        .usages(ObjectClass::SecretKey, |usage| usage == A::WRAP || usage == A::UNWRAP)
+        .nested(A::UNWRAP_TEMPLATE, &[(A::SENSITIVE, true)]);
+    tag.into_iter().fold(template, Template::tagged).read_only()
+}
+
+/// The recovery key as an object that only unwraps: a token object if it has a tag.
+pub(super) fn import_recovery_key(session: &Session, key: &RecoveryKey, tag: Option<Tag>) -> Result<Handle> {
+    let algorithm = key.public_key().algorithm();
+    let template = template::key(algorithm, tag.is_some(), true, false)
+        .usages(ObjectClass::PrivateKey, |usage| usage == A::UNWRAP);
+    key_wrap::create(
+        session,
+        tag.into_iter().fold(template, Template::tagged).read_only(),
+        algorithm,
+        key.pkcs8(),
+    )
+}
+
+/// Delivers a test SMK to an RSA key of this token.
+pub(super) fn check_unwrapping(session: &Session, private: Handle, public: &PublicKey) -> Result<()> {
+    let mut temporary = TempObjects::new(session);
+    let wrapped = wrap_for(session, temporary.add(generate_extractable_smk(session)?), public)?;
+    temporary.add(session.unwrap(
+        &session.oaep_hash().mechanism(),
+        private,
+        &wrapped,
+        &smk_template(None),
+    )?);
+    Ok(())
 }
 
 /// Generates an SMK as a session object that can be wrapped, and used for nothing else.
@@ -322,7 +335,7 @@ pub(super) fn generate_extractable_smk(session: &Session) -> Result<Handle> {
     let template = template::key(SMK, false, true, true)
         .usages(ObjectClass::SecretKey, |_| false)
         .number(A::VALUE_LEN, 32);
-    Ok(session.generate(&Mechanism::plain(SMK.generator()), &template)?)
+    session.generate(&Mechanism::plain(SMK.generator()), &template)
 }
 
 /// Checks that a key can be an offline recovery key: an RSA SubjectPublicKeyInfo (DER) of 2048 to 4096 bits.

@@ -4,6 +4,8 @@
 use keyraft_core::domain::{ContentKey, Generation, GroupId, ObjectId, Version};
 
 const PREFIX: &str = "kr1:";
+/// Ends the CKA_ID of a public half, in tokens that refuse two objects with the same one.
+pub(super) const PUBLIC_SUFFIX: &str = "-public";
 
 /// The purpose of an object in a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +42,7 @@ impl Tag {
     /// Parses a CKA_ID. None if the object does not belong to keyraft.
     pub fn parse(id: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(id).ok()?;
+        let text = text.strip_suffix(PUBLIC_SUFFIX).filter(|pair| pair.ends_with(":cloning")).unwrap_or(text);
         let tag = match text.strip_prefix(PREFIX)? {
             "transport" => Self::Transport,
             "unlock" => Self::Unlock,

@@ -1,9 +1,10 @@
 //! The handle of an open token: passes tasks to its threads and awaits the results.
 
-use super::backend::Session;
 use super::recovery_key::encrypt;
+use super::session::Session;
 use super::session_pool::{WorkerSession, keep_owner_alive};
 use super::smk::Purpose;
+use super::throwaway::Throwaway;
 use super::token_state::TokenInner;
 use super::watchdog::Work;
 use super::worker_pool::{Task, WorkerPool};
@@ -40,7 +41,16 @@ impl Token {
     /// The library, directory or token does not exist, the PIN is incorrect, the token cannot wrap keys, or
     /// this process already uses it.
     pub fn open(config: TokenConfig) -> Result<Self> {
-        Ok(Self { workers: Arc::new(WorkerPool::start(&config)?) })
+        Ok(Self { workers: Arc::new(WorkerPool::start(&config, None)?) })
+    }
+
+    /// Opens a token for a rehearsal, which sees no other object. Its own are session objects unless `write` is true, and
+    /// are destroyed when it is closed.
+    ///
+    /// # Errors
+    /// Like [`Token::open`], or one more wrong PIN would lock the token.
+    pub fn open_throwaway(config: TokenConfig, write: bool) -> Result<Self> {
+        Ok(Self { workers: Arc::new(WorkerPool::start(&config, Some(Throwaway::new(write)?))?) })
     }
 
     /// Runs a task on the token's threads. While a call hangs, tasks are refused and waiting ones are
@@ -128,7 +138,7 @@ impl Token {
     /// `plaintext` is longer than 190 bytes, or the token has no unlock key and cannot generate one.
     pub async fn encrypt_to_self(&self, plaintext: &[u8]) -> Result<Vec<u8>> {
         let key = self.get_or_create_member_keys().await?.unlock_key;
-        encrypt(&key, plaintext)
+        self.encrypt_to(&key, plaintext).await
     }
 
     /// Decrypts what [`Token::encrypt_to_self`] encrypted.
@@ -150,13 +160,13 @@ impl Token {
         }
     }
 
-    /// Encrypts to an RSA public key (SubjectPublicKeyInfo, RSA-OAEP with SHA-1) outside of the token.
+    /// Encrypts to an RSA public key (SubjectPublicKeyInfo, RSA-OAEP) outside of the token.
     ///
     /// # Errors
     /// `recipient` is not an RSA key, or `plaintext` is longer than 190 bytes.
     #[expect(clippy::unused_async, reason = "it belongs to encrypt_to_self, and may use the token later")]
     pub async fn encrypt_to(&self, recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
-        encrypt(recipient, plaintext)
+        encrypt(recipient, self.workers.state.device.dialect.read().oaep_hash, plaintext)
     }
 
     /// Generates the group's SMK of a new generation in this token. A copy is encrypted to `recovery`, an RSA

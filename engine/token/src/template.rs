@@ -6,23 +6,63 @@ use zeroize::Zeroize;
 
 /// An ordered list of attributes. SoftHSM applies them one by one, so CKA_MODIFIABLE=false must be the last
 /// one.
-#[derive(Clone, Default)]
-pub(super) struct Template(Vec<(A, AttributeValue)>);
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Template {
+    list: Vec<(A, AttributeValue)>,
+    /// The bytes of a secret, for tokens that do not unwrap without CKA_VALUE_LEN.
+    pub length: Option<u64>,
+}
 
 impl Template {
-    pub fn flag(mut self, attribute: A, value: bool) -> Self {
-        self.0.push((attribute, AttributeValue::Bool(value)));
+    /// Adds an attribute, or changes its value.
+    pub fn set(mut self, attribute: A, value: AttributeValue) -> Self {
+        match self.list.iter().position(|(other, _)| [attribute, A::MODIFIABLE].contains(other)) {
+            Some(at) if self.list[at].0 == attribute => self.list[at].1 = value,
+            at => self.list.insert(at.unwrap_or(self.list.len()), (attribute, value)),
+        }
         self
     }
 
-    pub fn number(mut self, attribute: A, value: u64) -> Self {
-        self.0.push((attribute, AttributeValue::Number(value)));
+    pub fn without(mut self, attribute: A) -> Self {
+        self.list.retain(|(other, _)| *other != attribute);
         self
     }
 
-    pub fn bytes(mut self, attribute: A, value: &[u8]) -> Self {
-        self.0.push((attribute, AttributeValue::Bytes(value.to_vec())));
-        self
+    pub fn flag(self, attribute: A, value: bool) -> Self {
+        self.set(attribute, AttributeValue::Bool(value))
+    }
+
+    pub fn number(self, attribute: A, value: u64) -> Self {
+        self.set(attribute, AttributeValue::Number(value))
+    }
+
+    pub fn bytes(self, attribute: A, value: &[u8]) -> Self {
+        self.set(attribute, AttributeValue::Bytes(value.to_vec()))
+    }
+
+    /// The strictest protection: the object is neither copied nor changed.
+    pub fn read_only(self) -> Self {
+        self.flag(A::COPYABLE, false).flag(A::MODIFIABLE, false)
+    }
+
+    fn get(&self, attribute: A) -> Option<&AttributeValue> {
+        self.list.iter().find(|(other, _)| *other == attribute).map(|(_, value)| value)
+    }
+
+    pub fn get_flag(&self, attribute: A) -> Option<bool> {
+        if let AttributeValue::Bool(flag) = self.get(attribute)? { Some(*flag) } else { None }
+    }
+
+    pub fn get_number(&self, attribute: A) -> Option<u64> {
+        if let AttributeValue::Number(number) = self.get(attribute)? { Some(*number) } else { None }
+    }
+
+    pub fn get_bytes(&self, attribute: A) -> Option<&[u8]> {
+        if let AttributeValue::Bytes(bytes) = self.get(attribute)? { Some(bytes) } else { None }
+    }
+
+    pub fn is_readable(&self) -> bool {
+        self.get_flag(A::SENSITIVE) == Some(false)
     }
 
     /// Sets CKA_ID and CKA_LABEL.
@@ -30,38 +70,32 @@ impl Template {
         self.bytes(A::ID, tag.text().as_bytes()).bytes(A::LABEL, tag.text().as_bytes())
     }
 
-    pub fn extend(mut self, attributes: impl IntoIterator<Item = (A, AttributeValue)>) -> Self {
-        self.0.extend(attributes);
-        self
+    pub fn extend(self, attributes: impl IntoIterator<Item = (A, AttributeValue)>) -> Self {
+        attributes.into_iter().fold(self, |template, (attribute, value)| template.set(attribute, value))
     }
 
-    pub fn nested(mut self, attribute: A, flags: &[(A, bool)]) -> Self {
+    pub fn nested(self, attribute: A, flags: &[(A, bool)]) -> Self {
         let map = flags.iter().map(|(a, v)| (*a, AttributeValue::Bool(*v))).collect();
-        self.0.push((attribute, AttributeValue::Template(map)));
-        self
+        self.set(attribute, AttributeValue::Template(map))
     }
 
     /// Sets all usage attributes of a class: those in `granted` to true, the others to false, because the
     /// defaults of tokens differ. Those for encapsulation are set only if CKA_KEY_TYPE was added before.
     pub fn usages(mut self, class: ObjectClass, granted: impl Fn(A) -> bool) -> Self {
-        let key_type = self.0.iter().find_map(|entry| match entry {
-            (A::KEY_TYPE, AttributeValue::Number(key_type)) => Some(*key_type),
-            _ => None,
-        });
-        for usage in usages_of(class, key_type.unwrap_or_default()) {
+        for usage in usages_of(class, self.get_number(A::KEY_TYPE).unwrap_or_default()) {
             self = self.flag(usage, granted(usage));
         }
         self
     }
 
     pub fn attributes(&self) -> &[(A, AttributeValue)] {
-        &self.0
+        &self.list
     }
 }
 
 impl Drop for Template {
     fn drop(&mut self) {
-        for (_, value) in &mut self.0 {
+        for (_, value) in &mut self.list {
             if let AttributeValue::Bytes(bytes) = value {
                 bytes.zeroize();
             }
@@ -71,13 +105,21 @@ impl Drop for Template {
 
 /// A private session or token object of this class and type, with explicit SENSITIVE and EXTRACTABLE.
 pub(super) fn key(algorithm: KeyAlgorithm, token: bool, sensitive: bool, extractable: bool) -> Template {
-    object(algorithm.resident_class(), algorithm.key_type(), token)
-        .flag(A::PRIVATE, true)
-        .flag(A::SENSITIVE, sensitive)
-        .flag(A::EXTRACTABLE, extractable)
+    let mut template = object(algorithm.resident_class(), algorithm.key_type(), token);
+    template.length = secret_bytes(algorithm).map(u64::from);
+    template.flag(A::PRIVATE, true).flag(A::SENSITIVE, sensitive).flag(A::EXTRACTABLE, extractable)
 }
 
 /// What the template of every key begins with.
 pub(super) fn object(class: ObjectClass, key_type: u64, token: bool) -> Template {
     Template::default().number(A::CLASS, class.number()).number(A::KEY_TYPE, key_type).flag(A::TOKEN, token)
+}
+
+/// The length of a secret key. None for a pair.
+pub(super) fn secret_bytes(algorithm: KeyAlgorithm) -> Option<u16> {
+    match algorithm {
+        KeyAlgorithm::Aes { bits } => Some(bits / 8),
+        KeyAlgorithm::GenericSecret { bytes } => Some(bytes),
+        _ => None,
+    }
 }

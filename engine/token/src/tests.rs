@@ -30,7 +30,7 @@ fn config(dir: &std::path::Path) -> TokenConfig {
 
 fn open(residency: Option<Residency>) -> (tempfile::TempDir, super::token_state::TokenInner) {
     let dir = tempfile::tempdir().unwrap();
-    let inner = slot::open(&TokenConfig { residency, ..config(dir.path()) }).unwrap();
+    let inner = slot::open(&TokenConfig { residency, ..config(dir.path()) }, None).unwrap();
     inner.state.index.lock().set_group(GroupId([1; 8]));
     (dir, inner)
 }
@@ -38,7 +38,7 @@ fn open(residency: Option<Residency>) -> (tempfile::TempDir, super::token_state:
 #[test]
 fn smk_and_member_keys_work_only_for_their_purpose() {
     let (_dir, inner) = open(None);
-    let session = inner.module.open(inner.slot).unwrap();
+    let session = inner.open_session().unwrap();
     let generation = Generation(1);
     let smk_blobs = inner.create_smk(&session, generation, None).unwrap();
     inner.member_key(Purpose::Unlock).unwrap();
@@ -67,7 +67,7 @@ fn smk_and_member_keys_work_only_for_their_purpose() {
     assert_ne!(smk, token_smk, "the working copy is in use");
     let readable_template = template::key(kind, false, false, true).usages(ObjectClass::SecretKey, |_| false);
     let blob = new_key.wrapped.unwrap().bytes.clone();
-    let rfc5649 = &inner.abilities.rfc5649;
+    let rfc5649 = &session.rfc5649();
     for key in [smk, token_smk] {
         assert!(
             session.unwrap(rfc5649, key, &blob, &readable_template).is_err(),
@@ -80,8 +80,8 @@ fn smk_and_member_keys_work_only_for_their_purpose() {
         assert!(session.wrap(rfc5649, smk, key).is_err(), "the SMK must not be wrapped");
         assert!(session.set_flag(key, A::DECRYPT, true).is_err());
     }
-    let oaep = super::smk::oaep();
-    let other_session = inner.module.open(inner.slot).unwrap();
+    let oaep = session.oaep_hash().mechanism();
+    let other_session = inner.open_session().unwrap();
     assert!(other_session.run(Operation::Decrypt, &oaep, transport.handle, &delivered).is_err());
     assert!(session.unwrap(&oaep, transport.handle, &delivered, &readable_template).is_err());
     let unlock = inner.member_key(Purpose::Unlock).unwrap();
@@ -117,7 +117,7 @@ fn key_counts_as_imported_while_it_is_imported_again() {
 #[test]
 fn keys_imported_by_value_leave_no_readable_copy() {
     let (_dir, inner) = open(Some(Residency::Token));
-    let session = inner.module.open(inner.slot).unwrap();
+    let session = inner.open_session().unwrap();
     let generation = Generation(1);
     inner.create_smk(&session, generation, None).unwrap();
     let kinds = [KeyAlgorithm::Ed25519, KeyAlgorithm::ODD_SECRET];
@@ -172,7 +172,7 @@ fn only_leftovers_of_an_interrupted_creation_are_removed() {
     let config = config(dir.path());
     assert!(unfinished.iter().all(|path| !path.exists()) && others.iter().all(|path| path.exists()));
     let again = unfinished_token(".token.0123456789abcdef");
-    slot::open(&config).unwrap();
+    slot::open(&config, None).unwrap();
     assert!(!again.exists() && others.iter().all(|path| path.exists()));
 }
 
@@ -240,7 +240,7 @@ fn token_without_its_cloning_key_fails_the_health_check() {
 #[test]
 fn lost_session_copy_is_created_again() {
     let (_dir, inner) = open(None);
-    let session = inner.module.open(inner.slot).unwrap();
+    let session = inner.open_session().unwrap();
     let generation = Generation(1);
     inner.create_smk(&session, generation, None).unwrap();
     let kind = KeyAlgorithm::Aes { bits: 256 };

@@ -1,17 +1,17 @@
 //! The state of an open token: the session that owns session objects, the index of its objects, and the lock
 //! that orders its calls.
 
-use super::backend::{Handle, Module, Session};
+use super::backend::{Handle, Module};
 use super::error::{Fault, retry};
+use super::finding::Finding;
+use super::session::{Device, Role, Session};
 use super::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
 use super::tag::Tag;
-use super::template::Template;
 use super::watchdog::RunningCalls;
 use super::{Result, TokenError, TokenErrorCause, key_check};
 use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::domain::{
-    AttributeType as A, CloningKey, ContentKey, Generation, GroupId, Mechanism, ObjectId, TokenCapabilities,
-    Version,
+    AttributeType as A, CloningKey, ContentKey, Generation, GroupId, ObjectId, TokenCapabilities, Version,
 };
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock};
@@ -44,7 +44,7 @@ pub(super) struct Smk {
     /// The token object.
     pub token: Handle,
     /// A session copy with the same protection, because operations with token objects are slow in kryoptic.
-    pub session_copy: Option<Handle>,
+    pub session_copy: Handle,
 }
 
 /// One of the member's RSA keys in the token.
@@ -124,34 +124,11 @@ impl Index {
 
 /// The state that is readable through all handles of the token.
 pub(super) struct TokenState {
+    pub device: Arc<Device>,
     pub profile: TokenCapabilities,
+    pub findings: Vec<Finding>,
     pub index: Mutex<Index>,
     pub calls: Arc<RunningCalls>,
-}
-
-/// How this token has to be addressed.
-#[derive(Clone)]
-pub(super) struct Abilities {
-    /// The mechanism for RFC 5649.
-    pub rfc5649: Mechanism,
-    /// It enforces CKA_UNWRAP_TEMPLATE.
-    pub unwrap_template: bool,
-    /// It supports CKA_COPYABLE.
-    pub copyable: bool,
-}
-
-impl Abilities {
-    /// Adds the strictest protection to a template: CKA_COPYABLE=false if the token supports it, and
-    /// CKA_MODIFIABLE=false. Always called last.
-    pub fn make_read_only(&self, template: Template) -> Template {
-        let template = if self.copyable { template.flag(A::COPYABLE, false) } else { template };
-        template.flag(A::MODIFIABLE, false)
-    }
-
-    /// Adds an UNWRAP_TEMPLATE if the token enforces it.
-    pub fn restrict_unwrapping(&self, template: Template, flags: &[(A, bool)]) -> Template {
-        if self.unwrap_template { template.nested(A::UNWRAP_TEMPLATE, flags) } else { template }
-    }
 }
 
 /// The keys for health checks.
@@ -195,8 +172,6 @@ impl Drop for SlotLock {
 
 /// An open token. Owned by its threads only: its sessions are closed when the last of them ends.
 pub(super) struct TokenInner {
-    pub module: &'static Module,
-    pub slot: u64,
     /// Owns all permanent session objects. Only used while `object_lock` is locked exclusively.
     pub owner_session: Session,
     /// Operations take the shared lock, changes of objects the exclusive one. Otherwise SoftHSM returns
@@ -204,7 +179,8 @@ pub(super) struct TokenInner {
     pub object_lock: RwLock<()>,
     /// The number of operations, which tells imports whether applications are using the token.
     pub uses: AtomicU64,
-    pub abilities: Abilities,
+    /// False if operations use token objects.
+    pub session_copies: bool,
     pub state: Arc<TokenState>,
     pub health_check: HealthCheckKey,
     /// Releases the slot for another handle after the sessions are closed. Dropped last.
@@ -212,6 +188,10 @@ pub(super) struct TokenInner {
 }
 
 impl TokenInner {
+    pub fn open_session(&self) -> Result<Session, Fault> {
+        self.state.device.open(Role::Worker)
+    }
+
     pub fn group(&self) -> Result<GroupId> {
         self.state.index.lock().group.ok_or(TokenError::Unbound)
     }
@@ -220,13 +200,16 @@ impl TokenInner {
     pub fn smk(&self, generation: Generation) -> Result<Handle> {
         let index = self.state.index.lock();
         let retired = || index.retired_smks.get(&generation).copied();
-        let live = index.smks.get(&generation).map(|smk| smk.session_copy.unwrap_or(smk.token));
+        let live = index
+            .smks
+            .get(&generation)
+            .map(|smk| if self.session_copies { smk.session_copy } else { smk.token });
         live.or_else(retired).ok_or(TokenError::NoSmk(generation))
     }
 
     /// Executes a health check. The caller holds the lock.
     pub fn run_health_check(&self, session: &Session) -> Result<()> {
-        self.module.token_info(self.slot).map_err(broken)?;
+        self.state.device.module.token_info(self.state.device.slot).map_err(broken)?;
         if let Some((path, device, inode)) = &self.health_check.file {
             use std::os::unix::fs::MetadataExt;
             let is_unchanged = std::fs::metadata(path).is_ok_and(|m| (m.dev(), m.ino()) == (*device, *inode));
@@ -267,8 +250,7 @@ impl TokenInner {
         if !error.may_be_token_failure() {
             return error;
         }
-        let is_healthy =
-            self.module.open(self.slot).is_ok_and(|session| self.run_health_check(&session).is_ok());
+        let is_healthy = self.open_session().is_ok_and(|session| self.run_health_check(&session).is_ok());
         match error {
             _ if is_healthy => error.with_cause(TokenErrorCause::Refused),
             TokenError::Call { .. } => error.with_cause(TokenErrorCause::Failed),
@@ -290,24 +272,6 @@ impl TokenInner {
     /// attempt. The caller holds the exclusive lock.
     pub fn discard(&self, handle: Handle) -> Result<()> {
         retry(|| self.destroy(handle)).map(drop)
-    }
-
-    /// Enforces CKA_SENSITIVE and CKA_EXTRACTABLE after a key was created, because some tokens ignore them in
-    /// the template. Destroys the key if that fails. The caller holds the exclusive lock.
-    pub fn enforce_protection(&self, key: Handle, sensitive: bool, extractable: bool) -> Result<()> {
-        let required = [(A::SENSITIVE, sensitive, true), (A::EXTRACTABLE, !extractable, false)];
-        for (attribute, _, value) in required.into_iter().filter(|(_, is_required, _)| *is_required) {
-            if self.owner_session.read_flag(key, attribute) == Some(value) {
-                continue;
-            }
-            let is_set = self.owner_session.set_flag(key, attribute, value).is_ok()
-                && self.owner_session.read_flag(key, attribute) == Some(value);
-            if !is_set {
-                self.discard(key)?;
-                return Err(TokenError::ProtectionNotEnforced);
-            }
-        }
-        Ok(())
     }
 }
 

@@ -1,8 +1,9 @@
 //! Worker pool of an open token: threads that run its PKCS#11 calls, or tasks for the simulated token.
 
-#[cfg(feature = "test-hooks")]
 use super::model::ModelWorkers;
 use super::session_pool::{CallerSessions, Queue, TokenJob, WorkerSession};
+#[cfg(feature = "test-hooks")]
+use super::throwaway::Throwaway;
 use super::token_state::{TokenInner, TokenState};
 use super::watchdog::Work;
 use super::{Result, TokenConfig, TokenError, slot};
@@ -59,8 +60,8 @@ impl Drop for WorkerPool {
 
 impl WorkerPool {
     /// Opens the token and starts the threads.
-    pub fn start(config: &TokenConfig) -> Result<Self> {
-        let inner = Arc::new(slot::open(config)?);
+    pub fn start(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result<Self> {
+        let inner = Arc::new(slot::open(config, throwaway)?);
         let (alive_sender, alive) = watch::channel(());
         let alive_sender = Arc::new(alive_sender);
         let queue = Arc::new(Queue::default());

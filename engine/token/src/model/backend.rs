@@ -108,6 +108,7 @@ either! { Session,
     generate(mechanism: &Mechanism, template: &Template) -> CallResult<Handle>;
     generate_pair(mechanism: &Mechanism, public: &Template, private: &Template) -> CallResult<(Handle, Handle)>;
     create(template: &Template) -> CallResult<Handle>;
+    copy(object: Handle, template: &Template) -> CallResult<Handle>;
     wrap(mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>>;
     unwrap(mechanism: &Mechanism, unwrapping: Handle, wrapped: &[u8], template: &Template) -> CallResult<Handle>;
     derive(mechanism: &Mechanism, base: Handle, template: &Template) -> CallResult<Handle>;

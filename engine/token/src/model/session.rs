@@ -216,6 +216,10 @@ impl ModelSession {
         self.act("C_CreateObject", Effect::Write, |objects| objects.create(self.handle, template))
     }
 
+    pub fn copy(&self, _: Handle, _: &Template) -> CallResult<Handle> {
+        self.act("C_CopyObject", Effect::None, |_| Err(CKR_FUNCTION_NOT_SUPPORTED))
+    }
+
     pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>> {
         self.act("C_WrapKey", Effect::None, |objects| objects.wrap(mechanism, wrapping, key))
     }

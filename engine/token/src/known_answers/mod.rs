@@ -1,0 +1,18 @@
+//! Private keys in the standard encoding, as OpenSSL wrote them. They are public, and only ever test a token.
+
+use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::key_encoding::PrivateKey;
+use spki::der::{Reader, SliceReader};
+
+/// PKCS#8, concatenated. Each EC scalar begins with a zero byte, which a token has to keep.
+static KEYS: &[u8] = include_bytes!("keys.der");
+
+/// The size of the RSA key among them.
+pub(super) const RSA: KeyAlgorithm = KeyAlgorithm::Rsa { bits: 2048 };
+
+/// The key of a type. There is one for [`RSA`], each curve, and Ed25519.
+pub(super) fn private_key(algorithm: KeyAlgorithm) -> Option<&'static [u8]> {
+    let mut all = SliceReader::new(KEYS).ok()?;
+    std::iter::from_fn(|| all.tlv_bytes().ok())
+        .find(|pkcs8| PrivateKey::parse(pkcs8).is_some_and(|key| key.algorithm == algorithm))
+}
