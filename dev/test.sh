@@ -40,7 +40,14 @@ case "${1:-}" in
         run --test sim
         cargo test --workspace --doc || failed=1
         ;;
-    tokens) run --test tokens ;;
+    tokens)
+        run --test tokens
+        if [[ -n "${KEYRAFT_SOFTHSM_2_7:-}" ]]; then
+            run --test tokens -- --ignored softhsm_2_7::
+        else
+            echo "SoftHSM 2.7 was NOT tested, because Debian lacks it: set KEYRAFT_SOFTHSM_2_7 to its library" >&2
+        fi
+        ;;
     long)
         # jepsen-lite looks for the modules beside itself, where only `cargo build` puts them.
         ln -f "${CARGO_TARGET_DIR:-target}"/debug/{deps/libkeyraft_{pkcs11,shim}.so,}

@@ -132,6 +132,8 @@ pub struct Group {
     pub program: PathBuf,
     dir: TempDir,
     is_as_shipped: bool,
+    /// Whether new tokens import ready-made RSA keys instead of generating them.
+    pub has_test_keys: bool,
     /// The label of the group's token. It has to be set before the group is created.
     pub label: &'static str,
     /// Additional environment variables for the members.
@@ -186,8 +188,9 @@ impl Group {
         let parent = if is_as_shipped { "/tmp" } else { memory_directory() };
         let dir = tempfile::Builder::new().prefix("kr").tempdir_in(parent).expect("creates a directory");
         let ((environment, members), _permit) = (Default::default(), group_permit());
-        let (program, label) = (program(), "test");
-        let mut group = Self { program, dir, is_as_shipped, label, environment, members, _permit };
+        let (program, label, has_test_keys) = (program(), "test", !is_as_shipped);
+        let mut group =
+            Self { program, dir, is_as_shipped, has_test_keys, label, environment, members, _permit };
         write_private(&group.path("domain-secret"), "a secret of the tests, long enough");
         write_private(&group.path("so-pin"), "so-pin-5678");
         for (index, kind) in kinds.iter().enumerate() {
@@ -355,7 +358,7 @@ impl Group {
             command.args(["--replication", &replication().to_string()]);
         }
         if arguments.iter().any(|word| ["init", "join", "--create-token"].contains(word))
-            && !self.is_as_shipped
+            && self.has_test_keys
         {
             command.env("KEYRAFT_TEST_TOKEN", TOKENS.replace(TOKENS.get() + 1).to_string());
         }
