@@ -32,6 +32,7 @@ mod known_key; // a wrapping key that this process knows
 mod library; // loads and reconnects the libraries of vendors
 #[cfg(feature = "test-hooks")]
 mod model; // a simulated token
+mod parameters; // tests the parameters of mechanisms
 mod probe; // tests the capabilities of a token
 mod proofs; // what `init` tries before a group depends on it
 mod public_key; // reads and creates public keys

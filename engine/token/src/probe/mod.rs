@@ -9,7 +9,9 @@ use super::known_key::{KnownKey, generate_object_key};
 use super::session::{Device, Role, Session};
 use super::smk::SMK;
 use super::temp_objects::TempObjects;
-use super::{RecoveryKey, Result, TokenError, TokenErrorCause, key_check, key_wrap, known_answers};
+use super::{
+    RecoveryKey, Result, TokenError, TokenErrorCause, key_check, key_wrap, known_answers, parameters,
+};
 use cryptoki_sys::{
     CKF_GENERATE, CKF_GENERATE_KEY_PAIR, CKF_SIGN, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN,
     CKR_DEVICE_ERROR, CKR_MECHANISM_INVALID,
@@ -75,7 +77,9 @@ pub(super) fn probe(
     if is_fips {
         profile.mechanisms = profile.mechanisms.into_iter().filter_map(fips::approved_part).collect();
     }
-    outage.map_or(Ok((profile, findings)), Err)
+    outage.map_or(Ok(()), Err)?;
+    parameters::probe(&device.open(Role::Probe)?, &mut profile);
+    Ok((profile, findings))
 }
 
 /// A step without which the token cannot be a member.
