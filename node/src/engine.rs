@@ -3,6 +3,7 @@
 
 pub mod migrate; // `migrate`
 mod new_member; // creates a member
+pub mod seal_pin; // `token seal-pin`
 
 use new_member::check_address_free;
 pub use new_member::{NewMember, already_created, clear_attempt, existing_member};
@@ -184,6 +185,17 @@ pub async fn try_token(config: &Config) -> Result<(), CommandError> {
     member::try_token(&member_config(config)?).await.map_err(start_error)
 }
 
+/// Decrypts the secrets of a member with `token.pin_key`. A device that is away is waited for like a token.
+pub fn unseal_to_serve(config: &Config) -> Result<(), CommandError> {
+    if !config.domain_secret.is_sealed() {
+        return Ok(());
+    }
+    read_token_pin(config).map(drop).map_err(|error| match error.exit {
+        Exit::TryAgain => CommandError { help: error.help, ..wait_for_token(&error.message) },
+        _ => error,
+    })
+}
+
 /// Says that the member waits for its token, and returns the error that makes the supervisor try again.
 pub fn wait_for_token(reason: &str) -> CommandError {
     tracing::warn!(code = Event::WaitingForToken.code(), "the member waits for its token: {reason}");
@@ -322,7 +334,8 @@ fn slot_choice(config: &Config) -> SlotChoice {
 /// The token's PIN. None if the token has a protected authentication path.
 fn read_token_pin(config: &Config) -> Result<Option<Pin>, CommandError> {
     let Some(source) = &config.token.pin else { return Ok(None) };
-    Ok(Some(Pin::new(source.read(SecretPurpose::TokenPin)?.to_string())))
+    let pin = source.read(SecretPurpose::TokenPin)?.to_string();
+    Ok(Some(if source.is_sealed() { Pin::from_device(pin) } else { Pin::new(pin) }))
 }
 
 fn member_config(config: &Config) -> Result<MemberConfig, CommandError> {
@@ -342,7 +355,12 @@ fn read_cloning_domain(config: &Config) -> Result<Domain, CommandError> {
 /// Reads the configuration of a member with its secrets. None if one of them cannot be read, which is
 /// recorded in `inputs`.
 fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
-    let (pin, domain) = (inputs.take(read_token_pin(config)), inputs.take(read_cloning_domain(config)));
+    let pin = inputs.take(read_token_pin(config));
+    // A device that has just failed is not asked again.
+    if pin.is_none() && config.domain_secret.is_sealed() {
+        return None;
+    }
+    let domain = inputs.take(read_cloning_domain(config));
     let (pin, domain) = (pin?, domain?);
     Some(MemberConfig {
         dir: config.data.clone(),

@@ -24,6 +24,7 @@ pub mod operator_client; // sends requests with an operator's certificate
 pub mod option_warning; // warnings about combinations of options (pure)
 pub mod output; // tables and JSON
 mod passwd; // the users and groups of this machine (pure)
+pub mod pin_key; // secrets that a device seals
 pub mod process; // environment, core files and signals
 mod restart_note; // tells commands why the member is restarted
 pub mod run; // executes the command line

@@ -392,6 +392,8 @@ fn client_config(cli: &Cli, sockets: &[PathBuf]) -> Result<(), CommandError> {
 
 fn invite_with_secrets(cli: &Cli, life: u64) -> Result<(), CommandError> {
     let config = Config::load(&cli.global.config)?;
+    // The device's library needs its environment.
+    let config = if config.domain_secret.is_sealed() { load_member_config(cli)? } else { config };
     runtime(false)?.block_on(async {
         print(
             cli,

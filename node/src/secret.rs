@@ -1,7 +1,9 @@
-//! The sources of secrets: a file, an environment variable or a systemd credential. Never the command line,
-//! which all users of the machine can read.
+//! The sources of secrets: a file, an environment variable, a systemd credential or a device. Never the command
+//! line, which all users of the machine can read.
 
 use crate::exit::{CommandError, Exit};
+use crate::pin_key::PinKey;
+use keyraft_token::Pin;
 use std::ffi::OsString;
 use std::fmt;
 use std::io::Read;
@@ -17,6 +19,8 @@ const SECRET_FILE_MAX_BYTES: u64 = 4096;
 pub enum SecretPurpose {
     /// The user PIN of the member's token.
     TokenPin,
+    /// The PIN of the device of `token.pin_key`.
+    DevicePin,
     /// The secret of the cloning domain.
     DomainSecret,
     /// The secret for `domain add`.
@@ -33,7 +37,7 @@ pub enum SecretPurpose {
     RecoveryKey,
     /// The user PIN of an existing token, for `setup`.
     SetupTokenPin,
-    /// The secret of the cloning domain, for `setup`.
+    /// The secret of the cloning domain, for `setup` and `token seal-pin`.
     SetupDomainSecret,
 }
 
@@ -44,9 +48,11 @@ impl SecretPurpose {
             SecretSource::File(_) => "file",
             SecretSource::Environment(_) => "env",
             SecretSource::Credential(_) => "credential",
+            SecretSource::Sealed { .. } => "key",
         };
         match self {
             Self::TokenPin => format!("token.pin_{kind}"),
+            Self::DevicePin => "pin-source of token.pin_key".into(),
             Self::DomainSecret => format!("domain.secret_{kind}"),
             Self::AddedDomainSecret => format!("--secret-{kind}"),
             Self::NewTokenSoPin => format!("--so-pin-{kind}"),
@@ -71,6 +77,7 @@ impl SecretPurpose {
                 "for a new token: (umask 077; openssl rand -hex 16 > {path}); for an existing one, write its \
                  user PIN to the file"
             ),
+            Self::DevicePin => format!("write the device's user PIN to {path}, with mode 600"),
             Self::RecoveryKey => format!("copy the private key that was kept offline to {path}"),
             // OpenSSL's PKCS#11 engine reads at most 31 characters from a PIN file.
             _ => format!("(umask 077; openssl rand -hex 12 > {path})"),
@@ -100,6 +107,19 @@ pub enum SecretSource {
     /// A file in systemd's $CREDENTIALS_DIRECTORY.
     #[display("systemd credential {_0}")]
     Credential(String),
+    /// A file that only a device decrypts. It has the token's PIN and the domain's secret.
+    #[display("sealed file {}", key.file().display())]
+    Sealed {
+        /// The device's key.
+        key: Box<PinKey>,
+        /// The device's own PIN, if it needs one.
+        device_pin: Option<Box<SecretSource>>,
+    },
+}
+
+/// Reads the PIN of the device of [`SecretSource::Sealed`].
+pub(crate) fn read_device_pin(source: Option<&SecretSource>) -> Result<Option<Pin>, CommandError> {
+    source.map(|source| Ok(Pin::new(source.read(SecretPurpose::DevicePin)?.to_string()))).transpose()
 }
 
 /// The first specified source.
@@ -118,6 +138,11 @@ fn secret_error(what: impl fmt::Display, remedy: impl fmt::Display) -> CommandEr
 }
 
 impl SecretSource {
+    /// True if reading it calls a device.
+    pub fn is_sealed(&self) -> bool {
+        matches!(self, Self::Sealed { .. })
+    }
+
     /// Reads the secret, without a line break at its end. A pipe can only be read once.
     pub fn read(&self, purpose: SecretPurpose) -> Result<Zeroizing<String>, CommandError> {
         self.read_from(purpose, |name| std::env::var_os(name))
@@ -130,6 +155,14 @@ impl SecretSource {
     ) -> Result<Zeroizing<String>, CommandError> {
         let option = purpose.option_name(self);
         let text = match self {
+            Self::Sealed { key, device_pin } => {
+                let secrets = key.unseal(|| read_device_pin(device_pin.as_deref()))?;
+                return Ok(if purpose == SecretPurpose::DomainSecret {
+                    secrets.domain_secret
+                } else {
+                    secrets.pin
+                });
+            }
             Self::File(path) => read_private(path, purpose, &option)?,
             Self::Environment(name) => {
                 let value = environment(name).ok_or_else(|| {

@@ -46,6 +46,7 @@ pub fn lock_memory() {
 pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
     // The lock of the store prevents two processes from using the same token, so it comes first.
     let storage = engine::open_storage_to_serve(config, again).await?;
+    engine::unseal_to_serve(config)?;
     let disk_full = storage.disk_full.clone();
     let token = if again { None } else { with_open_timeout(config, check_before_start(config)).await? };
     let port = match config.metrics {

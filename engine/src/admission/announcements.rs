@@ -38,7 +38,10 @@ impl Admission {
             info.domains = domains.borrow_and_update().ids();
             // While the log is applied after a start, the state has a lower level than the identity file.
             let level = self.cx.feature_level().max(info.profile.feature_level());
+            // The identity may say that the PIN is sealed, which the token does not know.
+            let identity = std::mem::take(&mut info.profile.identity);
             info.profile = self.token.profile().at_level(level);
+            info.profile.identity = identity;
             // A state that no quorum has confirmed may lack the entry of a `recover`, which has replaced the data.
             let is_confirmed = self.quorum.is_confirmed();
             let is_announced = self.announce_self(&info).await && is_confirmed;

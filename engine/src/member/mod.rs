@@ -33,7 +33,7 @@ pub use restore::Restore;
 pub use restore_backup::{RestoreReport, VerifiedBackup};
 pub use setup_attempt::SetupAttempt;
 use token_login::open_token;
-pub use token_login::{try_token, unlock_token};
+pub use token_login::{log_in_to_device, try_token, unlock_token};
 pub use token_reopening::TokenProbe;
 
 pub use crate::requests::Service;
@@ -331,16 +331,23 @@ fn member_info(
     token: &Token,
     level: FeatureLevel,
 ) -> MemberInfo {
+    let mut profile = token.profile().at_level(level);
+    if config.token.pin.as_ref().is_some_and(keyraft_token::Pin::is_sealed) {
+        profile.identity.model.push_str(SEALED_PIN_MARK);
+    }
     MemberInfo {
         name: config.name.clone(),
         address: config.advertise.clone(),
         domains: vec![config.domain.id()],
         tls,
         transport_key: keys.transport_key.clone(),
-        profile: token.profile().at_level(level),
+        profile,
         release: Release::current(),
     }
 }
+
+/// Follows the model of a token whose PIN is sealed. It is text, so that members of all releases pass it on.
+pub const SEALED_PIN_MARK: &str = ", PIN sealed by a device";
 
 /// The first member's id.
 pub const FIRST_MEMBER: MemberId = MemberId(1);

@@ -2,11 +2,14 @@
 //! not tried again, because tokens lock after a few attempts.
 
 use super::{MemberConfig, StartError};
+use crate::admission::Domain;
 use crate::blocking::spawn_blocking;
 use keyraft_core::atomic_file;
+use keyraft_core::domain::TokenIdentity;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_token::{Pin, Token, TokenConfig, TokenError};
+use keyraft_token::{Pin, PinKeyDevice, Token, TokenConfig, TokenError};
+use std::path::Path;
 use zeroize::Zeroizing;
 
 const FILE: &str = "refused-pins";
@@ -51,6 +54,14 @@ pub async fn unlock_token(config: &MemberConfig, so_pin: Pin) -> Result<(), Star
     spawn_blocking(unlock).await.expect("unlocking a token does not panic")
 }
 
+/// Logs in to the device that seals the secrets of the member in `dir`, unless it has refused this PIN before. Blocks.
+pub fn log_in_to_device(dir: &Path, device: &mut PinKeyDevice, pin: Option<&Pin>) -> Result<(), StartError> {
+    let Some(pin) = pin else { return Ok(device.log_in(None)?) };
+    // The domain's secret is still sealed, so this digest is slow, but has no secret key.
+    let domain = Domain::new("pin-key", Zeroizing::new(vec![0; limits::DOMAIN_SECRET_MIN_BYTES]))?;
+    try_and_record(dir, &domain, &device.identity.clone(), "device", pin, || device.log_in(Some(pin)))
+}
+
 /// Runs a login, unless this token has refused this PIN before. A successful one clears the record.
 fn try_unless_refused<T>(
     config: &MemberConfig,
@@ -58,12 +69,23 @@ fn try_unless_refused<T>(
     pin: &Pin,
     log_in: impl FnOnce() -> Result<T, TokenError>,
 ) -> Result<T, StartError> {
-    let path = config.dir.join(FILE);
     let token = keyraft_token::identify(&config.token)?;
+    try_and_record(&config.dir, &config.domain, &token, role, pin, log_in)
+}
+
+fn try_and_record<T>(
+    dir: &Path,
+    domain: &Domain,
+    token: &TokenIdentity,
+    role: &str,
+    pin: &Pin,
+    log_in: impl FnOnce() -> Result<T, TokenError>,
+) -> Result<T, StartError> {
+    let path = dir.join(FILE);
     // A refused PIN may be a typing error of the right one, so the file must not allow guessing it.
     let digest = || {
         let text = Zeroizing::new([role, &token.serial, &token.label, pin.expose()].join("\0"));
-        config.domain.keyed_digest(text.as_bytes())
+        domain.keyed_digest(text.as_bytes())
     };
     let recorded = atomic_file::read(&path, FILE_MAX_BYTES).map_err(StartError::RefusedPins)?;
     let mut refused: Vec<[u8; 4]> = recorded.unwrap_or_default();

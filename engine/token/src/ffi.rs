@@ -274,6 +274,12 @@ impl Session {
         call!(self.module, C_Logout(self.handle))
     }
 
+    /// C_SetPIN.
+    pub fn set_pin(&self, old: &str, new: &str) -> CallResult<()> {
+        let [old, new] = [old, new].map(|pin| (pin.as_ptr().cast_mut(), length(pin.as_bytes())));
+        call!(self.module, C_SetPIN(self.handle, old.0, old.1, new.0, new.1))
+    }
+
     /// C_InitPIN.
     pub fn init_pin(&self, pin: &str) -> CallResult<()> {
         let pin = pin.as_bytes();

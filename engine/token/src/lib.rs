@@ -24,6 +24,7 @@ mod key_check; // verifies keys by using them
 mod key_import; // keys that applications unwrap or derive
 mod key_list; // the list of the group's keys
 mod key_release; // reads the value of a key that an operator releases
+mod key_uri; // PKCS#11 URIs
 mod key_wrap; // creates and wraps keys
 mod keys; // the group's keys in the token
 mod keys_in_use; // finds or imports the keys of an operation
@@ -33,6 +34,7 @@ mod library; // loads and reconnects the libraries of vendors
 #[cfg(feature = "test-hooks")]
 mod model; // a simulated token
 mod parameters; // tests the parameters of mechanisms
+mod pin_key; // seals secrets with the key of another device
 mod probe; // tests the capabilities of a token
 mod proofs; // what `init` tries before a group depends on it
 mod public_key; // reads and creates public keys
@@ -71,8 +73,10 @@ pub use error::{TokenError, TokenErrorCause};
 pub use finding::{Finding, RefusedCall, Verdict};
 pub use foreign::ForeignRecord;
 pub use key_check::ecdsa;
+pub use key_uri::KeyUri;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use library::reconnect;
+pub use pin_key::{PinKeyDevice, PinKeyError, SealedSecret, replace_pins};
 pub use recovery_key::RecoveryKey;
 pub use rotation::GeneratedSmk;
 pub use session_object_cache::{KeySource, UsedKey};
@@ -94,17 +98,30 @@ use zeroize::Zeroizing;
 
 /// A PIN. Wiped when dropped, never printed.
 #[derive(Clone)]
-pub struct Pin(Zeroizing<String>);
+pub struct Pin {
+    text: Zeroizing<String>,
+    is_sealed: bool,
+}
 
 impl Pin {
     /// Creates a PIN.
     pub fn new(pin: String) -> Self {
-        Self(Zeroizing::new(pin))
+        Self { text: Zeroizing::new(pin), is_sealed: false }
+    }
+
+    /// A PIN that a [`PinKeyDevice`] has decrypted.
+    pub fn from_device(pin: String) -> Self {
+        Self { is_sealed: true, ..Self::new(pin) }
+    }
+
+    /// True if it is stored only in sealed form.
+    pub fn is_sealed(&self) -> bool {
+        self.is_sealed
     }
 
     /// The PIN itself, for the call that logs in.
     pub fn expose(&self) -> &str {
-        &self.0
+        &self.text
     }
 }
 

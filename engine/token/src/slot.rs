@@ -87,7 +87,7 @@ pub(super) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     })
 }
 
-fn open_user_session(
+pub(super) fn open_user_session(
     module: &'static Module,
     slot: u64,
     info: &TokenInfo,
@@ -125,7 +125,7 @@ pub fn try_operations(config: &TokenConfig) -> Result<()> {
     probe::check_signing(&session)
 }
 
-fn identity_of(info: TokenInfo) -> TokenIdentity {
+pub(super) fn identity_of(info: TokenInfo) -> TokenIdentity {
     let TokenInfo { manufacturer, model, serial, label, .. } = info;
     TokenIdentity { manufacturer, model, serial, label }
 }

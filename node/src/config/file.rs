@@ -45,6 +45,7 @@ pub(super) struct TokenFile {
     pub pin_file: Option<PathBuf>,
     pub pin_env: Option<String>,
     pub pin_credential: Option<String>,
+    pub pin_key: Option<String>,
     pub login: Option<String>,
     pub residency: Option<String>,
     pub on_demand_keys: Option<u16>,

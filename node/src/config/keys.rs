@@ -49,7 +49,7 @@ pub(super) const SECTIONS: &[(&str, &str)] = &[
     ("member", "This member."),
     (
         "token",
-        "Its token. Use exactly one of pin_file, pin_env and pin_credential, or none if login is \
+        "Its token. Use exactly one of pin_file, pin_env, pin_credential and pin_key, or none if login is \
          \"protected\".",
     ),
     (
@@ -59,7 +59,7 @@ pub(super) const SECTIONS: &[(&str, &str)] = &[
     (
         "domain",
         "The cloning domain: a secret shared with other members of the group. Use exactly one of the secret_ \
-         keys.",
+         keys, or none with token.pin_key.",
     ),
     ("log", "Logging, on standard error."),
     (
@@ -211,6 +211,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         OPTIONAL,
         r#""pin""#,
         "systemd credential with the user PIN, instead of a file.",
+    ),
+    key(
+        "token",
+        "pin_key",
+        ValueKind::Text,
+        OPTIONAL,
+        r#""pkcs11:token=tpm;object=keyraft?module-path=/usr/lib/device.so&pin-source=file:tpm-pin""#,
+        "PKCS#11 URI of a device's RSA key that seals the embedded token's PIN and the domain's secret, instead \
+         of all other pin_ and secret_ keys. See 'keyraft token seal-pin'.",
     ),
     key(
         "token",

@@ -10,12 +10,13 @@ mod value_kind; // the types of values
 pub use keys::{example, reference};
 
 use crate::exit::{CommandError, Exit};
+use crate::pin_key::PinKey;
 use crate::secret::SecretSource;
-use file::{File, LogFile, MemberFile, TimingsFile, TokenFile};
+use file::{DomainFile, File, LogFile, MemberFile, TimingsFile, TokenFile};
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
 use keyraft_engine::transport::KmipConfig;
-use keyraft_token::{DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
+use keyraft_token::{DialectOverrides, KeyUri, OaepHash, TokenSettings, TokenTimeouts};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -166,15 +167,10 @@ impl Config {
             ));
         }
         let advertise = advertise_address(path, member.advertise, listen)?;
-        let pin = token_pin(path, dir, &mut file.token)?;
-        let domain_secret = secret_source(
-            path,
-            dir,
-            "domain.secret",
-            file.domain.secret_file,
-            file.domain.secret_env,
-            file.domain.secret_credential,
-        )?;
+        let (pin, domain_secret) = match sealed_source(path, dir, &data, &file.token, &file.domain)? {
+            Some(sealed) => (Some(sealed.clone()), sealed),
+            None => (token_pin(path, dir, &mut file.token)?, domain_secret(path, dir, &mut file.domain)?),
+        };
         let module = match file.token.module.as_str() {
             "embedded" => None,
             library => Some(dir.join(library)),
@@ -393,6 +389,56 @@ fn token_pin(path: &Path, dir: &Path, token: &mut TokenFile) -> Result<Option<Se
             "remove pin_file, pin_env and pin_credential, because the token asks for the PIN itself. Or \
              remove login",
         )),
+    }
+}
+
+fn domain_secret(path: &Path, dir: &Path, domain: &mut DomainFile) -> Result<SecretSource, CommandError> {
+    let sources = (domain.secret_file.take(), domain.secret_env.take(), domain.secret_credential.take());
+    secret_source(path, dir, "domain.secret", sources.0, sources.1, sources.2)
+}
+
+/// The source of both the token's PIN and the domain's secret, if `token.pin_key` is set.
+fn sealed_source(
+    path: &Path,
+    dir: &Path,
+    data: &Path,
+    token: &TokenFile,
+    domain: &DomainFile,
+) -> Result<Option<SecretSource>, CommandError> {
+    let Some(uri) = &token.pin_key else { return Ok(None) };
+    let error = |why: &str, remedy: &str| config_error(path, "token.pin_key", why, remedy);
+    if token.module != "embedded" || token.login.as_deref() == Some("protected") {
+        return Err(error("is only for the PIN of the embedded token", "remove it"));
+    }
+    let names = [&token.pin_env, &token.pin_credential, &domain.secret_env, &domain.secret_credential];
+    if token.pin_file.is_some() || domain.secret_file.is_some() || names.into_iter().any(Option::is_some) {
+        return Err(error(
+            "seals the token's PIN and the domain's secret, but one of them has another source too",
+            "remove the other pin_ keys and the secret_ keys, then run 'keyraft token seal-pin'",
+        ));
+    }
+    let example =
+        "write it like pkcs11:token=tpm;object=keyraft?module-path=/usr/lib/device.so&pin-source=file:pin";
+    let uri = KeyUri::parse(uri).map_err(|why| error(&why, example))?;
+    let device_pin = uri.pin_source.as_deref().map(|text| {
+        let source = pin_source(dir, text).and_then(|source| check_source(path, "token.pin", source).ok());
+        source
+            .map(Box::new)
+            .ok_or_else(|| error("has an invalid pin-source", "use file:PATH, env:NAME or credential:NAME"))
+    });
+    let device_pin = device_pin.transpose()?;
+    Ok(Some(SecretSource::Sealed { key: Box::new(PinKey { uri, data: data.into() }), device_pin }))
+}
+
+/// The `pin-source` of a PKCS#11 URI. Programs (`|`) and files of other hosts are not supported.
+fn pin_source(dir: &Path, text: &str) -> Option<SecretSource> {
+    match text.split_once(':').unwrap_or(("file", text)) {
+        (_, name) if name.is_empty() || name.starts_with('|') => None,
+        ("file", name) if name.starts_with("//") && !name.starts_with("///") => None,
+        ("file", name) => Some(SecretSource::File(dir.join(name))),
+        ("env", name) => Some(SecretSource::Environment(name.into())),
+        ("credential", name) => Some(SecretSource::Credential(name.into())),
+        _ => None,
     }
 }
 

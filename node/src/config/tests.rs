@@ -47,6 +47,34 @@ fn minimal_configuration_is_valid() {
 }
 
 #[test]
+fn pin_key_is_the_only_source_of_both_secrets() {
+    let text = |source: &str| {
+        let key = format!("pin_key = 'pkcs11:?module-path=/m.so&pin-source={source}'");
+        MINIMAL.replace("pin_file = \"pin\"", &key).replace("secret_file", "# secret_file")
+    };
+    for (source, expected) in [
+        ("file:p", SecretSource::File("/etc/keyraft/p".into())),
+        ("file:///p", SecretSource::File("/p".into())),
+        ("/p", SecretSource::File("/p".into())),
+        ("env:P", SecretSource::Environment("P".into())),
+        ("credential:p", SecretSource::Credential("p".into())),
+    ] {
+        let config = parse(&text(source)).expect(source);
+        assert_eq!(config.token.pin.as_ref(), Some(&config.domain_secret));
+        let SecretSource::Sealed { device_pin, .. } = config.domain_secret else { panic!("is not sealed") };
+        assert_eq!(device_pin, Some(Box::new(expected)));
+    }
+    let sources = ["|/bin/ask", "file://host/p", "https://host/p", "env:", "credential:../p"];
+    for (text, reason) in sources.map(|source| (text(source), "invalid pin-source")).into_iter().chain([
+        (text("p").replace("# secret_file", "secret_file"), "another source"),
+        (text("p").replace("[token]", "[token]\npin_env = 'P'"), "another source"),
+        (text("p").replace("embedded", "/m.so"), "only for"),
+    ]) {
+        assert!(parse(&text).expect_err(&text).message.contains(reason), "{text}");
+    }
+}
+
+#[test]
 fn example_configuration_is_valid() {
     // It contains a placeholder that must not be used.
     let error = parse(&example()).expect_err("is not finished");

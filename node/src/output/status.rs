@@ -21,7 +21,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
-use keyraft_engine::member::{Dependencies, DependencyKind};
+use keyraft_engine::member::{Dependencies, DependencyKind, SEALED_PIN_MARK};
 use keyraft_protocol::{
     Callers, DependentApplication, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth,
 };
@@ -420,9 +420,19 @@ fn notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
     leader_changes
         .into_iter()
         .chain(unfinished_upgrade(status))
+        .chain(sealed_pins(status))
         .chain(removed)
         .chain(super::domain_warnings(status))
         .collect()
+}
+
+/// Says what `token.pin_key` protects, so that nobody takes these members for hardware tokens.
+fn sealed_pins(status: &GroupStatus) -> Option<String> {
+    let sealed = status.members.iter().filter(|member| member.token.contains(SEALED_PIN_MARK));
+    let names = sealed.map(|member| member.member.to_string()).collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("a device seals the token's PIN of {names}: this protects the disk, not the running machine")
+    })
 }
 
 /// Names the members that run an older release than others.

@@ -24,6 +24,12 @@ fn keyraft_toml() {
 }
 
 #[test]
+fn pkcs11_uris() {
+    let uri = "pkcs11:token=a%20b;slot-id=1;id=%01%ff;type=private?module-path=/x.so&pin-source=file:/pin";
+    fuzz(vec![uri.into()], |bytes| keyraft_token::KeyUri::parse(&text(bytes)).is_ok());
+}
+
+#[test]
 fn client_toml() {
     let groups = "[[group]]\nsockets = ['/run/a', '/run/b']\nslot = 7\ntimeout_ms = 1000\n[[group]]\nsockets = ['/c']\n";
     fuzz(vec![groups.into()], |bytes| {

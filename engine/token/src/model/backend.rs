@@ -74,9 +74,16 @@ impl Module {
     }
 }
 
-/// Only the embedded token's operations are run in two halves.
+/// Only the embedded token's operations are run in two halves, and only its PINs are changed.
 impl Session {
     const NOT_SIMULATED: Fault = Fault { call: "C_SignInit", code: cryptoki_sys::CKR_FUNCTION_NOT_SUPPORTED };
+
+    pub fn set_pin(&self, old: &str, new: &str) -> CallResult<()> {
+        let Self::Library(library) = self else {
+            return Err(Fault { call: "C_SetPIN", ..Self::NOT_SIMULATED });
+        };
+        library.set_pin(old, new)
+    }
 
     pub fn begin(&self, operation: Operation, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
         let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };

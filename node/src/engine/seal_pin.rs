@@ -1,0 +1,139 @@
+//! `token seal-pin`: gives the embedded token a random PIN that only `token.pin_key` decrypts. The token's
+//! database is replaced last and atomically, so an interrupted command can be repeated.
+
+use super::{data_dir_error, open_member_storage, start_error, token_config, token_label};
+use crate::cli::SealPin;
+use crate::config::Config;
+use crate::exit::{CommandError, Exit};
+use crate::output::CommandOutput;
+use crate::pin_key::MemberSecrets;
+use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
+use keyraft_engine::admission::Domain;
+use keyraft_engine::member::data_dir;
+use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenError};
+use serde_json::json;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use zeroize::Zeroizing;
+
+const DATABASE: &str = "token.sql";
+/// A new token first stores its storage key under an empty PIN. On a disk, that would stay in the free blocks.
+const MEMORY_DIR: &str = "/dev/shm";
+
+/// Creates a token with a sealed PIN, seals that of an existing one, or replaces the sealed secret of the domain.
+pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput, CommandError> {
+    let Some(SecretSource::Sealed { key, device_pin }) = &config.token.pin else {
+        let what = format!("{} has no token.pin_key", config.path.display());
+        let remedy =
+            "set it to the PKCS#11 URI of an RSA key, in place of token.pin_file and domain.secret_file";
+        return Err(CommandError::new(Exit::Config, what, remedy));
+    };
+    let read = |path: &Path, purpose| SecretSource::File(path.into()).read(purpose);
+    let domain_secret = read(&options.domain_secret_file, SecretPurpose::SetupDomainSecret)?;
+    Domain::new(config.domain.clone(), Zeroizing::new(domain_secret.as_bytes().to_vec()))
+        .map_err(|e| CommandError::usage(format!("--domain-secret-file: {e}"), ""))?;
+    let so_pin =
+        options.so_pin_file.as_deref().map(|path| read(path, SecretPurpose::NewTokenSoPin)).transpose()?;
+    let device_pin = read_device_pin(device_pin.as_deref())?;
+
+    data_dir::prepare(&config.data).map_err(data_dir_error)?;
+    let is_member = data_dir::check_vacant(&config.data).is_err();
+    // The store's lock keeps the member from using the token.
+    let _store = if is_member { Some(open_member_storage(config).await?) } else { None };
+    let dir = config.data.join("token");
+    let io_error = |e| CommandError::io(format_args!("writing the token in {}", dir.display()), &e);
+    let exists = dir.join(DATABASE).try_exists().map_err(io_error)?;
+    let (pin, database) = match (exists, &so_pin) {
+        (true, None) if key.file().exists() => (key.unseal(|| Ok(device_pin.clone()))?.pin, None),
+        (true, None) => {
+            let what =
+                "the token exists, and its security officer's PIN opens it too, so both PINs are replaced";
+            return Err(CommandError::usage(
+                what,
+                "add --so-pin-file. 'keyraft setup' calls that file token-so-pin",
+            ));
+        }
+        (false, Some(_)) => {
+            let what = format!("there is no token in {}", dir.display());
+            return Err(CommandError::usage(what, "omit --so-pin-file to create one"));
+        }
+        _ => {
+            let (pin, so_pin) = (random_pin()?, so_pin.as_ref().map(|pin| Pin::new(pin.to_string())));
+            (pin.expose().to_string().into(), Some(prepare_database(config, &dir, so_pin.as_ref(), &pin)?))
+        }
+    };
+    let sealed = key.seal(device_pin, &MemberSecrets { pin, domain_secret })?;
+    data_dir::prepare(&dir).map_err(data_dir_error)?;
+    key.store(&sealed)?;
+    if let Some(database) = database {
+        replace_database(&dir, &database)
+            .and_then(|()| File::open(&config.data)?.sync_all())
+            .map_err(io_error)?;
+    }
+    let text = report(is_member, exists, so_pin.is_some());
+    Ok(CommandOutput::line(text, json!({"file": key.file().display().to_string(), "token_created": !exists})))
+}
+
+fn random_pin() -> Result<Pin, CommandError> {
+    let mut bytes = Zeroizing::new([0; 32]);
+    fill_random(&mut *bytes)?;
+    Ok(Pin::new(data_encoding::HEXLOWER.encode(&*bytes)))
+}
+
+/// The database of a new token with this PIN or, with `so_pin`, of a copy of the token in `dir`. The security
+/// officer's PIN decrypts it too, so it gets one that nobody knows.
+fn prepare_database(
+    config: &Config,
+    dir: &Path,
+    so_pin: Option<&Pin>,
+    pin: &Pin,
+) -> Result<Vec<u8>, CommandError> {
+    let io_error = |e| CommandError::io(format_args!("preparing the token in {MEMORY_DIR}"), &e);
+    let token_error = |error| match error {
+        TokenError::WrongPin | TokenError::PinLocked => CommandError::new(
+            Exit::Token,
+            "the token refuses the security officer's PIN. Nothing was changed",
+            "correct --so-pin-file, or omit it if the PIN is already sealed",
+        ),
+        error => start_error(error.into()),
+    };
+    let memory = tempfile::tempdir_in(MEMORY_DIR).map_err(io_error)?;
+    let copy = memory.path().join("token");
+    let source = ModuleSource::Embedded { dir: copy.clone() };
+    if let Some(so_pin) = so_pin {
+        // Opening the database rolls back a write that a crash has interrupted.
+        keyraft_token::identify(&token_config(config, SlotChoice::Only, None)).map_err(token_error)?;
+        fs::create_dir(&copy)
+            .and_then(|()| fs::copy(dir.join(DATABASE), copy.join(DATABASE)))
+            .map_err(io_error)?;
+        keyraft_token::replace_pins(&copy, so_pin, &random_pin()?, pin).map_err(token_error)?;
+    } else {
+        keyraft_token::initialize(&source, &token_label(config), &random_pin()?, pin).map_err(token_error)?;
+    }
+    fs::read(copy.join(DATABASE)).map_err(io_error)
+}
+
+fn replace_database(dir: &Path, database: &[u8]) -> std::io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    file.write_all(database)?;
+    file.as_file().sync_all()?;
+    file.persist(dir.join(DATABASE))?;
+    File::open(dir)?.sync_all()
+}
+
+fn report(is_member: bool, token_existed: bool, had_clear_pin: bool) -> String {
+    let next = match (is_member, token_existed) {
+        (false, _) => "'keyraft init' or 'keyraft join', without --create-token",
+        (true, false) => "'keyraft recover'",
+        (true, true) => "'keyraft serve'",
+    };
+    let old_copies = "The old PINs no longer work: delete their files. Earlier copies of the token, also in the disk's \
+                      free blocks, are not protected: see docs/TOKENS.md\n";
+    format!(
+        "sealed the token's PIN and the domain's secret. This protects the disk, not the running machine\n\
+         Keep the domain's secret elsewhere, and remove its file and any private recovery key from this machine\n\
+         {}Continue with {next}",
+        if had_clear_pin { old_copies } else { "" }
+    )
+}
