@@ -18,6 +18,7 @@ mod pins; // applications and their PINs
 mod quotas; // quotas of clients
 mod setup; // `setup`
 mod smk; // `smk`
+mod token; // `token`
 
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
@@ -41,6 +42,7 @@ pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
 pub use quotas::{QuotaCommand, QuotaTarget};
 pub use setup::Setup;
 pub use smk::SmkCommand;
+pub use token::{SealPin, TokenCommand};
 
 use crate::exit::{CommandError, Exit};
 use clap::builder::Resettable;
@@ -260,6 +262,9 @@ pub enum Command {
     ForceQuorum(ForceQuorum),
     /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
     Migrate(Migrate),
+    /// Work with a token on this machine
+    #[command(subcommand)]
+    Token(TokenCommand),
     /// Print an example configuration
     #[command(subcommand)]
     Config(ConfigCommand),

@@ -2,7 +2,7 @@
 
 use crate::cli::{
     AuditCommand, BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken,
-    Global, GroupPins, Init, Join, Key, Recover,
+    Global, GroupPins, Init, Join, Key, Recover, TokenCommand,
 };
 use crate::config::{self, Config, LogSection};
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
@@ -131,6 +131,10 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             let config = prepare_offline_command(cli)?;
             print(cli, &runtime(true)?.block_on(engine::migrate::run(&config, options))?)
         }
+        Command::Token(TokenCommand::SealPin(options)) => {
+            let config = prepare_offline_command(cli)?;
+            print(cli, &runtime(false)?.block_on(engine::seal_pin::run(&config, options))?)
+        }
         Command::Status(options) if options.watch => {
             let interval = Duration::from_secs(options.interval);
             runtime(false)?.block_on(command::status::watch(
@@ -162,6 +166,7 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             | Command::Invite { with_secrets: true, .. }
             | Command::ForceQuorum(_)
             | Command::Migrate(_)
+            | Command::Token(_)
             | Command::Backup(BackupCommand::Restore(_)),
         ) => Err(CommandError::usage(
             "this command works on the data directory of a member, not over the network",

@@ -36,7 +36,9 @@ async fn start_tpm(dir: &Path, store: &Path) -> (Child, Device) {
         ],
     };
     device.run_tool("--init-token --label device --so-pin so-pin");
-    device.run_tool(&format!("--token-label device --login --login-type so --so-pin so-pin --init-pin --new-pin {PIN}"));
+    device.run_tool(&format!(
+        "--token-label device --login --login-type so --so-pin so-pin --init-pin --new-pin {PIN}"
+    ));
     device.create_key("first");
     (process, device)
 }
@@ -53,7 +55,8 @@ async fn member_signs_with_its_tpm_and_a_copy_of_its_disk_does_not_open_with_ano
     group.json(0, &["init", "--label", "test"]).await;
     group.start(0).await;
     group.wait_count_in_sync(1).await;
-    let key = create_at(&group.members[0].socket, "kept", KeyAlgorithm::Ec(Curve::P256)).await.expect("is created");
+    let key =
+        create_at(&group.members[0].socket, "kept", KeyAlgorithm::Ec(Curve::P256)).await.expect("is created");
     group.kill(0);
     group.start(0).await;
     group.wait_count_in_sync(1).await;
