@@ -467,6 +467,7 @@ fn root_does_not_write_to_the_data_directory_of_another_user() {
         "check",
         "recover",
         "force-quorum",
+        "token seal-pin --domain-secret-file secret",
         "backup restore keys.backup --recovery-key recovery.key",
     ] {
         member.expect_error(line, 4, "run: sudo -u ");
