@@ -2,11 +2,12 @@
 //! that secret and a copy of the data directory get all keys from the other members.
 
 use crate::exit::{CommandError, Exit};
-use keyraft_core::{atomic_file, limits};
+use keyraft_core::atomic_file;
 use keyraft_engine::member::{StartError, log_in_to_device};
 use keyraft_token::{KeyUri, Pin, PinKeyDevice, PinKeyError, SealedSecret, TokenError};
 use parking_lot::Mutex;
 use std::path::PathBuf;
+use std::time::Duration;
 use zeroize::Zeroizing;
 
 const FILE_MAX_BYTES: usize = 16 * 1024;
@@ -21,6 +22,8 @@ pub struct PinKey {
     pub uri: KeyUri,
     /// The member's data directory.
     pub data: PathBuf,
+    /// How long the device may take.
+    pub timeout: Duration,
 }
 
 /// What is sealed, with a line break between the two.
@@ -82,7 +85,7 @@ impl PinKey {
         pin: Option<Pin>,
         work: impl FnOnce(&PinKeyDevice) -> Result<T, PinKeyError> + Send + 'static,
     ) -> Result<T, CommandError> {
-        let Self { uri, data } = self.clone();
+        let Self { uri, data, timeout } = self.clone();
         let call = move || {
             let mut device = PinKeyDevice::connect(&uri).map_err(device_error)?;
             log_in_to_device(&data, &mut device, pin.as_ref()).map_err(login_error)?;
@@ -92,8 +95,7 @@ impl PinKey {
         let thread =
             std::thread::Builder::new().name("pin-key".into()).spawn(move || drop(sender.send(call())));
         thread.map_err(|e| CommandError::io("starting a thread", &e))?;
-        let limit = limits::TOKEN_OPEN;
-        result.recv_timeout(limit).map_err(|_| key_error(true, TokenError::Hangs(limit.as_secs())))?
+        result.recv_timeout(timeout).map_err(|_| key_error(true, TokenError::Hangs(timeout.as_secs())))?
     }
 }
 

@@ -427,7 +427,8 @@ fn sealed_source(
             .ok_or_else(|| error("has an invalid pin-source", "use file:PATH, env:NAME or credential:NAME"))
     });
     let device_pin = device_pin.transpose()?;
-    Ok(Some(SecretSource::Sealed { key: Box::new(PinKey { uri, data: data.into() }), device_pin }))
+    let timeout = token.open_timeout_ms.map_or(limits::TOKEN_OPEN, Duration::from_millis);
+    Ok(Some(SecretSource::Sealed { key: Box::new(PinKey { uri, data: data.into(), timeout }), device_pin }))
 }
 
 /// The `pin-source` of a PKCS#11 URI. Programs (`|`) and files of other hosts are not supported.

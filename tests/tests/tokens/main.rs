@@ -4,6 +4,7 @@
 mod keys; // uses keys at one member, and verifies the results with openssl
 mod life; // what each token goes through
 mod makes; // the tokens, and what is expected of each
+mod tpm; // a TPM seals the PIN
 
 use makes::Make;
 
@@ -38,7 +39,6 @@ tests_of!(nss, Make::Nss);
 tests_of!(softhsm_2_6, Make::SoftHsm);
 tests_of!(softhsm_2_7, Make::SoftHsm27, ignore = "needs its library in KEYRAFT_SOFTHSM_2_7");
 
-mod tpm; // a TPM seals the PIN
 mod unstable {
     tests_of!(nss_newest, Make::NewNss, ignore = "dev/tokens.sh runs it");
     tests_of!(nss_fips, Make::NssFips, ignore = "dev/tokens.sh runs it");
