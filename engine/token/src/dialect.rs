@@ -46,6 +46,9 @@ pub enum Adaptation {
     Ed25519LegacyOid,
     /// Private EC keys get CKA_NSS_DB.
     NssDb,
+    /// An imported EC key is wrapped again as a generic secret that holds its PKCS#8, because the token would drop the
+    /// leading zeros of the scalar.
+    EcAsSecret,
     /// No two objects have the same CKA_ID.
     UniqueIds,
     /// Keys are always sensitive.
@@ -58,7 +61,7 @@ pub enum Adaptation {
     Omit(A),
 }
 
-const NAMES: [(Adaptation, &str); 12] = [
+const NAMES: [(Adaptation, &str); 13] = [
     (Adaptation::ValueLen, "value-len"),
     (Adaptation::PrivatePublicKeys, "private-public-keys"),
     (Adaptation::OpenPublicKeys, "open-public-keys"),
@@ -67,6 +70,7 @@ const NAMES: [(Adaptation, &str); 12] = [
     (Adaptation::Ed25519Name, "ed25519-name"),
     (Adaptation::Ed25519LegacyOid, "ed25519-legacy-oid"),
     (Adaptation::NssDb, "nss-db"),
+    (Adaptation::EcAsSecret, "ec-as-secret"),
     (Adaptation::UniqueIds, "unique-ids"),
     (Adaptation::SensitiveOnly, "sensitive-only"),
     (Adaptation::ProtectAndCopy, "protect-and-copy"),
@@ -268,8 +272,10 @@ pub(super) fn adapt_template(form: &Form, scope: Scope, template: &Template) -> 
             Adaptation::Ed25519LegacyOid if names_ed25519 => {
                 bytes(A::EC_PARAMS, b"\x06\x09\x2B\x06\x01\x04\x01\xDA\x47\x0F\x01")
             }
-            // NSS exports this value as the public key, which is optional, and not always known here.
-            Adaptation::NssDb if is_imported_ec => bytes(CKA_NSS_DB, &[]),
+            // Any value does for a key that is only used. A wrapped key has it as its public key.
+            Adaptation::NssDb if is_imported_ec => {
+                bytes(CKA_NSS_DB, template.point.as_deref().unwrap_or(&[0]))
+            }
             Adaptation::UniqueIds if is_public => template
                 .get_bytes(A::ID)
                 .and_then(|id| bytes(A::ID, &[id, PUBLIC_SUFFIX.as_bytes()].concat())),

@@ -148,7 +148,9 @@ pub(super) fn from_value(
 ) -> Result<GeneratedKey> {
     let is_classical_pair = algorithm.is_pair() && !algorithm.is_post_quantum();
     let mut public = if is_classical_pair { Some(public_of(algorithm, value)?) } else { None };
-    let key = temporary.add(create(session, checkable(algorithm, sensitive, true), algorithm, value)?);
+    let value = standard_value(algorithm, value)?;
+    let kind = carrier(session, algorithm, value.len());
+    let key = temporary.add(create(session, checkable(kind, sensitive, true), kind, &value)?);
     if algorithm.is_post_quantum() {
         // The token expands the seed anyway, so it also computes the public key.
         public = Some(read_public(session, key, algorithm)?);
@@ -286,9 +288,43 @@ pub(super) fn read_copy(
     algorithm: KeyAlgorithm,
 ) -> Result<Zeroizing<Vec<u8>>> {
     let mut temporary = TempObjects::new(session);
-    // The SMK unwraps only sensitive keys, so a temporary key makes the readable copy.
+    read_value(session, temporary.add(copy(session, key, &checkable(algorithm, false, true))?), algorithm)
+}
+
+/// An extractable key with another template. A temporary key carries it, because the SMK unwraps only sensitive ones.
+fn copy(session: &Session, key: Handle, template: &Template) -> Result<Handle> {
+    let mut temporary = TempObjects::new(session);
     let wrapping = temporary.add(generate_object_key(session)?);
-    let bytes = session.wrap(&session.rfc5649(), wrapping, key)?;
-    let copy = session.unwrap(&session.rfc5649(), wrapping, &bytes, &checkable(algorithm, false, true))?;
-    read_value(session, temporary.add(copy), algorithm)
+    session.unwrap(&session.rfc5649(), wrapping, &session.wrap(&session.rfc5649(), wrapping, key)?, template)
+}
+
+/// The type as which a key is imported only to be wrapped again, if its PKCS#8 has this length.
+pub(super) fn carrier(session: &Session, algorithm: KeyAlgorithm, bytes: usize) -> KeyAlgorithm {
+    match (algorithm, u16::try_from(bytes)) {
+        (KeyAlgorithm::Ec(_), Ok(bytes)) if session.device.dialect.read().has(Adaptation::EcAsSecret) => {
+            KeyAlgorithm::GenericSecret { bytes }
+        }
+        _ => algorithm,
+    }
+}
+
+/// A copy of an EC key that is wrapped in the standard form, if the key itself may not be.
+pub(super) fn standard_copy(
+    session: &Session,
+    pair: &GeneratedKey,
+    is_embedded: bool,
+) -> Result<Option<Handle>> {
+    let Some(algorithm @ KeyAlgorithm::Ec(curve)) = pair.public.as_ref().map(PublicKey::algorithm) else {
+        return Ok(None);
+    };
+    let template = checkable(algorithm, true, true).with_point(pair.public.as_ref());
+    if is_embedded {
+        // kryoptic 1.5.4 drops the leading zeros of a scalar that it generates. Its values are in this process anyway.
+        let scalar = read_copy(session, pair.key, algorithm)?;
+        return (scalar.len() != curve.coordinate_bytes())
+            .then(|| create(session, template, algorithm, &scalar))
+            .transpose();
+    }
+    let lacks_point = session.device.dialect.read().has(Adaptation::NssDb);
+    lacks_point.then(|| copy(session, pair.key, &template)).transpose()
 }

@@ -142,16 +142,11 @@ impl TokenInner {
     ) -> Result<WrappedKey> {
         self.check_exported(algorithm, false)?;
         let mut temporary = TempObjects::new(session);
-        let key = &mut GeneratedKey { key: key.key, public: key.public.clone() };
-        // kryoptic 1.5.4 drops the leading zeros of a scalar that it generates, and strict tokens refuse such a key.
-        // Its values are in this process anyway.
-        if let (KeyAlgorithm::Ec(curve), true) = (algorithm, self.state.profile.is_embedded()) {
-            let scalar = key_wrap::read_copy(session, key.key, algorithm)?;
-            if scalar.len() != curve.coordinate_bytes() {
-                let template = key_wrap::checkable(algorithm, true, true);
-                key.key = temporary.add(key_wrap::create(session, template, algorithm, &scalar)?);
-            }
-        }
+        let copy = key_wrap::standard_copy(session, key, self.state.profile.is_embedded())?;
+        let key = &GeneratedKey {
+            key: copy.map_or(key.key, |copy| temporary.add(copy)),
+            public: key.public.clone(),
+        };
         if let Some(recipients) = &transfer.cloning {
             return self.clone_key(session, recipients, algorithm, requested, key);
         }
@@ -398,6 +393,9 @@ impl<'a> KeyMaterial<'a> {
             .usages(self.record.class, |usage| self.record.flag(usage));
         if let Some(tag) = tag {
             template = template.tagged(*tag);
+        }
+        if extractable {
+            template = template.with_point(PublicKey::parse(self.record.bytes(A::PUBLIC_KEY_INFO)).as_ref());
         }
         let session = &inner.owner_session;
         let make = |template: &Template| match self.source {

@@ -9,7 +9,7 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::token_state::TokenInner;
 use super::watchdog::Work;
-use super::{Result, Token, TokenError, TransferMode, key_check, template};
+use super::{Result, Token, TokenError, TransferMode, key_wrap};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, Generation, KeyAlgorithm, WrapAlgorithm, WrappedKey,
 };
@@ -137,8 +137,7 @@ impl TokenInner {
     ) -> Result<(KeyAlgorithm, GeneratedKey)> {
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
         self.check_exported(algorithm, false)?;
-        let extractable = template::key(algorithm, false, true, true)
-            .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm));
+        let extractable = key_wrap::checkable(key_wrap::carrier(session, algorithm, 0), true, true);
         let unwrapped = if wrapped.algorithm == WrapAlgorithm::Cloned {
             self.unwrap_clone(session, from, &wrapped.bytes, &extractable)?
         } else {

@@ -2,6 +2,7 @@
 
 use super::tag::Tag;
 use keyraft_core::domain::{AttributeType as A, AttributeValue, KeyAlgorithm, ObjectClass, usages_of};
+use keyraft_core::key_encoding::PublicKey;
 use zeroize::Zeroize;
 
 /// An ordered list of attributes. SoftHSM applies them one by one, so CKA_MODIFIABLE=false must be the last
@@ -11,6 +12,8 @@ pub(super) struct Template {
     list: Vec<(A, AttributeValue)>,
     /// The bytes of a secret, for tokens that do not unwrap without CKA_VALUE_LEN.
     pub length: Option<u64>,
+    /// The public key of an EC key, for tokens that do not compute it.
+    pub point: Option<Vec<u8>>,
 }
 
 impl Template {
@@ -20,6 +23,11 @@ impl Template {
             Some(at) if self.list[at].0 == attribute => self.list[at].1 = value,
             at => self.list.insert(at.unwrap_or(self.list.len()), (attribute, value)),
         }
+        self
+    }
+
+    pub fn with_point(mut self, public: Option<&PublicKey>) -> Self {
+        self.point = public.map(|public| public.key().to_vec());
         self
     }
 

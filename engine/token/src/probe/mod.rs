@@ -234,9 +234,7 @@ impl Probe<'_> {
             .and_then(|()| self.test(name, OTHERS_CREATE, |step| step.writes(algorithm)));
         let mut finding =
             creates.clone().map_or_else(|failure| *failure, |()| Finding::ok(name, "creates and imports"));
-        if creates.is_err()
-            && !is_rsa
-            && self.test(name, "", |step| step.transfers_by_value(algorithm)).is_ok()
+        if reads.is_err() && !is_rsa && self.test(name, "", |step| step.transfers_by_value(algorithm)).is_ok()
         {
             self.profile.supported_in_memory.insert(algorithm);
             finding.remedy = "Such keys need 'keyraft option set allow_inmemory_import true'".into();

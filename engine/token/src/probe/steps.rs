@@ -3,6 +3,7 @@
 
 use crate::backend::Handle;
 use crate::cloning_key::{agree, ecdh, generate_agreement_pair};
+use crate::dialect::{Adaptation, Dialect};
 use crate::key_wrap::{self, GeneratedKey};
 use crate::known_key::KnownKey;
 use crate::public_key::{create_public, read_public};
@@ -100,16 +101,25 @@ impl Step<'_> {
     /// Wraps the fixed key again, as a rotation does.
     pub fn writes(&mut self, algorithm: KeyAlgorithm) -> Result<()> {
         let value = fixed_value(algorithm);
-        let key = self.import(value, &usable(algorithm, true, true))?;
+        let public = key_wrap::public_of(algorithm, value).ok();
+        let template = usable(key_wrap::carrier(self.session, algorithm, 0), true, true);
+        let key = self.import(value, &template.with_point(public.as_ref()))?;
         let is_same = if algorithm.is_pair() {
-            let written = self
-                .export_pair(&GeneratedKey { key, public: Some(key_wrap::public_of(algorithm, value)?) })?;
+            let written = self.export_pair(&GeneratedKey { key, public })?;
             // The primes of an RSA key have no fixed order.
             algorithm == known_answers::RSA
                 || PrivateKey::parse(value).is_some_and(|key| key.values == written.values)
         } else {
             self.known.export(self.session, key)? == value
         };
+        let dialect = &self.session.device.dialect;
+        let is_untried = |dialect: &Dialect| {
+            dialect.allows(Adaptation::EcAsSecret) && !dialect.has(Adaptation::EcAsSecret)
+        };
+        if !is_same && matches!(algorithm, KeyAlgorithm::Ec(_)) && is_untried(&dialect.read()) {
+            dialect.write().learn(None, Adaptation::EcAsSecret);
+            return self.writes(algorithm);
+        }
         if is_same { Ok(()) } else { Err(NOT_STANDARD) }
     }
 
