@@ -5,6 +5,7 @@ use super::fips;
 use super::ids::Fingerprint;
 use super::key_types::KeyAlgorithm;
 use super::mechanism::MechanismInfo;
+use super::mechanism_table::SupportedMechanism;
 use super::object::WrapAlgorithm;
 use super::release::{FeatureLevel, Release};
 use derive_more::Display;
@@ -146,9 +147,11 @@ impl TokenCapabilities {
     /// True if [`TokenCapabilities::at_level`] has removed this type, so that its support is unknown until the
     /// member announces itself again.
     pub fn has_not_announced(&self, algorithm: KeyAlgorithm) -> bool {
+        // An importing member lists no generator, so any mechanism of the type counts.
+        let mut listed = self.mechanisms.iter().filter_map(|info| SupportedMechanism::find(info.number));
         algorithm.is_post_quantum()
-            && self.generates(algorithm)
             && self.feature_level() < algorithm.feature_level()
+            && listed.any(|row| row.key_type == algorithm.key_type())
     }
 
     fn key_types(&self) -> impl Iterator<Item = KeyAlgorithm> {
