@@ -42,7 +42,7 @@ pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
 pub use quotas::{QuotaCommand, QuotaTarget};
 pub use setup::Setup;
 pub use smk::SmkCommand;
-pub use token::{SealPin, TokenCommand};
+pub use token::{SealPin, TokenCheck, TokenCommand};
 
 use crate::exit::{CommandError, Exit};
 use clap::builder::Resettable;

@@ -311,7 +311,7 @@ fn module_source(config: &Config) -> ModuleSource {
     }
 }
 
-fn token_config(config: &Config, slot: SlotChoice, pin: Option<Pin>) -> TokenConfig {
+pub(crate) fn token_config(config: &Config, slot: SlotChoice, pin: Option<Pin>) -> TokenConfig {
     let source = module_source(config);
     TokenConfig {
         source,
@@ -323,7 +323,7 @@ fn token_config(config: &Config, slot: SlotChoice, pin: Option<Pin>) -> TokenCon
     }
 }
 
-fn slot_choice(config: &Config) -> SlotChoice {
+pub(crate) fn slot_choice(config: &Config) -> SlotChoice {
     match (&config.token.label, &config.token.serial) {
         (_, Some(serial)) => SlotChoice::Serial(serial.clone()),
         (Some(label), None) if config.token.module.is_some() => SlotChoice::Label(label.clone()),
@@ -332,7 +332,7 @@ fn slot_choice(config: &Config) -> SlotChoice {
 }
 
 /// The token's PIN. None if the token has a protected authentication path.
-fn read_token_pin(config: &Config) -> Result<Option<Pin>, CommandError> {
+pub(crate) fn read_token_pin(config: &Config) -> Result<Option<Pin>, CommandError> {
     let Some(source) = &config.token.pin else { return Ok(None) };
     let pin = source.read(SecretPurpose::TokenPin)?.to_string();
     Ok(Some(if source.is_sealed() { Pin::from_device(pin) } else { Pin::new(pin) }))

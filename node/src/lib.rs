@@ -36,3 +36,4 @@ mod socket_client; // sends requests to the member on this machine
 pub mod supervisor; // restarts a crashed member
 mod text_file; // replaces files atomically
 pub mod time_format; // times and durations
+mod token_check; // `keyraft token check`

@@ -85,7 +85,7 @@ fn hex_of(attributes: &Attributes, attribute: AttributeType) -> String {
 }
 
 /// Replaces control characters, because a label with escape sequences could manipulate the terminal.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 

@@ -74,7 +74,7 @@ pub fn check_data_owner(config: &Config) -> Result<(), CommandError> {
 }
 
 /// A user for `sudo -u`: the name, or the number if /etc/passwd does not contain it.
-fn user_name(user: u32, users: &str) -> String {
+pub(crate) fn user_name(user: u32, users: &str) -> String {
     let entry = passwd::entries(users).find(|entry| entry.id == user);
     entry.map_or_else(|| format!("#{user}"), |entry| entry.name.to_string())
 }

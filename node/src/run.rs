@@ -13,7 +13,7 @@ use crate::member_client::{MemberClient, Requests};
 use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use crate::secret::{self, SecretPurpose, SecretSource};
-use crate::{command, demo, manuals, process, serve, setup, supervisor};
+use crate::{command, demo, manuals, process, serve, setup, supervisor, token_check};
 use keyraft_engine::member::old_data_dir;
 use keyraft_protocol::SecretBytes;
 use serde_json::json;
@@ -130,6 +130,9 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Migrate(options) => {
             let config = prepare_offline_command(cli)?;
             print(cli, &runtime(true)?.block_on(engine::migrate::run(&config, options))?)
+        }
+        Command::Token(TokenCommand::Check(options)) => {
+            token_check::run(&cli.global, options, runtime(false)?)
         }
         Command::Token(TokenCommand::SealPin(options)) => {
             let config = prepare_offline_command(cli)?;

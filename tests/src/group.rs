@@ -569,7 +569,7 @@ pub(crate) fn configure_softhsm(tokens: &Path) -> PathBuf {
 }
 
 /// Creates a token with SoftHSM's own tool.
-pub(crate) fn create_token(conf: &Path, label: &str) {
+pub fn create_token(conf: &Path, label: &str) {
     let mut command = Command::new("softhsm2-util");
     command.args(["--init-token", "--free", "--label", label, "--pin", PIN, "--so-pin", "so-pin-5678"]);
     let output =

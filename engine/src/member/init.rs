@@ -105,7 +105,10 @@ async fn first_generation(
         token.prove_restore(key).await?;
     }
     let (smk, cloning) = match group.replication {
-        Replication::Smk => (token.create_smk(FIRST_GENERATION, recovery_key).await?, None),
+        Replication::Smk => {
+            token.prove_join().await?;
+            (token.create_smk(FIRST_GENERATION, recovery_key).await?, None)
+        }
         Replication::Cloning => {
             token.prove_cloning().await?;
             let tokens = vec![token.get_or_create_cloning_key().await?];
@@ -140,7 +143,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let id = GroupId(random()?);
     let token = open_token(config).await?;
     token.set_group(id);
-    let keys = token.get_or_create_member_keys().await?;
+    let keys = token.prove_member_keys().await?;
     let locked_envelope_key = token.encrypt_to_self(envelope_key.expose()).await?;
     let smk = first_generation(&token, &group, &envelope_key).await?;
     let recoverable = smk.recovery.is_some();

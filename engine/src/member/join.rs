@@ -92,7 +92,8 @@ async fn join_with(
     tls_key: Zeroizing<Vec<u8>>,
 ) -> Result<(Identity, Dependencies), StartError> {
     token.set_group(invitation.group);
-    let keys = token.get_or_create_member_keys().await?;
+    let keys = token.prove_member_keys().await?;
+    token.prove_join().await?;
     let signing_request = pki::signing_request(&tls_key)?;
     let tls = pki::key_fingerprint(&tls_key)?;
     let mut attempts = JoinAttempts::new(invitation.members.len());
@@ -155,7 +156,8 @@ async fn request_secrets(
     token: &Token,
 ) -> Result<(Identity, Dependencies), StartError> {
     token.set_group(old.group);
-    let keys = token.get_or_create_member_keys().await?;
+    let keys = token.prove_member_keys().await?;
+    token.prove_join().await?;
     let tls = pki::fingerprint(&old.certificate)?;
     // The new token cannot decrypt the envelope keys yet.
     let identity = transport_identity(old, None);

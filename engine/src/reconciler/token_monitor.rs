@@ -126,8 +126,7 @@ fn process_health_check(
         Err(error) => error,
     };
     let failing = now.saturating_duration_since(*monitor.failing_since.get_or_insert(now));
-    let limit = if error.is_login_lost() { limits::LOGIN_LOST_MAX } else { limits::TOKEN_FAILURE_MAX };
-    if failing >= limit {
+    if failing >= error.reopen_after() {
         progress.set_lasting_failure(Some(error.to_string()));
     }
     report_token_failure(progress, error.to_string());

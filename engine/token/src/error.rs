@@ -16,7 +16,9 @@ use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
     Generation, KeyAlgorithm, MechanismError, ObjectId, UnsupportedReason, is_indeterminate,
 };
+use keyraft_core::limits;
 use std::path::PathBuf;
+use std::time::Duration;
 
 pub(super) type Result<T, E = TokenError> = std::result::Result<T, E>;
 /// The result of one PKCS#11 function.
@@ -433,6 +435,11 @@ impl TokenError {
                 ..
             }
         )
+    }
+
+    /// How long health checks may fail with this error until the token is opened anew.
+    pub fn reopen_after(&self) -> Duration {
+        if self.is_login_lost() { limits::LOGIN_LOST_MAX } else { limits::TOKEN_FAILURE_MAX }
     }
 
     /// True if the error may mean that the token has lost an object, and not only that the object is

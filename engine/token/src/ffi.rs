@@ -6,8 +6,9 @@
 use super::error::{CallResult, Fault};
 use super::raw::{RawMechanism, RawTemplate, length};
 use super::template::Template;
+pub(super) use super::token_info::TokenInfo;
 use cryptoki_sys::{
-    CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_FUNCTION_LIST_3_2, CK_INTERFACE,
+    CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_FUNCTION_LIST_3_2, CK_INFO, CK_INTERFACE,
     CK_MECHANISM_INFO, CK_TOKEN_INFO, CK_ULONG, CK_VERSION, CKF_OS_LOCKING_OK, CKF_RW_SESSION,
     CKF_SERIAL_SESSION, CKM_EDDSA, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID,
     CKU_SO, CKU_USER,
@@ -135,6 +136,14 @@ impl Module {
         call!(self, C_Finalize(null_mut()))
     }
 
+    /// The versions in CK_INFO.
+    pub fn version(&self) -> CallResult<String> {
+        let mut info = CK_INFO::default();
+        call!(self, C_GetInfo(&raw mut info))?;
+        let CK_INFO { libraryVersion: own, cryptokiVersion: api, .. } = info;
+        Ok(format!("version {}.{}, PKCS#11 {}.{}", own.major, own.minor, api.major, api.minor))
+    }
+
     /// The slots that contain a token.
     pub fn slots(&self) -> CallResult<Vec<u64>> {
         let mut count = 0;
@@ -150,14 +159,7 @@ impl Module {
         // SAFETY: a structure of integers and byte arrays, for which all zeros is a valid value.
         let mut info: CK_TOKEN_INFO = unsafe { std::mem::zeroed() };
         call!(self, C_GetTokenInfo(slot, &raw mut info))?;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches([' ', '\0']).to_string();
-        Ok(TokenInfo {
-            label: text(&info.label),
-            manufacturer: text(&info.manufacturerID),
-            model: text(&info.model),
-            serial: text(&info.serialNumber),
-            flags: info.flags,
-        })
+        Ok(info.into())
     }
 
     /// The token's mechanisms, by number. An incomplete list is an error, because the group supports only
@@ -215,16 +217,6 @@ fn list_3_2(
     // SAFETY: every function list begins with its version. A library may have ignored the requested one.
     let CK_VERSION { major, minor } = unsafe { list.cast().read() };
     (major == 3 && minor >= 2).then(|| list.cast())
-}
-
-/// The information that a token returns about itself.
-pub(super) struct TokenInfo {
-    pub label: String,
-    pub manufacturer: String,
-    pub model: String,
-    pub serial: String,
-    /// CKF_
-    pub flags: u64,
 }
 
 /// An open session. It is closed when dropped, which removes its session objects.

@@ -41,21 +41,25 @@ impl KnownKey {
 
     /// Creates a key from the bytes of a secret, or from PKCS#8.
     pub fn import(&self, session: &Session, value: &[u8], template: &Template) -> Result<Handle> {
-        let mut wrapped = vec![0; value.len() + 15];
-        let wrapped = self.kek()?.wrap_with_padding(value, &mut wrapped).map_err(|_| NOT_RFC5649)?;
-        session.unwrap(&session.rfc5649(), self.handle, wrapped, template)
+        session.unwrap(&session.rfc5649(), self.handle, &wrap(&self.value, value)?, template)
     }
 
     /// What the token wraps for an extractable key.
     pub fn export(&self, session: &Session, key: Handle) -> Result<Vec<u8>> {
         let wrapped = session.wrap(&session.rfc5649(), self.handle, key)?;
         let mut value = vec![0; wrapped.len()];
-        Ok(self.kek()?.unwrap_with_padding(&wrapped, &mut value).map_err(|_| NOT_RFC5649)?.to_vec())
+        Ok(kek(&self.value)?.unwrap_with_padding(&wrapped, &mut value).map_err(|_| NOT_RFC5649)?.to_vec())
     }
+}
 
-    fn kek(&self) -> Result<AesKek> {
-        AesKek::new(&AES_256, &self.value).map_err(|_| TokenError::Differs("its AES key has another length"))
-    }
+/// RFC 5649 outside of a token.
+pub(super) fn wrap(key: &[u8], value: &[u8]) -> Result<Vec<u8>> {
+    let mut wrapped = vec![0; value.len() + 15];
+    Ok(kek(key)?.wrap_with_padding(value, &mut wrapped).map_err(|_| NOT_RFC5649)?.to_vec())
+}
+
+fn kek(key: &[u8]) -> Result<AesKek> {
+    AesKek::new(&AES_256, key).map_err(|_| TokenError::Differs("its AES key has another length"))
 }
 
 /// Generates a session key that wraps, and can be wrapped.

@@ -40,6 +40,7 @@ mod proofs; // what `init` tries before a group depends on it
 mod public_key; // reads and creates public keys
 mod raw; // templates and mechanisms as C structures
 mod recovery_key; // RSA operations outside of the token
+pub mod rehearsal; // a member's life with throw-away keys
 mod rotation; // replaces the SMK
 mod session; // creates keys in the token's dialect, and checks their protection
 mod session_object_cache; // keys that are in the token only while applications use them
@@ -56,6 +57,7 @@ mod template; // attribute templates
 #[cfg(test)]
 mod tests;
 mod throwaway; // the objects of a rehearsal
+mod token_info; // what a token says about itself
 mod token_state; // the state of an open token
 mod watchdog; // detects calls that hang
 mod worker_pool; // the threads that call the token

@@ -1,11 +1,22 @@
-//! Tries at `init` what a group would otherwise first try in a disaster, or when its second member joins.
+//! Tries at `init` and `join` what would otherwise first fail in a disaster, or after the group has changed.
 
 use super::finding::Finding;
-use super::smk::{self, SMK, parse_rsa};
+use super::known_answers::SECRET;
+use super::session::Role;
+use super::smk::{self, Purpose, SMK, parse_rsa};
+use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::watchdog::Work;
-use super::{RecoveryKey, Result, Token, TokenError, TokenErrorCause, key_check, key_wrap, template};
+use super::{
+    MemberKeys, RecoveryKey, Result, Token, TokenError, TokenErrorCause, key_check, key_wrap, template,
+};
 use keyraft_core::domain::{Attributes, CloneRecipients, Generation, ObjectClass};
+
+// The names of the steps.
+pub(super) const MEMBER_KEYS: &str = "create the member's keys";
+pub(super) const TAKE_SMK: &str = "take the SMK";
+pub(super) const RESTORE: &str = "restore from the recovery key";
+pub(super) const CLONING: &str = "hand a key on by cloning";
 
 impl Token {
     /// What the probe has found.
@@ -21,6 +32,59 @@ impl Token {
     /// A failed step, with the mechanism and the attribute of the refused call.
     pub fn explain(&self, step: &str, error: &TokenError, remedy: &str) -> Finding {
         self.workers.state.device.explain(step, error, remedy)
+    }
+
+    /// [`Token::get_or_create_member_keys`], and a decryption as at each start.
+    ///
+    /// # Errors
+    /// Such a member could not start.
+    pub async fn prove_member_keys(&self) -> Result<MemberKeys> {
+        let proof = async {
+            let keys = self.get_or_create_member_keys().await?;
+            let is_same = *self.decrypt(&self.encrypt_to_self(SECRET).await?).await? == SECRET;
+            if is_same {
+                Ok(keys)
+            } else {
+                Err(TokenError::Differs("its RSA-OAEP decrypts to something else"))
+            }
+        };
+        let remedy = "Allow stored RSA-3072 keys that unwrap or decrypt with OAEP in the token's policy, and check its \
+                      free space";
+        match proof.await {
+            Err(error) if self.check_health().await.is_ok() => {
+                Err(self.unsuitable(MEMBER_KEYS, error, remedy))
+            }
+            result => result,
+        }
+    }
+
+    /// Stores a test key as a delivered SMK is stored, unwraps with it, and destroys it.
+    ///
+    /// # Errors
+    /// The group would admit a member that cannot take its keys.
+    pub async fn prove_join(&self) -> Result<()> {
+        let proof = self.with_session(Work::Write, |inner, _| {
+            let transport = inner.member_key(Purpose::Transport)?;
+            // No group has this generation, so a member destroys such a key if a crash leaves it.
+            let stored = smk::smk_template(Some(Tag::Smk(inner.group()?, Generation(0))));
+            let _exclusive = inner.object_lock.write();
+            let session = &inner.state.device.open(Role::Proof)?;
+            let mut temporary = TempObjects::new(session);
+            let original = temporary.add(smk::generate_extractable_smk(session)?);
+            let delivery = super::public_key::wrap_for(session, original, &transport.public)?;
+            let key = temporary.add(session.unwrap(
+                &session.oaep_hash().mechanism(),
+                transport.handle,
+                &delivery,
+                &stored,
+            )?);
+            let self_blob = session.wrap(&session.rfc5649(), key, original)?;
+            temporary.add(session.unwrap(&session.rfc5649(), key, &self_blob, &smk::smk_template(None))?);
+            Ok(())
+        });
+        let remedy = "Allow AES keys to be unwrapped with RSA-OAEP and stored in the token's policy, and check its free \
+                      space";
+        proof.await.map_err(|error| self.unsuitable(TAKE_SMK, error, remedy))
     }
 
     /// Restores a test key with a stand-in for the offline recovery key (SubjectPublicKeyInfo), and wraps one for
@@ -49,7 +113,7 @@ impl Token {
         });
         let remedy = "Allow the import of RSA private keys of that size in the token's policy, or create the group on \
                       another member";
-        proof.await.map(drop).map_err(|error| self.unsuitable("restore from the recovery key", error, remedy))
+        proof.await.map(drop).map_err(|error| self.unsuitable(RESTORE, error, remedy))
     }
 
     /// Clones a test key for this token, hands it on as for a new member, and uses the result.
@@ -77,7 +141,7 @@ impl Token {
         });
         let remedy = "Allow ECDH without a key derivation function (CKD_NULL) and the export of unwrapped keys, or use \
                       --replication smk";
-        proof.await.map_err(|error| self.unsuitable("hand a key on by cloning", error, remedy))
+        proof.await.map_err(|error| self.unsuitable(CLONING, error, remedy))
     }
 
     /// The refusal of a healthy token, as the step that it fails.

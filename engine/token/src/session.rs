@@ -61,6 +61,8 @@ pub(super) enum Role {
     /// It lasts as long as the token is open.
     Owner,
     Worker,
+    /// It handles only test keys, so it may repeat a refused call to find the attribute that is the cause.
+    Proof,
     /// It creates only session objects. If the token refuses one, it looks for a form that is accepted, and adds
     /// that to the dialect.
     Probe,
@@ -234,7 +236,7 @@ impl Session {
             result = call.execute();
         }
         if let Err(error @ TokenError::Call { call: function, code, .. }) = &result {
-            let may_try = self.role == Role::Probe || self.device.throwaway.is_some();
+            let may_try = matches!(self.role, Role::Probe | Role::Proof) || self.device.throwaway.is_some();
             let attribute = (may_try && error.is_about_template()).then(|| call.refused_attribute());
             self.note(Fault { call: function, code: *code }, mechanism, attribute.flatten());
         }

@@ -112,6 +112,11 @@ fn config_error(path: &Path, key: &str, why: impl fmt::Display, remedy: impl fmt
 impl Config {
     /// Reads and checks a file.
     pub fn load(path: &Path) -> Result<Self, CommandError> {
+        Self::read(path).and_then(|(absolute, text)| Self::parse(&absolute, &text))
+    }
+
+    /// The absolute path of a file, and its content.
+    pub(crate) fn read(path: &Path) -> Result<(PathBuf, String), CommandError> {
         let text = std::fs::read_to_string(path).map_err(|e| {
             CommandError::new(
                 Exit::Config,
@@ -122,7 +127,7 @@ impl Config {
         })?;
         let absolute =
             std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))?;
-        Self::parse(&absolute, &text)
+        Ok((absolute, text))
     }
 
     /// Parses and checks the content of the file `path`.

@@ -42,6 +42,7 @@ mod service_modes; // active-passive and distributed
 mod standby; // standby members and recovery
 mod store_attacks; // altered and rolled back stores
 mod telemetry; // diagnostics
+mod token_check; // `token check`
 mod token_outage; // tokens that go away, and refused PINs
 mod token_settings; // timeouts, sessions and the slot of a token
 mod topology; // applications with host configurations

@@ -10,6 +10,17 @@ static KEYS: &[u8] = include_bytes!("keys.der");
 /// The size of the RSA key among them.
 pub(super) const RSA: KeyAlgorithm = KeyAlgorithm::Rsa { bits: 2048 };
 
+/// Secrets are the first bytes of this.
+pub(super) const SECRET: &[u8; 32] = b"keyraft tests tokens with this..";
+
+/// The fixed value of a type: the bytes of a secret, or PKCS#8.
+pub(super) fn fixed_value(algorithm: KeyAlgorithm) -> &'static [u8] {
+    match super::template::secret_bytes(algorithm) {
+        Some(length) => &SECRET[..length.into()],
+        None => private_key(algorithm).unwrap_or_default(),
+    }
+}
+
 /// The key of a type. There is one for [`RSA`], each curve, and Ed25519.
 pub(super) fn private_key(algorithm: KeyAlgorithm) -> Option<&'static [u8]> {
     let mut all = SliceReader::new(KEYS).ok()?;

@@ -59,6 +59,13 @@ impl Module {
         }
     }
 
+    pub fn version(&self) -> CallResult<String> {
+        match self {
+            Self::Library(library) => library.version(),
+            Self::Model(_) => Ok("simulated".into()),
+        }
+    }
+
     pub fn finalize(&self) -> CallResult<()> {
         match self {
             Self::Library(library) => library.finalize(),

@@ -92,6 +92,7 @@ impl ModelModule {
                 model: "model".to_string(),
                 serial: self.token.number.to_string(),
                 flags,
+                ..TokenInfo::default()
             })
         })
     }

@@ -5,6 +5,7 @@ use crate::backend::Handle;
 use crate::cloning_key::{agree, ecdh, generate_agreement_pair};
 use crate::dialect::{Adaptation, Dialect};
 use crate::key_wrap::{self, GeneratedKey};
+use crate::known_answers::{SECRET, fixed_value};
 use crate::known_key::KnownKey;
 use crate::public_key::{create_public, read_public};
 use crate::session::Session;
@@ -18,7 +19,6 @@ use keyraft_core::domain::{
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, octet_string};
 use spki::der::{Reader, SliceReader};
 
-const SECRET: &[u8; 32] = b"keyraft tests tokens with this..";
 const NOT_STANDARD: TokenError =
     TokenError::Differs("it wraps such keys in a form that other tokens do not read");
 pub(super) const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
@@ -28,14 +28,6 @@ pub(super) struct Step<'a> {
     pub session: &'a Session,
     pub temporary: TempObjects<'a>,
     pub known: &'a KnownKey,
-}
-
-/// The fixed value of a type: the bytes of a secret, or PKCS#8.
-fn fixed_value(algorithm: KeyAlgorithm) -> &'static [u8] {
-    match template::secret_bytes(algorithm) {
-        Some(length) => &SECRET[..length.into()],
-        None => known_answers::private_key(algorithm).unwrap_or_default(),
-    }
 }
 
 fn usable(algorithm: KeyAlgorithm, sensitive: bool, extractable: bool) -> Template {

@@ -1,0 +1,143 @@
+//! `keyraft token check`: finds out what a token can be used for, without a group.
+
+mod report; // text and JSON (pure)
+mod section; // the token's configuration
+
+use crate::cli::{Global, TokenCheck};
+use crate::config::{Config, LogSection};
+use crate::exit::{CommandError, Exit};
+use crate::{command, engine, output, passwd, process, serve};
+use keyraft_core::limits;
+use keyraft_engine::member::{DataDirError, data_dir};
+use keyraft_token::rehearsal::{self, Observer, Suitability};
+use keyraft_token::{Finding, ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The most steps that are kept for JSON. Only a long `--watch` has more.
+const STEPS_MAX: usize = 10_000;
+
+/// Executes the command. `runtime` must not have started a thread.
+pub fn run(global: &Global, options: &TokenCheck, runtime: Runtime) -> Result<(), CommandError> {
+    let (config, section) = section::load(&global.config, options)?;
+    process::apply_environment(&config)?;
+    process::harden_process()?;
+    process::check_data_owner(&config)?;
+    serve::start_log(&LogSection { json: false, filter: "warn".into() })?;
+    let progress = Progress { is_json: global.json, ..Progress::default() };
+    let found = runtime.block_on(async {
+        tokio::select! {
+            // The signals are caught before the first object exists.
+            biased;
+            error = handle_signals(&progress) => Err(error),
+            found = check(&config, options, &progress) => found,
+        }
+    });
+    // A thread may hang in the token's library.
+    runtime.shutdown_timeout(limits::CLOSE_GRACE);
+    let found = found?;
+    let section = section::recommend(section, &config.token, &found);
+    command::print(&report::result(&found, &progress.steps.take(), section, options.write), global.json)?;
+    let unsuitable =
+        CommandError::new(Exit::CheckFailed, "the token cannot be a member", "see the failed step");
+    if found.role.is_member() { Ok(()) } else { Err(unsuitable) }
+}
+
+async fn check(
+    config: &Config,
+    options: &TokenCheck,
+    progress: &Progress,
+) -> Result<Suitability, CommandError> {
+    let (token, temporary) = token_to_check(config)?;
+    progress.report(describe_process(config));
+    if temporary.is_some() {
+        progress.report(Finding::ok("embedded token", "none exists yet, so a temporary one is checked"));
+    }
+    let found = rehearsal::rehearse(&token, options.write, progress).await;
+    if progress.is_stopped() {
+        return Err(CommandError::new(Exit::Interrupted, "the check was interrupted", ""));
+    }
+    let found = found.map_err(token_error)?;
+    if options.watch && found.role.is_member() {
+        eprintln!("watching: restart the device, or leave it idle. Ctrl-C ends the check");
+        progress.is_watching.set(true);
+        rehearsal::watch(&token, progress).await.map_err(token_error)?;
+    }
+    Ok(found)
+}
+
+/// The configured token, or a temporary one for an embedded token that `init` or `join` has yet to create.
+fn token_to_check(config: &Config) -> Result<(TokenConfig, Option<TempDir>), CommandError> {
+    let mut token = engine::token_config(config, engine::slot_choice(config), None);
+    let has_no_member =
+        !config.data.exists() || matches!(data_dir::load(&config.data), Err(DataDirError::Empty(_)));
+    if !(has_no_member && matches!(&token.source, ModuleSource::Embedded { dir } if !dir.exists())) {
+        return Ok((TokenConfig { pin: engine::read_token_pin(config)?, ..token }, None));
+    }
+    let dir = tempfile::tempdir().map_err(|e| CommandError::io("creating a temporary directory", &e))?;
+    let pin = Pin::new("protects only test keys".into());
+    (token.source, token.slot) = (ModuleSource::Embedded { dir: dir.path().join("token") }, SlotChoice::Only);
+    token.pin = Some(pin.clone());
+    keyraft_token::initialize(&token.source, "check", &pin, &pin).map_err(token_error)?;
+    Ok((token, Some(dir)))
+}
+
+fn token_error(error: TokenError) -> CommandError {
+    CommandError::new(Exit::Token, output::printable(&error.to_string()), "")
+}
+
+/// The user, and the names of the variables that a library may read. Their values may be secret.
+fn describe_process(config: &Config) -> Finding {
+    let users = std::fs::read_to_string(passwd::USERS).unwrap_or_default();
+    let user = process::user_name(rustix::process::geteuid().as_raw(), &users);
+    let mut names: BTreeSet<&str> = config.token.environment.keys().map(String::as_str).collect();
+    names.extend(section::VENDOR_VARIABLES.iter().filter(|name| std::env::var_os(name).is_some()));
+    let names = if names.is_empty() { "none".into() } else { Vec::from_iter(names).join(", ") };
+    Finding::ok("environment", format!("user {user}, variables: {names}"))
+}
+
+/// Stops the check at the first signal, and returns at the second.
+async fn handle_signals(progress: &Progress) -> CommandError {
+    let mut hangup = match signal(SignalKind::hangup()) {
+        Ok(hangup) => hangup,
+        Err(error) => return CommandError::io("receiving signals", &error),
+    };
+    tokio::select! {
+        _ = process::stop_signal() => {}
+        _ = hangup.recv() => {}
+    }
+    progress.is_stopped.set(true);
+    process::stop_signal().await;
+    let remedy = "after --write, delete the objects whose label begins with 'keyraft-check-'";
+    CommandError::new(Exit::Interrupted, "the check was interrupted before it had removed its keys", remedy)
+}
+
+/// Prints and collects the steps.
+#[derive(Default)]
+struct Progress {
+    is_json: bool,
+    is_watching: Cell<bool>,
+    is_stopped: Cell<bool>,
+    steps: RefCell<Vec<Finding>>,
+}
+
+impl Observer for Progress {
+    fn report(&self, finding: Finding) {
+        if !self.is_json {
+            // The keys have to be removed anyway. Printing the result fails in the same way.
+            let _ = command::write_out(format!("{}\n", report::line(&finding)).as_bytes());
+        } else if self.is_watching.get() {
+            eprintln!("{}", report::line(&finding));
+        }
+        if self.steps.borrow().len() < STEPS_MAX {
+            self.steps.borrow_mut().push(finding);
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.is_stopped.get()
+    }
+}

@@ -1,0 +1,74 @@
+//! Formats the steps and the result of a check. Pure.
+
+use super::section::{redact, to_text};
+use crate::output::{CommandOutput, printable};
+use keyraft_core::domain::pkcs11_names::{attribute, mechanism, return_value};
+use keyraft_token::rehearsal::{Suitability, TokenRole};
+use keyraft_token::{Finding, Verdict};
+use serde_json::{Value, json};
+
+fn verdict(finding: &Finding) -> &'static str {
+    match finding.verdict {
+        Verdict::Ok => "ok",
+        Verdict::Limited => "limited",
+        Verdict::Failed => "failed",
+    }
+}
+
+pub(super) fn line(finding: &Finding) -> String {
+    let part =
+        |separator, text: &str| if text.is_empty() { String::new() } else { format!("{separator}{text}") };
+    let (detail, remedy) = (part(": ", &finding.detail), part(". ", &finding.remedy));
+    printable(&format!("{:8} {}{detail}{remedy}", verdict(finding), finding.step))
+}
+
+fn step_json(finding: &Finding) -> Value {
+    let call = finding.call;
+    json!({
+        "step": finding.step,
+        "verdict": verdict(finding),
+        "detail": finding.detail,
+        "function": call.map(|call| call.function),
+        "mechanism": call.and_then(|call| call.mechanism).map(mechanism),
+        "attribute": call.and_then(|call| call.attribute).map(|refused| attribute(refused.0)),
+        "code": call.map(|call| return_value(call.code)),
+        "remedy": finding.remedy,
+    })
+}
+
+/// The text lacks the steps, which were printed as they ended.
+pub(super) fn result(
+    found: &Suitability,
+    steps: &[Finding],
+    section: Option<toml::Table>,
+    write: bool,
+) -> CommandOutput {
+    let (role, meaning) = match found.role {
+        TokenRole::Full => ("full", "The token can be a member"),
+        TokenRole::Importing => {
+            ("importing", "The token can be a member, if another one creates the key pairs")
+        }
+        TokenRole::Sealing => (
+            "sealing",
+            "The token cannot be a member. It lists RSA-OAEP, so it may protect the PIN of an embedded token: create \
+             an RSA key with the label 'keyraft' in it, and run 'keyraft token seal-pin' with this section",
+        ),
+        TokenRole::None => ("none", "The token cannot be a member, and does not decrypt with RSA-OAEP"),
+    };
+    let untested =
+        if write || !found.role.is_member() { "" } else { " Add --write to test stored keys too." };
+    let text = format!(
+        "\nrole: {role}\n{meaning}.{untested}\n\n{}",
+        section.clone().map(to_text).unwrap_or_default()
+    );
+    let json = json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "token": found.identity,
+        "write": write,
+        "steps": steps.iter().map(step_json).collect::<Vec<_>>(),
+        "dialect": found.dialect,
+        "role": role,
+        "section": section.map(redact).map(to_text),
+    });
+    CommandOutput { text: text.trim_end().into(), json }
+}
