@@ -289,3 +289,12 @@ async fn join_of_softhsm_takes_no_mechanism_or_parameter_away() {
     assert!(mechanisms(&group.members[1]).await.iter().all(|info| info.number != CKM_AES_OFB));
     assert_eq!(application.request_error(&oaep), "0x7", "CKR_ARGUMENTS_BAD");
 }
+
+#[tokio::test]
+async fn calls_are_delegated_without_a_quorum() {
+    let mut group = Group::form(&[Embedded, SoftHsm, SoftHsm, SoftHsm]).await;
+    make_primary(&group, 2).await;
+    group.kill(2);
+    group.kill(3);
+    check_session_keys(&group).await;
+}

@@ -4,7 +4,6 @@ use crate::cloning::{check_copy, operator_folder};
 use crate::kmip::register_as_at_level_2;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_protocol::FailureKind;
-use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::clients::{Target, add_client, set_user_pin};
 use keyraft_tests::commands::make_primary;
@@ -12,6 +11,7 @@ use keyraft_tests::group::Member;
 use keyraft_tests::keys::{check_usable, create_at};
 use keyraft_tests::rotation::wait_for_rotation;
 use keyraft_tests::test_application::TestApplication;
+use keyraft_tests::{Group, eventually};
 
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 
@@ -19,8 +19,18 @@ const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 async fn found(profile: &str) -> (Group, Member) {
     let mut group = Group::prepare(&[Shim, Embedded]);
     let other = group.members.pop().expect("is prepared");
-    group.members[0].set_shim_variable("KEYRAFT_SHIM_PROFILE", profile);
+    // Not every device has C_InitToken.
     group.create_group().await;
+    let token = async |group: &Group| group.status(0).await.members.swap_remove(0).token;
+    let softhsm = token(&group).await;
+    group.stop(0).await;
+    group.members[0].set_shim_variable("KEYRAFT_SHIM_PROFILE", profile);
+    group.start(0).await;
+    eventually(async || {
+        (token(&group).await != softhsm).then_some(()).ok_or(format!("it still announces {softhsm}"))
+    })
+    .await;
+    group.wait_in_sync().await;
     (group, other)
 }
 
