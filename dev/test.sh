@@ -36,7 +36,7 @@ case "${1:-}" in
         others=()
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
         run_groups --test monitoring --test programs -- "${others[@]}"
-        run --test tokens -- nss:: three_vendors
+        run --test tokens -- nss:: dialects:: three_vendors
         run --test sim
         cargo test --workspace --doc || failed=1
         ;;

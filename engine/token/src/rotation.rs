@@ -92,7 +92,7 @@ impl TokenInner {
     }
 
     /// The caller holds the exclusive lock.
-    fn rewrap(
+    pub fn rewrap(
         &self,
         session: &Session,
         from: Generation,

@@ -1,16 +1,18 @@
 //! Tests that need access to all objects of an embedded token, through a separate session.
 
 use super::backend::Operation;
+use super::known_key::KnownKey;
 use super::smk::Purpose;
+use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::{
-    ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, TokenErrorCause, TransferMode, UsedKey,
-    initialize, slot, task,
+    ModuleSource, OaepHash, Pin, PrivateKey, SlotChoice, TokenConfig, TokenError, TokenErrorCause,
+    TransferMode, UsedKey, initialize, key_wrap, known_answers, slot, task,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    Generation, GroupId, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, Residency, SessionObjectId, UseKind,
-    Version,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, CloneRecipients, ContentKey,
+    EnvelopeContent, Generation, GroupId, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, Residency,
+    SessionObjectId, UseKind, Version, WrapAlgorithm, WrappedKey,
 };
 use std::sync::Arc;
 
@@ -265,4 +267,84 @@ fn lost_session_copy_is_created_again() {
     assert!(matches!(encrypt(&by_name), Err(TokenError::UnknownSession)));
     assert!(!inner.state.index.lock().cached_objects.contains(name));
     assert_eq!(encrypt(&with_content).unwrap(), first);
+}
+
+#[test]
+fn ec_scalars_are_wrapped_at_full_length_and_a_rotation_repairs_short_ones() {
+    let (_dir, inner) = open(None);
+    let (session, generation, kind) =
+        (inner.open_session().unwrap(), Generation(1), "ec:p521".parse().unwrap());
+    inner.create_smk(&session, generation, None).unwrap();
+    let record =
+        |attributes| AttributeRecord { class: ObjectClass::PrivateKey, algorithm: Some(kind), attributes };
+    let scalar_bytes = |record: &AttributeRecord, wrapped: &WrappedKey| {
+        let mut temporary = TempObjects::new(&session);
+        let (_, pair) =
+            inner.unwrap_extractable(&session, &mut temporary, generation, record, wrapped).unwrap();
+        let pkcs8 = KnownKey::one_time(&session, |known| known.export(&session, pair.key)).unwrap();
+        PrivateKey::parse(&pkcs8).unwrap().values[0].len()
+    };
+    // Half of all scalars begin with a zero.
+    for _ in 0..24 {
+        let key = inner.generate_and_wrap(&session, &generation.into(), kind, &Attributes::new()).unwrap();
+        assert_eq!(scalar_bytes(&record(key.public_attributes), &key.wrapped.unwrap()), 66);
+    }
+
+    let pkcs8 = known_answers::private_key(kind).unwrap();
+    let short = key_wrap::checkable(kind, true, true)
+        .extend(kind.parameters_attribute())
+        .bytes(A::VALUE, &PrivateKey::parse(pkcs8).unwrap().values[0][1..]);
+    let public = key_wrap::public_of(kind, pkcs8).unwrap();
+    let record = record(public.attributes());
+    let short = key_wrap::GeneratedKey { key: session.create(&short).unwrap(), public: Some(public) };
+    let own = CloneRecipients { tokens: vec![inner.get_or_create_cloning_key().unwrap()], recovery: None };
+    let bytes = session.wrap(&session.rfc5649(), inner.smk(generation).unwrap(), short.key).unwrap();
+    for (stored, cloning) in [
+        (WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes }, None),
+        (inner.clone_key(&session, &own, kind, &Attributes::new(), &short).unwrap(), Some(own)),
+    ] {
+        let to = TransferMode { cloning, ..generation.into() };
+        let rotated = inner.rewrap(&session, generation, &to, &record, &stored).unwrap();
+        assert_eq!([scalar_bytes(&record, &stored), scalar_bytes(&record, &rotated)], [65, 66]);
+    }
+}
+
+#[test]
+fn without_session_copies_a_key_is_one_object_also_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = TokenConfig { residency: Some(Residency::Token), ..config(dir.path()) };
+    config.settings.session_copies = false;
+    let attributes = [(A::VALUE, V::Bytes(vec![7; 32])), (A::SIGN, V::Bool(true))].into();
+    let kind = KeyAlgorithm::GenericSecret { bytes: 32 };
+    let record = AttributeRecord { class: ObjectClass::SecretKey, algorithm: Some(kind), attributes };
+    let name = ContentKey { object: ObjectId(1), version: Version(1), generation: Generation(1) };
+    for _ in 0..2 {
+        let inner = slot::open(&config, None).unwrap();
+        inner.state.index.lock().set_group(GroupId([1; 8]));
+        inner.import(name, &record, None).unwrap();
+        let used = inner.with_keys([&UsedKey::Replicated(name.object)], |[handle]| Ok(handle)).unwrap();
+        let secrets = Template::default().number(A::KEY_TYPE, kind.key_type());
+        assert_eq!(inner.owner_session.find(&secrets).unwrap(), [used]);
+        assert_eq!(inner.owner_session.read_flag(used, A::TOKEN), Some(true));
+    }
+}
+
+#[tokio::test]
+async fn tokens_read_oaep_with_the_hash_of_the_sender() {
+    let (dirs, generation) = ([0, 1].map(|_| tempfile::tempdir().unwrap()), Generation(1));
+    let [sender, receiver] = [(0, Some(OaepHash::Sha256)), (1, None)].map(|(index, hash)| {
+        let mut config = config(dirs[index].path());
+        config.settings.dialect.oaep_hash = hash;
+        task::Token::open(config).inspect(|token| token.set_group(GroupId([1; 8]))).unwrap()
+    });
+    assert_eq!(
+        [&sender, &receiver].map(|token| token.findings()[0].detail.clone()),
+        ["with SHA-256", "with SHA-1"]
+    );
+    let keys = receiver.get_or_create_member_keys().await.unwrap();
+    let smk = sender.create_smk(generation, None).await.unwrap().self_blob;
+    let delivered = sender.wrap_smk_for(generation, &smk, &keys.transport_key).await.unwrap();
+    receiver.import_smk(generation, &delivered, &smk).await.unwrap();
+    let ciphertext = sender.encrypt_to(&keys.unlock_key, b"secret").await.unwrap();
+    assert_eq!(*receiver.decrypt(&ciphertext).await.unwrap(), b"secret");
 }

@@ -1,6 +1,7 @@
 //! Tokens of other makes. The tests in `unstable` and `tpm` are marked as ignored, because they need the system of
 //! dev/tokens.sh, which runs them and sets KEYRAFT_IN_TOKENS_ROOT.
 
+mod dialects; // tokens that deviate in one way each
 mod keys; // uses keys at one member, and verifies the results with openssl
 mod life; // what each token goes through
 mod makes; // the tokens, and what is expected of each

@@ -146,6 +146,14 @@ fn create_softhsm(member: &Member, label: &str) {
     tool(member, &format!("softhsm2-util --init-token --free --label {label} --pin {PIN} --so-pin {SO_PIN}"));
 }
 
+/// The token objects of a member's SoftHSM, as OpenSC sees them.
+pub fn list_softhsm(member: &Member) -> String {
+    tool(
+        member,
+        &format!("pkcs11-tool --module {} --login --pin {PIN} --list-objects", Make::SoftHsm.library()),
+    )
+}
+
 fn create_nss(member: &Member, is_fips: bool) {
     tool(member, "certutil -N -d sql:. -f pin");
     member.set_token_option("initialize_args", &format!("\"configDir='sql:{}'\"", member.dir.display()));
@@ -168,9 +176,10 @@ fn create_opencryptoki(member: &Member) {
 }
 
 /// Runs a command line in a member's directory. It must succeed.
-pub fn tool(member: &Member, line: &str) {
+pub fn tool(member: &Member, line: &str) -> String {
     let mut words = line.split(' ');
     let mut command = Command::new(words.next().expect("names a program"));
     command.args(words).current_dir(&member.dir).env("SOFTHSM2_CONF", member.dir.join("softhsm2.conf"));
-    finish(command).and_then(check_success).unwrap_or_else(|e| panic!("{line}, at {}: {e}", member.name));
+    let output = finish(command).and_then(check_success);
+    output.unwrap_or_else(|e| panic!("{line}, at {}: {e}", member.name)).stdout
 }
