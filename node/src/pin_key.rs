@@ -117,6 +117,7 @@ fn login_error(error: StartError) -> CommandError {
             help: "this is the device's PIN from pin-source".into(),
             ..key_error(false, error)
         },
+        StartError::Token(ref cause) => key_error(error.is_token_unavailable(), cause),
         _ => key_error(error.is_token_unavailable(), error),
     }
 }

@@ -272,7 +272,7 @@ pub enum TokenError {
         failures: String,
     },
     /// The token lacks something that this member needs.
-    #[error("the token fails the step {0}. 'keyraft token check' tests all steps")]
+    #[error("it fails the step {0}. 'keyraft token check' tests all steps")]
     Unsuitable(Box<Finding>),
     /// The token holds and uses keys of this type, but never wraps them.
     #[error(

@@ -355,7 +355,9 @@ impl<const N: usize> Call<'_, N> {
         let sent = |form: &Form| (self.adapted(form), self.mechanism.map(|m| adapt_mechanism(form, m)));
         let is_candidate = |adaptation: &Adaptation| match adaptation {
             _ if !may_depend_on_form || !dialect.read().allows(*adaptation) => false,
-            Adaptation::ProtectAndCopy => self.scope.is_unwrap() && is_unprotected(error),
+            Adaptation::ProtectAndCopy => {
+                self.scope.is_unwrap() && (is_unprotected(error) || dialect.read().has(*adaptation))
+            }
             Adaptation::Omit(_) if !error.is_about_template() && !is_unprotected(error) => false,
             _ => sent(&(&known | &[*adaptation].into())) != sent(&known),
         };

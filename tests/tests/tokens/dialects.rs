@@ -20,10 +20,10 @@ fn with_profile(rules: &str, dialect: &str) -> Group {
 
 #[tokio::test]
 async fn init_refuses_a_token_that_would_fail_later() {
-    let no_import = "C_CreateObject|C_UnwrapKey CKO_PRIVATE_KEY CKA_UNWRAP=true fail CKR_ACTION_PROHIBITED";
-    let no_handover = "C_UnwrapKey CKA_EXTRACTABLE=true CKA_ENCRYPT=false fail CKR_ACTION_PROHIBITED";
+    let no_import = "C_CreateObject|C_UnwrapKey CKO_PRIVATE_KEY CKA_UNWRAP=true fail CKR_FUNCTION_FAILED";
+    let no_handover = "C_UnwrapKey CKA_EXTRACTABLE=true CKA_ENCRYPT=false fail CKR_FUNCTION_FAILED";
     let readable_agreement =
-        "C_DeriveKey set CKA_SENSITIVE=false\nC_SetAttributeValue fail CKR_ACTION_PROHIBITED";
+        "C_DeriveKey set CKA_SENSITIVE=false\nC_SetAttributeValue fail CKR_FUNCTION_FAILED";
     for (rules, dialect, replication, message) in [
         // A round trip works with this format.
         ("mechanism 0x210A is CKM_AES_KEY_WRAP", "", "smk", "is not that of RFC 5649"),

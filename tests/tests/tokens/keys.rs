@@ -92,7 +92,14 @@ impl Key {
             openssl("-encap -out ciphertext -secret sent");
             let name = &member.name;
             let files = format!("--in {name}/ciphertext --secret {name}/received");
-            keyraft(group, at, &format!("key decapsulate {label} --at {name} {files}")).await;
+            let decapsulate = format!("key decapsulate {label} --at {name} {files}");
+            if String::from_utf8_lossy(&read(member, "keyraft.toml")).contains("NSS_FIPS") {
+                // The command needs a readable secret.
+                let words: Vec<_> = decapsulate.split(' ').collect();
+                group.run(at, &words).await.assert_error(Exit::Refused, "only sensitive keys");
+                return;
+            }
+            keyraft(group, at, &decapsulate).await;
             assert_eq!(read(member, "received"), read(member, "sent"), "{label} at {name}");
             return fs::remove_file(member.dir.join("received")).expect("removes");
         };

@@ -277,9 +277,18 @@ async fn restore(group: &mut Group, make: Make, keys: &[Key]) {
     println!("restore");
     keyraft(group, FOUNDER, "backup create backup").await;
     (0..group.members.len()).for_each(|index| group.kill(index));
-    let mut restored = prepare(&[make]);
+    let mut restored = prepare(&[make, Make::Embedded]);
     let [backup, key] = ["backup", "a/recovery.key"].map(|name| group.path(name).display().to_string());
     keyraft(&restored, 0, &format!("backup restore {backup} --recovery-key {key}")).await;
-    start(&mut restored, 0).await;
+    if make.exports_private_keys() {
+        start(&mut restored, 0).await;
+        return check_all(&restored, &[0], keys).await;
+    }
+    // It serves at once, but the rotation after a restore waits for a member that wraps private keys.
+    restored.start(0).await;
+    wait_in_sync(&restored).await;
+    restored.members[0].id = restored.status(0).await.answered_by;
     check_all(&restored, &[0], keys).await;
+    join(&mut restored, 1, 0).await;
+    check_all(&restored, &[0, 1], keys).await;
 }
