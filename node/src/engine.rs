@@ -345,7 +345,7 @@ fn member_config(config: &Config) -> Result<MemberConfig, CommandError> {
     member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))
 }
 
-fn read_cloning_domain(config: &Config) -> Result<Domain, CommandError> {
+pub(crate) fn read_cloning_domain(config: &Config) -> Result<Domain, CommandError> {
     let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
     let secret = Zeroizing::new(secret.as_bytes().to_vec());
     Domain::new(config.domain.clone(), secret)

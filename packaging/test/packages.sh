@@ -238,6 +238,9 @@ setup_opens_the_sandbox_for_the_token() {
     refuses 8 'no token matches.*--token-env' on c "$variable $setup --token-pin-file right"
     setup+=" --token-env $variable"
     refuses 8 'refuses the PIN' on c "$setup --token-pin-file wrong"
+    refuses 8 'not tried again' on c "$setup --token-pin-file wrong"
+    refuses 4 'sudo -u keyraft' on c keyraft token check
+    prints '^root:keyraft 640.keyraft:keyraft 600$' on c 'stat --format "%U:%G %a" /etc/keyraft/keyraft.toml /var/lib/keyraft/refused-pins'
     refuses 8 CKR_ARGUMENTS_BAD on c "$setup --token-pin-file right --token-initialize-args-file wrong"
     prints '^root:keyraft 640$' on c 'stat --format "%U:%G %a" /etc/keyraft/keyraft.toml'
     on c "test ! -e /var/lib/keyraft/identity -a ! -e $drop_ins/50-keyraft-setup.conf"

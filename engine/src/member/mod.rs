@@ -33,7 +33,7 @@ pub use restore::Restore;
 pub use restore_backup::{RestoreReport, VerifiedBackup};
 pub use setup_attempt::SetupAttempt;
 use token_login::open_token;
-pub use token_login::{log_in_to_device, try_token, unlock_token};
+pub use token_login::{PinAttempt, REFUSED_PINS_FILE, log_in_to_device, try_token, unlock_token};
 pub use token_reopening::TokenProbe;
 
 pub use crate::requests::Service;

@@ -9,10 +9,11 @@ use keyraft_core::domain::TokenIdentity;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_token::{Pin, PinKeyDevice, Token, TokenConfig, TokenError};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-const FILE: &str = "refused-pins";
+/// The record in the data directory.
+pub const REFUSED_PINS_FILE: &str = "refused-pins";
 const FILE_MAX_BYTES: usize = 4096;
 
 /// Opens the token on a separate thread.
@@ -81,32 +82,69 @@ fn try_and_record<T>(
     pin: &Pin,
     log_in: impl FnOnce() -> Result<T, TokenError>,
 ) -> Result<T, StartError> {
-    let path = dir.join(FILE);
-    // A refused PIN may be a typing error of the right one, so the file must not allow guessing it.
-    let digest = || {
-        let text = Zeroizing::new([role, &token.serial, &token.label, pin.expose()].join("\0"));
-        domain.keyed_digest(text.as_bytes())
-    };
-    let recorded = atomic_file::read(&path, FILE_MAX_BYTES).map_err(StartError::RefusedPins)?;
-    let mut refused: Vec<[u8; 4]> = recorded.unwrap_or_default();
-    if !refused.is_empty() && refused.contains(&digest()) {
-        return Err(StartError::PinRefusedBefore(path));
-    }
+    let attempt = PinAttempt::begin(dir, domain, token, role, pin)?;
     let result = log_in();
-    match &result {
-        // If the file stays, it only keeps PINs away that were wrong, and the error names it.
-        Ok(_) if !refused.is_empty() => drop(std::fs::remove_file(&path)),
-        Err(TokenError::WrongPin) => {
-            refused.insert(0, digest());
-            refused.truncate(limits::REFUSED_PINS_MAX);
-            if let Err(error) = atomic_file::write(&path, &refused, FILE_MAX_BYTES) {
-                tracing::warn!(
-                    code = Event::RefusedPinNotRecorded.code(), %error,
-                    "the refused PIN cannot be recorded: correct it before the next start, or the token may lock"
-                );
-            }
-        }
-        _ => {}
-    }
+    attempt.record(&result);
     Ok(result?)
+}
+
+/// A login with a PIN that the token has not refused before. Its methods block.
+pub struct PinAttempt {
+    path: PathBuf,
+    domain: Domain,
+    text: Zeroizing<String>,
+    refused: Vec<[u8; 4]>,
+}
+
+impl PinAttempt {
+    /// Fails if the record in `dir` has this user PIN.
+    pub fn of_user(
+        dir: &Path,
+        domain: &Domain,
+        token: &TokenIdentity,
+        pin: &Pin,
+    ) -> Result<Self, StartError> {
+        Self::begin(dir, domain, token, "user", pin)
+    }
+
+    fn begin(
+        dir: &Path,
+        domain: &Domain,
+        token: &TokenIdentity,
+        role: &str,
+        pin: &Pin,
+    ) -> Result<Self, StartError> {
+        let path = dir.join(REFUSED_PINS_FILE);
+        let text = Zeroizing::new([role, &token.serial, &token.label, pin.expose()].join("\0"));
+        let recorded = atomic_file::read(&path, FILE_MAX_BYTES).map_err(StartError::RefusedPins)?;
+        let attempt = Self { path, domain: domain.clone(), text, refused: recorded.unwrap_or_default() };
+        if !attempt.refused.is_empty() && attempt.refused.contains(&attempt.digest()) {
+            return Err(StartError::PinRefusedBefore(attempt.path));
+        }
+        Ok(attempt)
+    }
+
+    /// Adds a refused PIN to the record. A success clears it.
+    pub fn record<T>(mut self, result: &Result<T, TokenError>) {
+        match result {
+            // If the file stays, it only keeps PINs away that were wrong, and the error names it.
+            Ok(_) if !self.refused.is_empty() => drop(std::fs::remove_file(&self.path)),
+            Err(TokenError::WrongPin) => {
+                self.refused.insert(0, self.digest());
+                self.refused.truncate(limits::REFUSED_PINS_MAX);
+                if let Err(error) = atomic_file::write(&self.path, &self.refused, FILE_MAX_BYTES) {
+                    tracing::warn!(
+                        code = Event::RefusedPinNotRecorded.code(), %error,
+                        "the refused PIN cannot be recorded: correct it before the next start, or the token may lock"
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A refused PIN may be a typing error of the right one, so the file must not allow guessing it.
+    fn digest(&self) -> [u8; 4] {
+        self.domain.keyed_digest(self.text.as_bytes())
+    }
 }

@@ -45,7 +45,11 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput, Co
     let io_error = |e| CommandError::io(format_args!("writing the token in {}", dir.display()), &e);
     let exists = dir.join(DATABASE).try_exists().map_err(io_error)?;
     let (pin, database) = match (exists, &so_pin) {
-        (true, None) if key.file().exists() => (key.unseal(|| Ok(device_pin.clone()))?.pin, None),
+        (true, None) if key.file().exists() => {
+            let pin = key.unseal(|| Ok(device_pin.clone()))?.pin;
+            check_sealed_pin(config, &pin)?;
+            (pin, None)
+        }
         (true, None) => {
             let what =
                 "the token exists, and its security officer's PIN opens it too, so both PINs are replaced";
@@ -65,6 +69,9 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput, Co
     };
     let sealed = key.seal(device_pin, &MemberSecrets { pin, domain_secret })?;
     data_dir::prepare(&dir).map_err(data_dir_error)?;
+    if database.is_some() {
+        set_aside(&key.file()).map_err(io_error)?;
+    }
     key.store(&sealed)?;
     if let Some(database) = database {
         replace_database(&dir, &database)
@@ -73,6 +80,31 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput, Co
     }
     let text = report(is_member, exists, so_pin.is_some());
     Ok(CommandOutput::line(text, json!({"file": key.file().display().to_string(), "token_created": !exists})))
+}
+
+/// After an interrupted command, the token still has its old PINs.
+fn check_sealed_pin(config: &Config, pin: &str) -> Result<(), CommandError> {
+    let token = token_config(config, SlotChoice::Only, Some(Pin::new(pin.into())));
+    keyraft_token::try_operations(&token).map_err(|error| match error {
+        TokenError::WrongPin | TokenError::PinLocked => CommandError::new(
+            Exit::Token,
+            "the token refuses the sealed PIN. Nothing was changed",
+            "if this command was interrupted, the old PINs still hold: add --so-pin-file. If token.sql was put back, \
+             rename its sealed-pin.old-N to sealed-pin",
+        ),
+        error => start_error(error.into()),
+    })
+}
+
+/// Keeps an earlier sealed PIN, because nothing else opens a database that was moved away.
+fn set_aside(file: &Path) -> std::io::Result<()> {
+    if file.try_exists()? {
+        let mut names = (1u32..).map(|number| file.with_extension(format!("old-{number}")));
+        let aside = names.find(|name| !name.exists()).expect("the numbers do not end");
+        fs::rename(file, &aside)?;
+        eprintln!("note: the earlier sealed PIN is now in {}", aside.display());
+    }
+    Ok(())
 }
 
 fn random_pin() -> Result<Pin, CommandError> {

@@ -37,6 +37,8 @@ const OF_GROUP: [&str; 5] = [DOMAIN_SECRET, USER_PIN, SO_PIN, RECOVERY_KEY, RECO
 /// The directory that marks a setup as unfinished, and the file in it with the mode.
 const UNFINISHED: &str = "setup-unfinished";
 const MODE: &str = "setup-unfinished/mode";
+/// The next attempt uses the same secret of the domain, because the record of refused PINs depends on it.
+pub(super) const GENERATED_SECRET: &str = "setup-unfinished/domain-secret";
 
 /// How far earlier runs of setup have come.
 pub(super) enum Progress {
@@ -159,6 +161,9 @@ impl Installation {
                 }
             }
         }
+        if plan.is_secret_generated {
+            self.write_file(GENERATED_SECRET, &plan.domain_secret, private)?;
+        }
         self.write_file(DOMAIN_SECRET, &plan.domain_secret, member)?;
         if let Some(pin) = &plan.user_pin {
             self.write_file(USER_PIN, pin, self.for_applications())?;
@@ -177,8 +182,8 @@ impl Installation {
         if fs::read_dir(&self.data).map_or(true, |mut entries| entries.next().is_none()) {
             create_dir(&self.data, Access { mode: 0o700, ..member })?;
         }
-        let may_hold_secret =
-            Config::parse(&self.config, &plan.config)?.token.settings.initialize_args.is_some();
+        let token = Config::parse(&self.config, &plan.config)?.token;
+        let may_hold_secret = token.settings.initialize_args.is_some() || !token.environment.is_empty();
         let access = match (may_hold_secret, member.group) {
             (false, _) => Access::PUBLIC,
             (true, None) => private,

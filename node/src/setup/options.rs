@@ -50,10 +50,13 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
     let user_pin = read(&options.group_pin_file, SecretPurpose::GroupPin)?;
     let Some(invitation) = invitation else {
         let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
+        let generate =
+            || installation.read(files::GENERATED_SECRET).or_else(|_| random_hex(DOMAIN_SECRET_BYTES));
         return Ok(Plan {
             config,
             token_pin,
-            domain_secret: domain_secret.map_or_else(|| random_hex(DOMAIN_SECRET_BYTES), Ok)?,
+            is_secret_generated: domain_secret.is_none(),
+            domain_secret: domain_secret.map_or_else(generate, Ok)?,
             user_pin: Some(user_pin.map_or_else(random_pin, Ok)?),
             group: Group::New { label, so_pin: random_pin()?, recovery_key: recovery_key(&options)? },
         });
@@ -69,7 +72,8 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
         )
     })?;
     let user_pin = user_pin.or(invitation.user_pin);
-    Ok(Plan { config, token_pin, domain_secret, user_pin, group: Group::Existing(invitation.invitation) })
+    let group = Group::Existing(invitation.invitation);
+    Ok(Plan { config, token_pin, domain_secret, is_secret_generated: false, user_pin, group })
 }
 
 fn config_text(

@@ -50,6 +50,7 @@ pub(super) struct Plan {
     /// The PIN of an existing token. None if the token has to be created.
     pub token_pin: Option<Zeroizing<String>>,
     pub domain_secret: Zeroizing<String>,
+    pub is_secret_generated: bool,
     /// None if a joining machine was not told the group's user PIN.
     pub user_pin: Option<Zeroizing<String>>,
     pub group: Group,

@@ -7,6 +7,7 @@ use super::processes::{UNIT, start_error};
 use crate::exit::{CommandError, Exit};
 use crate::passwd;
 use crate::text_file::{Access, replace_file};
+use keyraft_engine::member::REFUSED_PINS_FILE;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -66,8 +67,13 @@ pub(super) fn prepare(
         }
     }
     let needed = least(&candidates, |permissions| {
-        unit.run(&service_section(permissions), &format!("{keyraft} token check --write"))
-            .map(|(failure, messages)| failure.map_or(Ok(()), |_| Err(messages)))
+        let (failure, messages) =
+            unit.run(&service_section(permissions), &format!("{keyraft} token check --write"))?;
+        // The first trial has proven the PIN, but a library that lacks a permission may call it wrong.
+        if permissions.len() < candidates.len() {
+            remove(&installation.data.join(REFUSED_PINS_FILE))?;
+        }
+        Ok::<_, CommandError>(failure.map_or(Ok(()), |_| Err(messages)))
     })?;
     install(&needed.map_err(|messages| not_created(Exit::Token, &messages))?)
 }

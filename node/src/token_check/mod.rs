@@ -8,11 +8,12 @@ use crate::config::{Config, LogSection};
 use crate::exit::{CommandError, Exit};
 use crate::{command, engine, output, passwd, process, serve};
 use keyraft_core::limits;
-use keyraft_engine::member::{DataDirError, data_dir};
+use keyraft_engine::member::{DataDirError, PinAttempt, data_dir};
 use keyraft_token::rehearsal::{self, Observer, Suitability};
-use keyraft_token::{Finding, ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
+use keyraft_token::{Finding, ModuleSource, Pin, SlotChoice, TokenConfig};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::path::Path;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
@@ -38,6 +39,10 @@ pub fn run(global: &Global, options: &TokenCheck, runtime: Runtime) -> Result<()
     });
     // A thread may hang in the token's library.
     runtime.shutdown_timeout(limits::CLOSE_GRACE);
+    if found.is_err() && global.json {
+        // The token's error matters more than one of the output.
+        let _ = command::print(&report::unfinished(&progress.steps.take(), options.write), true);
+    }
     let found = found?;
     let section = section::recommend(section, &config.token, &found);
     command::print(&report::result(&found, &progress.steps.take(), section, options.write), global.json)?;
@@ -51,12 +56,18 @@ async fn check(
     options: &TokenCheck,
     progress: &Progress,
 ) -> Result<Suitability, CommandError> {
-    let (token, temporary) = token_to_check(config)?;
+    let (token, temporary) = token_to_check(config, options.write)?;
     progress.report(describe_process(config));
-    if temporary.is_some() {
-        progress.report(Finding::ok("embedded token", "none exists yet, so a temporary one is checked"));
-    }
+    let attempt = if temporary.is_some() {
+        progress.report(Finding::ok("embedded token", "a temporary one is checked, with a PIN of its own"));
+        None
+    } else {
+        begin_pin_attempt(config, &token, progress).await?
+    };
     let found = rehearsal::rehearse(&token, options.write, progress).await;
+    if let Some(attempt) = attempt {
+        attempt.record(&found);
+    }
     if progress.is_stopped() {
         return Err(CommandError::new(Exit::Interrupted, "the check was interrupted", ""));
     }
@@ -69,12 +80,30 @@ async fn check(
     Ok(found)
 }
 
-/// The configured token, or a temporary one for an embedded token that `init` or `join` has yet to create.
-fn token_to_check(config: &Config) -> Result<(TokenConfig, Option<TempDir>), CommandError> {
+/// Consults the member's record of refused PINs, if there is a data directory.
+async fn begin_pin_attempt(
+    config: &Config,
+    token: &TokenConfig,
+    progress: &Progress,
+) -> Result<Option<PinAttempt>, CommandError> {
+    let Some(pin) = token.pin.as_ref().filter(|_| config.data.is_dir()) else { return Ok(None) };
+    let Ok(domain) = engine::read_cloning_domain(config) else {
+        let detail = "their record is not used, because the domain's secret cannot be read";
+        progress.report(Finding::ok("refused PINs", detail).limited());
+        return Ok(None);
+    };
+    let identity = rehearsal::identify(token).await.map_err(token_error)?;
+    PinAttempt::of_user(&config.data, &domain, &identity, pin).map(Some).map_err(token_error)
+}
+
+/// The configured token. A temporary one replaces an embedded token that `init` or `join` has yet to create, or
+/// that would be written to: a second writer makes the calls of a running member fail.
+fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<TempDir>), CommandError> {
     let mut token = engine::token_config(config, engine::slot_choice(config), None);
     let has_no_member =
         !config.data.exists() || matches!(data_dir::load(&config.data), Err(DataDirError::Empty(_)));
-    if !(has_no_member && matches!(&token.source, ModuleSource::Embedded { dir } if !dir.exists())) {
+    let is_replaced = |dir: &Path| if dir.exists() { write } else { has_no_member };
+    if !matches!(&token.source, ModuleSource::Embedded { dir } if is_replaced(dir)) {
         return Ok((TokenConfig { pin: engine::read_token_pin(config)?, ..token }, None));
     }
     let dir = tempfile::tempdir().map_err(|e| CommandError::io("creating a temporary directory", &e))?;
@@ -85,7 +114,7 @@ fn token_to_check(config: &Config) -> Result<(TokenConfig, Option<TempDir>), Com
     Ok((token, Some(dir)))
 }
 
-fn token_error(error: TokenError) -> CommandError {
+fn token_error(error: impl std::fmt::Display) -> CommandError {
     CommandError::new(Exit::Token, output::printable(&error.to_string()), "")
 }
 

@@ -61,14 +61,17 @@ pub(super) fn result(
         "\nrole: {role}\n{meaning}.{untested}\n\n{}",
         section.clone().map(to_text).unwrap_or_default()
     );
-    let json = json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "token": found.identity,
-        "write": write,
-        "steps": steps.iter().map(step_json).collect::<Vec<_>>(),
-        "dialect": found.dialect,
-        "role": role,
-        "section": section.map(redact).map(to_text),
-    });
+    let mut json = unfinished(steps, write).json;
+    json["token"] = json!(found.identity);
+    json["dialect"] = json!(found.dialect);
+    json["role"] = json!(role);
+    json["section"] = json!(section.map(redact).map(to_text));
     CommandOutput { text: text.trim_end().into(), json }
+}
+
+/// The steps of a check that has found no role.
+pub(super) fn unfinished(steps: &[Finding], write: bool) -> CommandOutput {
+    let steps: Vec<_> = steps.iter().map(step_json).collect();
+    let json = json!({"version": env!("CARGO_PKG_VERSION"), "write": write, "steps": steps});
+    CommandOutput { text: String::new(), json }
 }

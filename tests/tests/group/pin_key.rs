@@ -8,8 +8,45 @@ use keyraft_tests::group::{PIN, write_private};
 use keyraft_tests::keys::{check_usable, create_at};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::pin_key::{Device, SEAL_PIN};
+use keyraft_tests::releases::{recorded, recording};
 use keyraft_tests::{Group, eventually};
 use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// An archive has a test key, and an empty token whose PIN it seals.
+#[tokio::test(flavor = "multi_thread")]
+async fn pins_of_all_releases_are_unsealed() {
+    const ARCHIVE: &str = "sealed-pin.tar.gz";
+    let run = |group: &Group, program, arguments: &str, file: &Path| {
+        let status =
+            Command::new(program).args(arguments.split(' ')).arg(file).current_dir(group.path("b")).status();
+        assert!(status.expect("runs").success(), "{program} {arguments}");
+    };
+    let prepare = |program, arguments: &str, file: &Path| {
+        let group = Group::prepare(&[Embedded; 2]);
+        run(&group, program, arguments, file);
+        let device = Device::softhsm(&group.members[1]);
+        let key =
+            format!("--write-object {} --type privkey --usage-decrypt", group.path("b/key.pem").display());
+        device.run_tool(&format!("--token-label device --login --pin {PIN} {key} --label recorded"));
+        device.configure(&group.members[1], "recorded");
+        group
+    };
+    if let Some(archive) = recording(ARCHIVE) {
+        let group = prepare("openssl", "genrsa -out", Path::new("key.pem"));
+        group.json(1, &SEAL_PIN).await;
+        run(&group, "tar", "--create --gzip key.pem data --file", &archive);
+    }
+    for archive in recorded(ARCHIVE) {
+        let mut group = prepare("tar", "--extract --no-same-owner --file", &archive);
+        group.json(0, &["init", "--create-token", "--so-pin-file", "so-pin"]).await;
+        group.start(0).await;
+        group.wait_count_in_sync(1).await;
+        // This needs both the token's PIN and the domain's secret.
+        group.join(1, 0, &[]).await.assert_success();
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sealed_member_opens_only_with_its_device_and_recovers_from_its_loss() {
@@ -35,6 +72,18 @@ async fn sealed_member_opens_only_with_its_device_and_recovers_from_its_loss() {
     assert!(!token.join("sealed-pin").exists());
     member.set_token_faults("");
     seal("so-pin").await.assert_success();
+
+    // A crash before the database was replaced.
+    fs::write(token.join("token.sql"), &database).expect("is written");
+    group.run(2, &SEAL_PIN).await.assert_error(Exit::Token, "refuses the sealed PIN");
+    seal("so-pin").await.assert_success();
+
+    // A database that was moved away keeps its PIN.
+    let rename = |from, to| fs::rename(token.join(from), token.join(to)).expect("is there");
+    rename("token.sql", "moved");
+    group.json(2, &SEAL_PIN).await;
+    rename("moved", "token.sql");
+    rename("sealed-pin.old-2", "sealed-pin");
     group.json(2, &SEAL_PIN).await;
 
     // Neither of the old PINs opens the token.

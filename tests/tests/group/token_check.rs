@@ -108,10 +108,16 @@ async fn check_tries_the_pin_once_cleans_up_after_ctrl_c_and_watches_a_reset() {
     let group = prepare(&[Shim]);
     let member = &group.members[0];
     member.set_token_faults("C_Login abort from 2");
+    std::fs::create_dir(member.data()).expect("is created");
     write_private(&group.path("a/pin"), "another pin");
     let refused = group.run(0, &["token", "check", "--watch", "--json"]).await;
     refused.assert_error(Exit::Token, "refuses the PIN");
-    assert_eq!(refused.stdout, "");
+    let report: Value = serde_json::from_str(&refused.stdout).expect("is JSON");
+    assert!(step(&report, "library")["verdict"] == "ok" && report["role"].is_null(), "{report:#}");
+    member.set_token_faults("C_Login abort");
+    for command in [&["token", "check"][..], &["init"]] {
+        group.run(0, command).await.assert_error(Exit::Token, "was not tried again");
+    }
     write_private(&group.path("a/pin"), PIN);
     member.set_token_option("label", "'absent'");
     group.run(0, &["token", "check"]).await.assert_error(Exit::Token, "no token matches");
@@ -145,7 +151,8 @@ async fn check_init_and_join_explain_a_refusal_alike_and_the_group_stays_as_it_i
     group.json(1, &["init", "--create-token", "--so-pin-file", "so-pin"]).await;
     group.start(1).await;
     group.wait_count_in_sync(1).await;
-    assert_eq!(group.json(1, &["token", "check", "--write"]).await["role"], "full");
+    let report = group.json(1, &["token", "check", "--write"]).await;
+    assert_eq!([&report["role"], &report["token"]["label"]], ["full", "check"], "a temporary token");
 
     let profile = group.path("device.profile");
     group.members[0].set_shim_variable("KEYRAFT_SHIM_PROFILE", &profile.display().to_string());

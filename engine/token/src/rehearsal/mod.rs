@@ -47,6 +47,14 @@ pub struct Suitability {
     pub sessions: Option<usize>,
 }
 
+/// Finds the token, without a login.
+///
+/// # Errors
+/// The token is absent, fails or hangs.
+pub async fn identify(config: &TokenConfig) -> Result<TokenIdentity> {
+    blocking(config, |config| crate::slot::identify(&config)).await
+}
+
 /// Logs in once, rehearses, and closes the token. Creates token objects only if `write` is true.
 ///
 /// # Errors
