@@ -8,7 +8,7 @@ use crate::context::{Context, calls, internal, token_failure, unexpected_answer}
 use crate::keyring::{Keyring, may_pass_by_value};
 use crate::objects::{ObjectSource, Objects};
 use crate::quorum::Quorum;
-use crate::rotation::Rotation;
+use crate::rotation::{Rotation, rewrap_limit};
 use crate::router::Losses;
 use crate::serving::Serving;
 use crate::transport::random_bytes;
@@ -17,7 +17,7 @@ use keyraft_core::domain::{
     EnvelopeContent, Generation, MemberId, ObjectId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
-use keyraft_core::limits::{ATTEMPT, OBJECTS_PER_REQUEST_MAX};
+use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, ClientRequest, CopyTarget, FailureKind, KeyCopyAnswer,
     KeyCopyRequest, RotationAnswer, RotationRequest,
@@ -82,7 +82,7 @@ impl KeyCopies {
 
     async fn step_at(&self, member: MemberId, request: KeyCopyRequest) -> ApiResult<KeyCopyAnswer> {
         let call = calls::forward(ClientRequest::KeyCopy(Box::new(request)));
-        match self.cx.call_member(member, call, ATTEMPT).await? {
+        match self.cx.call_member(member, call, rewrap_limit(self.cx.timeouts)).await? {
             Answer::KeyCopy(answer) => Ok(*answer),
             _ => Err(unexpected_answer(member)),
         }
@@ -118,7 +118,7 @@ impl KeyCopies {
         let key = self.clone_for(target.token, generation, record, key).await?;
         let request =
             RotationRequest::Rewrap { from: generation, to: generation, record: record.clone(), key };
-        match self.cx.call_member(member, calls::rotation(request), ATTEMPT).await? {
+        match self.cx.call_member(member, calls::rotation(request), rewrap_limit(self.cx.timeouts)).await? {
             RotationAnswer::Rewrapped(key) => Ok(key),
             _ => Err(unexpected_answer(member)),
         }
@@ -255,4 +255,18 @@ fn check_count(count: usize) -> ApiResult<()> {
 fn refuse_copy(reason: String) -> ApiError {
     warn!(code = Event::KeyCopyRefused.code(), "a copy between groups was refused: {reason}");
     ApiError::new(FailureKind::Refused, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::limits::{ATTEMPT, IMPORT};
+
+    #[test]
+    fn delegated_step_gets_the_configured_time() {
+        let mut timeouts = keyraft_token::TokenTimeouts::default();
+        assert_eq!(rewrap_limit(timeouts), ATTEMPT);
+        (timeouts.use_key, timeouts.write) = (3 * ATTEMPT, 2 * IMPORT);
+        assert_eq!(rewrap_limit(timeouts), 3 * ATTEMPT + IMPORT);
+    }
 }

@@ -230,19 +230,29 @@ impl KeyedOperation {
         if data.len() > self.kind.data_max_bytes() {
             return Err(Rv(CKR_DATA_LEN_RANGE));
         }
-        let result = self.run(slot, &self.mechanism, data, signature);
+        let run = || self.run(slot, &self.mechanism, data, signature);
         let (Some(return_iv), Parameters::Gcm { iv, .. }) = (&self.return_iv, &self.mechanism.parameters)
         else {
-            return result;
+            return run();
         };
-        match (result, self.mechanism.with_generated_iv()) {
-            // The tokens that serve accept only their own IVs.
-            (Err(Rv(CKR_MECHANISM_PARAM_INVALID)), Some(generating)) => {
-                let output = self.run(slot, &generating, data, None)?;
-                let (iv, ciphertext) = output.split_at_checked(iv.len()).ok_or(Rv(CKR_DEVICE_ERROR))?;
-                return_iv(iv).map(|()| ciphertext.to_vec().into())
+        let generating = self.mechanism.with_generated_iv().ok_or(Rv(CKR_MECHANISM_PARAM_INVALID))?;
+        let with_tokens_iv = || {
+            let output = self.run(slot, &generating, data, None)?;
+            let (iv, ciphertext) = output.split_at_checked(iv.len()).ok_or(Rv(CKR_DEVICE_ERROR))?;
+            return_iv(iv).map(|()| Zeroizing::new(ciphertext.to_vec()))
+        };
+        // The cached list decides only the order: the module's IV would wait for an absent member that accepts it.
+        if slot.group_info()?.mechanism(generating.number).is_some() {
+            match with_tokens_iv() {
+                Err(Rv(CKR_MECHANISM_INVALID)) => {}
+                result => return result,
             }
-            (result, _) => result.and_then(|ciphertext| return_iv(iv).map(|()| ciphertext)),
+        }
+        match run() {
+            Err(refusal @ Rv(CKR_MECHANISM_PARAM_INVALID)) => {
+                with_tokens_iv().map_err(|rv| if rv.0 == CKR_MECHANISM_INVALID { refusal } else { rv })
+            }
+            result => result.and_then(|ciphertext| return_iv(iv).map(|()| ciphertext)),
         }
     }
 

@@ -33,6 +33,8 @@ pub(crate) const QUICK_INFO_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) struct Slot {
     /// CK_SLOT_ID
     pub id: u64,
+    /// See [`GroupConfig::generate_ivs`].
+    pub generate_ivs: bool,
     /// The application's session objects.
     pub session_objects: SessionObjects,
     /// Additional state if this is the slot of a single member.
@@ -106,6 +108,7 @@ impl Slot {
     fn build(config: &GroupConfig, member_slot: Option<MemberSlot>) -> Self {
         Self {
             id: config.slot,
+            generate_ivs: config.generate_ivs,
             session_objects: SessionObjects::default(),
             member_slot,
             group: BlockingGroupClient::new(config),

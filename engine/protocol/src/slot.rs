@@ -448,7 +448,7 @@ pub struct SlotInfo {
     pub label: String,
     /// The value of `born` for a client program that starts now.
     pub applied: LogIndex,
-    /// The mechanisms that at least one serving member has, by number.
+    /// The mechanisms that at least one member has, by number.
     pub mechanisms: Vec<MechanismInfo>,
     /// True if members without a quorum do not answer (`isolated_service = fence`).
     pub fences: bool,

@@ -8,7 +8,7 @@ use crate::context::{calls, internal, truncated};
 use crate::keyring::Dependencies;
 use crate::reconciler::ObjectIndex;
 use futures::future::join_all;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, PartialKeys};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 use keyraft_state::{Phase, State, SyncState};
@@ -48,18 +48,19 @@ impl Diagnostics {
     /// The keys and mechanisms that depend on some of the members.
     pub async fn dependencies(&self) -> ApiResult<Answer> {
         let ask = |member| async move {
-            (
-                member,
-                self.reconcile_failures_of(member, limits::HEALTH_REPORT_TIMEOUT).await.unwrap_or_default(),
-            )
+            (member, self.reconcile_failures_of(member, limits::HEALTH_REPORT_TIMEOUT).await)
         };
         let failures = BTreeMap::from_iter(join_all(self.cx.members().into_iter().map(ask)).await);
-        let has_failed =
-            move |member, object| failures.get(&member).is_some_and(|all| all.contains_key(&object));
         let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
-        let lacks_types = self.progress.unsupported_count() > 0;
-        let search = spawn_blocking(move || Dependencies::of(&state, &index, lacks_types, has_failed));
-        Ok(Answer::Findings(vec![search.await.map_err(internal)?.to_line()]))
+        // Otherwise a member's health report counts the keys that it lacks.
+        let is_allowed = state.options().partial_keys == PartialKeys::Allow;
+        let silent =
+            failures.iter().filter(|(_, all)| is_allowed && all.is_none()).map(|(id, _)| *id).collect();
+        let may_lack =
+            self.progress.may_have_partial_keys() || failures.values().flatten().any(|all| !all.is_empty());
+        let has_failed = move |member, object| matches!(failures.get(&member), Some(Some(all)) if all.contains_key(&object));
+        let search = spawn_blocking(move || Dependencies::of(&state, &index, may_lack, has_failed));
+        Ok(Answer::Findings(vec![Dependencies { silent, ..search.await.map_err(internal)? }.to_line()]))
     }
 
     async fn progress_of(&self, member: MemberId, in_sync: bool) -> MemberProgress {

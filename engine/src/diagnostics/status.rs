@@ -140,7 +140,7 @@ impl Diagnostics {
 
     /// The objects that this member cannot import, and those that were deleted on this member only.
     pub fn own_reconcile_failures(&self) -> BTreeMap<ObjectId, (String, u32)> {
-        let failed = self.progress.reconcile_failures().into_iter().map(|(id, t)| (id, (t.reason, t.tries)));
+        let failed = self.progress.all_failures().into_iter().map(|(id, t)| (id, (t.reason, t.tries)));
         let why = "deleted on this member's own slot; 'keyraft synchronize' ends that";
         let deleted = self.local_changes.list();
         deleted.deleted().map(|id| (id, (why.to_string(), 0))).chain(failed).collect()

@@ -9,7 +9,7 @@ use keyraft_core::domain::{
     Ability, FUNCTIONS, KeyAlgorithm, MemberId, ObjectId, SupportedMechanism, TokenCapabilities,
     members_by_ability,
 };
-use keyraft_core::limits::{DEPENDENCIES_MAX, DEPENDENCY_EXAMPLES_MAX};
+use keyraft_core::limits::{DEPENDENCIES_MAX, DEPENDENCY_EXAMPLES_MAX, INDEX_BATCH};
 use keyraft_state::{Phase, State};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +22,11 @@ pub struct Dependencies {
     pub rows: Vec<Dependency>,
     /// The members that hold key types which they cannot create.
     pub importing: Vec<MemberId>,
-    /// The number of all secret and private keys.
+    /// The number of all secret and private keys. 0 if equal tokens hold all of them.
     pub keys: u64,
+    /// The members that did not say in time which keys they have refused. The rows may count them wrongly.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<MemberId>,
 }
 
 /// Everything of one kind that the same members have.
@@ -68,30 +71,33 @@ struct KeyClass {
 type Tokens<'a> = BTreeMap<MemberId, &'a TokenCapabilities>;
 
 impl Dependencies {
-    /// `has_failed` says whether a member could not import an object. Unless a token `may_lack_types`, a group of equal
-    /// tokens needs no pass over the index.
+    /// `has_failed` says whether a member could not import an object. Unless a token `may_lack_keys`, a group of equal
+    /// tokens needs no pass over the objects.
     pub(crate) fn of(
         state: &State,
         index: &ObjectIndex,
-        may_lack_types: bool,
+        may_lack_keys: bool,
         has_failed: impl Fn(MemberId, ObjectId) -> bool,
     ) -> Self {
         let tokens: Tokens = state.members().map(|(id, row)| (id, &row.info.profile)).collect();
         let are_equal = tokens.values().zip(tokens.values().skip(1)).all(|(one, other)| {
             one.is_same_kind(other) && one.supported_in_memory == other.supported_in_memory
         });
-        let mut keys = 0;
-        let entries =
-            state.objects().filter(|(_, row)| row.phase == Phase::Active).filter_map(|(id, row)| {
-                keys += u64::from(row.class.is_resident());
-                let lacks = |member: &MemberId| row.excluded.contains_key(member) || has_failed(*member, id);
-                let lacking: Vec<_> = tokens.keys().copied().filter(lacks).collect();
-                let is_everywhere = are_equal && !may_lack_types && lacking.is_empty();
-                if is_everywhere { None } else { Some((id, index.entry(id)?, lacking)) }
-            });
+        let importing: Vec<_> =
+            tokens.iter().filter(|(_, token)| is_importing(token)).map(|(id, _)| *id).collect();
+        if are_equal && !may_lack_keys && importing.is_empty() {
+            return Self::default();
+        }
+        let (mut keys, has_failed) = (0, &has_failed);
+        let page = |after| Some(index.page(after, INDEX_BATCH));
+        let pages = std::iter::successors(page(None), |before| page(Some(before.last()?.0)));
+        let entries = pages.flatten().filter_map(|(id, entry)| {
+            let row = state.object(id).filter(|row| row.phase == Phase::Active)?;
+            keys += u64::from(row.class.is_resident());
+            Some((id, entry, move |member| row.excluded.contains_key(&member) || has_failed(member, id)))
+        });
         let rows = find_rows(&tokens, entries);
-        let importing = tokens.iter().filter(|(_, token)| is_importing(token)).map(|(id, _)| *id).collect();
-        Self { rows, importing, keys }
+        Self { rows, importing, keys, silent: Vec::new() }
     }
 
     pub(crate) fn to_line(&self) -> String {
@@ -105,41 +111,55 @@ impl Dependencies {
 }
 
 fn is_importing(token: &TokenCapabilities) -> bool {
-    token.supported_key_types.iter().any(|key| token.supports(*key, false).is_ok() && !token.generates(*key))
+    token.supported_key_types.iter().any(|key| only_imports(token, *key))
 }
 
-/// Each object comes with the members that lack it for other reasons than their capabilities.
+fn only_imports(token: &TokenCapabilities, key: KeyAlgorithm) -> bool {
+    token.supports(key, false).is_ok() && !token.generates(key)
+}
+
+/// Each object comes with a test of whether a member lacks it for other reasons than its capabilities.
 fn find_rows(
     tokens: &Tokens,
-    objects: impl Iterator<Item = (ObjectId, Arc<Entry>, Vec<MemberId>)>,
+    objects: impl Iterator<Item = (ObjectId, Arc<Entry>, impl Fn(MemberId) -> bool)>,
 ) -> Vec<Dependency> {
-    let (mut rows, mut classes) = (BTreeMap::new(), BTreeSet::new());
-    let mut add = |kind, members: &[MemberId], name: &dyn Fn() -> String| {
-        let new = || Dependency { kind, members: members.to_vec(), count: 0, names: Vec::new() };
-        let row = rows.entry((kind, members.to_vec())).or_insert_with(new);
+    let (mut rows, mut classes, mut holders) = (Vec::<Dependency>::new(), BTreeSet::new(), Vec::new());
+    let mut add = |kind: DependencyKind, members: &[MemberId], name: &dyn Fn() -> String| {
+        let at = rows
+            .binary_search_by(|row| (row.kind, &row.members[..]).cmp(&(kind, members)))
+            .unwrap_or_else(|at| {
+                rows.insert(at, Dependency { kind, members: members.to_vec(), count: 0, names: Vec::new() });
+                at
+            });
+        let row = &mut rows[at];
         row.count += 1;
         if kind != DependencyKind::Keys || row.count <= DEPENDENCY_EXAMPLES_MAX {
             row.names.push(name());
         }
     };
-    for (id, entry, lacking) in objects {
+    for (id, entry, lacks) in objects {
         let Some(algorithm) = entry.algorithm.map(KeyAlgorithm::representative) else { continue };
-        let holds =
-            |member: &MemberId| !lacking.contains(member) && entry.unsupported_by(tokens[member]).is_none();
-        let holders: Vec<_> = tokens.keys().copied().filter(holds).collect();
+        let holds = |member: &MemberId| !lacks(*member) && entry.unsupported_by(tokens[member]).is_none();
+        holders.clear();
+        holders.extend(tokens.keys().copied().filter(holds));
         let is_resident = entry.class.is_resident();
         if is_resident && holders.len() < tokens.len() {
             add(DependencyKind::Keys, &holders, &|| format!("{} (object {id})", quoted_label(&entry.label)));
         }
         let usages = entry.class.usages().iter().filter(|usage| entry.flags.is_set(**usage));
         let functions = usages.fold(0, |functions, usage| functions | function(*usage));
-        classes.insert(KeyClass {
-            algorithm,
-            is_resident,
-            functions,
-            allowed: entry.allowed.clone(),
-            holders,
-        });
+        let class = KeyClass { algorithm, is_resident, functions, allowed: entry.allowed.clone(), holders };
+        // The next key reuses the list of an equal one.
+        holders = classes.replace(class).map(|equal| equal.holders).unwrap_or_default();
+    }
+    let only_imported = classes.iter().filter(|class| {
+        class.is_resident
+            && class.algorithm.is_pair()
+            && !class.holders.is_empty()
+            && class.holders.iter().all(|member| only_imports(tokens[member], class.algorithm))
+    });
+    for key in only_imported.map(|class| class.algorithm).collect::<BTreeSet<_>>() {
+        add(DependencyKind::Creation, &[], &|| key.to_string());
     }
     for (ability, able) in members_by_ability(tokens.iter().map(|(id, token)| (*id, *token))) {
         let (kind, name) = match ability {
@@ -162,7 +182,6 @@ fn find_rows(
             add(kind, &members, &|| name.clone());
         }
     }
-    let mut rows: Vec<_> = rows.into_values().collect();
     rows.sort_by_key(|row| (row.kind == DependencyKind::Unused, row.members.len()));
     rows.truncate(DEPENDENCIES_MAX);
     rows
@@ -211,7 +230,7 @@ mod tests {
         let tokens: Tokens = (1..).map(MemberId).zip([&full, &full, &importing]).collect();
         let rows = |kind, copies, lacking: &[u64]| -> Vec<String> {
             let object =
-                |id| (ObjectId(id), key(kind, Rfc5649), lacking.iter().copied().map(MemberId).collect());
+                |id| (ObjectId(id), key(kind, Rfc5649), |member: MemberId| lacking.contains(&member.0));
             let describe = |row: Dependency| {
                 let members: Vec<_> = row.members.iter().map(|member| member.0).collect();
                 format!("{:?} {members:?} {}/{}", row.kind, row.names.len(), row.count)
@@ -223,6 +242,7 @@ mod tests {
         // The key may not derive.
         let ecdh = "Unused [1, 2] 1/1";
         assert_eq!(rows("ec:p256", 2, &[]), ["Mechanisms [1, 2] 1/1", "Creation [1, 2] 1/1", ecdh]);
+        assert_eq!(rows("ec:p256", 1, &[1, 2]), ["Creation [] 1/1", "Keys [3] 1/1", ecdh]);
         assert_eq!(rows("ec:p256", 9, &[3]), ["Keys [1, 2] 3/9", ecdh]);
         assert_eq!(
             rows("ec:p256", 1, &[1]),

@@ -6,12 +6,13 @@ use super::engine::{transport_hello, transport_identity, unlock};
 use super::{MemberConfig, StartError, open_token};
 use crate::context::roster_of;
 use crate::discovery::SeedAddresses;
-use crate::raft;
 use crate::raft::SurvivingLog;
 use crate::transport::{Links, Peers, pki};
+use crate::{envelope, raft};
 use futures::future::join_all;
 use keyraft_core::domain::{
     CloningKey, ClusterEpoch, FeatureLevel, GroupId, MemberId, MemberInfo, Place, Release, Replication,
+    WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
@@ -19,7 +20,7 @@ use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_state::{Phase, SyncState};
 use openraft::storage::RaftLogStorage;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What the survivor has, what is lost, and reasons not to continue. The operator reads this before
@@ -93,6 +94,10 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         }
         let mut check = check_recovery(&identity, &surviving_log, epoch, &reachable);
         check.warnings.extend(missing_generations(&identity, state));
+        let unsupported = unsupported_keys(config, &identity, &surviving_log, &*store).await;
+        check.warnings.extend(unsupported.unwrap_or_else(|error| {
+            Some(format!("the token of {me} may not support all keys, and cannot be asked: {error}"))
+        }));
         let command = "keyraft force-quorum";
         Ok(Self { identity, surviving_log, check, command, info: None, log, store })
     }
@@ -138,6 +143,51 @@ fn missing_generations(identity: &Identity, state: &keyraft_state::State) -> Vec
             )
         })
         .collect()
+}
+
+/// A warning about the keys that the survivor has joined without. Only their envelopes show their types, so the token is
+/// opened if another member's supports more.
+async fn unsupported_keys(
+    config: &MemberConfig,
+    identity: &Identity,
+    log: &SurvivingLog,
+    store: &dyn Store,
+) -> Result<Option<String>, StartError> {
+    let (me, state) = (identity.member, &log.state);
+    let own = &state.member(me).ok_or(StartError::NotInGroup)?.info.profile;
+    if state.members().map(|(_, row)| &row.info.profile).all(|other| {
+        other.supported_key_types.is_subset(&own.supported_key_types)
+            && other.supported_in_memory.iter().all(|key| own.supports(*key, true).is_ok())
+            && (own.exact_lengths || !other.exact_lengths)
+    }) {
+        return Ok(None);
+    }
+    let token = open_token(config).await?;
+    token.set_group(identity.group);
+    let keys = unlock(&token, identity).await;
+    token.close().await;
+    let (keys, in_log) =
+        (keys?, log.contents.iter().map(|(name, sealed)| (*name, sealed)).collect::<BTreeMap<_, _>>());
+    let needed = state.objects().filter(|(_, row)| row.phase == Phase::Active && row.is_held_by(me));
+    let unsupported = needed.filter_map(|(id, row)| {
+        let name = row.content;
+        let sealed = in_log.get(&name).copied().cloned().or_else(|| store.content(name).ok()?)?;
+        let content = envelope::open(&keys.get(name.generation)?, identity.group, name, &sealed).ok()?;
+        let by_value = content.wrapped.as_ref()?.algorithm == WrapAlgorithm::InEnvelope;
+        own.supports(content.record.algorithm?, by_value).is_err().then(|| id.to_string())
+    });
+    Ok(unsupported_warning(me, &unsupported.collect::<Vec<_>>()))
+}
+
+fn unsupported_warning(me: MemberId, objects: &[String]) -> Option<String> {
+    let count = objects.len();
+    let ids = objects[..count.min(limits::FORCED_NAMED_MAX)].join(", ");
+    (count > 0).then(|| {
+        format!(
+            "the token of {me} does not support {count} of the keys. They cannot be used until a member \
+             joins whose token supports them: {ids}"
+        )
+    })
 }
 
 /// The cloning key of the survivor's token. Its state may still show that of a token that was replaced.
@@ -215,14 +265,7 @@ pub(super) fn check_recovery(
         .filter(|(_, row)| row.phase == Phase::Active && row.excluded.contains_key(&me))
         .map(|(id, _)| id.to_string())
         .collect();
-    if !unsupported.is_empty() {
-        let count = unsupported.len();
-        let ids = unsupported.into_iter().take(limits::FORCED_NAMED_MAX).collect::<Vec<_>>().join(", ");
-        warnings.push(format!(
-            "the token of {me} does not support {count} of the keys. They cannot be used until a member \
-             joins whose token supports them: {ids}"
-        ));
-    }
+    warnings.extend(unsupported_warning(me, &unsupported));
     let places = state.places();
     for (id, name, ..) in &lost {
         let left = places.of(*id);

@@ -1,7 +1,20 @@
 //! Decides which members get a call that a token has refused, and what the caller learns if none executes it. Pure.
 
-use keyraft_core::domain::TokenCapabilities;
+use cryptoki_sys::{
+    CKF_ENCRYPT, CKM_AES_GCM, CKR_ARGUMENTS_BAD, CKR_FUNCTION_REJECTED, CKR_KEY_SIZE_RANGE,
+    CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID,
+};
+use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, TokenCapabilities};
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice, SlotRequest};
+
+/// The codes with which older releases pass on the limits of tokens, without marking them.
+const UNMARKED_LIMITS: [u64; 5] = [
+    CKR_ARGUMENTS_BAD,
+    CKR_FUNCTION_REJECTED,
+    CKR_KEY_SIZE_RANGE,
+    CKR_MECHANISM_INVALID,
+    CKR_MECHANISM_PARAM_INVALID,
+];
 
 /// The search for a member that can execute a request.
 pub(super) struct Delegates<'a> {
@@ -9,15 +22,15 @@ pub(super) struct Delegates<'a> {
     refusal: ApiError,
     /// The request may be wrong, so no token of the same kind as these is asked.
     refused_by: Vec<&'a TokenCapabilities>,
-    /// Why a member that may be able to execute it has not.
-    unavailable: Option<String>,
+    /// The tokens that could not be asked, and why.
+    unavailable: Vec<(Option<&'a TokenCapabilities>, String)>,
 }
 
 impl<'a> Delegates<'a> {
     /// Begins with the refusal of the member that has this token.
     pub fn new(request: &'a SlotRequest, token: Option<&'a TokenCapabilities>, refusal: ApiError) -> Self {
         let refused_by = token.filter(|_| refusal.is_token_limit()).into_iter().collect();
-        Self { request, refusal, refused_by, unavailable: None }
+        Self { request, refusal, refused_by, unavailable: Vec::new() }
     }
 
     /// False if a token is known to refuse the request.
@@ -25,6 +38,13 @@ impl<'a> Delegates<'a> {
         let key_use = self.request.key_use();
         key_use.is_none_or(|(mechanism, function)| token.missing_ability(mechanism, function).is_none())
             && !self.refused_by.iter().any(|refusing| refusing.is_same_kind(token))
+            && !(self.refusal.is_token_limit() && token.generates_ivs() && self.encrypts_by(CKM_AES_GCM))
+    }
+
+    fn encrypts_by(&self, number: u64) -> bool {
+        self.request
+            .key_use()
+            .is_some_and(|(mechanism, function)| (mechanism.number, function) == (number, CKF_ENCRYPT))
     }
 
     /// Adds the error of a member. Returns it if it is the final result.
@@ -35,24 +55,34 @@ impl<'a> Delegates<'a> {
                 self.refusal = failure;
             }
         } else if failure.retry_advice() != RetryAdvice::Fail {
-            self.unavailable = Some(failure.message);
+            self.unavailable.push((token, failure.message));
         } else if failure.kind != FailureKind::Unsupported {
-            return Some(failure);
+            if token.is_none_or(TokenCapabilities::has_tested_parameters)
+                || !UNMARKED_LIMITS.contains(&failure.ckr())
+            {
+                return Some(failure);
+            }
+            if !self.refusal.is_token_limit() {
+                self.refusal = failure.token_limit();
+            }
         }
         None
     }
 
     /// The error if no member has executed the request.
     pub fn end(self) -> ApiError {
-        let refusal = self.refusal;
-        match self.unavailable {
-            // A wrong request must not wait for a member that is down.
-            _ if refusal.is_token_limit() => refusal,
+        let refusal = &self.refusal;
+        match self.unavailable.iter().rfind(|(token, _)| token.is_none_or(|token| self.may_execute(token))) {
+            // The caller need not wait, because it can choose the IV itself.
+            _ if self.encrypts_by(CKM_KEYRAFT_AES_GCM) => {
+                ApiError::pkcs11(CKR_MECHANISM_INVALID, format!("{refusal}. No other member can do this now"))
+            }
             // Callers repeat the call after this kind, and do not count it against this member.
-            Some(why) => ApiError::new(
+            Some((_, why)) => ApiError::new(
                 FailureKind::NotPrimary { primary: None },
                 format!("{refusal}. No other member can do this now: {why}"),
             ),
+            None if refusal.is_token_limit() => self.refusal,
             None => ApiError::new(FailureKind::Refused, format!("{refusal}. No other member can do this")),
         }
     }
@@ -62,7 +92,7 @@ impl<'a> Delegates<'a> {
 mod tests {
     use super::*;
     use crate::virtual_slot::mechanisms::tests::token;
-    use cryptoki_sys::{CKR_ARGUMENTS_BAD, CKR_KEY_SIZE_RANGE, CKR_SIGNATURE_INVALID};
+    use cryptoki_sys::CKR_SIGNATURE_INVALID;
 
     #[test]
     fn refused_parameter_is_tried_once_for_each_kind_of_token_and_keeps_its_code() {
@@ -86,5 +116,35 @@ mod tests {
         assert_eq!(delegates.end().retry_advice(), RetryAdvice::RetryElsewhere);
         let wrong = ApiError::pkcs11(CKR_SIGNATURE_INVALID, "wrong");
         assert_eq!(begin().add(None, wrong.clone()), Some(wrong));
+    }
+
+    #[test]
+    fn refused_parameter_waits_only_for_another_kind_of_token() {
+        let (older, other, request) = (token(&[], false), token(&[], true), SlotRequest::Info);
+        let mut own = older.clone();
+        own.record_parameters(&[], false);
+        for (away, advice) in
+            [(&own, RetryAdvice::Fail), (&older, RetryAdvice::Fail), (&other, RetryAdvice::RetryElsewhere)]
+        {
+            let refusal = ApiError::pkcs11(CKR_MECHANISM_PARAM_INVALID, "refused").token_limit();
+            let mut delegates = Delegates::new(&request, Some(&own), refusal);
+            assert_eq!(delegates.add(Some(away), ApiError::new(FailureKind::Busy, "busy")), None);
+            assert_eq!(delegates.end().retry_advice(), advice);
+        }
+    }
+
+    #[test]
+    fn refusal_of_an_older_release_does_not_end_the_search() {
+        let (older, request) = (token(&[], false), SlotRequest::Info);
+        let mut newer = older.clone();
+        newer.record_parameters(&[], false);
+        for code in [CKR_MECHANISM_INVALID, CKR_ARGUMENTS_BAD] {
+            let mut delegates =
+                Delegates::new(&request, None, ApiError::new(FailureKind::Unsupported, "it cannot"));
+            assert_eq!(delegates.add(Some(&older), ApiError::pkcs11(code, "refused")), None);
+            assert!(delegates.may_execute(&newer));
+            assert!(delegates.add(Some(&newer), ApiError::pkcs11(code, "wrong")).is_some());
+            assert_eq!(delegates.end().ckr(), code);
+        }
     }
 }

@@ -81,8 +81,10 @@ impl Objects {
             let may_differ = !has_same_kind(&state, member, *by)
                 || !row.info.profile.fips && call.request.key_use().is_some();
             if may_differ && delegates.may_execute(&row.info.profile) {
-                delegates
-                    .add(None, ApiError::new(FailureKind::NotInSync, format!("{member} is not in sync")));
+                delegates.add(
+                    token(member),
+                    ApiError::new(FailureKind::NotInSync, format!("{member} is not in sync")),
+                );
             }
         }
         for member in members {

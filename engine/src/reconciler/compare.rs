@@ -50,6 +50,8 @@ pub(super) struct Differences {
     pub plan: Plan,
     /// Those whose entry in the index is missing, old or superfluous.
     pub outdated: Vec<ObjectId>,
+    /// True if a member is excluded from one of the objects.
+    pub has_exclusions: bool,
 }
 
 /// Why the index does not have the current version of an object.
@@ -74,11 +76,13 @@ impl Replica {
             let imported_version = |id| self.token.imported_version(id);
             let is_deleted_here = |id| self.local_changes.is_deleted(id);
             let plan = plan(state, self.me, imported_version, is_deleted_here, &compared, confirmed);
-            let is_current = |id: ObjectId| {
-                state.object(id).is_some_and(|object| self.index.version(id) == Some(object.content.version))
+            let mut has_exclusions = false;
+            let mut is_current = |id: ObjectId| {
+                let object = state.object(id).inspect(|object| has_exclusions |= !object.excluded.is_empty());
+                object.is_some_and(|object| self.index.version(id) == Some(object.content.version))
             };
             let outdated: Vec<ObjectId> = compared.iter().copied().filter(|id| !is_current(*id)).collect();
-            Differences { compared, plan, outdated }
+            Differences { compared, plan, outdated, has_exclusions }
         })
     }
 

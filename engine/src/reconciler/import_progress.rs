@@ -41,6 +41,9 @@ struct Inner {
     reconcile_failures: BTreeMap<ObjectId, ReconcileFailure>,
     /// Existing keys of types that the token lacks. They may be many, and trying them again is useless.
     unsupported: BTreeMap<ObjectId, UnsupportedReason>,
+    /// Refused keys that the group allows this member to lack. Only a new comparison tries them again.
+    allowed_refusals: BTreeMap<ObjectId, ReconcileFailure>,
+    has_seen_exclusions: bool,
     token: TokenHealth,
 }
 
@@ -55,6 +58,8 @@ impl Default for Progress {
                 pending: Vec::new(),
                 reconcile_failures: BTreeMap::new(),
                 unsupported: BTreeMap::new(),
+                allowed_refusals: BTreeMap::new(),
+                has_seen_exclusions: false,
                 token: TokenHealth::Healthy,
             }),
         }
@@ -77,6 +82,45 @@ impl Progress {
         self.inner.lock().reconcile_failures.clone()
     }
 
+    /// The same with the refusals that the group allows, which may be many.
+    pub fn all_failures(&self) -> BTreeMap<ObjectId, ReconcileFailure> {
+        let inner = self.inner.lock();
+        inner
+            .allowed_refusals
+            .iter()
+            .chain(&inner.reconcile_failures)
+            .map(|(id, row)| (*id, row.clone()))
+            .collect()
+    }
+
+    pub(super) fn allow_refusals(&self, refusals: Vec<(ObjectId, ReconcileFailure)>) {
+        self.inner.lock().allowed_refusals.extend(refusals);
+    }
+
+    /// Makes the allowed refusals among some objects, or all, failures again, and returns them.
+    pub(super) fn retry_refusals(
+        &self,
+        among: Option<&BTreeSet<ObjectId>>,
+    ) -> BTreeMap<ObjectId, ReconcileFailure> {
+        let Inner { allowed_refusals: allowed, reconcile_failures, .. } = &mut *self.inner.lock();
+        let retried = match among.filter(|_| !allowed.is_empty()) {
+            Some(objects) => objects.iter().filter_map(|id| allowed.remove_entry(id)).collect(),
+            None => std::mem::take(allowed),
+        };
+        reconcile_failures.extend(retried.clone());
+        retried
+    }
+
+    pub(super) fn note_exclusions(&self) {
+        self.inner.lock().has_seen_exclusions = true;
+    }
+
+    /// False if the log excludes no member from a key, and this token has the types of all keys.
+    pub fn may_have_partial_keys(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.has_seen_exclusions || !inner.unsupported.is_empty()
+    }
+
     /// The number of existing keys whose type the token lacks. They are not among the failures.
     pub fn unsupported_count(&self) -> usize {
         self.inner.lock().unsupported.len()
@@ -87,7 +131,10 @@ impl Progress {
         let inner = self.inner.lock();
         let refused = inner.reconcile_failures.get(&object).filter(|failure| failure.refused);
         let unsupported = || inner.unsupported.get(&object).map(|why| why.for_existing_key());
-        refused.map(|failure| failure.reason.clone()).or_else(unsupported)
+        refused
+            .or(inner.allowed_refusals.get(&object))
+            .map(|failure| failure.reason.clone())
+            .or_else(unsupported)
     }
 
     /// One of the keys with a [`Progress::refusal`], preferably of an unsupported type, and the number of all.

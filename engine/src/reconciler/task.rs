@@ -12,7 +12,9 @@ use crate::raft::UncommittedObject;
 use crate::telemetry::{LogThrottle, Metrics};
 use crate::timer::ticks;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, Residency, UnsupportedReason};
+use keyraft_core::domain::{
+    ContentKey, EnvelopeContent, LogIndex, ObjectId, PartialKeys, Residency, UnsupportedReason,
+};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
@@ -143,6 +145,14 @@ impl Reconciler {
         let due = backlog.reconcile_failures.iter().filter(|(_, t)| t.next <= now).map(|(id, _)| *id);
         scope.objects.extend(due);
         let mut differences = self.compare(scope).await;
+        if differences.has_exclusions {
+            self.progress.note_exclusions();
+        }
+        let allows_refusals =
+            self.replica.state.read(|state| state.options().partial_keys == PartialKeys::Allow);
+        backlog
+            .reconcile_failures
+            .extend(self.progress.retry_refusals(allows_refusals.then_some(&differences.compared)));
         backlog.failed.clear();
         backlog.unconfirmed.extend(&differences.plan.unconfirmed);
         let (outdated, steps) = (std::mem::take(&mut differences.outdated), &mut differences.plan.steps);
@@ -166,6 +176,9 @@ impl Reconciler {
         self.import_uncommitted(&mut uncommitted).await;
         let failed = std::mem::take(&mut backlog.failed);
         backlog.reconcile_failures.retain(|id, _| failed.contains(id) || !differences.compared.contains(id));
+        if allows_refusals {
+            self.stop_retrying_refusals(&failed, backlog);
+        }
         let me = self.replica.me;
         let (pending, may_lack) = self.replica.state.read(|state| {
             let is_needed = |id| state.object(id).is_some_and(|row| row.is_held_by(me));
@@ -181,6 +194,21 @@ impl Reconciler {
             });
         self.progress.note_round(scanned, pending, backlog.reconcile_failures.clone(), is_complete);
         differences
+    }
+
+    /// Takes the existing keys that the token keeps refusing out of the backlog, so that later rounds do no work for them.
+    fn stop_retrying_refusals(&self, failed: &BTreeSet<ObjectId>, backlog: &mut Backlog) {
+        let take = |id: &ObjectId| {
+            backlog
+                .reconcile_failures
+                .get(id)
+                .filter(|row| row.refused && row.tries >= limits::REFUSALS_MIN)?;
+            self.replica
+                .state
+                .read(|state| state.object(*id).filter(|row| row.phase == Phase::Active).map(drop))?;
+            backlog.reconcile_failures.remove_entry(id)
+        };
+        self.progress.allow_refusals(failed.iter().filter_map(take).collect());
     }
 
     /// Imports and indexes new objects while their entries are being committed. Failures are ignored: the import is repeated
@@ -472,5 +500,17 @@ mod tests {
         assert!(is_sent(report(10, &[(2, ObjectStatus::Held)]), 10));
         assert!(is_sent(report(10, &[(1, ObjectStatus::Dropped)]), 10));
         assert!(is_sent(Report { stuck: true, ..before.clone() }, 10));
+    }
+
+    #[test]
+    fn allowed_refusal_is_shown_but_retried_only_when_compared_or_forbidden() {
+        let (progress, next) = (Progress::default(), MemberClock::default().now());
+        let refusal =
+            |id| (ObjectId(id), ReconcileFailure { reason: "no".into(), tries: 3, refused: true, next });
+        progress.allow_refusals(vec![refusal(1), refusal(2)]);
+        assert!(progress.reconcile_failures().is_empty() && progress.refusal(ObjectId(1)).is_some());
+        assert_eq!(progress.retry_refusals(Some(&[ObjectId(2), ObjectId(3)].into())), [refusal(2)].into());
+        assert_eq!(progress.all_failures().len(), 2);
+        assert_eq!(progress.retry_refusals(None), [refusal(1)].into());
     }
 }

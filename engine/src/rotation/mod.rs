@@ -19,7 +19,7 @@ use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, RetryAdvice, RotationAnswer, RotationRequest};
 use keyraft_state::{Command, RotationChange};
-use keyraft_token::Token;
+use keyraft_token::{Token, TokenTimeouts};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -70,9 +70,7 @@ impl Rotation {
         if to == self.cx.me {
             return self.answer_rotation_request(to, request).await;
         }
-        // Rewrapping writes to a token, so it gets all the time that is configured beyond the default.
-        let limit = self.cx.timeouts.use_key + self.cx.timeouts.write.saturating_sub(limits::IMPORT);
-        self.cx.call_member(to, calls::rotation(request), limit).await
+        self.cx.call_member(to, calls::rotation(request), rewrap_limit(self.cx.timeouts)).await
     }
 
     /// The first successful answer of this member or another in-sync member. Otherwise this member's error,
@@ -102,4 +100,9 @@ impl Rotation {
         let proposal = Box::pin(self.cx.propose_simple(Command::Rotation(change)));
         self.cx.run_until(self.cx.clock.now() + limits::OVERALL, proposal).await.map(drop)
     }
+}
+
+/// The time for another member to rewrap a key. That writes to a token, so it gets all that is configured beyond the default.
+pub(crate) fn rewrap_limit(timeouts: TokenTimeouts) -> std::time::Duration {
+    timeouts.use_key + timeouts.write.saturating_sub(limits::IMPORT)
 }

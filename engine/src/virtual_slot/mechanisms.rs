@@ -2,17 +2,38 @@
 
 use cryptoki_sys::{CKF_HW, CKM_RSA_PKCS_KEY_PAIR_GEN};
 use keyraft_core::domain::{
-    FeatureLevel, MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS,
+    FeatureLevel, MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS, fips,
 };
-use keyraft_state::{State, SyncState};
+use keyraft_state::State;
 use std::collections::BTreeMap;
 
-/// The mechanisms of the group's slot: those of the members in sync. A token that generates IVs always counts, because
-/// an application that relies on it would otherwise encrypt with its zeroed IV.
+/// The mechanisms of the group's slot. Members that are away count, because applications cache the list.
 pub fn of_group(state: &State) -> Vec<MechanismInfo> {
-    let rows = state.members().map(|(_, row)| row);
-    let serving = rows.filter(|row| row.sync_state == SyncState::InSync || row.info.profile.generates_ivs());
-    offered(serving.map(|row| &row.info.profile), state.feature_level())
+    let tokens: Vec<_> = state.members().map(|(_, row)| &row.info.profile).collect();
+    accepted_by_all(&tokens, state.feature_level())
+}
+
+/// Members of older releases refuse what not all tokens have, apart from what those in FIPS mode delegate.
+fn accepted_by_all(tokens: &[&TokenCapabilities], level: FeatureLevel) -> Vec<MechanismInfo> {
+    let all = offered(tokens.iter().copied(), level);
+    if tokens.iter().all(|token| token.has_tested_parameters()) {
+        return all;
+    }
+    let common = |info: MechanismInfo| {
+        let is_delegated = !fips::is_fully_approved(info.number) && tokens.iter().any(|token| !token.fips);
+        let mut executing = tokens.iter().filter(|token| !(token.fips && is_delegated));
+        executing.try_fold(info, |ours, token| {
+            let theirs = SupportedMechanism::offer(token.mechanism(ours.number)?)?;
+            let (min_key, max_key) = (ours.min_key.max(theirs.min_key), ours.max_key.min(theirs.max_key));
+            SupportedMechanism::offer(MechanismInfo {
+                min_key,
+                max_key,
+                flags: ours.flags & theirs.flags,
+                ..ours
+            })
+        })
+    };
+    all.into_iter().filter_map(common).collect()
 }
 
 /// The mechanisms of a slot with these members, in a group at this level, by number. Each has the key sizes and the
@@ -105,5 +126,16 @@ pub(crate) mod tests {
         assert_eq!(found, [info(0, 2048, 4096, 0x1_0000), rsa, ecdsa]);
         assert_eq!(offered([].iter(), FeatureLevel::FIRST), []);
         assert_eq!(with_weak_keys(found), [info(0, 1024, 4096, 0x1_0000), rsa, ecdsa]);
+    }
+
+    #[test]
+    fn slot_offers_what_members_share_until_all_are_upgraded() {
+        let [md5, ecdsa, hashed] =
+            [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
+        let (mut weak, mut strong) = (token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false));
+        strong.record_parameters(&[], false);
+        assert_eq!(accepted_by_all(&[&weak, &strong], FeatureLevel::FIRST), [md5, ecdsa]);
+        weak.record_parameters(&[], false);
+        assert_eq!(accepted_by_all(&[&weak, &strong], FeatureLevel::FIRST), [md5, ecdsa, hashed]);
     }
 }

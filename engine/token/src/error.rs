@@ -166,7 +166,7 @@ pub enum TokenError {
     NotApproved(&'static str),
     /// The token does not encrypt with an IV of the caller.
     #[error(
-        "the token generates the IVs of AES-GCM: pass 12 zero bytes to a current module, or leave the IV to keyraft"
+        "the token generates the IVs of AES-GCM: set generate_ivs = true in client.toml and pass 12 zero bytes"
     )]
     GeneratesIvs,
     /// A key in the token differs from the original.

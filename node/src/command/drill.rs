@@ -32,6 +32,10 @@ pub(super) async fn run(
     if !options.force {
         check_healthy(&before)?;
     }
+    if let Some(primary) = before.primary {
+        // It keeps serving during the drill, which therefore does not show this part of its loss.
+        super::dependencies::warn_if_last(client, &before, primary).await;
+    }
     let objects = client.objects()?;
     let label = format!("keyraft-drill-{:016x}", objects.nonce());
     let pair = NewObject::Generated(KeyAlgorithm::Ec(Curve::P256));

@@ -50,7 +50,7 @@ pub(super) fn new_epoch_output(result: &RecoveryCheck, text: String, lost: &Valu
 }
 
 /// Asks the operator to type the group's id.
-fn confirm(group: &str, mut input: impl BufRead) -> Result<(), CommandError> {
+pub(super) fn confirm(group: &str, mut input: impl BufRead) -> Result<(), CommandError> {
     eprint!("Nothing has been changed yet. To continue, type the group's id: ");
     let mut typed = String::new();
     input.read_line(&mut typed).map_err(|e| CommandError::io("reading standard input", &e))?;

@@ -1,5 +1,6 @@
 //! Commands for the group and its members.
 
+use super::dependencies::dependencies;
 use super::member_lookup::{find_member, find_optional_member};
 use super::member_roles;
 use super::places::{forget_member, remove_member};
@@ -14,7 +15,6 @@ use keyraft_core::domain::{
     DirectChanges, GroupOption, OPTIONS, ObjectId, PartialKeys, Role, ServiceMode, ServingRole, WeakKeys,
 };
 use keyraft_core::limits;
-use keyraft_engine::member::Dependencies;
 use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
 use serde_json::json;
 use std::io::IsTerminal;
@@ -92,12 +92,6 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
     Ok(Risks { places: places?, dependencies: dependencies?, dependents, copies, is_copy: false })
-}
-
-/// Empty if this caller has no permission, or the member runs an older release.
-async fn dependencies(client: Requests<'_>, group: &GroupStatus) -> Result<Dependencies, CommandError> {
-    let lines = client.request_if_allowed(group, typed::dependencies()).await?.unwrap_or_default();
-    Ok(lines.first().and_then(|line| Dependencies::from_line(line)).unwrap_or_default())
 }
 
 /// `check` of a running member. Dependencies are notes, and do not change its exit code.

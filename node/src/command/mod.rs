@@ -5,6 +5,7 @@ pub(crate) mod audit; // `audit`
 pub(crate) mod backup; // `backup`
 mod client; // applications with a certificate
 mod credentials; // writes the folder of an application or an operator
+mod dependencies; // what only some members can do
 mod domain; // cloning domains
 mod drill; // `drill`
 pub(crate) mod force_quorum; // `force-quorum`

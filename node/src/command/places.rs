@@ -1,5 +1,7 @@
 //! `member remove` and `member forget`, which leave and drop vacant places.
 
+use super::dependencies::warn_if_last;
+use super::force_quorum::confirm;
 use super::member_lookup::find_member;
 use crate::cli::MemberName;
 use crate::exit::{CommandError, Exit};
@@ -7,6 +9,7 @@ use crate::member_client::Requests;
 use crate::output::{self, CommandOutput, SingleMember};
 use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, Places};
 use keyraft_protocol::{ClientRequest, typed};
+use std::io::{IsTerminal, stderr, stdin};
 
 /// `member remove`.
 pub(super) async fn remove_member(
@@ -16,6 +19,11 @@ pub(super) async fn remove_member(
     let member = find_member(client, member).await?;
     let mut rest = client.status().await?;
     let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
+    let mut warnings = warn_if_last(client, &rest, member).await;
+    if !warnings.is_empty() && stdin().is_terminal() && stderr().is_terminal() {
+        eprintln!("If you continue, {member} is removed from group {}.", rest.group);
+        confirm(&rest.group.to_string(), stdin().lock())?;
+    }
     // Asked before the removal, because this member may be the removed one.
     let mut places = client.places(&rest).await?;
     rest.members.retain(|row| row.member != member);
@@ -26,7 +34,7 @@ pub(super) async fn remove_member(
     let mut view = CommandOutput::done(format!(
         "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
     ));
-    let mut warnings = output::domain_warnings(&rest);
+    warnings.extend(output::domain_warnings(&rest));
     let left = places.of(member);
     if let Some(name) = name.filter(|_| rest.feature_level >= FeatureLevel::THIRD) {
         places.vacate(member, &name);

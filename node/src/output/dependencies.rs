@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 pub struct DependencyView<'a> {
     rows: Vec<(&'a Dependency, Vec<MemberId>)>,
     importing: &'a [MemberId],
+    /// The serving members of which it is not known which keys they lack.
+    silent: Vec<MemberId>,
 }
 
 impl<'a> DependencyView<'a> {
@@ -18,7 +20,56 @@ impl<'a> DependencyView<'a> {
     pub fn new(all: &'a Dependencies, serves: impl Fn(MemberId) -> bool) -> Self {
         let serving =
             |row: &Dependency| row.members.iter().copied().filter(|member| serves(*member)).collect();
-        Self { rows: all.rows.iter().map(|row| (row, serving(row))).collect(), importing: &all.importing }
+        Self {
+            rows: all.rows.iter().map(|row| (row, serving(row))).collect(),
+            importing: &all.importing,
+            silent: all.silent.iter().copied().filter(|member| serves(*member)).collect(),
+        }
+    }
+
+    /// What the group would lose with a member, one sentence each.
+    pub fn lost_with(&self, member: MemberId) -> Vec<String> {
+        let sentence = |row: &Dependency| {
+            let (what, names) = (counted_noun(row), examples(row.names.iter(), row.count));
+            let verb = if row.kind == Kind::Creation { "wrap" } else { "use" };
+            let rotation = if row.kind == Kind::Mechanisms {
+                ""
+            } else {
+                ". Without it, no rotation of the SMK can finish"
+            };
+            format!("{member} is the last member that can {verb} {what}: {names}{rotation}")
+        };
+        self.counted().filter(|(row, _)| row.members == [member]).map(|(row, _)| sentence(row)).collect()
+    }
+
+    /// The keys that no member holds, and those that hold up a rotation.
+    pub(super) fn problems(&self, is_rotating: bool) -> Vec<String> {
+        let problem = |row: &Dependency| {
+            let verb = match row.kind {
+                Kind::Keys => "use",
+                Kind::Creation if is_rotating => "wrap",
+                _ => return None,
+            };
+            let (what, names) = (counted_noun(row), examples(row.names.iter(), row.count));
+            let rotation = if is_rotating { "the rotation cannot finish, because " } else { "" };
+            Some(format!(
+                "{rotation}no member can {verb} {what}: {names}. Add a member that can, or delete such keys"
+            ))
+        };
+        self.rows
+            .iter()
+            .filter(|(row, _)| row.members.is_empty())
+            .filter_map(|(row, _)| problem(row))
+            .collect()
+    }
+
+    fn uncertainty(&self) -> Option<String> {
+        (!self.silent.is_empty()).then(|| {
+            format!(
+                "{} did not report in time, and may lack keys: see 'keyraft coverage'",
+                ids(&self.silent).join(", ")
+            )
+        })
     }
 
     /// Adds the notes to the output of a command that has no others.
@@ -56,29 +107,36 @@ impl<'a> DependencyView<'a> {
         notes.extend(self.importing.iter().map(|member| {
             format!("{member} is an importing member: it uses key types that another member must create and rewrap")
         }));
+        notes.extend(self.uncertainty());
         notes
     }
 
     /// What is lost now, or else what the loss of one member would take away.
     pub(super) fn effect(&self) -> Option<String> {
-        let (row, serving) = self.counted().min_by_key(|(row, serving)| (serving.len(), row.kind))?;
+        let Some((row, serving)) = self.counted().min_by_key(|(row, serving)| (serving.len(), row.kind))
+        else {
+            return self.uncertainty();
+        };
         let (what, verb) = (counted_noun(row), if row.kind == Kind::Creation { "created" } else { "used" });
         match serving[..] {
             [] => Some(format!("{what} cannot be {verb} now")),
             [member] => Some(format!("if {member} fails, {what} cannot be {verb}")),
-            _ => None,
+            _ => self.uncertainty(),
         }
     }
 
     /// How many more members may fail before something of these kinds is lost. None if nothing limits that.
     pub(super) fn members_to_spare(&self, kinds: &[Kind]) -> Option<usize> {
         let rows = self.counted().filter(|(row, _)| kinds.contains(&row.kind));
-        rows.map(|(_, serving)| serving.len().saturating_sub(1)).min()
+        let unknown = (kinds.contains(&Kind::Keys) && !self.silent.is_empty()).then_some(0);
+        rows.map(|(_, serving)| serving.len().saturating_sub(1)).chain(unknown).min()
     }
 
-    /// A key that no member can hold, as after a restore into a weaker token, does not depend on any.
+    /// The keys of a type that no member can create are still usable.
     fn counted(&self) -> impl Iterator<Item = &(&'a Dependency, Vec<MemberId>)> {
-        self.rows.iter().filter(|(row, _)| row.kind != Kind::Unused && !row.members.is_empty())
+        self.rows
+            .iter()
+            .filter(|(row, _)| row.kind == Kind::Keys || row.kind != Kind::Unused && !row.members.is_empty())
     }
 }
 

@@ -255,6 +255,7 @@ pub fn status_with_risks(
         ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
     } else {
         problems.extend(findings(status, &rows));
+        problems.extend(dependencies.problems(status.smk.is_rotating()));
         problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
         let outage =
             singles.first().map(SingleMember::effect).or_else(|| dependent_applications::effect(dependents));

@@ -77,8 +77,8 @@ pub(super) unsafe fn optional_mechanism(raw: *const CK_MECHANISM) -> Result<Opti
 /// The same for C_EncryptInit, with the way to replace a zeroed IV of CKM_AES_GCM.
 ///
 /// # Safety
-/// Like [`mechanism`]. On a slot with a token that generates IVs, a zeroed one is writable until the encryption ends, as
-/// that token demands. It is replaced on no other slot.
+/// Like [`mechanism`]. On a slot with `generate_ivs`, a zeroed IV is writable until the encryption ends. It is
+/// replaced on no other slot.
 pub(super) unsafe fn encryption_mechanism(
     raw: *const CK_MECHANISM,
 ) -> Result<(Option<Mechanism>, Option<ReturnIv>)> {

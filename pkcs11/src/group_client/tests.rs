@@ -24,6 +24,7 @@ fn group(members: &[SimulatedMember]) -> GroupConfig {
         weights: BTreeMap::new(),
         replay_bytes_max: 100,
         ha_only: true,
+        generate_ivs: false,
     }
 }
 

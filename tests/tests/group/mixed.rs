@@ -298,3 +298,11 @@ async fn calls_are_delegated_without_a_quorum() {
     group.kill(3);
     check_session_keys(&group).await;
 }
+
+#[tokio::test]
+async fn absence_of_the_strong_member_takes_no_mechanism_from_the_list() {
+    let mut group = Group::form(&[SoftHsm, SoftHsm, Embedded]).await;
+    group.stop(2).await;
+    group.wait_members_report(&[0, 1], 2).await;
+    assert!(mechanisms(&group.members[0]).await.iter().any(|info| info.number == CKM_AES_OFB));
+}

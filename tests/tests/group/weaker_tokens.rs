@@ -4,9 +4,10 @@ use keyraft_client::objects::NamedMechanism;
 use keyraft_core::domain::{KeyAlgorithm, UseKind};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, Shim};
+use keyraft_tests::backups::{new_key, restore};
 use keyraft_tests::commands::{make_primary, run};
 use keyraft_tests::keys::{
-    DATA, check_usable, create_at, use_key, wait_for_partial_coverage, wait_replicated,
+    CreatedKey, DATA, check_usable, create_at, use_key, wait_for_partial_coverage, wait_replicated,
 };
 use keyraft_tests::{Group, eventually};
 use serde_json::json;
@@ -18,12 +19,13 @@ const CREATE_TOKEN: [&str; 3] = ["--create-token", "--so-pin-file", "so-pin"];
 async fn form_without_second() -> Group {
     let mut group = Group::prepare(&[Embedded, Shim]);
     let second = group.members.pop().expect("is prepared");
-    group.create_group().await;
+    let (public, _) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
     group.members.push(second);
     group
 }
 
-async fn wait_for_status(group: &Group, exit: Exit, parts: &[&str]) {
+pub async fn wait_for_status(group: &Group, exit: Exit, parts: &[&str]) {
     eventually(async || {
         let output = group.run(0, &["status"]).await;
         let is_shown =
@@ -31,6 +33,26 @@ async fn wait_for_status(group: &Group, exit: Exit, parts: &[&str]) {
         if is_shown { Ok(()) } else { Err(output.text()) }
     })
     .await;
+}
+
+/// Restores the backup into SoftHSM, and then recovers into another such token. Neither can hold the key 'ed'.
+async fn check_restores(old: &Group, usable: &CreatedKey) {
+    let [backup, key] = ["backup", "recovery.key"].map(|name| old.path(name).display().to_string());
+    let mut group = Group::prepare(&[Shim]);
+    for command in
+        [restore(&backup, &key).to_vec(), [["recover", "--recovery-key", &key], CREATE_TOKEN].concat()]
+    {
+        group.json(0, &command).await;
+        group.start(0).await;
+        wait_for_status(&group, Exit::Degraded, &["cannot finish, because no member can use 1 key: 'ed'"])
+            .await;
+        check_usable(&group.members[0].socket, usable, group.status(0).await.answered_by, &[]).await;
+        group.stop(0).await;
+        let tokens = group.members[0].token(Shim);
+        std::fs::remove_dir_all(&tokens)
+            .and_then(|()| std::fs::create_dir(&tokens))
+            .expect("the token is lost");
+    }
 }
 
 #[tokio::test]
@@ -61,6 +83,21 @@ async fn token_without_an_existing_key_type_is_refused_or_serves_the_other_keys(
         assert_eq!((&keys["kind"], &keys["members"]), (&json!("keys"), &json!(["m1"])), "{output}");
         assert!(mechanisms["names"].to_string().contains("CKM_AES_OFB"), "{output}");
     }
+
+    run(&group, 0, "backup create backup", Exit::Done).await;
+    make_primary(&group, 0).await;
+    let drill = group.run(0, &["drill", "--seconds", "3"]).await;
+    assert!(drill.stderr.contains("m1 is the last member that can use 1 key: 'ed'"), "{}", drill.text());
+    for index in [1, 0] {
+        group.stop(index).await;
+    }
+    let unconfirmed = run(&group, 1, "force-quorum", Exit::Refused).await;
+    assert!(unconfirmed.contains("m2 does not support 1 of the keys"), "{unconfirmed}");
+    check_restores(&group, &aes).await;
+    for index in [0, 1] {
+        group.start(index).await;
+    }
+    group.wait_in_sync().await;
 
     run(&group, 0, "option set partial_keys refuse", Exit::Done).await;
     wait_for_status(&group, Exit::Degraded, &["2 of 2 members serve", "could not import"]).await;

@@ -54,6 +54,9 @@ pub(super) struct GroupTable {
     pub replay_bytes_max: Option<usize>,
     /// With `false`, each member also has a slot of its own. The default is `true`.
     pub ha_only: Option<bool>,
+    /// With `true`, the module replaces an IV of 12 zero bytes for encryption by CKM_AES_GCM with a fresh one, and
+    /// writes it to the application's `pIv`. The default is `false`.
+    pub generate_ivs: Option<bool>,
     /// With `true`, only the members in this file are used, and none that the group or a host configuration
     /// names. The default is `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

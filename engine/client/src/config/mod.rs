@@ -63,6 +63,8 @@ pub struct GroupConfig {
     pub replay_bytes_max: usize,
     /// True if its members have no slots of their own.
     pub ha_only: bool,
+    /// True if a zeroed IV of AES-GCM asks the module for a fresh one.
+    pub generate_ivs: bool,
 }
 
 impl GroupConfig {
@@ -253,6 +255,7 @@ pub fn parse(text: &str, dir: &Path) -> Result<Config, String> {
             weights,
             replay_bytes_max,
             ha_only,
+            generate_ivs: table.generate_ivs.unwrap_or(false),
         };
         check_weights(&group)?;
         groups.push(group);

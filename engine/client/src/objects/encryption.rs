@@ -1,9 +1,10 @@
 //! Encryption for callers that leave the IV to keyraft.
 
 use super::{ObjectClient, SendRequest};
+use crate::health::CallClass;
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID};
-use keyraft_core::domain::{GENERATED_IV_BYTES, Mechanism, MemberId, ObjectId, UseKind};
-use keyraft_protocol::{ApiError, SecretBytes};
+use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MemberId, ObjectId, UseKind};
+use keyraft_protocol::{ApiError, SecretBytes, SlotRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Encrypts with a mechanism that contains the random `iv`. If the tokens accept only their own IVs, `iv` is
@@ -21,19 +22,46 @@ impl<R: SendRequest> ObjectClient<R> {
         let Some(generating) = mechanism.with_generated_iv() else {
             return self.use_key(key, UseKind::Encrypt, mechanism, data).await;
         };
-        let refusal = match self.use_key(key, UseKind::Encrypt, mechanism, data.clone()).await {
+        // The random IV would wait for an absent member that accepts it.
+        if self.at.is_none() && self.has_generating_member().await? {
+            match self.encrypt_with_tokens_iv(key, generating.clone(), iv, data.clone()).await {
+                Err(failure) if failure.ckr() == CKR_MECHANISM_INVALID => {}
+                result => return result,
+            }
+        }
+        let result = self.use_key(key, UseKind::Encrypt, mechanism, data.clone()).await;
+        let refusal = match result.inspect_err(|_| *self.generates_ivs.lock() = None) {
             Err(refusal) if refusal.ckr() == CKR_MECHANISM_PARAM_INVALID => refusal,
             result => return result,
         };
-        match self.use_key(key, UseKind::Encrypt, generating, data).await {
-            Ok((mut output, by)) if output.0.len() > GENERATED_IV_BYTES => {
-                *iv = output.0.drain(..GENERATED_IV_BYTES).collect();
-                Ok((output, by))
-            }
-            Ok(_) => Err(ApiError::unexpected_answer()),
+        match self.encrypt_with_tokens_iv(key, generating, iv, data).await {
             // No token generates IVs, so another part of the parameter was refused.
             Err(failure) if failure.ckr() == CKR_MECHANISM_INVALID => Err(refusal),
-            Err(failure) => Err(failure),
+            result => result,
         }
+    }
+
+    async fn encrypt_with_tokens_iv(
+        &self,
+        key: ObjectId,
+        generating: Mechanism,
+        iv: &mut Vec<u8>,
+        data: SecretBytes,
+    ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
+        let (mut output, by) = self.use_key(key, UseKind::Encrypt, generating, data).await?;
+        if output.0.len() <= GENERATED_IV_BYTES {
+            return Err(ApiError::unexpected_answer());
+        }
+        *iv = output.0.drain(..GENERATED_IV_BYTES).collect();
+        Ok((output, by))
+    }
+
+    async fn has_generating_member(&self) -> Result<bool, ApiError> {
+        if let Some(known) = *self.generates_ivs.lock() {
+            return Ok(known);
+        }
+        let info = self.session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
+        let is_offered = info.mechanisms.iter().any(|info| info.number == CKM_KEYRAFT_AES_GCM);
+        Ok(*self.generates_ivs.lock().insert(is_offered))
     }
 }

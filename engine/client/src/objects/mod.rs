@@ -80,12 +80,21 @@ pub struct ObjectClient<R> {
     session: Session,
     /// Operators need no PIN.
     is_operator: bool,
+    /// Whether a member generates IVs, once that was asked. It decides only what is tried first.
+    generates_ivs: parking_lot::Mutex<Option<bool>>,
 }
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Creates a client. `nonce` is a random number that no other client has.
     pub fn new(requests: R, nonce: u64) -> Self {
-        Self { requests, at: None, nonce, session: Session::default(), is_operator: true }
+        Self {
+            requests,
+            at: None,
+            nonce,
+            session: Session::default(),
+            is_operator: true,
+            generates_ivs: None.into(),
+        }
     }
 
     /// Logs in with the group's user PIN, when the first object is needed. Otherwise the requests are those of an

@@ -147,11 +147,13 @@ impl TokenCapabilities {
 
     /// True if both tokens can be expected to refuse the same calls.
     pub fn is_same_kind(&self, other: &Self) -> bool {
+        let are_tested = self.has_tested_parameters() && other.has_tested_parameters();
+        let is_known = |info: &&MechanismInfo| are_tested || info.number != REFUSED_PARAMETERS;
         self.identity.manufacturer == other.identity.manufacturer
             && self.identity.model == other.identity.model
             && (self.fips, self.exact_lengths) == (other.fips, other.exact_lengths)
             && self.supported_key_types == other.supported_key_types
-            && self.mechanisms == other.mechanisms
+            && self.mechanisms.iter().filter(is_known).eq(other.mechanisms.iter().filter(is_known))
     }
 
     /// Adds the result of the test of parameters to the mechanisms.

@@ -294,7 +294,7 @@ fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
             (1, 2),
             "not needed by any existing key: x\u{fffd}",
         ),
-        (Keys, &[], 0, "the primary is m2 ('n2')", (1, 2), "no member can use 2 keys: x\u{fffd} and 1 more"),
+        (Keys, &[], 0, "2 keys cannot be used now", (1, 0), "no member can use 2 keys: x\u{fffd} and 1 more"),
         (Keys, &[1, 3], 0, "the primary is m2 ('n2')", (1, 1), "only m1, m3 can use 2 keys (1 may fail)"),
         (Mechanisms, &[1], 0, "if m1 fails, 2 mechanisms cannot be used", (1, 0), "(none may fail)"),
         (
@@ -308,10 +308,11 @@ fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
         (Keys, &[1, 3], 1, "if m3 fails, 2 keys cannot be used", (0, 0), "(none may fail)"),
         (Keys, &[1], 1, "2 keys cannot be used now", (0, 0), "(none serves now)"),
     ] {
+        let is_well = lost == 0 && !members.is_empty();
         let members = members.iter().copied().map(MemberId).collect();
         let rows =
             vec![keyraft_engine::member::Dependency { kind, members, count: 2, names: vec!["x\x1b".into()] }];
-        let dependencies = Dependencies { rows, importing: vec![MemberId(3)], keys: 5 };
+        let dependencies = Dependencies { rows, importing: vec![MemberId(3)], keys: 5, silent: Vec::new() };
         let reports = [1, 2, 3].map(|id| health(id, (id != lost).then(|| report(TokenHealth::Healthy, &[]))));
         let risks = Risks { dependencies, ..Risks::default() };
         let view = status_with_risks(&group_of(3), Some(&reports), &[], &Callers::default(), &risks, NOW);
@@ -319,6 +320,16 @@ fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
         assert!(first.ends_with(end) && view.text.contains(note), "{}", view.text);
         assert_eq!(view.json["members_to_spare"], json!({"changes": spare.0, "uses": spare.1}), "{first}");
         assert_eq!(view.json["well"], spare.0 > 0 && spare.1 > 0, "{first}");
-        assert_eq!(status_exit(&view), if lost == 0 { Exit::Done } else { Exit::Degraded });
+        assert_eq!(status_exit(&view), if is_well { Exit::Done } else { Exit::Degraded });
     }
+}
+
+#[test]
+fn member_that_does_not_list_its_failures_in_time_does_not_count_as_holding_everything() {
+    let reports = [1, 2, 3].map(|id| health(id, Some(report(TokenHealth::Healthy, &[]))));
+    let dependencies = Dependencies { silent: vec![MemberId(3)], ..Dependencies::default() };
+    let risks = Risks { dependencies, ..Risks::default() };
+    let view = status_with_risks(&group_of(3), Some(&reports), &[], &Callers::default(), &risks, NOW);
+    assert!(view.json["well"] == false && view.text.contains("m3 did not report in time"), "{}", view.text);
+    assert_eq!(view.json["members_to_spare"], json!({"changes": 1, "uses": 0}));
 }

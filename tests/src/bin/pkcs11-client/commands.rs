@@ -92,6 +92,7 @@ impl CommandRunner {
             "encrypt" => format_value(
                 module.encrypt_zeros(session()?, object()?).map(|ciphertext| format!("{ciphertext:02x?}")),
             ),
+            "export" => format_done(module.check_exports(session()?, is_token_object()?)),
             "oaep" => format_done(module.oaep(session()?, [object()?, number(3)?])),
             "gcm" => format_value(
                 module.gcm(session()?, object()?, [number(3)? as u8; 12]).map(|iv| format!("{iv:?}")),

@@ -1,6 +1,6 @@
 //! Operations with any mechanism and a valid or invalid parameter.
 
-use super::templates::Template;
+use super::templates::{Template, Value};
 use super::{AttributeTemplate, CallError, CallResult, Module, len};
 use cryptoki_sys::*;
 use std::ptr::null_mut;
@@ -81,6 +81,34 @@ impl Module {
         let mechanism = (number, Parameter::Structure((&raw mut parameter).cast(), size_of::<P>()));
         let ciphertext = self.run(session, OperationKind::Encrypt, mechanism, keys[0], b"data")?;
         assert_eq!(self.run(session, OperationKind::Decrypt, mechanism, keys[1], &ciphertext)?, b"data");
+        Ok(())
+    }
+
+    /// Reads a new key, and checks by readable ECDH secrets that wrapping and unwrapping keeps a private key.
+    pub fn check_exports(&self, session: CK_SESSION_HANDLE, stored: bool) -> CallResult<()> {
+        let read = |object, attribute, bytes| {
+            let (rv, mut values) = self.attributes(session, object, &[(attribute, bytes)]);
+            assert_eq!((rv, values[0].0), (CKR_OK, bytes as CK_ULONG));
+            values.remove(0).1
+        };
+        let (on, token) = (|flag| (flag, Value::Flag(true)), (CKA_TOKEN, Value::Flag(stored)));
+        let kind =
+            |class, key| [token, (CKA_CLASS, Value::Number(class)), (CKA_KEY_TYPE, Value::Number(key))];
+        let aes = [&kind(CKO_SECRET_KEY, CKK_AES)[..], &[(CKA_VALUE_LEN, Value::Number(32))]].concat();
+        let readable = [&aes[..], &[on(CKA_EXTRACTABLE), (CKA_SENSITIVE, Value::Flag(false))]].concat();
+        assert_ne!(read(self.generate(session, CKM_AES_KEY_GEN, &readable)?, CKA_VALUE, 32), [0; 32]);
+
+        let private =
+            [kind(CKO_PRIVATE_KEY, CKK_EC), [CKA_SENSITIVE, CKA_EXTRACTABLE, CKA_DERIVE].map(on)].concat();
+        let (public, key) = self.ec_pair(session, &[token], &private)?;
+        let wrapping = [&aes[..], &[CKA_SENSITIVE, CKA_WRAP, CKA_UNWRAP].map(on)].concat();
+        let wrapping = self.generate(session, CKM_AES_KEY_GEN, &wrapping)?;
+        let blob = self.wrap_by(session, CKM_AES_KEY_WRAP_KWP, wrapping, key)?;
+        let copy = self.unwrap_by(session, CKM_AES_KEY_WRAP_KWP, wrapping, &blob, &private)?;
+        let point = read(public, CKA_EC_POINT, 67);
+        let secret =
+            |key| self.derive(session, key, &point[2..], &readable).map(|secret| read(secret, CKA_VALUE, 32));
+        assert_eq!(secret(key)?, secret(copy)?);
         Ok(())
     }
 

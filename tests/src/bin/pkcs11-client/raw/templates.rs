@@ -140,7 +140,17 @@ impl Module {
         wrapping: CK_OBJECT_HANDLE,
         key: CK_OBJECT_HANDLE,
     ) -> CallResult<Vec<u8>> {
-        let (mut mechanism, mut blob) = (plain(CKM_AES_KEY_WRAP), vec![0; 256]);
+        self.wrap_by(session, CKM_AES_KEY_WRAP, wrapping, key)
+    }
+
+    pub(super) fn wrap_by(
+        &self,
+        session: CK_SESSION_HANDLE,
+        number: CK_MECHANISM_TYPE,
+        wrapping: CK_OBJECT_HANDLE,
+        key: CK_OBJECT_HANDLE,
+    ) -> CallResult<Vec<u8>> {
+        let (mut mechanism, mut blob) = (plain(number), vec![0; 256]);
         let mut length = len(&blob);
         call!(
             self,
@@ -158,7 +168,18 @@ impl Module {
         blob: &[u8],
         attributes: &[AttributeTemplate<'_>],
     ) -> CallResult<CK_OBJECT_HANDLE> {
-        let (mut mechanism, mut template) = (plain(CKM_AES_KEY_WRAP), Template::of(attributes));
+        self.unwrap_by(session, CKM_AES_KEY_WRAP, unwrapping, blob, attributes)
+    }
+
+    pub(super) fn unwrap_by(
+        &self,
+        session: CK_SESSION_HANDLE,
+        number: CK_MECHANISM_TYPE,
+        unwrapping: CK_OBJECT_HANDLE,
+        blob: &[u8],
+        attributes: &[AttributeTemplate<'_>],
+    ) -> CallResult<CK_OBJECT_HANDLE> {
+        let (mut mechanism, mut template) = (plain(number), Template::of(attributes));
         let (mut blob, mut key, count) = (blob.to_vec(), 0, template.count());
         call!(
             self,
