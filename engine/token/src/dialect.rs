@@ -210,6 +210,8 @@ impl Dialect {
         // These are policies for a whole class, and testing them with RSA would need another key generation.
         let is_policy = matches!(adaptation, Adaptation::SensitiveOnly | Adaptation::ImportByUnwrapping);
         let scope = scope.map(|scope| Scope { key_type: scope.key_type.filter(|_| !is_policy), ..scope });
+        // A token that ignores one template is trusted with none.
+        let scope = scope.filter(|_| adaptation != Adaptation::ProtectAndCopy);
         if self.allows(adaptation) {
             self.forms.entry(scope).or_default().insert(adaptation);
         }

@@ -4,9 +4,9 @@
 use super::backend::{Handle, Operation};
 use super::error::retry;
 use super::public_key::create_public;
-use super::session::Session;
+use super::session::{Role, Session};
 use super::temp_objects::TempObjects;
-use super::{key_wrap, known_answers};
+use super::{Result, TokenError, key_check, key_wrap, known_answers};
 use cryptoki_sys::{CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKM_AES_GCM, CKM_RSA_PKCS_OAEP};
 use keyraft_core::domain::{
     AttributeType as A, GENERATED_IV_BYTES, KeyAlgorithm, Mechanism, OaepFeature, Parameters,
@@ -14,14 +14,31 @@ use keyraft_core::domain::{
 };
 
 /// Adds the results to the capabilities. Needs no operation with a private key.
-pub(super) fn probe(session: &Session, profile: &mut TokenCapabilities) {
-    let refused = refused_oaep_features(session).unwrap_or_default();
+pub(super) fn probe(session: &Session, profile: &mut TokenCapabilities) -> Result<()> {
+    let mut refused = refused_oaep_features(session).unwrap_or_default();
     let generates_ivs = profile.mechanism(CKM_AES_GCM).is_some() && generates_ivs(session) == Some(true);
+    if !refused.is_empty() {
+        // A refusal counts only if it recurs, after which the device still works.
+        let again = refused_oaep_features(session).unwrap_or_default();
+        refused.retain(|feature| again.contains(feature));
+        let mut temporary = TempObjects::new(session);
+        key_check::encrypt_zeros(
+            session,
+            key_wrap::generate(session, &mut temporary, KeyAlgorithm::Aes { bits: 256 }, true)?.key,
+        )?;
+    }
     profile.record_parameters(&refused, generates_ivs);
+    Ok(())
 }
 
 fn encrypts(session: &Session, mechanism: &Mechanism, key: Handle) -> bool {
-    retry(|| session.run(Operation::Encrypt, mechanism, key, &[0; 16])).is_ok()
+    // A failed operation can invalidate its session.
+    let encrypt = || session.device.open(Role::Worker)?.run(Operation::Encrypt, mechanism, key, &[0; 16]);
+    encrypt()
+        .or_else(
+            |fault| if TokenError::from(fault).is_lasting_refusal() { Err(fault) } else { retry(encrypt) },
+        )
+        .is_ok()
 }
 
 fn refused_oaep_features(session: &Session) -> Option<Vec<OaepFeature>> {

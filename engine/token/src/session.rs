@@ -355,8 +355,12 @@ impl<const N: usize> Call<'_, N> {
         let sent = |form: &Form| (self.adapted(form), self.mechanism.map(|m| adapt_mechanism(form, m)));
         let is_candidate = |adaptation: &Adaptation| match adaptation {
             _ if !may_depend_on_form || !dialect.read().allows(*adaptation) => false,
-            Adaptation::ProtectAndCopy => {
-                self.scope.is_unwrap() && (is_unprotected(error) || dialect.read().has(*adaptation))
+            Adaptation::ProtectAndCopy => self.scope.is_unwrap() && is_unprotected(error),
+            // A key that lacks the usage that it is made for would be accepted, and useless.
+            Adaptation::Omit(usage @ (A::WRAP | A::UNWRAP | A::DECRYPT | A::SIGN | A::DERIVE))
+                if self.templates[N - 1].get_flag(*usage) == Some(true) =>
+            {
+                false
             }
             Adaptation::Omit(_) if !error.is_about_template() && !is_unprotected(error) => false,
             _ => sent(&(&known | &[*adaptation].into())) != sent(&known),

@@ -59,3 +59,23 @@ async fn token_with_its_own_number_that_ignores_templates_stores_only_protected_
         assert!(flags.trim().starts_with("sensitive") && !flags.contains(", extractable"), "{listing}");
     }
 }
+
+#[tokio::test]
+async fn one_restriction_takes_nothing_else_away() {
+    let rules = [
+        "C_WrapKey CKA_EC_PARAMS=hex:06052b81040023 fail CKR_KEY_NOT_WRAPPABLE",
+        "new CKA_SIGN=true CKA_UNWRAP=true fail CKR_TEMPLATE_INCONSISTENT",
+        "new CKO_PRIVATE_KEY default CKA_UNWRAP=false",
+        // What OAEP needs is learned although no recovery key can be imported.
+        "C_CreateObject|C_UnwrapKey CKO_PRIVATE_KEY CKA_UNWRAP=true fail CKR_FUNCTION_FAILED",
+        "C_UnwrapKey CKM_RSA_PKCS_OAEP !CKA_VALUE_LEN fail CKR_TEMPLATE_INCOMPLETE",
+        "C_UnwrapKey drop CKA_VALUE_LEN",
+    ];
+    let mut group = with_profile(&rules.join("\n"), "");
+    keyraft(&group, 0, "init").await;
+    group.start(0).await;
+    group.wait_count_in_sync(1).await;
+    keyraft(&group, 0, "key create ec:p256").await;
+    keyraft(&group, 0, "smk rotate --wait").await;
+    group.run(0, &["key", "create", "ec:p521"]).await.assert_error(Exit::Refused, "does not support");
+}

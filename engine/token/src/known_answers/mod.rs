@@ -1,10 +1,11 @@
 //! Private keys in the standard encoding, as OpenSSL wrote them. They are public, and only ever test a token.
 
 use keyraft_core::domain::KeyAlgorithm;
-use keyraft_core::key_encoding::PrivateKey;
+use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use spki::der::{Reader, SliceReader};
 
-/// PKCS#8, concatenated. Each EC scalar begins with a zero byte, which a token has to keep.
+/// PKCS#8, concatenated. Each EC scalar begins with a zero byte, which a token has to keep. Each post-quantum key
+/// is followed by its SubjectPublicKeyInfo.
 static KEYS: &[u8] = include_bytes!("keys.der");
 
 /// The size of the RSA key among them.
@@ -21,9 +22,17 @@ pub(super) fn fixed_value(algorithm: KeyAlgorithm) -> &'static [u8] {
     }
 }
 
-/// The key of a type. There is one for [`RSA`], each curve, and Ed25519.
+/// The key of a type. There is one for each type of pair that the probe tests.
 pub(super) fn private_key(algorithm: KeyAlgorithm) -> Option<&'static [u8]> {
+    all()?.find(|pkcs8| PrivateKey::parse(pkcs8).is_some_and(|key| key.algorithm == algorithm))
+}
+
+/// The public key of a post-quantum one.
+pub(super) fn public_key(algorithm: KeyAlgorithm) -> Option<PublicKey> {
+    all()?.filter_map(PublicKey::parse).find(|key| key.algorithm() == algorithm)
+}
+
+fn all() -> Option<impl Iterator<Item = &'static [u8]>> {
     let mut all = SliceReader::new(KEYS).ok()?;
-    std::iter::from_fn(|| all.tlv_bytes().ok())
-        .find(|pkcs8| PrivateKey::parse(pkcs8).is_some_and(|key| key.algorithm == algorithm))
+    Some(std::iter::from_fn(move || all.tlv_bytes().ok()))
 }

@@ -9,6 +9,7 @@ use super::known_key::{KnownKey, generate_object_key};
 use super::session::{Device, Role, Session};
 use super::smk::SMK;
 use super::temp_objects::TempObjects;
+use super::token_state::broken;
 use super::{
     RecoveryKey, Result, TokenError, TokenErrorCause, key_check, key_wrap, known_answers, parameters,
 };
@@ -66,11 +67,12 @@ pub(super) fn probe(
     };
     let hash = if session.oaep_hash() == OaepHash::Sha1 { "SHA-1" } else { "SHA-256" };
     let findings = vec![Finding::ok("RSA-OAEP", format!("with {hash}"))];
-    let mut probe = Probe { device, known, profile, findings, outage: None };
+    let mut probe = Probe { device, known, profile, findings, only_imported: BTreeSet::new(), outage: None };
     probe.find_rfc5649(overrides)?;
     probe.test_protection()?;
     KeyAlgorithm::classical().into_iter().for_each(|algorithm| probe.test_key_type(algorithm));
     probe.test_key_type(KeyAlgorithm::ODD_SECRET);
+    probe.mark_only_imported();
     probe.test_post_quantum();
     probe.test_other_calls();
     let Probe { mut profile, findings, outage, .. } = probe;
@@ -78,7 +80,7 @@ pub(super) fn probe(
         profile.mechanisms = profile.mechanisms.into_iter().filter_map(fips::approved_part).collect();
     }
     outage.map_or(Ok(()), Err)?;
-    parameters::probe(&device.open(Role::Probe)?, &mut profile);
+    parameters::probe(&session, &mut profile)?;
     Ok((profile, findings))
 }
 
@@ -89,8 +91,9 @@ fn require<T>(device: &Device, step: &str, remedy: &str, test: impl Fn() -> Resu
 
 /// An error that may be an outage stays as it is, so that a member waits for its token.
 pub(super) fn unsuitable(device: &Device, step: &str, error: TokenError, remedy: &str) -> TokenError {
-    let is_lasting =
-        error.is_lasting_refusal() || device.throwaway.is_some() && error.cause() != TokenErrorCause::Failed;
+    let is_away = error.cause() == TokenErrorCause::Failed
+        || matches!(error, TokenError::Call { code: CKR_DEVICE_ERROR, .. });
+    let is_lasting = error.is_lasting_refusal() || device.throwaway.is_some() && !is_away;
     if is_lasting { TokenError::Unsuitable(Box::new(device.explain(step, &error, remedy))) } else { error }
 }
 
@@ -115,13 +118,15 @@ struct Probe<'a> {
     known: KnownKey,
     profile: TokenCapabilities,
     findings: Vec<Finding>,
+    /// The types that the token reads, but does not write.
+    only_imported: BTreeSet<KeyAlgorithm>,
     /// The failure of the device that has ended the tests.
     outage: Option<TokenError>,
 }
 
 impl Probe<'_> {
     fn run<T>(&self, role: Role, test: impl Fn(&mut Step<'_>) -> Result<T>) -> Result<T> {
-        let session = &self.device.open(role)?;
+        let session = &self.device.open(role).map_err(broken)?;
         test(&mut Step { session, temporary: TempObjects::new(session), known: &self.known })
     }
 
@@ -134,8 +139,16 @@ impl Probe<'_> {
                 let checked = self.run(Role::Probe, |step| {
                     step.reads(SMK).and_then(|()| step.wraps()).and_then(|()| check_signing(step.session))
                 });
-                self.outage = checked.err().filter(TokenError::suggests_device_failure);
-                self.run(role, test)
+                let result = self.run(role, &test).or_else(|_| self.run(role, &test));
+                let is_away = |error: &&TokenError| {
+                    matches!(error, TokenError::Call { call: "C_OpenSession", .. }) || error.is_login_lost()
+                };
+                self.outage = checked.err().filter(TokenError::suggests_device_failure).or(result
+                    .as_ref()
+                    .err()
+                    .filter(is_away)
+                    .cloned());
+                result
             }
             result => result,
         }
@@ -168,15 +181,16 @@ impl Probe<'_> {
             self.run(Role::Probe, |step| step.wraps()).map(|()| number)
         };
         let is_listed = self.profile.mechanisms.iter().any(|info| info.number == CKM_AES_KEY_WRAP_PAD);
-        let is_other_format =
-            is_listed && matches!(retry(|| wraps(CKM_AES_KEY_WRAP_PAD)), Err(TokenError::Differs(_)));
+        let is_other_format = is_listed && retry(|| wraps(CKM_AES_KEY_WRAP_PAD)).is_err();
         let probed = || wrap_mechanisms(&self.profile.identity.manufacturer);
         let numbers = overrides.wrap_mechanism.map_or_else(probed, |number| vec![number]);
         let number = require(device, "AES key wrap", WRAP, || first_working(&numbers, wraps))?;
         let remedy = format!("{IMPORT}, and CKM_AES_ECB, with which keys are checked");
         require(device, "unwrap an AES key", &remedy, || self.run(Role::Probe, |step| step.reads(SMK)))?;
         // What an application gets for this number must not depend on the member.
-        self.profile.mechanisms.retain(|info| !is_other_format || info.number != CKM_AES_KEY_WRAP_PAD);
+        self.profile
+            .mechanisms
+            .retain(|info| !is_other_format || info.number != CKM_AES_KEY_WRAP_PAD || info.number == number);
         self.findings
             .push(Finding::ok("AES key wrap", format!("RFC 5649 is {}", pkcs11_names::mechanism(number))));
         Ok(())
@@ -191,7 +205,7 @@ impl Probe<'_> {
         let is_hidden = dialect.read().has(Adaptation::SensitiveOnly);
         let protection = if is_hidden { (A::EXTRACTABLE, false) } else { (A::SENSITIVE, true) };
         let _ = self.test_as(Role::Probe, |step| step.protects());
-        let enforced = self.test_as(Role::Worker, |step| step.enforces_template(protection));
+        let enforced = self.test_as(Role::Worker, |step| retry(|| step.enforces_template(protection)));
         self.profile.unwrap_template = enforced.unwrap_or(false);
         // Some tokens take it for session objects without effect, and fail to store it.
         if !self.profile.unwrap_template {
@@ -240,12 +254,26 @@ impl Probe<'_> {
             finding.remedy = "Such keys need 'keyraft option set allow_inmemory_import true'".into();
         } else if reads.is_ok() {
             self.profile.exact_lengths |= is_odd;
+            self.only_imported.extend(sizes.iter().filter(|_| creates.is_err()));
             self.profile.supported_key_types.extend(sizes);
-            // This is how the group knows a member that only imports.
-            self.profile.mechanisms.retain(|info| creates.is_ok() || info.number != algorithm.generator());
             self.note(&format!("import the value of {name}"), IMPORT, |step| step.imports_value(algorithm));
         }
         self.findings.push(finding);
+    }
+
+    /// The group knows a member that only imports by the missing generator. All sizes share that, so a size that fails
+    /// alone is given up instead.
+    fn mark_only_imported(&mut self) {
+        let created = &self.profile.supported_key_types - &self.only_imported;
+        for key in &self.only_imported {
+            if created.iter().any(|other| other.generator() == key.generator()) {
+                self.profile.supported_key_types.remove(key);
+                let own = self.findings.iter_mut().filter(|finding| finding.step == key.to_string());
+                own.for_each(|finding| finding.remedy = OTHERS_HOLD.into());
+            } else {
+                self.profile.mechanisms.retain(|info| info.number != key.generator());
+            }
+        }
     }
 
     /// The sizes that the token holds, and whether it creates them.
@@ -263,8 +291,9 @@ impl Probe<'_> {
 
     fn test_post_quantum(&mut self) {
         let listed = self.profile.mechanisms.clone();
-        let wrapped =
-            post_quantum_keys(&listed, |key| self.test_as(Role::Probe, |step| step.creates(key)).is_ok());
+        let wrapped = post_quantum_keys(&listed, |key| {
+            self.test_as(Role::Probe, |step| step.reads(key).and_then(|()| step.creates(key))).is_ok()
+        });
         let by_value = post_quantum_keys(&listed, |key| {
             !wrapped.contains(&key) && self.test_as(Role::Probe, |step| step.transfers_by_value(key)).is_ok()
         });
@@ -289,8 +318,10 @@ impl Probe<'_> {
                 "Cloning and 'keyraft key copy' need ECDH without a key derivation function (CKD_NULL)";
             self.note("key agreement", remedy, |step| step.agrees());
         }
-        if self.profile.supported_key_types.contains(&known_answers::RSA) {
-            self.note("unwrap with an imported RSA key", IMPORT, |step| step.restores());
+        let has_rsa = self.profile.supported_key_types.contains(&known_answers::RSA);
+        if !has_rsa || self.test_as(Role::Probe, |step| step.restores()).is_err() {
+            // The dialect has to know this call in any case. `init` says what a failed restore means.
+            self.note("receive an SMK", IMPORT, |step| step.receives(known_answers::RSA));
         }
     }
 }

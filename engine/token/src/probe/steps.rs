@@ -71,6 +71,13 @@ impl Step<'_> {
     pub fn reads(&mut self, algorithm: KeyAlgorithm) -> Result<()> {
         let (value, template) = (fixed_value(algorithm), usable(algorithm, true, false));
         let key = self.import(value, &template)?;
+        if algorithm.is_post_quantum() {
+            return key_check::check_private(
+                self.session,
+                key,
+                &known_answers::public_key(algorithm).ok_or(NOT_STANDARD)?,
+            );
+        }
         self.check_fixed(key, algorithm)?;
         if let KeyAlgorithm::Ec(_) = algorithm {
             // Some tokens write the optional public key, and others do not.
@@ -132,7 +139,14 @@ impl Step<'_> {
             // Generating takes long, so this key also stands for the member's own ones.
             KeyAlgorithm::Rsa { .. } => {
                 let private = smk::member_key_template(Purpose::Transport, usable(algorithm, true, true));
-                key_wrap::generate_as(self.session, &mut self.temporary, algorithm, private)?
+                match key_wrap::generate_as(self.session, &mut self.temporary, algorithm, private) {
+                    // A policy may allow a key only one purpose.
+                    Err(error) if error.is_about_template() => {
+                        self.receives(algorithm)?;
+                        key_wrap::generate(self.session, &mut self.temporary, algorithm, true)?
+                    }
+                    generated => generated?,
+                }
             }
             _ => key_wrap::generate(self.session, &mut self.temporary, algorithm, true)?,
         };
@@ -241,6 +255,14 @@ impl Step<'_> {
         (0..2).try_for_each(|_| {
             self.generate(usable(SMK, true, false).bytes(A::ID, b"keyraft-probe")).map(drop)
         })
+    }
+
+    /// Generates a transport key, and delivers an SMK to it.
+    pub fn receives(&mut self, size: KeyAlgorithm) -> Result<()> {
+        let private = template::key(size, false, true, false).usages(ObjectClass::PrivateKey, |_| false);
+        let private = smk::member_key_template(Purpose::Transport, private);
+        let pair = key_wrap::generate_as(self.session, &mut self.temporary, size, private)?;
+        smk::check_unwrapping(self.session, pair.key, &pair.public.ok_or(NOT_STANDARD)?)
     }
 
     /// Unwraps an SMK with an RSA key that was imported, as a restore does. A join makes the same call.
