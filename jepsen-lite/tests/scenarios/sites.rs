@@ -4,7 +4,7 @@
 mod table; // reads the table in docs/SITES.md
 
 use crate::harness::*;
-use keyraft_client::balance::Clusters;
+use keyraft_client::balance::{Clusters, Ranking};
 use keyraft_client::failover::ClientOptions;
 use keyraft_core::domain::{
     AddressChange, Cluster, GroupOption, HostConfig, IsolatedService, ManagementChange, Name, ObjectId,
@@ -21,8 +21,12 @@ const STANDBY: usize = 6;
 #[test]
 fn next_site_serves_while_too_few_members_of_the_first_are_available() {
     scenario(4, |group| {
-        let options =
-            ClientOptions { clusters: Clusters::new(vec![0, 0, 1, 1], 60), ..ClientOptions::new(4, OVERALL) };
+        // By load, a single caller may keep to the faster member of a site.
+        let options = ClientOptions {
+            clusters: Clusters::new(vec![0, 0, 1, 1], 60),
+            ranking: Ranking::RoundRobin,
+            ..ClientOptions::new(4, OVERALL)
+        };
         let key = group.create(0, "key");
         let application =
             group.application_with(ClientConfig::local(&group.simulation).client_with(options), key);
