@@ -8,6 +8,8 @@
 # KEYRAFT_TOKENS_ROOT is where the system is created once. Remove it to get newer packages. It sees the current directory,
 # the target directory, and the directory in KEYRAFT_TOKENS_SHARE.
 set -euo pipefail
+# Daemons in the system run as other users.
+umask 022
 script=$(realpath "$0")
 project=${script%/dev/*}
 target=$(cd "$project" && realpath -m "${CARGO_TARGET_DIR:-target}")

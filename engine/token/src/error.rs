@@ -242,7 +242,7 @@ pub enum TokenError {
     /// C_Initialize failed, as it does in many libraries while their device or daemon is away.
     #[error(
         "the PKCS#11 library {path} cannot be used: C_Initialize returned {name}. Check the token and the \
-         library's configuration", name = return_value(*.code)
+         library's configuration. NSS needs its directory in token.initialize_args (--initialize-args)", name = return_value(*.code)
     )]
     NotInitialized {
         /// The library.

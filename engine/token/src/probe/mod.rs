@@ -26,7 +26,7 @@ use std::sync::Arc;
 use steps::{P256, Step};
 
 const EXPORT: &str = "A member generates AES session keys and wraps them: allow session objects and the export of \
-                      wrapped keys in the token's policy";
+                      wrapped keys, if the token has such a policy";
 const WRAP: &str = "A member needs AES key wrap with padding (RFC 5649). If the token has it under a number of its \
                     vendor, set token.dialect.wrap_mechanism";
 const IMPORT: &str = "Allow the import of wrapped keys in the token's policy";

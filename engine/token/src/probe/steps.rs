@@ -4,6 +4,7 @@
 use crate::backend::Handle;
 use crate::cloning_key::{agree, ecdh, generate_agreement_pair};
 use crate::dialect::{Adaptation, Dialect};
+use crate::error::retry;
 use crate::key_wrap::{self, GeneratedKey};
 use crate::known_answers::{SECRET, fixed_value};
 use crate::known_key::KnownKey;
@@ -234,20 +235,13 @@ impl Step<'_> {
         let key = self.generate(usable(SMK, true, true))?;
         let wrapped = session.wrap(&mechanism, strict, key)?;
         self.temporary.add(session.unwrap(&mechanism, strict, &wrapped, &usable(SMK, true, false))?);
-        Ok(
-            match session.unwrap(
-                &mechanism,
-                strict,
-                &wrapped,
-                &usable(SMK, protection.0 != A::SENSITIVE, true),
-            ) {
-                Ok(copy) => {
-                    session.read_flag_if_present(self.temporary.add(copy), protection.0)?
-                        == Some(protection.1)
-                }
-                Err(_) => true,
-            },
-        )
+        let lax = usable(SMK, protection.0 != A::SENSITIVE, true);
+        Ok(match retry(|| session.unwrap(&mechanism, strict, &wrapped, &lax)) {
+            Ok(copy) => {
+                session.read_flag_if_present(self.temporary.add(copy), protection.0)? == Some(protection.1)
+            }
+            Err(_) => true,
+        })
     }
 
     /// Creates two objects with one CKA_ID.

@@ -51,7 +51,10 @@ fn describe_slot(slot: u64, info: &TokenInfo) -> String {
 }
 
 fn describe_space(free_bytes: u64, session_copies: bool) -> String {
-    let Some(bytes) = reported(free_bytes) else { return "the token gives no figure".into() };
+    // NSS always says 1.
+    let Some(bytes) = reported(free_bytes).filter(|bytes| *bytes > 1) else {
+        return "the token gives no figure".into();
+    };
     let keys = bytes / KEY_BYTES / if session_copies { 2 } else { 1 };
     format!("{bytes} bytes are free, for an estimated {keys} RSA-2048 keys")
 }

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 /// Returns what the token gives for the SMK with this generation and blob.
 type Request = fn(&TokenInner, &Session, Generation, &[u8]) -> Result<Zeroizing<Vec<u8>>>;
 
-/// The step, whether a member needs the refusal, and the request. The last two also need a blob from a data directory.
+/// The step, whether it needs nothing but the PIN, and the request.
 const REQUESTS: [(&str, bool, Request); 4] = [
     ("refuse to read a sensitive key", true, |inner, session, generation, _| {
         Ok(session.read(inner.smk(generation)?, A::VALUE)?)
@@ -44,7 +44,7 @@ pub(super) async fn check_protection(
     value: &[u8],
     self_blob: &[u8],
 ) -> Result<()> {
-    for (step, is_required, request) in REQUESTS {
+    for (step, needs_only_pin, request) in REQUESTS {
         let blob = self_blob.to_vec();
         let answer = steps
             .token
@@ -54,9 +54,9 @@ pub(super) async fn check_protection(
             Err(error) if error.cause() == TokenErrorCause::Failed => return Err(error),
             Err(error) => Finding::ok(step, error.to_string()),
             Ok(answer) if *answer != value => Finding::ok(step, "its answer is not the key"),
-            Ok(_) if is_required => {
-                return Err(steps.fail(revealed("Its PIN alone gives all keys: use another token")));
-            }
+            Ok(_) if needs_only_pin => revealed(
+                "Its PIN alone gives all keys, as with a password of a key file. Let only the member know it",
+            ),
             Ok(_) => revealed(
                 "Let only the member know the PIN, which gives all keys together with a data directory",
             ),
