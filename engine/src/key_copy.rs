@@ -29,6 +29,7 @@ use tracing::{info, warn};
 
 /// Both sides of a copy between groups.
 #[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct KeyCopies {
     cx: Arc<Context>,
     token: Token,

@@ -301,7 +301,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TIMEOUT,
         OPTIONAL,
         "5000",
-        "The time to import or delete a key, by default 5000.",
+        "The time to create, import or delete a key, by default 5000.",
     ),
     key(
         "token",
@@ -309,7 +309,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TIMEOUT,
         OPTIONAL,
         "15000",
-        "The time to generate a key, by default 15000.",
+        "The time to generate an RSA or SLH-DSA key, by default 15000.",
     ),
     key(
         "token",
