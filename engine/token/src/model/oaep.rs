@@ -3,8 +3,11 @@
 //! file of RSA-3072 keys.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use aws_lc_rs::rsa::{OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, PrivateDecryptingKey};
-use keyraft_core::key_encoding::PrivateKey;
+use aws_lc_rs::rsa::{
+    OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, OaepPublicEncryptingKey, PrivateDecryptingKey,
+    PublicEncryptingKey,
+};
+use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use spki::der::{Reader, SliceReader};
 use zeroize::Zeroizing;
 
@@ -58,6 +61,22 @@ pub(in super::super) fn encrypt(modulus: &[u8], exponent: &[u8], plaintext: &[u8
     mask(&mut seed, &block);
     let message = Zeroizing::new([&[0], &seed[..], &block[..]].concat());
     Some(power(&message, exponent, modulus))
+}
+
+/// The same by the library, which is much faster, unless a simulation needs repeatable bytes.
+pub(super) fn encrypt_quickly(modulus: &[u8], exponent: &[u8], plaintext: &[u8]) -> Option<Vec<u8>> {
+    if keyraft_core::simulation::is_on() {
+        return encrypt(modulus, exponent, plaintext);
+    }
+    let key = PublicEncryptingKey::from_der(PublicKey::from_numbers(modulus, exponent)?.spki()).ok()?;
+    let mut out = vec![0; modulus.len()];
+    Some(
+        OaepPublicEncryptingKey::new(key)
+            .ok()?
+            .encrypt(&OAEP_SHA1_MGF1SHA1, plaintext, &mut out, None)
+            .ok()?
+            .to_vec(),
+    )
 }
 
 /// Applies MGF1 of the seed with XOR.

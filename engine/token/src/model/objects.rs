@@ -439,5 +439,6 @@ fn check_oaep(mechanism: &Mechanism) -> Result<(), CK_RV> {
 
 fn encrypt(mechanism: &Mechanism, key: &Object, plaintext: &[u8]) -> Result<Vec<u8>, CK_RV> {
     check_oaep(mechanism)?;
-    oaep::encrypt(key.bytes(A::MODULUS), key.bytes(A::PUBLIC_EXPONENT), plaintext).ok_or(CKR_KEY_SIZE_RANGE)
+    oaep::encrypt_quickly(key.bytes(A::MODULUS), key.bytes(A::PUBLIC_EXPONENT), plaintext)
+        .ok_or(CKR_KEY_SIZE_RANGE)
 }
