@@ -1,8 +1,8 @@
 //! Worker pool of an open token: threads that run its PKCS#11 calls, or tasks for the simulated token.
 
+#[cfg(feature = "test-hooks")]
 use super::model::ModelWorkers;
 use super::session_pool::{CallerSessions, Queue, TokenJob, WorkerSession};
-#[cfg(feature = "test-hooks")]
 use super::throwaway::Throwaway;
 use super::token_state::{TokenInner, TokenState};
 use super::watchdog::Work;
