@@ -19,6 +19,7 @@ use std::str::FromStr;
 
 /// The hash of RSA-OAEP for keyraft's own keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OaepHash {
     /// Preferred, because SoftHSM has no other. The security of OAEP does not depend on collision resistance.
     #[default]
@@ -29,6 +30,7 @@ pub enum OaepHash {
 
 /// One deviation from the standard form of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum Adaptation {
     /// CKA_VALUE_LEN is sent when a secret is unwrapped.
     ValueLen,
@@ -124,6 +126,7 @@ impl FromStr for Adaptation {
 
 /// The parts of the dialect that the configuration decides instead of the probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DialectOverrides {
     /// The number (CKM_) of RFC 5649. It has to give the known answers too.
     pub wrap_mechanism: Option<u64>,

@@ -6,8 +6,9 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The settings of a token beyond its library and its PIN.
+/// The settings of a token beyond its library and its PIN. Change the fields of the default.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TokenSettings {
     /// Passed to a library's C_Initialize in pReserved. It may contain a secret.
     pub initialize_args: Option<String>,
@@ -25,6 +26,7 @@ pub struct TokenSettings {
 
 /// How long the calls of a token may take before it counts as failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TokenTimeouts {
     /// One operation with a key.
     pub use_key: Duration,

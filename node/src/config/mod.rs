@@ -16,7 +16,7 @@ use file::{DomainFile, File, LogFile, MemberFile, TimingsFile, TokenFile};
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
 use keyraft_engine::transport::KmipConfig;
-use keyraft_token::{DialectOverrides, KeyUri, OaepHash, TokenSettings, TokenTimeouts};
+use keyraft_token::{KeyUri, OaepHash, TokenSettings};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -258,28 +258,26 @@ fn token_settings(path: &Path, token: &TokenFile) -> Result<TokenSettings, Comma
         let key = if token.slot.is_some() { "token.slot" } else { "token.initialize_args" };
         return Err(config_error(path, key, "does not apply to the embedded token", "remove it"));
     }
-    let (default, dialect) = (TokenSettings::default(), &token.dialect);
+    let (mut settings, dialect) = (TokenSettings::default(), &token.dialect);
     // `keys::check` has refused other names.
     let adaptations = |names: &[String]| names.iter().filter_map(|name| name.parse().ok()).collect();
     let hash = |name| if name == "sha1" { OaepHash::Sha1 } else { OaepHash::Sha256 };
-    let settings = TokenSettings {
-        initialize_args: token.initialize_args.clone(),
-        sessions: token.sessions.unwrap_or(default.sessions),
-        session_copies: token.session_copies.unwrap_or(default.session_copies),
-        timeouts: TokenTimeouts {
-            use_key: duration_or(token.use_timeout_ms, default.timeouts.use_key),
-            write: duration_or(token.write_timeout_ms, default.timeouts.write),
-            generate: duration_or(token.generate_timeout_ms, default.timeouts.generate),
-            open: duration_or(token.open_timeout_ms, default.timeouts.open),
-        },
-        health_interval: duration_or(token.health_interval_ms, default.health_interval),
-        dialect: DialectOverrides {
-            wrap_mechanism: dialect.wrap_mechanism,
-            oaep_hash: dialect.oaep_hash.as_deref().map(hash),
-            always: adaptations(&dialect.always),
-            never: adaptations(&dialect.never),
-        },
-    };
+    settings.initialize_args.clone_from(&token.initialize_args);
+    settings.sessions = token.sessions.unwrap_or(settings.sessions);
+    settings.session_copies = token.session_copies.unwrap_or(settings.session_copies);
+    for (duration, millis) in [
+        (&mut settings.timeouts.use_key, token.use_timeout_ms),
+        (&mut settings.timeouts.write, token.write_timeout_ms),
+        (&mut settings.timeouts.generate, token.generate_timeout_ms),
+        (&mut settings.timeouts.open, token.open_timeout_ms),
+        (&mut settings.health_interval, token.health_interval_ms),
+    ] {
+        *duration = duration_or(millis, *duration);
+    }
+    settings.dialect.wrap_mechanism = dialect.wrap_mechanism;
+    settings.dialect.oaep_hash = dialect.oaep_hash.as_deref().map(hash);
+    settings.dialect.always = adaptations(&dialect.always);
+    settings.dialect.never = adaptations(&dialect.never);
     settings.check().map_err(|(name, valid)| {
         config_error(path, &format!("token.{name}"), "is not valid", format!("use {valid}"))
     })?;

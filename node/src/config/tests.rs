@@ -234,20 +234,15 @@ fn token_settings_are_read_and_initialize_args_are_never_shown() {
         health_interval_ms = 5000\n\
         dialect = { wrap_mechanism = 0x80000171, oaep_hash = 'sha256', always = ['value-len'], never = ['nss-db'] }";
     let config = token(lines).expect("is good");
-    let [use_key, write, generate, open, health_interval] = [1, 2, 3, 4, 5].map(Duration::from_secs);
-    let expected = TokenSettings {
-        initialize_args: Some("hunter2".into()),
-        sessions: 6,
-        session_copies: false,
-        timeouts: TokenTimeouts { use_key, write, generate, open },
-        health_interval,
-        dialect: DialectOverrides {
-            wrap_mechanism: Some(0x8000_0171),
-            oaep_hash: Some(OaepHash::Sha256),
-            always: [keyraft_token::Adaptation::ValueLen].into(),
-            never: [keyraft_token::Adaptation::NssDb].into(),
-        },
-    };
+    let mut expected = TokenSettings::default();
+    let TokenSettings { timeouts, dialect, health_interval, .. } = &mut expected;
+    [timeouts.use_key, timeouts.write, timeouts.generate, timeouts.open, *health_interval] =
+        [1, 2, 3, 4, 5].map(Duration::from_secs);
+    (dialect.wrap_mechanism, dialect.oaep_hash) = (Some(0x8000_0171), Some(OaepHash::Sha256));
+    dialect.always = [keyraft_token::Adaptation::ValueLen].into();
+    dialect.never = [keyraft_token::Adaptation::NssDb].into();
+    (expected.initialize_args, expected.sessions, expected.session_copies) =
+        (Some("hunter2".into()), 6, false);
     assert_eq!((config.token.slot, &config.token.settings), (Some(16), &expected));
     assert!(!format!("{config:?}").contains("hunter2"));
     for args in ["hunter2\\u0000".to_string(), "hunter2".repeat(600)] {
