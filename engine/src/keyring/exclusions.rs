@@ -57,12 +57,10 @@ pub(crate) fn excluded_members(
         return Err(ApiError::new(FailureKind::Busy, text));
     }
     let (options, by_value) = (state.options(), may_pass_by_value(state, algorithm));
-    let mut support: Vec<_> = state
+    let support: Vec<_> = state
         .members()
         .map(|(id, row)| (id, &row.info.name, row.info.profile.supports(algorithm, by_value)))
         .collect();
-    // An import by value is no remedy while another member lacks the type altogether.
-    support.sort_by_key(|(_, _, support)| *support == Err(UnsupportedReason::InMemoryOnly));
     let has_holder = support.iter().any(|(_, _, support)| support.is_ok());
     let mut excluded = BTreeMap::new();
     for (member, name, support) in support {
