@@ -7,10 +7,8 @@ use super::smk::{self, Purpose, SMK, parse_rsa};
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::watchdog::Work;
-use super::{
-    MemberKeys, RecoveryKey, Result, Token, TokenError, TokenErrorCause, key_check, key_wrap, template,
-};
-use keyraft_core::domain::{Attributes, CloneRecipients, Generation, ObjectClass};
+use super::{MemberKeys, RecoveryKey, Result, Token, TokenError, TokenErrorCause, key_check, key_wrap};
+use keyraft_core::domain::{Attributes, CloneRecipients, Generation};
 
 // The names of the steps.
 pub(super) const MEMBER_KEYS: &str = "create the member's keys";
@@ -128,8 +126,7 @@ impl Token {
             let key = key_wrap::generate(session, &mut temporary, SMK, true)?;
             let cloned = inner.clone_key(session, &own, SMK, &Attributes::new(), &key)?;
             let handed_on = inner.change_recipients(session, generation, &cloned.bytes, &own)?;
-            let template = template::key(SMK, false, true, false)
-                .usages(ObjectClass::SecretKey, |usage| usage == key_check::usage(SMK));
+            let template = key_wrap::checkable(SMK, true, false);
             let copy = temporary.add(inner.unwrap_clone(session, generation, &handed_on.bytes, &template)?);
             let is_same =
                 key_check::encrypt_zeros(session, copy)? == key_check::encrypt_zeros(session, key.key)?;

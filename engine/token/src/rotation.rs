@@ -101,9 +101,7 @@ impl TokenInner {
         wrapped: &WrappedKey,
     ) -> Result<WrappedKey> {
         // An EC key is wrapped anew where that is possible, which repairs a short scalar.
-        let repairs = record
-            .algorithm
-            .is_some_and(|key| matches!(key, KeyAlgorithm::Ec(_)) && self.check_exported(key, false).is_ok());
+        let repairs = matches!(record.algorithm, Some(KeyAlgorithm::Ec(_)));
         if let Some(recipients) = to.cloning.as_ref().filter(|_| wrapped.algorithm == WrapAlgorithm::Cloned) {
             if repairs && let Ok(repaired) = self.wrap_anew(session, from, to, record, wrapped) {
                 return Ok(repaired);
