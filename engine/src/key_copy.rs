@@ -6,7 +6,7 @@ use crate::admission::key_copy::CopiedObjects;
 use crate::admission::{Admission, key_copy};
 use crate::context::{Context, calls, internal, token_failure, unexpected_answer};
 use crate::keyring::{Keyring, may_pass_by_value};
-use crate::objects::{ObjectSource, Objects};
+use crate::objects::{Destination, ObjectSource, Objects};
 use crate::quorum::Quorum;
 use crate::rotation::{Rotation, rewrap_limit};
 use crate::router::Losses;
@@ -14,7 +14,7 @@ use crate::serving::Serving;
 use crate::transport::random_bytes;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, CloneRecipients, CloningKey, Envelope,
-    EnvelopeContent, Generation, MemberId, ObjectId, WrapAlgorithm, WrappedKey,
+    EnvelopeContent, Generation, MemberId, ObjectId, PartitionId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
@@ -160,7 +160,8 @@ impl KeyCopies {
 
     async fn clone_object(&self, object: ObjectId, recipient: CloningKey) -> ApiResult<EnvelopeContent> {
         let not_found = || ApiError::new(FailureKind::NotFound, format!("there is no object {object}"));
-        let name = self.cx.active_content(object).ok_or_else(not_found)?;
+        let partition = self.cx.state.read(|state| state.placement(object).partition);
+        let name = self.cx.active_content(partition, object).ok_or_else(not_found)?;
         let mut content = self.keyring.content(name)?;
         if content.record.attributes.get(&A::COPYABLE) == Some(&V::Bool(false)) {
             return Err(refuse_copy(format!(
@@ -199,7 +200,12 @@ impl KeyCopies {
         }
         let objects = self
             .objects
-            .create_and_replicate(context, &ObjectSource::Delegated(received), None, until)
+            .create_and_replicate(
+                context,
+                &ObjectSource::Delegated(received),
+                &Destination::of_operator(PartitionId::DEFAULT),
+                until,
+            )
             .await?;
         info!(code = Event::ObjectsImported.code(), ?objects, from = %source, "objects of another group were created");
         Ok(objects)

@@ -93,6 +93,12 @@ impl Quorum {
         self.retry_read_index(limits::OVERALL).await
     }
 
+    /// Waits for the read index unless that takes long, or the quorum is known to be lost. True if it was reached.
+    pub async fn catch_up(&self, patience: Duration) -> bool {
+        let reached = tokio::time::timeout(self.quorum_patience(patience), self.wait_read_index_with_retry());
+        matches!(reached.await, Ok(Ok(_)))
+    }
+
     /// Repeats [`Self::wait_read_index`] while the primary changes, but begins no attempt after `time`.
     pub async fn retry_read_index(&self, time: Duration) -> ApiResult<LogIndex> {
         let deadline = self.cx.clock.now() + time;

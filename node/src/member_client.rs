@@ -196,7 +196,7 @@ mod tests {
         let id = ClientId { born: LogIndex(5), nonce: 1 };
         let change = Change { request: RequestId { client: id, sequence: 1 }, watermark: 1 };
         let destroy = SlotRequest::Destroy { change, object: ObjectId(1) };
-        let call = OperatorCall { at: None, seen: LogIndex(0), request: destroy, time_left_ms: 0 };
+        let call = OperatorCall { at: None.into(), seen: LogIndex(0), request: destroy, time_left_ms: 0 };
         request(client, limit, ClientRequest::Operator(Box::new(call))).await
     }
 

@@ -14,9 +14,12 @@ use keyraft_client::clock::Clock;
 use keyraft_client::domain::{AttributeRecord, ClientId, LoginMethod, MechanismInfo, ObjectId};
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
-use keyraft_client::protocol::{ApiError, Change, KeyRef, Role, SlotAnswer, SlotCall, SlotInfo, SlotRequest};
+use keyraft_client::protocol::{
+    ApiError, Change, KeyRef, Role, SlotAnswer, SlotCall, SlotInfo, SlotName, SlotRequest,
+};
 use keyraft_client::run_blocking;
 use keyraft_client::session::{CallResult, Reply, Session, Transport};
+
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -121,7 +124,7 @@ impl Slot {
     /// A call that does not wait for a pending login.
     fn slot_call(&self, request: SlotRequest) -> SlotCall {
         SlotCall {
-            to_member_slot: self.member_slot.is_some(),
+            slot: if self.member_slot.is_some() { SlotName::Member } else { SlotName::Default },
             ..self.client.slot_call(self.client.ticket(), request)
         }
     }
@@ -340,7 +343,7 @@ impl Slot {
 /// Its futures block the thread.
 impl Transport for Slot {
     async fn send_call(&self, mut call: SlotCall, class: CallClass) -> CallResult {
-        call.to_member_slot = self.member_slot.is_some();
+        call.slot = if self.member_slot.is_some() { SlotName::Member } else { SlotName::Default };
         let reply = match call.request {
             // The old ticket remains valid, so this does not wait for members to return.
             SlotRequest::Renew => self.group.call_once(call, class),

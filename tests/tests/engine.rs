@@ -57,7 +57,7 @@ async fn only_calls_by_an_operator_need_no_login() {
         let mut application = Connection::open(&socket, ATTEMPT).expect("connects");
         let read = SlotRequest::Read(key);
         let forged = SlotCall { who: Principal::operator(), ..SlotCall::new(read.clone()) };
-        let operator = OperatorCall { at: None, seen: LogIndex(0), request: read, time_left_ms: 0 };
+        let operator = OperatorCall { at: None.into(), seen: LogIndex(0), request: read, time_left_ms: 0 };
         let requests = [ClientRequest::Slot(Box::new(forged)), ClientRequest::Operator(Box::new(operator))];
         requests.map(|request| application.call(&request, ATTEMPT))
     });

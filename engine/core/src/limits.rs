@@ -6,6 +6,7 @@ mod backup;
 mod dashboard;
 mod discovery;
 mod kmip;
+mod partitions;
 mod rotation;
 
 pub use audit::*;
@@ -14,6 +15,7 @@ pub use backup::*;
 pub use dashboard::*;
 pub use discovery::*;
 pub use kmip::*;
+pub use partitions::*;
 pub use rotation::*;
 
 use std::time::Duration;

@@ -320,6 +320,8 @@ pub enum Answer {
     },
     /// The answer to DependentApplications.
     DependentApplications(Vec<super::service::DependentApplication>),
+    /// The answer to [`ManagementRequest::Partitions`].
+    Partitions(Vec<super::PartitionRow>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -12,6 +12,8 @@ pub enum Persistence {
     Replicated,
     /// CKA_TOKEN = false: encrypted, and stored by the module.
     Session,
+    /// Like Replicated, and protected from the start. Only for operators. Needs feature level 4.
+    Protected,
 }
 
 /// The functions that create objects. The templates are those of the application, including CKA_TOKEN.

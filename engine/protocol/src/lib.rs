@@ -17,10 +17,12 @@ pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
 mod key_adoption; // `key adopt`
 mod key_copy; // copies between groups
+mod key_management; // what only operators do with objects
 mod key_ref; // how requests refer to objects
 mod management; // host configurations and operators
 mod member; // requests between members
 mod older_releases; // answers for callers of an older release
+mod partition; // how calls name their partition
 mod process; // which process runs a member, and where
 mod request_table; // how each request is routed, retried and recorded
 mod rotation; // the rotation of the SMK
@@ -45,11 +47,13 @@ pub use failure::{ApiError, ApiResult, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use key_copy::{CopyTarget, KeyCopyAnswer, KeyCopyRequest};
+pub use key_management::{DeletedObject, KeyManagement};
 pub use key_ref::{KeyRef, Sealed};
 pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, QuotaRow};
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
+pub use partition::{CallTarget, GrantedPartition, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use request_table::{RequestInfo, Route};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};

@@ -34,6 +34,8 @@ pub enum ManagementRequest {
     Quotas,
     /// The places of members as this member knows them, also without a quorum. Needs feature level 3.
     Places,
+    /// The partitions with their grants, also without a quorum. Needs feature level 4.
+    Partitions,
 }
 
 /// An application in `client list`.

@@ -10,6 +10,7 @@ use super::join::DomainChange;
 use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::ManagementRequest;
+use super::{Persistence, SlotName, SlotRequest};
 use keyraft_core::domain::{FeatureLevel, HostConfigEdit, ManagementChange, ServingRole};
 use std::fmt::Display;
 
@@ -46,8 +47,8 @@ impl ClientRequest {
         let local_change = || row(Here, Creation);
         let read = || row(Here, Nothing);
         match self {
-            Self::Slot(call) => row(Here, call.request.in_doubt()),
-            Self::Operator(call) => row(Here, call.request.in_doubt()),
+            Self::Slot(call) => slot_row(call.slot, &call.request),
+            Self::Operator(call) => slot_row(call.at.partition.into(), &call.request),
             Self::CompareAndSet(_) => row(Primary, Modification),
 
             Self::Invite { life_seconds } => change().audited("invite", format!("for {life_seconds} s")),
@@ -90,6 +91,12 @@ impl ClientRequest {
             }
             .shown_as("key copy"),
             Self::Management(request) => match &**request {
+                ManagementRequest::Change { change: ManagementChange::Partition(name, change), .. } => {
+                    row(Primary, Modification)
+                        .audited(change.label(), format!("{name}: {change:?}"))
+                        .since(FeatureLevel::PARTITIONS)
+                }
+                ManagementRequest::Partitions => read().since(FeatureLevel::PARTITIONS),
                 ManagementRequest::Change { change, .. } => row(Primary, Modification)
                     .audited(change.label(), format!("{change:?}"))
                     .shown_as(command_of(change)),
@@ -156,6 +163,21 @@ impl ClientRequest {
 
 fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
     RequestInfo { route, in_doubt, level: FeatureLevel::FIRST, command: None, audit: None }
+}
+
+fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
+    let has_partitions = matches!(slot, SlotName::Partition(_))
+        || matches!(
+            request,
+            SlotRequest::Partitions
+                | SlotRequest::Manage(_)
+                | SlotRequest::Create { keep: Persistence::Protected, .. }
+        );
+    row(Route::Here, request.in_doubt()).since(if has_partitions {
+        FeatureLevel::PARTITIONS
+    } else {
+        FeatureLevel::FIRST
+    })
 }
 
 impl RequestInfo {

@@ -7,10 +7,12 @@ use super::failure::InDoubt;
 use super::key_ref::{KeyRef, Sealed};
 use super::secret_bytes::SecretBytes;
 use super::topology::TopologyHint;
+use super::{CallTarget, DeletedObject, GrantedPartition, KeyManagement, SlotName};
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ClientId, ClusterEpoch, Generation, GroupId, LogIndex, LoginMethod,
-    Mechanism, MechanismInfo, MemberId, ObjectId, RequestId, ServiceMode, SessionObjectId, UseKind,
+    Mechanism, MechanismInfo, MemberId, ObjectId, PartitionId, RequestId, ServiceMode, SessionObjectId,
+    UseKind,
 };
 pub use keyraft_core::domain::{Principal, Role};
 use keyraft_core::limits;
@@ -35,8 +37,8 @@ pub struct SlotCall {
     pub tries: u8,
     /// The request.
     pub request: SlotRequest,
-    /// True for a call to the member's own slot: the member answers from its own state.
-    pub to_member_slot: bool,
+    /// The slot.
+    pub slot: SlotName,
     /// How long the caller still waits for the answer, milliseconds from sending the call, or 0 if it does
     /// not say. Members do not start work that nobody waits for any more.
     pub time_left_ms: u32,
@@ -59,7 +61,7 @@ impl SlotCall {
             seen: LogIndex(0),
             tries: 0,
             request,
-            to_member_slot: false,
+            slot: SlotName::Default,
             time_left_ms: 0,
             members_lost: 0,
             ranked: false,
@@ -78,9 +80,14 @@ impl SlotCall {
         self.time_left_ms = time_left_ms(left);
     }
 
-    /// The client whose quotas the objects of this call count against. Operators have no quotas.
-    pub fn owner(&self) -> Option<&Principal> {
-        (!self.who.is_operator()).then_some(&self.who)
+    /// The partition that it is made in.
+    pub fn partition(&self) -> PartitionId {
+        self.slot.partition()
+    }
+
+    /// True for a call to the member's own slot: the member answers from its own state.
+    pub fn is_to_member_slot(&self) -> bool {
+        self.slot == SlotName::Member
     }
 
     /// True if an application uses a key of the group or of its session, or creates a session object: the work
@@ -92,7 +99,7 @@ impl SlotCall {
                 | SlotRequest::Wrap { .. }
                 | SlotRequest::Create { keep: Persistence::Session, .. }
         );
-        is_use && !self.to_member_slot && !self.who.is_operator()
+        is_use && !self.is_to_member_slot() && !self.who.is_operator()
     }
 
     /// True if the member that receives this call from its application distributes it.
@@ -106,9 +113,8 @@ impl SlotCall {
 /// instead of an answer that may be outdated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OperatorCall {
-    /// Execute it at this member. If None, any in-sync member uses a key, and the member that received the call
-    /// answers questions. Changes are made by the whole group.
-    pub at: Option<MemberId>,
+    /// The member and the partition.
+    pub at: CallTarget,
     /// Like [`SlotCall::seen`].
     pub seen: LogIndex,
     /// The request.
@@ -294,6 +300,10 @@ pub enum SlotRequest {
         /// The object.
         sealed: Box<Sealed>,
     },
+    /// The caller's partitions, whichever slot the call names. Needs feature level 4.
+    Partitions,
+    /// A call that only operators may make. Needs feature level 4.
+    Manage(KeyManagement),
 }
 
 impl SlotRequest {
@@ -301,13 +311,14 @@ impl SlotRequest {
     /// not matter.
     pub fn in_doubt(&self) -> InDoubt {
         match self {
-            Self::Create { keep: Persistence::Replicated, .. }
+            Self::Create { keep: Persistence::Replicated | Persistence::Protected, .. }
+            | Self::Manage(KeyManagement::Restore(..))
             | Self::SetPin { .. }
             | Self::InitPin { .. }
             | Self::InitToken { .. } => InDoubt::Creation,
-            Self::SetAttributes { key: KeyRef::Object(_), .. } | Self::Destroy { .. } => {
-                InDoubt::Modification
-            }
+            Self::SetAttributes { key: KeyRef::Object(_), .. }
+            | Self::Destroy { .. }
+            | Self::Manage(KeyManagement::ForceDestroy(..)) => InDoubt::Modification,
             Self::Info
             | Self::Login { .. }
             | Self::Renew
@@ -319,6 +330,8 @@ impl SlotRequest {
             | Self::Use { .. }
             | Self::Wrap { .. }
             | Self::Reseal { .. }
+            | Self::Partitions
+            | Self::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_))
             | Self::Random { .. } => InDoubt::Nothing,
         }
     }
@@ -348,6 +361,8 @@ impl SlotRequest {
             | Self::SetAttributes { .. }
             | Self::Destroy { .. }
             | Self::Reseal { .. }
+            | Self::Partitions
+            | Self::Manage(_)
             | Self::Random { .. } => None,
         }
     }
@@ -426,6 +441,15 @@ pub enum SlotAnswer {
     Records(Vec<(ObjectId, AttributeRecord)>),
     /// The answer to Reseal.
     Resealed(Sealed),
+    /// The answer to Partitions, the oldest grant first.
+    Partitions(Vec<GrantedPartition>),
+    /// The answer to [`KeyManagement::ListDeleted`].
+    Deleted {
+        /// Ascending by id.
+        objects: Vec<DeletedObject>,
+        /// True if there are further ones.
+        more: bool,
+    },
 }
 
 /// A created object.

@@ -94,6 +94,8 @@ requests! {
         R::Management(ManagementRequest::Operators.into()), A::Operators(rows) => rows;
     settings() -> GroupSettings = R::Management(ManagementRequest::Settings.into()), A::Settings(all) => *all;
     quotas() -> Vec<QuotaRow> = R::Management(ManagementRequest::Quotas.into()), A::Quotas(rows) => rows;
+    partitions() -> Vec<super::PartitionRow> =
+        R::Management(ManagementRequest::Partitions.into()), A::Partitions(rows) => rows;
     places() -> Places = R::Management(ManagementRequest::Places.into()), A::Places(places) => *places;
 
     begin_backup() -> (BackupId, BackupSummary) =

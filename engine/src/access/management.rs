@@ -1,11 +1,13 @@
 //! Requests about host configurations, applications and operators.
 
 use super::Access;
+use super::partitions::partition_rows;
 use crate::context::{rejection_failure, unexpected};
 use crate::transport::pki;
 use crate::transport::pki::{OperatorSubject, PkiError};
 use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, ManagementChange, Name, Principal};
 use keyraft_core::events::Event;
+use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest,
     NamedMember,
@@ -35,6 +37,10 @@ impl Access {
                 Ok(certified)
             }
             ManagementRequest::Places => Ok(Answer::Places(Box::new(self.cx.state.read(State::places)))),
+            ManagementRequest::Partitions => {
+                self.quorum.catch_up(limits::FIND_WAIT).await;
+                Ok(Answer::Partitions(self.cx.state.read(|state| partition_rows(self.cx.group, state))))
+            }
             ManagementRequest::Quotas => self.quotas.list_quotas().await,
             ManagementRequest::Operators => {
                 self.quorum.wait_read_index_with_retry().await?;
@@ -78,8 +84,14 @@ impl Access {
 
     async fn propose_management_change(&self, id: Change, change: ManagementChange) -> ApiResult<Answer> {
         let request = self.keyring.request_context(id.request, id.watermark, &change)?;
+        // A revoked grant, a move and a protection hold at every member that serves, once they are answered.
+        let waits = matches!(change, ManagementChange::Partition(..));
         let command = Command::Manage { request, change: Box::new(change) };
         match self.cx.propose(command).await? {
+            CommandResult::Request(RequestState::Applied) if waits => {
+                let index = self.cx.state.read(|state| state.access().changed());
+                self.primary.wait_until_reached(index).await.map(|()| Answer::Done)
+            }
             CommandResult::Request(RequestState::Applied) => Ok(Answer::Done),
             CommandResult::Request(RequestState::Rejected(rejection))
             | CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),

@@ -2,6 +2,7 @@
 
 mod certificates; // rotates the CA, and renews certificates
 mod management; // host configurations, applications and operators
+mod partitions; // the partitions as operators see them (pure)
 mod topology; // what applications fetch
 
 pub use certificates::authority_context;
@@ -10,6 +11,7 @@ use crate::audit::AuditLog;
 use crate::context::Context;
 use crate::discovery::Processes;
 use crate::keyring::Keyring;
+use crate::primary::Primary;
 use crate::quorum::Quorum;
 use crate::quotas::Quotas;
 use keyraft_client::tls::OwnCertificate;
@@ -17,6 +19,7 @@ use std::sync::Arc;
 
 /// The group's CA, and those that it has certified.
 #[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct Access {
     cx: Arc<Context>,
     quorum: Arc<Quorum>,
@@ -24,6 +27,7 @@ pub(crate) struct Access {
     processes: Arc<Processes>,
     audit: Arc<AuditLog>,
     quotas: Arc<Quotas>,
+    primary: Arc<Primary>,
     /// This member's TLS key and certificate.
     certificate: Arc<OwnCertificate>,
 }

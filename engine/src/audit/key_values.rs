@@ -116,6 +116,8 @@ impl ValueRequest {
             | SlotAnswer::Ticket(_)
             | SlotAnswer::Found { .. }
             | SlotAnswer::Output(_)
+            | SlotAnswer::Partitions(_)
+            | SlotAnswer::Deleted { .. }
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Resealed(_) => Vec::new(),
         }

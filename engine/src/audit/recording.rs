@@ -369,7 +369,7 @@ impl AuditLog {
 /// True for a request that has no effect before its key is proposed to the log.
 fn generates_key(request: &ClientRequest) -> bool {
     let request = match request {
-        ClientRequest::Slot(call) if !call.to_member_slot => &call.request,
+        ClientRequest::Slot(call) if !call.is_to_member_slot() => &call.request,
         ClientRequest::Operator(call) => &call.request,
         _ => return false,
     };

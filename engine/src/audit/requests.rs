@@ -10,7 +10,7 @@ use keyraft_core::domain::{AttributeType, AttributeValue, UseKind, pkcs11_names}
 use keyraft_core::limits;
 use keyraft_protocol::{
     AdoptionOutcome, Answer, BackupAnswer, ClientRequest, CreateMethod, KeyAdoptionAnswer, KeyCopyAnswer,
-    KeyCopyRequest, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest,
+    KeyCopyRequest, KeyManagement, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::fmt::Display;
 
@@ -43,7 +43,7 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
 /// Describes an application's call to a slot.
 pub fn describe_call(call: &SlotCall, uses: bool) -> Description {
     let (class, record) = describe_slot_request(&call.request, uses)?;
-    Some((class, if call.to_member_slot { record.with_detail("own slot") } else { record }))
+    Some((class, if call.is_to_member_slot() { record.with_detail("own slot") } else { record }))
 }
 
 /// Describes an answer that contains the values of these keys in clear.
@@ -139,7 +139,17 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             with_keys(Class::Change, "wrap", &[key, wrapping])
         }
         SlotRequest::Wrap { wrapping, key, .. } => with_keys(Class::Use, "wrap", &[key, wrapping]),
+        SlotRequest::Manage(KeyManagement::ForceDestroy(_, object)) => {
+            let (class, record) = with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])?;
+            Some((class, record.with_detail("by force")))
+        }
+        SlotRequest::Manage(KeyManagement::Restore(_, deleted)) => change(
+            "key restore",
+            format!("of {:?}", &deleted[..deleted.len().min(limits::OBJECTS_PER_REQUEST_MAX)]),
+        ),
         SlotRequest::Info
+        | SlotRequest::Partitions
+        | SlotRequest::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_))
         | SlotRequest::Renew
         | SlotRequest::Reseal { .. }
         | SlotRequest::Find { .. }

@@ -22,11 +22,11 @@ use crate::transport::{Peers, random_bytes};
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{
     ClientId, ClusterEpoch, ContentKey, FeatureLevel, Fingerprint, GroupId, LogIndex, LoginMethod, MemberId,
-    ObjectId, Principal, RequestId, Role,
+    ObjectId, PartitionId, Principal, RequestId, Role,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Roster, RosterRow};
-use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState, State};
+use keyraft_state::{Author, Command, CommandResult, ObjectChange, RequestContext, RequestState, State};
 use keyraft_token::TokenTimeouts;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -100,11 +100,14 @@ impl Context {
             && self.state.read(|state| state.access().login_method(who)) == LoginMethod::Certificate
     }
 
-    /// The envelope name of a finalized object.
-    pub fn active_content(&self, object: ObjectId) -> Option<ContentKey> {
-        self.state.read(|state| {
-            state.object(object).filter(|row| row.phase == Phase::Active).map(|row| row.content)
-        })
+    /// The envelope name of a finalized object of a partition.
+    pub fn active_content(&self, partition: PartitionId, object: ObjectId) -> Option<ContentKey> {
+        self.state.read(|state| state.content_in(partition, object))
+    }
+
+    /// The command for a change of objects.
+    pub fn object_command(&self, request: RequestContext, author: &Author, change: ObjectChange) -> Command {
+        Command::of_objects(self.feature_level(), request, author.clone(), change)
     }
 
     /// True if members need a lease to use keys.

@@ -83,7 +83,7 @@ pub(super) fn assemble(
         cx.clock.now(),
     ));
     let router = feature!(Router, cx, audit);
-    let access = feature!(Access, cx, quorum, keyring, processes, audit, quotas, certificate);
+    let access = feature!(Access, cx, quorum, keyring, processes, audit, quotas, primary, certificate);
     let rotation =
         feature!(Rotation, cx, token, keys, local_changes, quorum, keyring, audit, serving, config.dir);
     let logins = feature!(Logins, cx, keys, quorum, keyring, quotas, serving);

@@ -7,13 +7,13 @@ use crate::virtual_slot::{ObjectFlags, key_owner, template, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, ObjectId,
-    Principal, Version,
+    Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CompareAndSet, CreatedObject, FailureKind, KeyRef, Role, SlotAnswer,
 };
-use keyraft_state::{Command, CommandResult, Rejection, RequestContext, RequestState};
+use keyraft_state::{Author, Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -24,8 +24,8 @@ struct Swap<'a> {
     attributes: &'a Attributes,
     /// The expected current value of an attribute.
     expected: Option<(A, Option<&'a AttributeValue>)>,
-    /// The client that owns the object if this change enlarges it.
-    owner: Option<&'a Principal>,
+    /// A client owns the object if this change enlarges it.
+    author: &'a Author,
     /// The client to which an operator releases the key.
     release_to: Option<ApplicationName>,
     /// When the caller stops waiting.
@@ -47,7 +47,7 @@ impl Objects {
         attributes: &Attributes,
         caller: CallerContext,
     ) -> Result<SlotAnswer, SlotError> {
-        let old = self.open_object(key, CKR_OBJECT_HANDLE_INVALID).await?;
+        let old = self.open_object(caller.partition, key, CKR_OBJECT_HANDLE_INVALID).await?;
         let record = &old.content.record;
         may_touch(&ObjectFlags::of(record), A::MODIFIABLE, caller.role)?;
         let record = template::change(record, attributes, caller.role)?;
@@ -56,7 +56,7 @@ impl Objects {
         let generation = self.keyring.writable_generation().await?;
         let content = self.rotation.rewrap_content(content, old.generation, generation).await?;
         // A token finds a session object by its name, so a changed object needs a new name.
-        let key = self.seal_session(self.new_session_name()?, generation, content)?;
+        let key = self.seal_session(self.new_session_name(caller.partition)?, generation, content)?;
         Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
     }
 
@@ -67,19 +67,21 @@ impl Objects {
         object: ObjectId,
         attributes: &Attributes,
         caller: CallerContext,
-        owner: Option<&Principal>,
+        author: &Author,
         until: Instant,
     ) -> SlotResult {
         let request =
             self.keyring.request_context(change.request, change.watermark, &(object, attributes))?;
-        // Only operators have no quotas. For everybody else, CKA_KEYRAFT_OWNER is read-only.
-        let release_to = key_owner::released_to(attributes).filter(|_| owner.is_none());
-        let swap = Swap { request, object, attributes, expected: None, owner, release_to, until };
+        // For everybody but operators, CKA_KEYRAFT_OWNER is read-only.
+        let release_to = key_owner::released_to(attributes).filter(|_| author.who.is_operator());
+        let swap = Swap { request, object, attributes, expected: None, author, release_to, until };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
                 self.primary.wait_until_applied(object).await?;
                 // It was changed, but may have been deleted since.
-                let Some(name) = self.cx.active_content(object) else { return Ok(SlotAnswer::Done) };
+                let Some(name) = self.cx.active_content(caller.partition, object) else {
+                    return Ok(SlotAnswer::Done);
+                };
                 Ok(SlotAnswer::Record(Box::new(visible(&self.keyring.record(name)?))))
             }
             other => Err(unexpected_state(&other)),
@@ -91,18 +93,23 @@ impl Objects {
         let CompareAndSet { request, watermark, object, attribute, expected, value, .. } = compare;
         let request =
             self.keyring.request_context(request, watermark, &(object, attribute, &expected, &value))?;
+        // The request names no partition. A new primary may not have applied the object's creation yet.
+        if self.cx.state.read(|state| state.object(object).is_none()) {
+            self.cx.run_until(until, Box::pin(self.quorum.wait_read_index_with_retry())).await?;
+        }
+        let partition = self.cx.state.read(|state| state.placement(object).partition);
         let attributes = &Attributes::from([(attribute, value)]);
         let swap = Swap {
             request,
             object,
             attributes,
             expected: Some((attribute, expected.as_ref())),
-            owner: None,
+            author: &Author::operator(partition),
             release_to: None,
             until,
         };
         // Callers of this request have the permissions of a logged-in user.
-        let caller = CallerContext { role: Some(Role::User), delegated: false, certificate: None };
+        let caller = CallerContext { role: Some(Role::User), delegated: false, certificate: None, partition };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
                 self.primary.wait_until_applied(object).await?;
@@ -131,7 +138,7 @@ impl Objects {
     /// Both are only valid for the version that was read here.
     async fn swap_once(&self, swap: &Swap<'_>, caller: CallerContext) -> ApiResult<Option<RequestState>> {
         let Swap { request, object, .. } = *swap;
-        let found = Box::pin(self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID));
+        let found = Box::pin(self.linearizable_lookup(caller.partition, object, CKR_OBJECT_HANDLE_INVALID));
         let name = self.cx.run_until(swap.until, found).await?;
         let old = self.keyring.content(name)?;
         // A caller that may destroy a key may also revoke it, regardless of CKA_MODIFIABLE and of quotas.
@@ -139,7 +146,8 @@ impl Objects {
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
         let (content, grows) = if let Some(client) = &swap.release_to {
             let change = Change { request: request.id, watermark: request.watermark };
-            let released = Box::pin(self.release_key(change, name, old, client, swap.until));
+            let released =
+                Box::pin(self.release_key(caller.partition, change, name, old, client, swap.until));
             (self.cx.run_until(swap.until, released).await?, false)
         } else {
             let permission =
@@ -163,8 +171,10 @@ impl Objects {
             let content = self.cx.run_until(swap.until, rewrapped).await?;
             let mut object = self.seal(next, &content, &BTreeMap::new())?;
             // Otherwise a client could store its data in the objects of others.
-            self.quotas.assign_owner(std::slice::from_mut(&mut object), swap.owner.filter(|_| grows))?;
-            Command::Replace { request, object }
+            if grows {
+                self.quotas.assign_owner(std::slice::from_mut(&mut object), swap.author)?;
+            }
+            self.cx.object_command(request, swap.author, ObjectChange::Replace(object))
         };
         match self.cx.propose(command).await? {
             CommandResult::Request(state) => Ok(Some(state)),

@@ -1,7 +1,7 @@
 //! Creates objects by all functions of PKCS#11. Objects of the group are replicated through the log. Session
 //! objects are encrypted and returned to the module, which keeps them.
 
-use super::{Objects, OpenedObject, SlotError};
+use super::{Destination, Objects, OpenedObject, SlotError, author_of};
 use crate::context::{internal, token_failure};
 use crate::keyring::may_pass_by_value;
 use crate::transport::random_bytes;
@@ -14,7 +14,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, FipsMixed,
-    Generation, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, SessionObjectId,
+    Generation, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, SessionObjectId,
 };
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
@@ -124,21 +124,23 @@ impl Objects {
             Some(state) => self.created(self.wait_finished(change.request, state).await?)?,
             None => {
                 let source = self.cx.run_until(until, Box::pin(self.plan_create(by, caller))).await?;
+                let to = Destination { author: author_of(call), protected: keep == Persistence::Protected };
                 let created = match self.check_own_abilities(call) {
-                    Ok(()) => self.create_and_replicate(context, &source, call.owner(), until).await,
+                    Ok(()) => self.create_and_replicate(context, &source, &to, until).await,
                     Err(refusal) => Err(refusal),
                 };
                 match created.map_err(|failure| self.explain_missing_key(&call.request, failure)) {
                     Err(refusal) if refusal.needs_another_token() => {
                         let created = Box::pin(self.delegate_creation(call, refusal, until)).await?;
                         let source = ObjectSource::Delegated(created);
-                        self.create_and_replicate(context, &source, call.owner(), until).await?
+                        self.create_and_replicate(context, &source, &to, until).await?
                     }
                     created => created?,
                 }
             }
         };
-        let created = ids.into_iter().map(|id| self.created_object(id)).collect::<Result<_, _>>()?;
+        let created =
+            ids.into_iter().map(|id| self.created_object(caller.partition, id)).collect::<Result<_, _>>()?;
         Ok(SlotAnswer::Created(created))
     }
 
@@ -150,17 +152,17 @@ impl Objects {
     ) -> Result<Vec<CreatedObject>, SlotError> {
         self.check_may_serve(caller)?;
         let source = self.plan_create(by, caller).await?;
-        let created = self.create_session_objects(&source).await?;
+        let created = self.create_session_objects(caller.partition, &source).await?;
         self.serving.check_lease()?;
-        self.check_source_exists(by)?;
+        self.check_source_exists(caller.partition, by)?;
         Ok(created)
     }
 
     /// Refuses an object whose source was deleted while the token was working: the answer would come after
     /// that of the deletion.
-    fn check_source_exists(&self, by: &CreateMethod) -> ApiResult<()> {
+    fn check_source_exists(&self, partition: PartitionId, by: &CreateMethod) -> ApiResult<()> {
         match by.used_key() {
-            Some(KeyRef::Object(object)) if self.cx.active_content(*object).is_none() => {
+            Some(KeyRef::Object(object)) if self.cx.active_content(partition, *object).is_none() => {
                 Err(ApiError::pkcs11(by.bad_handle(), format!("there is no object {object} any more")))
             }
             _ => Ok(()),
@@ -169,8 +171,9 @@ impl Objects {
 
     /// A created object, even if it was deleted since: the caller receives its handle, and using it will
     /// report the deletion.
-    fn created_object(&self, object: ObjectId) -> ApiResult<CreatedObject> {
-        let record = self.cx.active_content(object).map(|name| self.keyring.record(name)).transpose()?;
+    fn created_object(&self, partition: PartitionId, object: ObjectId) -> ApiResult<CreatedObject> {
+        let record =
+            self.cx.active_content(partition, object).map(|name| self.keyring.record(name)).transpose()?;
         Ok(CreatedObject {
             key: KeyRef::Object(object),
             record: record.as_ref().map(visible_to_creator),
@@ -191,7 +194,11 @@ impl Objects {
     }
 
     /// Creates session objects. Nothing of them is stored here.
-    async fn create_session_objects(&self, source: &ObjectSource) -> ApiResult<Vec<CreatedObject>> {
+    async fn create_session_objects(
+        &self,
+        partition: PartitionId,
+        source: &ObjectSource,
+    ) -> ApiResult<Vec<CreatedObject>> {
         self.check_session_key_type(source.key_algorithm())?;
         let (generation, contents) = self.create_local_objects(source).await?;
         // The type of an unwrapped or derived key is only known now.
@@ -199,7 +206,7 @@ impl Objects {
             self.check_session_key_type(content.record.algorithm)?;
         }
         let seal = |mut content: EnvelopeContent| {
-            let unique = self.new_session_name()?;
+            let unique = self.new_session_name(partition)?;
             set_storage_attributes(&mut content.record, false, data_encoding::HEXLOWER.encode(&unique.0));
             let record = visible_to_creator(&content.record);
             Ok(CreatedObject {
@@ -231,9 +238,9 @@ impl Objects {
         }
     }
 
-    pub(super) fn new_session_name(&self) -> ApiResult<SessionObjectId> {
+    pub(super) fn new_session_name(&self, partition: PartitionId) -> ApiResult<SessionObjectId> {
         let bytes = random_bytes().map_err(internal)?;
-        Ok(SessionObjectId(bytes))
+        Ok(SessionObjectId::new_in(partition, bytes))
     }
 
     /// Checks a request and its templates, and refuses what is not allowed.
@@ -277,12 +284,13 @@ impl Objects {
                 }
             },
             CreateMethod::Copy { of, template } => {
-                let original = self.open_object(of, CKR_OBJECT_HANDLE_INVALID).await?;
+                let original = self.open_object(caller.partition, of, CKR_OBJECT_HANDLE_INVALID).await?;
                 may_touch(&ObjectFlags::of(&original.content.record), A::COPYABLE, caller.role)?;
                 copy(&original, template, caller.role)?
             }
             CreateMethod::Unwrap { mechanism, unwrapping, wrapped, template } => {
-                let by = self.open_object(unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID).await?;
+                let by =
+                    self.open_object(caller.partition, unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID).await?;
                 let record = &by.content.record;
                 may_unwrap(record, mechanism.number, caller)?;
                 let required = record.attributes.get(&A::UNWRAP_TEMPLATE);
@@ -324,7 +332,7 @@ impl Objects {
         template: &Attributes,
         caller: CallerContext,
     ) -> Result<ObjectSource, SlotError> {
-        let opened = self.open_object(base, CKR_KEY_HANDLE_INVALID).await?;
+        let opened = self.open_object(caller.partition, base, CKR_KEY_HANDLE_INVALID).await?;
         let (record, base) = (&opened.content.record, opened.used_key());
         may_use(&ObjectFlags::of(record), KeyUsage::Derive, mechanism.number, caller)?;
         key_owner::check_derive(record, caller.certificate)?;

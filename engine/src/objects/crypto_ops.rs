@@ -5,7 +5,9 @@ use crate::context::token_failure;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use, may_wrap};
 use crate::virtual_slot::{ObjectFlags, inputs};
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
-use keyraft_core::domain::{ContentKey, Mechanism, ObjectClass, ObjectId, UseKind, is_slow_signature};
+use keyraft_core::domain::{
+    ContentKey, Mechanism, ObjectClass, ObjectId, PartitionId, UseKind, is_slow_signature,
+};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall,
@@ -27,10 +29,10 @@ impl Objects {
     ) -> Result<SlotAnswer, SlotError> {
         let usage = KeyUsage::from(kind);
         if let KeyRef::Object(object) = key {
-            self.linearizable_lookup(*object, usage.bad_handle()).await?;
+            self.linearizable_lookup(caller.partition, *object, usage.bad_handle()).await?;
         }
         let used = self.permitted_key(key, kind, mechanism, data, caller)?;
-        let before = self.version_of(key);
+        let before = self.version_of(caller.partition, key);
         let output = self
             .with_timeout(
                 use_limit(kind, mechanism, self.token.timeouts()),
@@ -45,7 +47,7 @@ impl Objects {
     /// asked.
     pub fn try_slot_call_inline(&self, call: &SlotCall) -> Option<ApiResult<Answer>> {
         let SlotRequest::Use { key, kind, mechanism, data } = &call.request else { return None };
-        if call.to_member_slot
+        if call.is_to_member_slot()
             || is_slow_signature(kind, mechanism)
             || call.is_distributed_in(self.cx.state.read(|state| state.options().service_mode))
         {
@@ -80,13 +82,13 @@ impl Objects {
         let caller = self.check_call(call)?;
         self.check_own_abilities(call)?;
         if let KeyRef::Object(object) = key
-            && self.cx.active_content(*object).is_none()
+            && self.cx.active_content(caller.partition, *object).is_none()
         {
             let text = format!("{} does not know object {object} yet", self.cx.me);
             return Err(ApiError::new(FailureKind::NotInSync, text).into());
         }
         let used = self.permitted_key(key, kind, mechanism, data, caller)?;
-        let before = self.version_of(key);
+        let before = self.version_of(caller.partition, key);
         let output = self.token.operate_blocking(&used, kind, mechanism, data);
         let output = output.map_err(|error| token_failure(self.cx.me, &error))?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
@@ -111,7 +113,8 @@ impl Objects {
         };
         match key {
             KeyRef::Object(object) => {
-                let name = self.cx.active_content(*object).ok_or_else(|| usage.unknown())?;
+                let name =
+                    self.cx.active_content(caller.partition, *object).ok_or_else(|| usage.unknown())?;
                 let (traits, used) = self.known_key(*object, name)?;
                 check(&traits)?;
                 Ok(used)
@@ -153,20 +156,20 @@ impl Objects {
         caller: CallerContext,
     ) -> Result<SlotAnswer, SlotError> {
         self.check_may_serve(caller)?;
-        let before = (self.version_of(wrapping), self.version_of(key));
-        let by = self.open_object(wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
-        let target = self.open_object(key, CKR_KEY_HANDLE_INVALID).await?;
+        let before = (self.version_of(caller.partition, wrapping), self.version_of(caller.partition, key));
+        let by = self.open_object(caller.partition, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
+        let target = self.open_object(caller.partition, key, CKR_KEY_HANDLE_INVALID).await?;
         may_wrap(&by.content.record, &target.content.record, mechanism.number, caller)?;
         let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
         inputs::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
         let wrap = self.token.wrap_key(mechanism, by.used_key(), target.used_key());
         let wrapped = self.with_timeout(self.token.timeouts().use_key, wrap).await?;
         self.serving.check_lease()?;
-        self.check_still_exists(wrapping, KeyUsage::Wrap)?;
-        self.check_still_exists(key, KeyUsage::Sign)?;
-        if before != (self.version_of(wrapping), self.version_of(key)) {
-            let by = self.open_object(wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
-            let target = self.open_object(key, CKR_KEY_HANDLE_INVALID).await?;
+        self.check_still_exists(caller.partition, wrapping, KeyUsage::Wrap)?;
+        self.check_still_exists(caller.partition, key, KeyUsage::Sign)?;
+        if before != (self.version_of(caller.partition, wrapping), self.version_of(caller.partition, key)) {
+            let by = self.open_object(caller.partition, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
+            let target = self.open_object(caller.partition, key, CKR_KEY_HANDLE_INVALID).await?;
             may_wrap(&by.content.record, &target.content.record, mechanism.number, caller)?;
         }
         Ok(SlotAnswer::Output(SecretBytes(Zeroizing::new(wrapped))))
@@ -211,9 +214,9 @@ impl Objects {
     }
 
     /// The current version of a finalized key.
-    fn version_of(&self, key: &KeyRef) -> Option<ContentKey> {
+    fn version_of(&self, partition: PartitionId, key: &KeyRef) -> Option<ContentKey> {
         match key {
-            KeyRef::Object(object) => self.cx.active_content(*object),
+            KeyRef::Object(object) => self.cx.active_content(partition, *object),
             KeyRef::Session { .. } => None,
         }
     }
@@ -228,8 +231,8 @@ impl Objects {
         caller: CallerContext,
     ) -> ApiResult<()> {
         self.serving.check_lease()?;
-        self.check_still_exists(key, usage)?;
-        match (key, self.version_of(key)) {
+        self.check_still_exists(caller.partition, key, usage)?;
+        match (key, self.version_of(caller.partition, key)) {
             (KeyRef::Object(object), Some(now)) if Some(now) != before => {
                 let (traits, _) = self.known_key(*object, now)?;
                 may_use(&traits, usage, mechanism.number, caller)
@@ -240,9 +243,11 @@ impl Objects {
 
     /// Refuses the result if the key was deleted while the token was working: it would be returned after the
     /// answer of the deletion.
-    fn check_still_exists(&self, key: &KeyRef, usage: KeyUsage) -> ApiResult<()> {
+    fn check_still_exists(&self, partition: PartitionId, key: &KeyRef, usage: KeyUsage) -> ApiResult<()> {
         match key {
-            KeyRef::Object(object) if self.cx.active_content(*object).is_none() => Err(usage.unknown()),
+            KeyRef::Object(object) if self.cx.active_content(partition, *object).is_none() => {
+                Err(usage.unknown())
+            }
             KeyRef::Object(_) | KeyRef::Session { .. } => Ok(()),
         }
     }

@@ -33,7 +33,7 @@ impl Objects {
     /// Refuses a call for which this member's token is known to lack something that another member's has. If all lack
     /// it, the token answers with its own code.
     pub(super) fn check_own_abilities(&self, call: &SlotCall) -> ApiResult<()> {
-        let Some((mechanism, function)) = call.request.key_use().filter(|_| !call.to_member_slot) else {
+        let Some((mechanism, function)) = call.request.key_use().filter(|_| !call.is_to_member_slot()) else {
             return Ok(());
         };
         let own = self.token.profile();
@@ -193,7 +193,9 @@ impl Objects {
             SlotRequest::SetAttributes { key: KeyRef::Object(object), attributes, .. }
                 if call.who.is_operator() =>
             {
-                Ok(SlotAnswer::Created(vec![self.release_for_primary(*object, attributes).await?]))
+                Ok(SlotAnswer::Created(vec![
+                    self.release_for_primary(caller.partition, *object, attributes).await?,
+                ]))
             }
             _ => {
                 Err(ApiError::new(FailureKind::BadRequest, "only the work of a token can be delegated")

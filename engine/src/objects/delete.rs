@@ -4,20 +4,30 @@ use super::{Objects, SlotResult};
 use crate::context::{failpoints, internal, rejection_failure, unexpected};
 use crate::transport::random_bytes;
 use crate::virtual_slot::policy::{CallerContext, may_touch};
-use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
+use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_OBJECT_HANDLE_INVALID};
 use futures::{StreamExt, stream};
 use keyraft_core::domain::{AttributeType as A, ClientId, ObjectId, RequestId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, Change, FailureKind, SlotAnswer};
-use keyraft_state::{Command, CommandResult, Phase, RequestState};
+use keyraft_state::{Author, CommandResult, ObjectChange, Rejection, RequestState};
 use std::time::Instant;
 
 impl Objects {
-    /// Deletes an object. Runs at the primary.
-    async fn delete(&self, change: Change, object: ObjectId) -> ApiResult<()> {
+    /// Deletes an object, with `force` also a protected one. Runs at the primary.
+    pub(super) async fn delete(
+        &self,
+        change: Change,
+        object: ObjectId,
+        author: &Author,
+        force: bool,
+    ) -> SlotResult {
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
-        let remove = Command::Remove { request, objects };
+        let remove = self.cx.object_command(
+            request,
+            author,
+            ObjectChange::Remove { objects, at: self.cx.clock.unix(), force },
+        );
         failpoints::point("delete.checked").await;
         let state = match self.cx.repeated(&request)? {
             Some(state) => state,
@@ -31,17 +41,27 @@ impl Objects {
         let state = self.wait_finished(request.id, state).await?;
         failpoints::point("delete.finalized").await;
         match state {
-            RequestState::Removed(_) => Ok(()),
+            RequestState::Removed(_) => Ok(SlotAnswer::Done),
+            RequestState::Rejected(gone @ Rejection::NoSuchObject(_)) => {
+                Err(ApiError::pkcs11(CKR_OBJECT_HANDLE_INVALID, gone))
+            }
             RequestState::Rejected(rejection) => Err(rejection_failure(&rejection)),
             _ => Err(ApiError::new(FailureKind::Expired, "the request id was used for a creation")),
         }
     }
 
-    /// Deletes all finalized objects. Repeating it continues with the remaining ones.
-    pub(super) async fn delete_everything(&self) -> ApiResult<()> {
+    /// Deletes all finalized objects of a partition. Repeating it continues with the remaining ones.
+    pub(super) async fn delete_everything(&self, author: &Author) -> ApiResult<()> {
+        if let Some(object) = self.cx.state.read(|state| state.protected_after(author.partition, None).next())
+        {
+            let text = format!(
+                "nothing was deleted, because object {object} is protected: see 'keyraft key unprotect'"
+            );
+            return Err(ApiError::pkcs11(CKR_FUNCTION_REJECTED, text));
+        }
         let nonce = random_bytes().map_err(internal)?;
         let (objects, client) = self.cx.state.read(|state| {
-            let active = state.objects().filter(|(_, row)| row.phase == Phase::Active);
+            let active = state.objects().filter(|(id, _)| state.content_in(author.partition, *id).is_some());
             let objects: Vec<ObjectId> = active.map(|(id, _)| id).collect();
             (objects, ClientId { born: state.applied(), nonce: u64::from_be_bytes(nonce) })
         });
@@ -49,12 +69,12 @@ impl Objects {
             // `buffered` yields the results in order, so when a deletion starts, the one that lies a full
             // window before it is complete.
             let watermark = sequence.saturating_sub(limits::CLEARING_DELETIONS_MAX as u64);
-            self.delete(Change { request: RequestId { client, sequence }, watermark }, object)
+            self.delete(Change { request: RequestId { client, sequence }, watermark }, object, author, false)
         });
         let mut ends = stream::iter(deletions).buffered(limits::CLEARING_DELETIONS_MAX);
         while let Some(end) = ends.next().await {
             match end {
-                Err(failure) if failure.kind != FailureKind::NotFound => return Err(failure),
+                Err(failure) if !failure.is_not_found() => return Err(failure),
                 _ => {}
             }
         }
@@ -67,20 +87,16 @@ impl Objects {
         change: Change,
         object: ObjectId,
         caller: CallerContext,
+        author: &Author,
         until: Instant,
     ) -> SlotResult {
         if self.cx.state.read(|state| state.request(change.request)).is_none() {
-            let found = Box::pin(self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID));
+            let found =
+                Box::pin(self.linearizable_lookup(caller.partition, object, CKR_OBJECT_HANDLE_INVALID));
             let name = self.cx.run_until(until, found).await?;
             let (traits, _) = self.known_key(object, name)?;
             may_touch(&traits, A::DESTROYABLE, caller.role)?;
         }
-        match self.delete(change, object).await {
-            Ok(()) => Ok(SlotAnswer::Done),
-            Err(failure) if failure.kind == FailureKind::NotFound => {
-                Err(ApiError::pkcs11(CKR_OBJECT_HANDLE_INVALID, failure.message))
-            }
-            Err(failure) => Err(failure),
-        }
+        self.delete(change, object, author, false).await
     }
 }

@@ -24,7 +24,7 @@ impl Objects {
             Some(_) => (KeyUsage::Decapsulate, A::DECAPSULATE_TEMPLATE),
             None => (KeyUsage::Encapsulate, A::ENCAPSULATE_TEMPLATE),
         };
-        let opened = self.open_object(key, usage.bad_handle()).await?;
+        let opened = self.open_object(caller.partition, key, usage.bad_handle()).await?;
         let record = &opened.content.record;
         may_use(&ObjectFlags::of(record), usage, mechanism.number, caller)?;
         let expected =

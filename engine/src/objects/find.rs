@@ -7,14 +7,14 @@ use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, ContentKey, IsolatedService, LogIndex, ObjectId, WeakKeys,
+    AttributeRecord, AttributeType, Attributes, ClientRole, ContentKey, IsolatedService, LogIndex, ObjectId,
+    PartitionId, Principal, WeakKeys,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, CallerKind, ClientRequest, FailureKind, RetryAdvice, Role, SlotAnswer,
-    SlotCall, SlotInfo,
+    Answer, ApiError, ApiResult, CallerKind, ClientRequest, FailureKind, GrantedPartition, RetryAdvice, Role,
+    SlotAnswer, SlotCall, SlotInfo,
 };
-use keyraft_state::Phase;
 
 /// The index of a search that no primary has confirmed, and whether it has found nothing.
 fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
@@ -32,7 +32,7 @@ impl Objects {
             let weak = state.options().weak_keys == WeakKeys::Allow;
             Some(SlotInfo {
                 group: group.id,
-                label: group.label.clone(),
+                label: state.token_label(call.partition())?,
                 applied: state.applied(),
                 mechanisms: if weak { mechanisms::with_weak_keys(shared) } else { shared },
                 fences: state.options().isolated_service == IsolatedService::Fence,
@@ -44,6 +44,32 @@ impl Objects {
         });
         info.map(Box::new).ok_or_else(|| {
             ApiError::new(FailureKind::NotInSync, format!("{} does not know its group yet", self.cx.me))
+        })
+    }
+
+    /// A caller's partitions, and whether this member may have missed a change of them.
+    pub(super) async fn slot_partitions(&self, who: &Principal) -> (SlotAnswer, bool) {
+        // Changes of grants wait for the members that serve, so these spare a new process the read index.
+        let is_current = self.cx.has_primary_contact() && self.serving.check_may_answer().is_ok()
+            || self.quorum.catch_up(limits::FIND_WAIT).await;
+        let partitions = self.cx.state.read(|state| {
+            let roles = match who.is_operator() {
+                true => state.partitions().map(|(id, _)| (id, ClientRole::Officer)).collect(),
+                false => state.grants().of(who),
+            };
+            let granted =
+                |(id, role)| Some(GrantedPartition { id, name: state.partition(id)?.name.clone(), role });
+            roles.into_iter().filter_map(granted).collect()
+        });
+        (SlotAnswer::Partitions(partitions), !is_current)
+    }
+
+    pub(super) async fn list_protected(&self, partition: PartitionId, after: Option<ObjectId>) -> SlotAnswer {
+        self.quorum.catch_up(limits::FIND_WAIT).await;
+        self.cx.state.read(|state| {
+            let mut protected = state.protected_after(partition, after);
+            let objects = protected.by_ref().take(limits::FOUND_MAX).collect();
+            SlotAnswer::Found { objects, more: protected.next().is_some() }
         })
     }
 
@@ -75,7 +101,7 @@ impl Objects {
         };
         let private = caller.role == Some(Role::User);
         let page = self.cx.state.read(|state| {
-            let active = |id| state.object(id).is_some_and(|row| row.phase == Phase::Active);
+            let active = |id| state.content_in(caller.partition, id).is_some();
             self.index.search(template, private, after, limits::FOUND_MAX, active)
         });
         let needs_confirmation = match call.caller_kind() {
@@ -128,7 +154,7 @@ impl Objects {
 
     pub async fn slot_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {
         self.serving.wait_read_index_if_fenced().await?;
-        let name = self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID).await?;
+        let name = self.linearizable_lookup(caller.partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
         let record = self.keyring.record(name)?;
         self.serving.check_lease()?;
         may_see(&ObjectFlags::of(&record), caller.role)?;
@@ -143,7 +169,9 @@ impl Objects {
         caller: CallerContext,
     ) -> SlotResult {
         let first = self.slot_read(object, caller).await?;
-        Ok(self.with_next((object, first), next, |id| self.read_along(self.cx.active_content(id)?, caller)))
+        Ok(self.with_next((object, first), next, |id| {
+            self.read_along(self.cx.active_content(caller.partition, id)?, caller)
+        }))
     }
 
     /// The attributes of an object that the caller may read but has not requested yet. None in case of any

@@ -9,7 +9,7 @@ use crate::virtual_slot::{key_owner, template};
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    ObjectId, WrapAlgorithm,
+    ObjectId, PartitionId, WrapAlgorithm,
 };
 use keyraft_protocol::{ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, SlotRequest};
 use std::time::Instant;
@@ -41,6 +41,7 @@ impl Objects {
     /// The next version of a key that an operator releases to a client. Runs at the primary.
     pub(super) async fn release_key(
         &self,
+        partition: PartitionId,
         change: Change,
         name: ContentKey,
         old: EnvelopeContent,
@@ -52,8 +53,10 @@ impl Objects {
             result => return result,
         };
         let attributes = [(A::OWNER, V::Bytes(client.to_string().into_bytes()))].into();
-        let call =
-            by_operator(SlotRequest::SetAttributes { change, key: KeyRef::Object(name.object), attributes });
+        let call = by_operator(
+            partition,
+            SlotRequest::SetAttributes { change, key: KeyRef::Object(name.object), attributes },
+        );
         // If that member has read a later version, the log rejects the replacement of this one.
         match self.delegate_creation(&call, refusal, until).await.map(|mut released| released.pop()) {
             Ok(Some((_, content))) => Ok(content),
@@ -65,15 +68,16 @@ impl Objects {
     /// The same for a primary whose token cannot read the key, encrypted like a session object.
     pub(super) async fn release_for_primary(
         &self,
+        partition: PartitionId,
         object: ObjectId,
         change: &Attributes,
     ) -> ApiResult<CreatedObject> {
         let client = key_owner::released_to(change).ok_or_else(|| {
             ApiError::new(FailureKind::BadRequest, "of all changes, only a release can be delegated")
         })?;
-        let name = self.linearizable_lookup(object, CKR_OBJECT_HANDLE_INVALID).await?;
+        let name = self.linearizable_lookup(partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
         let content = self.release_here(name, self.keyring.content(name)?, &client).await?;
-        let temporary = self.new_session_name()?;
+        let temporary = self.new_session_name(partition)?;
         let key = self.seal_session(temporary, self.keyring.writable_generation().await?, content)?;
         self.session_objects.lock().forget(temporary);
         Ok(CreatedObject { key, record: None, warnings: Vec::new() })

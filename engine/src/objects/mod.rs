@@ -12,10 +12,11 @@ mod encapsulation; // checks encapsulations
 mod fallback; // the result of a request that is tried at several members (pure)
 mod find; // searches and reads objects
 mod forwarding; // calls that this member cannot execute
-mod key_owner;
-mod replication; // replicates new objects // gives registered keys their owner
+mod key_owner; // gives registered keys their owner
+mod replication; // replicates new objects
 
 pub(crate) use create::{ObjectSource, set_storage_attributes};
+pub(crate) use replication::Destination;
 
 use crate::audit::AuditLog;
 use crate::context::{Context, internal};
@@ -39,14 +40,15 @@ use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use futures::FutureExt;
 use keyraft_core::domain::{
     ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, LoginForChanges, Mechanism, ObjectId,
-    Principal, SessionObjectId, SupportedMechanism, UseKind, is_slow_signature,
+    PartitionId, Principal, SessionObjectId, SupportedMechanism, UseKind, is_slow_signature,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyRef, Sealed, SlotAnswer, SlotCall, SlotReply,
-    SlotRequest,
+    Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyManagement, KeyRef, Sealed, SlotAnswer, SlotCall,
+    SlotReply, SlotRequest,
 };
+use keyraft_state::Author;
 use keyraft_token::{Token, TokenTimeouts};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -145,6 +147,7 @@ impl Objects {
                 let found = self.slot_find(call, template, *after, self.check_call(call)?).await;
                 found.map(|(answer, is_confirmed)| (answer, !is_confirmed))
             }
+            SlotRequest::Partitions => Ok(Box::pin(self.slot_partitions(&call.who)).await),
             _ => self.slot_answer(call, until).await.map(|answer| (answer, false)),
         };
         let (answer, may_be_stale) =
@@ -169,7 +172,7 @@ impl Objects {
             SlotRequest::InitToken { change, pin } => {
                 return self
                     .logins
-                    .slot_init_token(call, *change, pin, self.delete_everything().boxed())
+                    .slot_init_token(call, *change, pin, self.delete_everything(&author_of(call)).boxed())
                     .await;
             }
             SlotRequest::Info => return self.slot_info(call).map(SlotAnswer::Info),
@@ -187,14 +190,26 @@ impl Objects {
                 to_slot_result(self.slot_create(call, *change, *keep, by, caller, until).await)
             }
             SlotRequest::SetAttributes { change, key: KeyRef::Object(object), attributes } => {
-                self.set_object_attributes(*change, *object, attributes, caller, call.owner(), until).await
+                self.set_object_attributes(*change, *object, attributes, caller, &author_of(call), until)
+                    .await
             }
             SlotRequest::SetAttributes { key, attributes, .. } => {
                 to_slot_result(self.set_session_attributes(key, attributes, caller).await)
             }
             SlotRequest::Destroy { change, object } => {
-                self.slot_destroy(*change, *object, caller, until).await
+                self.slot_destroy(*change, *object, caller, &author_of(call), until).await
             }
+            SlotRequest::Manage(request) => match request {
+                KeyManagement::ListProtected(after) => {
+                    Ok(Box::pin(self.list_protected(caller.partition, *after)).await)
+                }
+                KeyManagement::ForceDestroy(change, object) => {
+                    Box::pin(self.delete(*change, *object, &author_of(call), true)).await
+                }
+                KeyManagement::ListDeleted(_) | KeyManagement::Restore(..) => {
+                    Err(ApiError::new(FailureKind::Refused, "no deleted object is kept"))
+                }
+            },
             SlotRequest::Use { key, kind, mechanism, data } => {
                 to_slot_result(self.slot_use(key, kind, mechanism, &data.0, caller).await)
             }
@@ -207,6 +222,7 @@ impl Objects {
             }
             SlotRequest::Info
             | SlotRequest::Find { .. }
+            | SlotRequest::Partitions
             | SlotRequest::Login { .. }
             | SlotRequest::Renew
             | SlotRequest::SetPin { .. }
@@ -232,7 +248,8 @@ impl Objects {
             call.request.key_use().filter(|_| !call.who.is_operator())
         {
             let is_listed = self.cx.state.read(|state| {
-                let mut members = state.members().filter(|(id, _)| !call.to_member_slot || *id == self.cx.me);
+                let mut members =
+                    state.members().filter(|(id, _)| !call.is_to_member_slot() || *id == self.cx.me);
                 members.any(|(_, row)| row.info.profile.lists(number, function))
             });
             if !is_listed || SupportedMechanism::find(number).is_none_or(|row| row.functions & function == 0)
@@ -241,7 +258,12 @@ impl Objects {
                 return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, text));
             }
         }
-        Ok(CallerContext { role, delegated: false, certificate: self.cx.certificate_of(&call.who) })
+        Ok(CallerContext {
+            role,
+            delegated: false,
+            certificate: self.cx.certificate_of(&call.who),
+            partition: call.partition(),
+        })
     }
 
     /// Waits until this member has applied everything that the application has already seen.
@@ -268,10 +290,15 @@ impl Objects {
 
     /// The object that a call refers to, decrypted, whatever its class. If it is not found, the search is
     /// repeated at the read index. An invalid handle is reported with `code`.
-    async fn open_object(&self, key: &KeyRef, code: u64) -> Result<OpenedObject, SlotError> {
+    async fn open_object(
+        &self,
+        partition: PartitionId,
+        key: &KeyRef,
+        code: u64,
+    ) -> Result<OpenedObject, SlotError> {
         match key {
             KeyRef::Object(object) => {
-                let name = self.linearizable_lookup(*object, code).await?;
+                let name = self.linearizable_lookup(partition, *object, code).await?;
                 let content = Arc::new(self.keyring.content(name)?);
                 Ok(OpenedObject {
                     which: ObjectRef::Replicated(*object),
@@ -288,8 +315,13 @@ impl Objects {
     }
 
     /// The envelope name of a finalized object. The error has the given code.
-    async fn linearizable_lookup(&self, object: ObjectId, code: u64) -> ApiResult<ContentKey> {
-        if let Some(name) = self.cx.active_content(object) {
+    async fn linearizable_lookup(
+        &self,
+        partition: PartitionId,
+        object: ObjectId,
+        code: u64,
+    ) -> ApiResult<ContentKey> {
+        if let Some(name) = self.cx.active_content(partition, object) {
             return Ok(name);
         }
         tokio::select! {
@@ -301,7 +333,7 @@ impl Objects {
             }
         };
         let not_found = || ApiError::pkcs11(code, format!("there is no object {object}"));
-        self.cx.active_content(object).ok_or_else(not_found)
+        self.cx.active_content(partition, object).ok_or_else(not_found)
     }
 
     /// A session object, from memory or from its encrypted form.
@@ -357,6 +389,10 @@ impl Objects {
 }
 
 /// A call with the permissions of an operator.
-pub(crate) fn by_operator(request: SlotRequest) -> SlotCall {
-    SlotCall { who: Principal::operator(), ..SlotCall::new(request) }
+pub(crate) fn by_operator(partition: PartitionId, request: SlotRequest) -> SlotCall {
+    SlotCall { slot: partition.into(), who: Principal::operator(), ..SlotCall::new(request) }
+}
+
+fn author_of(call: &SlotCall) -> Author {
+    Author { who: call.who.clone(), partition: call.partition() }
 }

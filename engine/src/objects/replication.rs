@@ -9,38 +9,54 @@ use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId, Principal, RequestId, WeakKeys, fips,
+    ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId, PartitionId, RequestId, WeakKeys, fips,
 };
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
-use keyraft_state::{Command, CommandResult, NewObject, Refusal, Rejection, RequestState};
+use keyraft_state::{Author, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+/// Where new objects go, and whose quotas they count against.
+pub(crate) struct Destination {
+    pub author: Author,
+    pub protected: bool,
+}
+
+impl Destination {
+    pub fn of_operator(partition: PartitionId) -> Self {
+        Self { author: Author::operator(partition), protected: false }
+    }
+}
+
 impl Objects {
     /// Creates and replicates objects. If the SMK generation changes in the meantime, the objects are
-    /// generated and wrapped again. Nothing is proposed after `until`. They count against the quotas of `owner`.
+    /// generated and wrapped again. Nothing is proposed after `until`.
     pub async fn create_and_replicate(
         &self,
         context: RequestContext,
         source: &ObjectSource,
-        owner: Option<&Principal>,
+        to: &Destination,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         for _ in 0..limits::STALE_GENERATION_TRIES {
             if let Some(state) = self.cx.repeated(&context)? {
                 return self.created(self.wait_finished(context.id, state).await?);
             }
-            self.quotas.check_object_quota(owner, source.count())?;
+            self.quotas.check_object_quota(&to.author, source.count())?;
             let expected = self.cx.consensus.expect_proposal();
             let mut objects = self.cx.run_until(until, Box::pin(self.new_objects(source))).await?;
             drop(expected);
-            self.quotas.assign_owner(&mut objects, owner)?;
+            self.quotas.assign_owner(&mut objects, &to.author)?;
             step_ended("generate");
-            let put = Command::CreateObjects { request: context, objects };
+            let put = self.cx.object_command(
+                context,
+                &to.author,
+                ObjectChange::Create { objects, protected: to.protected },
+            );
             let outcome = self.cx.propose(put).await?;
             step_ended("commit");
             failpoints::point("create.committed").await;
@@ -97,7 +113,7 @@ impl Objects {
             return Ok(());
         }
         let text = format!(
-            "the group holds {objects} objects of {bytes} bytes; the maximum is {} objects and {} bytes. \
+            "the group is full: the maximum is {} objects and {} bytes. \
              Nothing was changed. Delete objects that are no longer needed: 'keyraft key list' shows them, \
              'keyraft key delete' deletes them",
             limits::OBJECTS_MAX,
@@ -193,7 +209,8 @@ impl Objects {
         self.keyring.check_not_forged(&content, name.generation, cryptoki_sys::CKR_ACTION_PROHIBITED)?;
         let generation = content.wrapped.is_some().then_some(name.generation);
         let source = ObjectSource::Record { generation, content: Box::new(content) };
-        self.create_and_replicate(context, &source, None, until).await?;
+        self.create_and_replicate(context, &source, &Destination::of_operator(PartitionId::DEFAULT), until)
+            .await?;
         Ok(Answer::Done)
     }
 }

@@ -15,15 +15,15 @@ use cryptoki_sys::{
     CKR_OBJECT_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{
-    AttributeType as A, Attributes, ContentKey, EnvelopeContent, ObjectId, RequestId, Version,
+    AttributeType as A, Attributes, ContentKey, EnvelopeContent, ObjectId, PartitionId, RequestId, Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, Persistence, Role, SlotAnswer,
-    SlotCall, SlotRequest,
+    SlotCall, SlotName, SlotRequest,
 };
+use keyraft_state::State;
 use keyraft_state::command::FIRST_VERSION;
-use keyraft_state::{Phase, State};
 use std::time::Instant;
 
 impl From<ListFull> for ApiError {
@@ -53,7 +53,7 @@ impl OwnSlot {
     /// Executes a call to this member's own slot.
     pub async fn execute_on_member_slot(&self, mut call: SlotCall) -> ApiResult<Answer> {
         if matches!(call.request, SlotRequest::Login { .. }) {
-            call.to_member_slot = false;
+            call.slot = SlotName::Default;
             return self.objects.login_anywhere(Box::new(call)).await;
         }
         let until = self.cx.clock.now() + call.time_left();
@@ -130,7 +130,7 @@ impl OwnSlot {
 
     /// The content of a finalized object of the group that this member has.
     fn local_content(&self, state: &State, object: ObjectId) -> Option<ContentKey> {
-        let row = state.object(object).filter(|row| row.phase == Phase::Active)?;
+        let row = state.content_in(PartitionId::DEFAULT, object).and(state.object(object))?;
         let is_present = !row.class.is_resident() || self.token.imported_version(object).is_some();
         (is_present && !self.local_changes.is_deleted(object)).then_some(row.content)
     }

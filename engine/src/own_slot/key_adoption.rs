@@ -119,7 +119,8 @@ impl OwnSlot {
         let template = adoption::search_template(record);
         let candidates = self.index.search(&template, true, None, limits::OBJECTS_MAX, |_| true).objects;
         for &object in &candidates {
-            let name = self.cx.active_content(object).ok_or_else(|| {
+            let partition = self.cx.state.read(|state| state.placement(object).partition);
+            let name = self.cx.active_content(partition, object).ok_or_else(|| {
                 ApiError::new(FailureKind::Busy, format!("object {object} is being created or deleted"))
             })?;
             if self.has_value_of(name, content, generation).await? {

@@ -4,7 +4,7 @@ use super::OwnSlot;
 use crate::context::{calls, token_failure};
 use crate::local_changes::{LocalChangeList, MemberObject};
 use crate::objects::by_operator;
-use keyraft_core::domain::{DirectChanges, MemberId, ObjectId};
+use keyraft_core::domain::{DirectChanges, MemberId, ObjectId, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Adoption, ApiResult, Change, ClientRequest, FailureKind, SlotRequest};
@@ -160,11 +160,16 @@ impl OwnSlot {
         let destroy = SlotRequest::Destroy { change: Change { request, watermark: 0 }, object };
         match self
             .objects
-            .change_at_primary(ClientRequest::Slot(Box::new(by_operator(destroy))), limits::OVERALL)
+            .change_at_primary(
+                ClientRequest::Slot(Box::new(by_operator(PartitionId::DEFAULT, destroy))),
+                limits::OVERALL,
+            )
             .await
         {
             Ok(_) => {}
-            Err(failure) if failure.is_not_found() => {}
+            // The key returns to this member if it was moved or protected in the meantime.
+            Err(failure)
+                if failure.is_not_found() || failure.ckr() == cryptoki_sys::CKR_ACTION_PROHIBITED => {}
             Err(failure) => return Err(failure),
         }
         let before = self.local_changes.list();

@@ -101,6 +101,11 @@ impl Primary {
         let Some(index) = self.cx.state.read(|s| s.object(object).map(|row| row.index)) else {
             return Ok(());
         };
+        self.wait_until_reached(index).await
+    }
+
+    /// The same for an entry that has changed objects or the data of the group.
+    pub async fn wait_until_reached(&self, index: LogIndex) -> ApiResult<()> {
         let applied = async {
             while !self.reached_by_all(index) {
                 tokio::time::sleep(limits::REPLACED_PAUSE).await;

@@ -9,11 +9,13 @@ use crate::quorum::Quorum;
 use crate::telemetry::LogThrottle;
 use crate::transport::{Caller, is_operator};
 use call_rates::CallRates;
-use keyraft_core::domain::{Principal, QuotaUsage, Resource, UNLIMITED};
+use keyraft_core::domain::{Name, PartitionId, Principal, QuotaUsage, Resource, UNLIMITED};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, QuotaRow, Request};
-use keyraft_state::{NewObject, Rejection};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, QuotaRow, Request, SlotCall,
+};
+use keyraft_state::{Author, NewObject, Rejection};
 use parking_lot::Mutex;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -47,31 +49,66 @@ impl Quotas {
     }
 
     /// A client's calls per second, if they are limited.
-    pub fn call_quota(&self, client: &Principal) -> Option<u64> {
+    fn call_quota(&self, client: &Principal) -> Option<u64> {
         Some(self.cx.state.read(|state| state.quotas().quota(client, Resource::Calls)))
             .filter(|quota| *quota != UNLIMITED)
     }
 
-    /// Delays a request until it fits into its client's quota of calls, or refuses it if that takes too long.
+    /// The name of a partition and its calls per second, if they are limited. Strangers do not use them up.
+    fn partition_call_quota(&self, client: &Principal, partition: PartitionId) -> Option<(Name, u64)> {
+        self.cx.state.read(|state| {
+            let row = state.partition(partition)?;
+            let quota = *row.quotas.get(&Resource::Calls)?;
+            state.role_in(client, partition).map(|_| (row.name.clone(), quota))
+        })
+    }
+
+    /// True if a call may have to wait.
+    pub fn has_call_quota(&self, call: &SlotCall) -> bool {
+        self.call_quota(&call.who).is_some()
+            || self.partition_call_quota(&call.who, call.partition()).is_some()
+    }
+
+    /// Delays a request until it fits into the quotas of calls of its client and its partition, or refuses it if that
+    /// takes too long.
     pub async fn limit_call_rate(&self, caller: &Caller, request: &mut Request) -> ApiResult<()> {
         let (Some(client), Request::Client(request)) = (client_of(caller), request) else { return Ok(()) };
-        let Some(quota) = self.call_quota(&client) else { return Ok(()) };
-        // A program that an operator runs on the virtual slot counts as an application. Commands do not.
-        if matches!(caller, Caller::Local { uid, .. } if is_operator(*uid))
-            && !matches!(request, ClientRequest::Slot(_))
-        {
-            return Ok(());
+        let of_partition = match request {
+            ClientRequest::Slot(call) => self.partition_call_quota(&client, call.partition()),
+            // A program that an operator runs on the virtual slot counts as an application. Commands do not.
+            _ if matches!(caller, Caller::Local { uid, .. } if is_operator(*uid)) => return Ok(()),
+            _ => None,
+        };
+        if let Some(quota) = self.call_quota(&client) {
+            self.delay_call(&client, quota, &format!("client quota set {client}"), request).await?;
         }
+        let Some((name, quota)) = of_partition else { return Ok(()) };
+        self.delay_call(
+            &Principal(format!("partition:{name}")),
+            quota,
+            &format!("partition set {name}"),
+            request,
+        )
+        .await
+    }
+
+    /// `command` is the one that sets this quota.
+    async fn delay_call(
+        &self,
+        client: &Principal,
+        quota: u64,
+        command: &str,
+        request: &mut ClientRequest,
+    ) -> ApiResult<()> {
         let delay_max = limits::QUOTA_DELAY_MAX.min(request.time_left());
-        let delay = self.rates.lock().schedule_call(&client, quota, self.cx.clock.now(), delay_max);
+        let delay = self.rates.lock().schedule_call(client, quota, self.cx.clock.now(), delay_max);
         if delay.is_some_and(|delay| delay.is_zero()) {
             return Ok(());
         }
         let text = format!(
-            "{client} exceeds its quota of {quota} calls per second: raise it with 'keyraft client quota set \
-             {client} --calls N'"
+            "{client} exceeds its quota of {quota} calls per second: raise it with 'keyraft {command} --calls N'"
         );
-        self.warn_about_client(Event::QuotaReached, &client, &text);
+        self.warn_about_client(Event::QuotaReached, client, &text);
         // A refusal is delayed too, or a client that retries at once would keep this member busy.
         tokio::time::sleep(delay.unwrap_or(delay_max / 2)).await;
         let delay = delay.ok_or_else(|| ApiError::new(FailureKind::Busy, text))?;
@@ -79,20 +116,21 @@ impl Quotas {
         Ok(())
     }
 
-    /// Refuses new objects over the owner's quota before a token generates them.
-    pub fn check_object_quota(&self, owner: Option<&Principal>, objects: u64) -> ApiResult<()> {
-        let Some(owner) = owner else { return Ok(()) };
-        let checked =
-            self.cx.state.read(|state| state.quotas().check_growth(owner, QuotaUsage { objects, bytes: 0 }));
-        checked.map_err(|rejection| self.refuse_over_quota(owner, &rejection))
+    /// Refuses new objects over a quota before a token generates them.
+    pub fn check_object_quota(&self, author: &Author, objects: u64) -> ApiResult<()> {
+        let added = QuotaUsage { objects, bytes: 0 };
+        let checked = self.cx.state.read(|state| {
+            author.owner().map_or(Ok(()), |owner| state.quotas().check_growth(owner, added))?;
+            state.check_partition_growth(author.partition, added)
+        });
+        checked.map_err(|rejection| self.refuse_over_quota(&author.who, &rejection))
     }
 
-    /// Makes a client the owner of new objects or versions, if they fit into its quotas.
-    pub fn assign_owner(&self, objects: &mut [NewObject], owner: Option<&Principal>) -> ApiResult<()> {
-        let Some(owner) = owner else { return Ok(()) };
-        objects.iter_mut().for_each(|object| object.owner = Some(owner.clone()));
-        let checked = self.cx.state.read(|state| state.quotas().check_objects(objects));
-        checked.map_err(|rejection| self.refuse_over_quota(owner, &rejection))
+    /// Makes a client the owner of new objects or versions, if they fit into the quotas.
+    pub fn assign_owner(&self, objects: &mut [NewObject], author: &Author) -> ApiResult<()> {
+        objects.iter_mut().for_each(|object| object.owner = author.owner().cloned());
+        let checked = self.cx.state.read(|state| state.check_quotas(author, objects));
+        checked.map_err(|rejection| self.refuse_over_quota(&author.who, &rejection))
     }
 
     fn refuse_over_quota(&self, client: &Principal, rejection: &Rejection) -> ApiError {

@@ -73,7 +73,8 @@ mod tests {
         let Ok(ClientRequest::Slot(call)) = result else { panic!("{result:?}") };
         assert_eq!(call.who, Principal("client:web".into()));
         assert!(authorize_application(&name, ClientRequest::Status).is_ok());
-        let call = OperatorCall { at: None, seen: LogIndex(0), request: SlotRequest::Info, time_left_ms: 0 };
+        let call =
+            OperatorCall { at: None.into(), seen: LogIndex(0), request: SlotRequest::Info, time_left_ms: 0 };
         let call = ClientRequest::Operator(Box::new(call));
         for request in [ClientRequest::Clients, ClientRequest::Activity, ClientRequest::CoverageGaps, call] {
             let other_user = rustix::process::geteuid().as_raw() + 1;

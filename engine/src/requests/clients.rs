@@ -1,6 +1,7 @@
 //! Records the requests of applications and operators, and hands them to their features.
 
 use super::Dispatcher;
+use super::partition_guard::Guarded;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
 use crate::transport::pki::OperatorSubject;
@@ -19,8 +20,8 @@ impl Dispatcher {
     async fn client(&self, request: ClientRequest, by: &mut MemberId) -> ApiResult<Answer> {
         self.processes.check_copy_may_answer(&request)?;
         // In its own slot, a member makes no statement about other members.
-        let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.to_member_slot);
-        let result = self.route_request(request, by).await;
+        let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.is_to_member_slot());
+        let result = self.guard(Guarded::of(&request), || self.route_request(request, by)).await;
         if is_for_member_slot { result } else { self.quorum.wait_for_deletions(result).await }
     }
 
@@ -54,7 +55,10 @@ impl Dispatcher {
 
     /// Executes a call to the virtual slot at the right member. `by` is set to the member that executed it.
     pub(super) async fn slot_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
-        if call.to_member_slot {
+        if matches!(call.request, SlotRequest::Partitions) {
+            return self.objects.slot_here(&call).await;
+        }
+        if call.is_to_member_slot() {
             return self.own_slot.execute_on_member_slot(call).await;
         }
         if !is_change(&call.request) {

@@ -1,6 +1,7 @@
 //! Hands the requests of other members to their features.
 
 use super::Dispatcher;
+use super::partition_guard::Guarded;
 use crate::context::consensus_failure;
 use crate::transport::ConnectionId;
 use futures::FutureExt;
@@ -58,7 +59,8 @@ impl Dispatcher {
                 MemberAnswer::ReadIndex(index)
             }
             MemberRequest::Forward(request) => {
-                let execute = |request| self.execute_locally(request).boxed();
+                let execute =
+                    |request| self.guard(Guarded::of(&request), || self.execute_locally(request)).boxed();
                 let result = self.audit.execute_forwarded(from, *request, execute).await;
                 let answer = self.quorum.wait_for_deletions(result).await?;
                 MemberAnswer::Forwarded(Box::new(answer))
@@ -91,10 +93,12 @@ impl Dispatcher {
             }
             MemberRequest::ServiceState => MemberAnswer::ServiceState(self.serving.service_state()),
             MemberRequest::Relay(call) => {
-                MemberAnswer::Forwarded(Box::new(self.distributor.execute_relayed(*call).await?))
+                let answer = self.guard(Guarded::of_call(&call), || self.distributor.execute_relayed(*call));
+                MemberAnswer::Forwarded(Box::new(answer.await?))
             }
             MemberRequest::Delegate(call) => {
-                MemberAnswer::Forwarded(Box::new(self.objects.execute_delegated(&call).await?))
+                let answer = self.guard(Guarded::of_call(&call), || self.objects.execute_delegated(&call));
+                MemberAnswer::Forwarded(Box::new(answer.await?))
             }
             MemberRequest::Sources(batch) => self.distributor.store_sources(&batch)?,
             MemberRequest::AuditHead(request) => {

@@ -5,6 +5,8 @@ mod authorization; // what each kind of client may do
 mod clients; // requests of applications and operators
 mod members; // requests of other members
 mod operator_calls; // calls of operators to the virtual slot
+mod partition_guard; // applies the rules of partitions to every request
+mod partition_rules; // what a call needs in its partition (pure)
 
 use crate::access::Access;
 use crate::addresses::Addresses;
@@ -116,11 +118,12 @@ impl Handler for Service {
         };
         call.who = Principal::of_user(uid);
         // A call with a quota may have to wait.
-        if self.0.quotas.call_quota(&call.who).is_some() {
+        if self.0.quotas.has_call_quota(&call) {
             return Err(Box::new(Request::Client(ClientRequest::Slot(call))));
         }
         let running = self.0.operation_log.start_operation(slot_call_info(&call));
-        match self.0.audit.try_audited_inline(&call, || self.0.objects.try_slot_call_inline(&call)) {
+        let execute = || self.0.guard_inline(&call, || self.0.objects.try_slot_call_inline(&call));
+        match self.0.audit.try_audited_inline(&call, execute) {
             Some(answer) => {
                 self.0.operation_log.finish_operation(running, call.who, self.0.cx.me, &answer);
                 Ok(answer.map_or_else(Response::Failed, Response::Client))

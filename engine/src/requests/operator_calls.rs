@@ -12,7 +12,11 @@ use keyraft_protocol::{
 };
 
 fn slot_call(call: OperatorCall) -> SlotCall {
-    SlotCall { seen: call.seen, time_left_ms: call.time_left_ms, ..by_operator(call.request) }
+    SlotCall {
+        seen: call.seen,
+        time_left_ms: call.time_left_ms,
+        ..by_operator(call.at.partition, call.request)
+    }
 }
 
 fn with_member(by: MemberId, answer: Answer) -> ApiResult<Answer> {
@@ -28,7 +32,7 @@ impl Dispatcher {
     /// member that executed it.
     pub(super) async fn operator_call(&self, call: OperatorCall, by: &mut MemberId) -> ApiResult<Answer> {
         let is_change = is_change(&call.request);
-        match call.at {
+        match call.at.member {
             Some(_) if is_change => {
                 let text =
                     "changes are always made by the whole group, and cannot be sent to a single member";

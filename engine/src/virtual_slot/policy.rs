@@ -9,7 +9,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, Mechanism, MechanismError,
-    ObjectClass, SupportedMechanism, UseKind,
+    ObjectClass, PartitionId, SupportedMechanism, UseKind,
 };
 use keyraft_protocol::{ApiError, ApiResult, Role};
 
@@ -22,6 +22,8 @@ pub struct CallerContext {
     pub delegated: bool,
     /// The key of its certificate, if it is a client that has one.
     pub certificate: Option<Fingerprint>,
+    /// The only partition whose objects exist for it.
+    pub partition: PartitionId,
 }
 
 /// The operation that a key is used for.

@@ -1,7 +1,7 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
-use super::{Command, CommandResult, Effects, LeaveReason, Refusal, Rejection, State};
-use keyraft_core::domain::{GroupOption, LogIndex};
+use super::{Author, Command, CommandResult, Effects, LeaveReason, ObjectChange, Refusal, Rejection, State};
+use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, PartitionId};
 use keyraft_core::limits::TEXT_MAX_BYTES;
 
 /// The result of applying a command: its effects, or a rejection that changed nothing.
@@ -36,11 +36,14 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
     | Command::Remove { request, .. }
     | Command::Replace { request, .. }
     | Command::CompareFailed { request, .. }
+    | Command::ChangeObjects { request, .. }
     | Command::Manage { request, .. } = &command
         && let Some(known) = state.requests.check(request, index)?
     {
         return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
     }
+    // The commands of levels without partitions name no author.
+    let in_default = || Author::operator(PartitionId::DEFAULT);
     match command {
         Command::Bootstrap(_) => Err(Rejection::AlreadyBootstrapped),
         Command::Invite { id, secret_hash, expires, at, serving_role } => {
@@ -53,9 +56,25 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::ReachInSync { member, reached } => state.reach_in_sync(index, member, reached),
         Command::LeaveInSync { member, reason } => state.leave_in_sync(index, member, reason),
         Command::ReserveIds { member, count } => state.reserve_ids(member, count),
-        Command::CreateObjects { request, objects } => state.create_objects(index, &request, objects),
+        Command::CreateObjects { request, objects } => {
+            state.create_objects(index, &request, &in_default(), objects, false)
+        }
+        Command::ChangeObjects { request, author, change } => {
+            state.check_role(&author.who, author.partition, ClientRole::Officer)?;
+            match change {
+                ObjectChange::Create { objects, protected } => {
+                    state.create_objects(index, &request, &author, objects, protected)
+                }
+                ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
+                ObjectChange::Remove { objects, force, .. } => {
+                    state.delete_objects(index, &request, &author, objects, force)
+                }
+            }
+        }
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
-        Command::Remove { request, objects } => state.delete_objects(index, &request, objects),
+        Command::Remove { request, objects } => {
+            state.delete_objects(index, &request, &in_default(), objects, false)
+        }
         Command::SetOption(option) => state.set_option(index, option),
         Command::SetPin { role, hash, follows, by } => {
             hash.iter().try_for_each(|hash| state.check_writable(hash.generation))?;
@@ -69,7 +88,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
             state.pins.count_attempt(index, who, role, attempt, tag)
         }
         Command::ClearPin { who, role } => Ok(state.pins.clear(who, role)),
-        Command::Replace { request, object } => state.replace_object(index, &request, object),
+        Command::Replace { request, object } => state.replace_object(index, &request, &in_default(), object),
         Command::AddClient { name, tls } => state.applications.add(name, tls),
         Command::RemoveClient { name } => state.remove_client(name),
         Command::AddBoundClient { name, tls, host_config } => state.add_bound_client(name, tls, host_config),

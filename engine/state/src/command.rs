@@ -8,8 +8,8 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ServingRole;
 use keyraft_core::domain::{
     AddressChange, ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
-    InviteId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Principal,
-    RequestId, Role, Version,
+    InviteId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, PartitionId,
+    Principal, RequestId, Role, Version,
 };
 use keyraft_core::domain::{FeatureLevel, GroupOption, ManagementChange, Name, Options};
 use serde::{Deserialize, Serialize};
@@ -257,19 +257,73 @@ pub enum Command {
     },
     /// Lets members use the commands and requests of this level. Refused unless all of them support it.
     RaiseFeatureLevel(FeatureLevel),
+    /// CreateObjects, Replace or Remove in a partition. From feature level 4, it takes their place.
+    ChangeObjects {
+        /// The request.
+        request: RequestContext,
+        /// Who makes the change, and where.
+        author: Author,
+        /// The change.
+        change: ObjectChange,
+    },
+}
+
+/// Who changes objects, and in which partition. Its role is checked when the change is applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// The client, or an operator.
+    pub who: Principal,
+    /// The partition.
+    pub partition: PartitionId,
+}
+
+impl Author {
+    /// An operator in a partition.
+    pub fn operator(partition: PartitionId) -> Self {
+        Self { who: Principal::operator(), partition }
+    }
+
+    /// The client whose quotas apply. Operators have none.
+    pub fn owner(&self) -> Option<&Principal> {
+        (!self.who.is_operator()).then_some(&self.who)
+    }
+}
+
+/// A change to the objects of a partition. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ObjectChange {
+    /// See [`Command::CreateObjects`].
+    Create {
+        /// One object, or a key pair.
+        objects: Vec<NewObject>,
+        /// True if they are protected.
+        protected: bool,
+    },
+    /// See [`Command::Replace`].
+    Replace(NewObject),
+    /// See [`Command::Remove`].
+    Remove {
+        /// The objects.
+        objects: Vec<ObjectId>,
+        /// When the primary proposed it.
+        at: UnixMillis,
+        /// True if protected objects are deleted too.
+        force: bool,
+    },
 }
 
 impl Command {
     /// True for the frequent commands that only create objects or finalize changes. Nothing but their own requests waits
     /// for them, so members can save work.
     pub fn is_routine(&self) -> bool {
-        matches!(self, Self::ReserveIds { .. } | Self::CreateObjects { .. } | Self::Finalize { .. })
+        matches!(self, Self::ReserveIds { .. } | Self::Finalize { .. }) || !self.new_objects().is_empty()
     }
 
     /// The objects that this command creates.
     pub fn new_objects(&self) -> &[NewObject] {
         match self {
-            Self::CreateObjects { objects, .. } => objects,
+            Self::CreateObjects { objects, .. }
+            | Self::ChangeObjects { change: ObjectChange::Create { objects, .. }, .. } => objects,
             _ => &[],
         }
     }
@@ -288,12 +342,14 @@ impl fmt::Display for Command {
             Self::ReachInSync { member, reached } => write!(f, "ReachInSync {member} {reached}"),
             Self::LeaveInSync { member, reason } => write!(f, "LeaveInSync {member} ({reason})"),
             Self::ReserveIds { member, count } => write!(f, "ReserveIds {count} for {member}"),
-            Self::CreateObjects { request, objects } => {
+            Self::CreateObjects { request, objects }
+            | Self::ChangeObjects { request, change: ObjectChange::Create { objects, .. }, .. } => {
                 write!(f, "CreateObjects {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {}", o.content.object))
             }
             Self::Finalize { finalizations } => write!(f, "Finalize {}", finalizations.len()),
-            Self::Remove { request, objects } => {
+            Self::Remove { request, objects }
+            | Self::ChangeObjects { request, change: ObjectChange::Remove { objects, .. }, .. } => {
                 write!(f, "Remove {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {o}"))
             }
@@ -304,7 +360,8 @@ impl fmt::Display for Command {
             }
             Self::ReencryptPin { role, hash, .. } => write!(f, "ReencryptPin {role} {}", hash.generation),
             Self::ClearPin { who, role } => write!(f, "ClearPin {who} {role}"),
-            Self::Replace { request, object } => {
+            Self::Replace { request, object }
+            | Self::ChangeObjects { request, change: ObjectChange::Replace(object), .. } => {
                 write!(f, "Replace {} {}", request.id, object.content)
             }
             Self::AddClient { name, .. } => write!(f, "AddClient {name}"),

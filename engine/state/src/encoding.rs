@@ -1,5 +1,5 @@
 //! How the state is encoded in checkpoints, snapshots and backups. Its feature level selects the format: from level 3
-//! on, the vacant places follow the fields of the earlier levels.
+//! on, the vacant places follow the fields of the earlier levels, and from level 4 on, the partitions.
 
 use super::State;
 use keyraft_core::domain::FeatureLevel;
@@ -21,7 +21,9 @@ fn write_fields<S: Serializer>(state: &&State, serializer: S) -> Result<S::Ok, S
 
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.feature_level >= FeatureLevel::THIRD {
+        if self.feature_level >= FeatureLevel::PARTITIONS {
+            (Writing(self), &*self.vacancies, (&self.partitions,)).serialize(serializer)
+        } else if self.feature_level >= FeatureLevel::THIRD {
             (Writing(self), &*self.vacancies).serialize(serializer)
         } else {
             Writing(self).serialize(serializer)
@@ -31,8 +33,8 @@ impl Serialize for State {
 
 impl<'de> Deserialize<'de> for State {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // A tuple has no length in the encoding, so its second part can be absent.
-        deserializer.deserialize_tuple(2, Parts)
+        // A tuple has no length in the encoding, so its later parts can be absent.
+        deserializer.deserialize_tuple(3, Parts)
     }
 }
 
@@ -49,6 +51,9 @@ impl<'de> Visitor<'de> for Parts {
         let Reading(mut state) = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
         if state.feature_level >= FeatureLevel::THIRD {
             state.vacancies = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?);
+        }
+        if state.feature_level >= FeatureLevel::PARTITIONS {
+            (state.partitions,) = parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
         }
         Ok(state)
     }

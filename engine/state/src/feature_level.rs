@@ -1,7 +1,7 @@
 //! The group's feature level: which commands its members may use.
 
 use super::apply::Applied;
-use super::{Command, Effects, Rejection, State};
+use super::{Author, Command, Effects, ObjectChange, Rejection, RequestContext, State};
 use keyraft_core::domain::{FeatureLevel, ManagementChange, Release};
 
 impl State {
@@ -35,6 +35,24 @@ impl State {
 }
 
 impl Command {
+    /// The command for a change of objects in a group at this level.
+    pub fn of_objects(
+        level: FeatureLevel,
+        request: RequestContext,
+        author: Author,
+        change: ObjectChange,
+    ) -> Self {
+        let is_older = level < FeatureLevel::PARTITIONS && author.partition.is_default();
+        match change {
+            ObjectChange::Create { objects, protected: false } if is_older => {
+                Self::CreateObjects { request, objects }
+            }
+            ObjectChange::Replace(object) if is_older => Self::Replace { request, object },
+            ObjectChange::Remove { objects, .. } if is_older => Self::Remove { request, objects },
+            change => Self::ChangeObjects { request, author, change },
+        }
+    }
+
     /// The level that the group needs before this command is proposed. Members below it cannot decode the
     /// command. A new variant, also of a type within a command, gets the level of the next release.
     pub fn feature_level(&self) -> FeatureLevel {
@@ -43,6 +61,10 @@ impl Command {
             Self::Manage { change, .. } if matches!(**change, ManagementChange::ForgetMember(_)) => {
                 FeatureLevel::THIRD
             }
+            Self::Manage { change, .. } if matches!(**change, ManagementChange::Partition(..)) => {
+                FeatureLevel::PARTITIONS
+            }
+            Self::ChangeObjects { .. } => FeatureLevel::PARTITIONS,
             Self::Bootstrap(_)
             | Self::Invite { .. }
             | Self::RemoveMember { .. }

@@ -22,10 +22,13 @@ mod fencing; // members without a quorum
 mod fips; // keys that members in FIPS mode may not hold
 #[cfg(test)]
 mod fixtures; // what tests start from
+mod grants; // the roles of clients in partitions
 mod management; // host configurations, bindings and operators
 mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
 mod objects; // objects
+mod partition_rejection; // why a change in a partition is rejected
+mod partitions; // partitions and their objects
 pub mod pins; // PINs, and counters of wrong ones
 mod places; // the places of removed members
 #[cfg(test)]
@@ -45,11 +48,14 @@ mod weights; // the weights of members
 pub use access::Access;
 pub use applications::Applications;
 pub use command::{
-    Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject, Refusal,
-    RequestContext, RequestState,
+    Author, Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject,
+    ObjectChange, Refusal, RequestContext, RequestState,
 };
 pub use fencing::Fence;
+pub use grants::Grants;
 pub use management_rejection::ManagementRejection;
+pub use partition_rejection::PartitionRejection;
+pub use partitions::{Partition, Placement};
 pub use pins::{AttemptTag, Pin, PinHash, Pins};
 pub use quotas::{QuotaExceeded, Quotas};
 pub use rejection::Rejection;
@@ -218,6 +224,8 @@ pub struct State {
     access: Access,
     #[serde(skip)]
     vacancies: Arc<Places>,
+    #[serde(skip)]
+    partitions: partitions::Partitions,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

@@ -21,7 +21,7 @@ impl State {
         request: &RequestContext,
         change: ManagementChange,
     ) -> Applied {
-        let result = self.apply_management_change(change);
+        let result = self.apply_management_change(index, change);
         let group_data_changed = result.is_ok();
         let state = result.map_or_else(RequestState::Rejected, |()| RequestState::Applied);
         self.requests.record(request, index, state.clone());
@@ -50,6 +50,7 @@ impl State {
         let client = Principal::of_application(&name);
         self.access.certificate_logins.remove(&client);
         self.quotas.reset(Some(&client));
+        self.partitions.grants.forget_client(&client);
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
@@ -67,7 +68,11 @@ impl State {
         Ok(Effects { group_data_changed: true, ..Effects::default() })
     }
 
-    fn apply_management_change(&mut self, change: ManagementChange) -> Result<(), Rejection> {
+    fn apply_management_change(
+        &mut self,
+        index: LogIndex,
+        change: ManagementChange,
+    ) -> Result<(), Rejection> {
         match change {
             ManagementChange::CreateHostConfig { name, config } => {
                 if self.access.host_config(&name).is_some_and(|existing| *existing != config) {
@@ -77,15 +82,16 @@ impl State {
             }
             ManagementChange::PutHostConfig { name, config } => self.put_host_config(name, config),
             ManagementChange::EditHostConfig { name, edit } => self.edit_host_config(name, edit),
+            ManagementChange::Partition(name, change) => self.change_partition(index, name, change),
             ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
             ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
             ManagementChange::SetLogin { client, method } => self.set_login_method(client, method),
             ManagementChange::SetQuotas { client, quotas } => {
-                self.check_quota_client(client.as_ref())?;
+                self.check_client(client.as_ref())?;
                 self.quotas.set(client, quotas)
             }
             ManagementChange::ResetQuotas(client) => {
-                self.check_quota_client(client.as_ref())?;
+                self.check_client(client.as_ref())?;
                 self.quotas.reset(client.as_ref());
                 Ok(())
             }
@@ -174,7 +180,7 @@ impl State {
     }
 
     /// Refuses an application that does not exist. The group has no list of the users of sockets.
-    fn check_quota_client(&self, client: Option<&Principal>) -> Result<(), Rejection> {
+    pub(super) fn check_client(&self, client: Option<&Principal>) -> Result<(), Rejection> {
         match client.and_then(Principal::application) {
             Some(name) if !self.applications.contains(&name) => Err(Rejection::NoSuchClient(name)),
             _ => Ok(()),

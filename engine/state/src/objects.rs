@@ -3,8 +3,8 @@
 use super::apply::{Applied, malformed, truncate_refusal};
 use super::command::FIRST_VERSION;
 use super::{
-    CommandResult, Effects, Finalization, FinalizationResult, NewObject, Object, Phase, Refusal, Rejection,
-    RequestContext, RequestState, State,
+    Author, CommandResult, Effects, Finalization, FinalizationResult, NewObject, Object, Phase, Placement,
+    Refusal, Rejection, RequestContext, RequestState, State,
 };
 use keyraft_core::domain::{Envelope, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version};
 use keyraft_core::limits::{
@@ -48,16 +48,19 @@ impl State {
         &mut self,
         index: LogIndex,
         request: &RequestContext,
+        author: &Author,
         objects: Vec<NewObject>,
+        protected: bool,
     ) -> Applied {
         // A rejected creation is not recorded: the primary corrects it and repeats it with the same request
         // id.
         self.check_new_objects(request, &objects)?;
-        self.quotas.check_objects(&objects)?;
+        self.check_quotas(author, &objects)?;
+        let at = Placement { partition: author.partition, protected, ..Placement::default() };
         let ids: Vec<ObjectId> = objects.iter().map(|object| object.content.object).collect();
         let mut contents = Vec::with_capacity(objects.len());
         for NewObject { content, class, not_approved, envelope, excluded, owner } in objects {
-            self.quotas.count_object(content.object, owner, envelope.sealed.len());
+            self.count_envelope(content.object, owner, at, envelope.sealed.len());
             self.mark_id_used(content.object);
             let mut excluded =
                 if class.is_resident() { self.of_current_members(excluded) } else { BTreeMap::new() };
@@ -121,12 +124,17 @@ impl State {
         &mut self,
         index: LogIndex,
         request: &RequestContext,
+        author: &Author,
         ids: Vec<ObjectId>,
+        force: bool,
     ) -> Applied {
         check_ids(request, ids.iter().copied())?;
-        if let Some(missing) = ids.iter().find(|id| !self.is_active(**id)) {
+        if let Some(missing) = ids.iter().find(|id| self.content_in(author.partition, **id).is_none()) {
             let state = RequestState::Rejected(Rejection::NoSuchObject(*missing));
             return Ok(self.record_result(index, request, state));
+        }
+        if !force {
+            ids.iter().try_for_each(|id| self.check_unprotected(author.partition, *id))?;
         }
         for id in &ids {
             if let Some(object) = self.objects.get_mut(id) {
@@ -143,15 +151,18 @@ impl State {
         &mut self,
         index: LogIndex,
         request: &RequestContext,
+        author: &Author,
         new: NewObject,
     ) -> Applied {
-        self.quotas.check_objects(std::slice::from_ref(&new))?;
+        self.check_quotas(author, std::slice::from_ref(&new))?;
         let NewObject { content, class, envelope, owner, .. } = new;
         let id = content.object;
         check_ids(request, std::iter::once(id))?;
         check_envelope(&envelope)?;
         self.check_writable(content.generation)?;
-        let Some(object) = self.objects.get_mut(&id).filter(|object| object.phase == Phase::Active) else {
+        self.check_unprotected(author.partition, id)?;
+        let exists = self.content_in(author.partition, id).is_some();
+        let Some(object) = self.objects.get_mut(&id).filter(|_| exists) else {
             return Err(Rejection::NoSuchObject(id));
         };
         let old_version = object.content.version;
@@ -163,7 +174,7 @@ impl State {
         }
         object.content = content;
         object.index = index;
-        self.quotas.count_object(id, owner, envelope.sealed.len());
+        self.count_envelope(id, owner, self.placement(id), envelope.sealed.len());
         let recorded = self.record_result(index, request, RequestState::Replaced(id));
         Ok(Effects { contents: vec![(content, envelope)], objects: vec![id], ..recorded })
     }
@@ -192,10 +203,6 @@ impl State {
             (id, Object { excluded, ..object.clone() })
         });
         self.objects = reset.collect();
-    }
-
-    fn is_active(&self, id: ObjectId) -> bool {
-        self.objects.get(&id).is_some_and(|object| object.phase == Phase::Active)
     }
 
     pub(super) fn finalize(&mut self, index: LogIndex, finalizations: Vec<Finalization>) -> Applied {
@@ -291,6 +298,7 @@ impl State {
         for id in ids {
             self.objects.remove(id);
             self.quotas.release_object(*id);
+            self.unplace(*id);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Why the state machine rejects a command.
 
+use super::PartitionRejection;
 use super::management_rejection::ManagementRejection;
 use super::quotas::QuotaExceeded;
 use keyraft_core::domain::{
@@ -124,4 +125,7 @@ pub enum Rejection {
     /// A member's release does not support the feature level.
     #[error(transparent)]
     UnsupportedLevel(UnsupportedLevel),
+    /// A partition, a grant or a protected object.
+    #[error(transparent)]
+    Partition(#[from] PartitionRejection),
 }

@@ -265,7 +265,7 @@ impl State {
                 && object.content.generation < name.generation
             {
                 object.content = name;
-                self.quotas.count_object(name.object, None, envelope.sealed.len());
+                self.count_envelope(name.object, None, self.placement(name.object), envelope.sealed.len());
                 effects.objects.push(name.object);
                 effects.contents.push((name, envelope));
             }

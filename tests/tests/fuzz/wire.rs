@@ -118,7 +118,7 @@ fn slot_calls() -> Vec<SlotCall> {
         seen: LogIndex(1),
         tries: 1,
         request,
-        to_member_slot: false,
+        slot: Default::default(),
         time_left_ms: 20_000,
         members_lost: 1,
         ranked: true,
@@ -159,7 +159,7 @@ pub fn client_requests() -> Vec<ClientRequest> {
             time_left_ms: 0,
         })),
         ClientRequest::Operator(Box::new(OperatorCall {
-            at: Some(MEMBER),
+            at: Some(MEMBER).into(),
             seen: LogIndex(70_000),
             request: SlotRequest::Read(OBJECT),
             time_left_ms: 20_000,

@@ -166,7 +166,7 @@ async fn derive_by_encryption(group: &Group) -> ObjectId {
         }),
     };
     let derive = async || {
-        let call = OperatorCall { at: None, seen, request: create.clone(), time_left_ms: 0 };
+        let call = OperatorCall { at: None.into(), seen, request: create.clone(), time_left_ms: 0 };
         let answer = request(socket, STEP_LIMIT, ClientRequest::Operator(Box::new(call))).await;
         let Ok(Answer::Operator { reply, .. }) = answer else { panic!("{answer:?}") };
         let SlotAnswer::Created(created) = reply.answer else { panic!("{reply:?}") };

@@ -58,7 +58,7 @@ async fn create(group: &Group, by: CreateMethod) -> u64 {
     let id = RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 };
     let (change, by) = (Change { request: id, watermark: 1 }, Box::new(by));
     let create = SlotRequest::Create { change, keep: Persistence::Session, by };
-    let call = OperatorCall { at: None, seen: LogIndex(0), request: create, time_left_ms: 0 };
+    let call = OperatorCall { at: None.into(), seen: LogIndex(0), request: create, time_left_ms: 0 };
     let answer = request(&group.members[0].socket, STEP_LIMIT, ClientRequest::Operator(Box::new(call)));
     answer.await.map_or_else(|failure| failure.ckr(), |_| CKR_OK)
 }

@@ -114,7 +114,7 @@ fn creation(by: CreateMethod) -> SlotRequest {
 
 impl Sweep {
     async fn call(&self, call: SlotRequest) -> Result<SlotAnswer, u64> {
-        let call = OperatorCall { at: None, seen: LogIndex(0), request: call, time_left_ms: 0 };
+        let call = OperatorCall { at: None.into(), seen: LogIndex(0), request: call, time_left_ms: 0 };
         let answer =
             request(&self.group.members[0].socket, STEP_LIMIT, ClientRequest::Operator(Box::new(call)));
         match answer.await {

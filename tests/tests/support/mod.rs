@@ -73,7 +73,12 @@ impl Creation {
 }
 
 fn operator(request: SlotRequest) -> ClientRequest {
-    ClientRequest::Operator(Box::new(OperatorCall { at: None, seen: LogIndex(0), request, time_left_ms: 0 }))
+    ClientRequest::Operator(Box::new(OperatorCall {
+        at: None.into(),
+        seen: LogIndex(0),
+        request,
+        time_left_ms: 0,
+    }))
 }
 
 /// The template of all objects with a label.

@@ -145,7 +145,9 @@ impl UnconfirmedSearch {
     pub fn of(request: &ClientRequest, answer: &Answer) -> Option<Self> {
         let reply = match (request, answer) {
             (_, Answer::Slot(reply)) => reply,
-            (ClientRequest::Operator(call), Answer::Operator { reply, .. }) if call.at.is_none() => reply,
+            (ClientRequest::Operator(call), Answer::Operator { reply, .. }) if call.at.member.is_none() => {
+                reply
+            }
             _ => return None,
         };
         let SlotAnswer::Found { objects, .. } = &reply.answer else { return None };

@@ -37,6 +37,7 @@ impl CallClass {
         match request {
             SlotRequest::Info
             | SlotRequest::Renew
+            | SlotRequest::Partitions
             | SlotRequest::Find { .. }
             | SlotRequest::Read(_)
             | SlotRequest::ReadAhead { .. } => Self::Search,

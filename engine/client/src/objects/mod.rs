@@ -8,6 +8,7 @@ mod key_copy; // copies between groups
 mod key_release; // gives a registered key to its client
 mod management; // host configurations
 mod mechanism; // mechanisms by name
+mod partitions; // partitions, and protected and deleted objects
 mod slot_calls; // single functions of PKCS#11
 mod template; // the templates of new objects
 
@@ -21,12 +22,13 @@ use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;
 use crate::session::{CallResult, Reply, Session, Transport};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, ClientId, Mechanism, MemberId, ObjectClass, ObjectId, UseKind,
+    AttributeRecord, AttributeType, Attributes, ClientId, Mechanism, MemberId, ObjectClass, ObjectId,
+    PartitionId, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, Change, ClientRequest, CreatedObject, FailureKind, InDoubt, KeyRef, OperatorCall,
-    Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, CallTarget, Change, ClientRequest, CreatedObject, FailureKind, InDoubt, KeyRef,
+    OperatorCall, Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::pin::Pin;
 use std::time::Duration;
@@ -76,6 +78,9 @@ impl<R: SendRequest> SendRequest for &R {
 pub struct ObjectClient<R> {
     requests: R,
     at: Option<MemberId>,
+    partition: PartitionId,
+    /// Whether new objects are protected.
+    protects: bool,
     nonce: u64,
     session: Session,
     /// Operators need no PIN.
@@ -90,6 +95,8 @@ impl<R: SendRequest> ObjectClient<R> {
         Self {
             requests,
             at: None,
+            partition: PartitionId::DEFAULT,
+            protects: false,
             nonce,
             session: Session::default(),
             is_operator: true,
@@ -270,11 +277,19 @@ impl<R: SendRequest> Transport for ObjectClient<R> {
     /// [`SendRequest`] derives the class from the request.
     async fn send_call(&self, call: SlotCall, _class: CallClass) -> CallResult {
         let request = if self.is_operator {
-            let SlotCall { seen, request, .. } = call;
-            let at = self.at.filter(|_| request.in_doubt() == InDoubt::Nothing);
+            let SlotCall { seen, mut request, .. } = call;
+            if let SlotRequest::Create { keep: keep @ Persistence::Replicated, .. } = &mut request
+                && self.protects
+            {
+                *keep = Persistence::Protected;
+            }
+            let member = self.at.filter(|_| {
+                request.in_doubt() == InDoubt::Nothing && !matches!(request, SlotRequest::Partitions)
+            });
+            let at = CallTarget { member, partition: self.partition };
             ClientRequest::Operator(Box::new(OperatorCall { at, seen, request, time_left_ms: 0 }))
         } else {
-            ClientRequest::Slot(Box::new(call))
+            ClientRequest::Slot(Box::new(SlotCall { slot: self.partition.into(), ..call }))
         };
         // Erases the large future of the failover, which each step of the session would otherwise contain.
         let answer: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(self.requests.send(request));

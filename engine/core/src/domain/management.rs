@@ -1,5 +1,6 @@
 //! Changes to host configurations, to the applications that use them, and to the list of operators.
 
+use super::PartitionChange;
 use super::host_config::HostConfig;
 use super::host_config_edit::HostConfigEdit;
 use super::ids::MemberId;
@@ -62,6 +63,8 @@ pub enum ManagementChange {
     ResetQuotas(Option<Principal>),
     /// Drops the vacant places of a former member. Needs feature level 3.
     ForgetMember(MemberId),
+    /// Changes the named partition. Needs feature level 4.
+    Partition(Name, PartitionChange),
 }
 
 impl ManagementChange {
@@ -78,6 +81,7 @@ impl ManagementChange {
             Self::SetQuotas { .. } => "client quota set",
             Self::ResetQuotas(_) => "client quota reset",
             Self::ForgetMember(_) => "member forget",
+            Self::Partition(_, change) => change.label(),
         }
     }
 }

@@ -27,6 +27,7 @@ pub mod object; // encrypted objects
 pub mod operation; // operations with keys
 pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
+pub mod partition; // partitions, and the roles of their clients
 pub mod pkcs11_names; // names of PKCS#11 constants
 pub mod places; // where members are named, and what former ones have left
 pub mod quota; // how much one client may use
@@ -71,6 +72,7 @@ pub use options::{
     DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
     WeakKeys,
 };
+pub use partition::{ClientRole, PartitionChange, PartitionId, PartitionSettings};
 pub use places::{Place, Places};
 pub use quota::{QuotaUsage, Resource, UNLIMITED};
 pub use release::{FeatureLevel, Release, UnsupportedLevel};

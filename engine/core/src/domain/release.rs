@@ -18,6 +18,8 @@ impl FeatureLevel {
     pub const KEY_STATES: Self = Self(2);
     /// Adds what docs/UPGRADING.md lists for level 3.
     pub const THIRD: Self = Self(3);
+    /// Adds partitions, and what else docs/UPGRADING.md lists for level 4.
+    pub const PARTITIONS: Self = Self(4);
 }
 
 impl Default for FeatureLevel {
@@ -86,7 +88,7 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::THIRD,
+        newest_level: FeatureLevel::PARTITIONS,
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process

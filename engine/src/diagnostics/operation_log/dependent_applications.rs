@@ -25,7 +25,8 @@ impl DependentConnections {
 /// What a request shows about its sender. Only the sender knows whether its single address is a member's own.
 fn dependence(caller: &Caller, level: FeatureLevel, request: &Request) -> Option<(Principal, Dependence)> {
     let Request::Client(request) = request else { return None };
-    let has_no_choice = matches!(request, ClientRequest::Slot(call) if !call.ranked && !call.to_member_slot);
+    let has_no_choice =
+        matches!(request, ClientRequest::Slot(call) if !call.ranked && !call.is_to_member_slot());
     match (caller, request) {
         (Caller::Local { uid, .. }, _) if has_no_choice => {
             Some((Principal::of_user(*uid), Dependence::OneSocket))
@@ -54,7 +55,7 @@ impl OperationLog {
         } else if let (Caller::Application(name), Request::Client(ClientRequest::Slot(call))) =
             (caller, request)
             && !call.ranked
-            && !call.to_member_slot
+            && !call.is_to_member_slot()
         {
             let is_alone = self.is_only_member();
             let idle = &mut self.dependent_applications.lock().idle;
@@ -119,7 +120,8 @@ mod tests {
     #[test]
     fn single_address_counts_only_for_sockets_and_older_releases() {
         let why = |caller: &Caller, level, ranked, to_member_slot| {
-            let call = SlotCall { ranked, to_member_slot, ..SlotCall::new(SlotRequest::Info) };
+            let slot = if to_member_slot { keyraft_protocol::SlotName::Member } else { Default::default() };
+            let call = SlotCall { ranked, slot, ..SlotCall::new(SlotRequest::Info) };
             dependence(caller, FeatureLevel(level), &Request::Client(ClientRequest::Slot(Box::new(call))))
                 .map(|(_, why)| why)
         };

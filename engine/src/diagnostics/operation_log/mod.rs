@@ -14,8 +14,8 @@ use keyraft_core::domain::{MemberId, ObjectId, Principal, UseKind};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, KeyRef, MemberActivity, Operation,
-    Persistence, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, KeyManagement, KeyRef,
+    MemberActivity, Operation, Persistence, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -78,7 +78,12 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         KeyRef::Session { .. } => None,
     };
     let (kind, object) = match request {
-        SlotRequest::Info => (Kind::Info, None),
+        SlotRequest::Info | SlotRequest::Partitions => (Kind::Info, None),
+        SlotRequest::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_)) => {
+            (Kind::Find, None)
+        }
+        SlotRequest::Manage(KeyManagement::ForceDestroy(_, object)) => (Kind::Delete, Some(*object)),
+        SlotRequest::Manage(KeyManagement::Restore(..)) => (Kind::Import, None),
         SlotRequest::Login { .. } => (Kind::Login, None),
         SlotRequest::Renew
         | SlotRequest::SetPin { .. }

@@ -7,7 +7,12 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{Attributes, KeyAlgorithm};
 
-const USER: CallerContext = CallerContext { role: Some(Role::User), delegated: false, certificate: None };
+const USER: CallerContext = CallerContext {
+    role: Some(Role::User),
+    delegated: false,
+    certificate: None,
+    partition: PartitionId::DEFAULT,
+};
 
 fn secret(attributes: &[(A, V)]) -> AttributeRecord {
     let mut all = Attributes::from([(A::PRIVATE, V::Bool(true)), (A::WRAP, V::Bool(true))]);

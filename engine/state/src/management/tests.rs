@@ -154,7 +154,9 @@ fn removing_an_operator_revokes_open_invitations() {
 fn numbers_of_configurations_and_operators_are_limited() {
     let mut state = group();
     for number in 1..HOST_CONFIGS_MAX {
-        state.apply_management_change(create(&format!("c{number}"), &[])).expect("has space");
+        state
+            .apply_management_change(state.applied(), create(&format!("c{number}"), &[]))
+            .expect("has space");
     }
     assert_eq!(manage(&mut state, create("more", &[])), Err(ManagementRejection::TooManyHostConfigs.into()));
     assert_eq!(manage(&mut state, edit(HostConfigEdit::RemoveServers)), Ok(()));

@@ -39,7 +39,12 @@ pub fn change_id(sequence: u64) -> Change {
 }
 
 pub fn operator_call(request: SlotRequest) -> ClientRequest {
-    ClientRequest::Operator(Box::new(OperatorCall { at: None, seen: LogIndex(0), request, time_left_ms: 0 }))
+    ClientRequest::Operator(Box::new(OperatorCall {
+        at: None.into(),
+        seen: LogIndex(0),
+        request,
+        time_left_ms: 0,
+    }))
 }
 
 /// The first attempt of an application's call.

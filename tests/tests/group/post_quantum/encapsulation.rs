@@ -144,7 +144,8 @@ pub async fn check_repeated_request(group: &Group, session: &Session, pair: &Pai
             template: [(A::TOKEN, V::Bool(true))].into(),
         });
         let create = SlotRequest::Create { change, keep: Persistence::Replicated, by };
-        let call = Box::new(OperatorCall { at: None, seen: LogIndex(0), request: create, time_left_ms: 0 });
+        let call =
+            Box::new(OperatorCall { at: None.into(), seen: LogIndex(0), request: create, time_left_ms: 0 });
         let answer = request(&group.members[at].socket, STEP_LIMIT, ClientRequest::Operator(call)).await;
         let Ok(Answer::Operator { reply, .. }) = &answer else { panic!("{answer:?}") };
         let SlotAnswer::Created(created) = &reply.answer else { panic!("{reply:?}") };

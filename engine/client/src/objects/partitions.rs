@@ -1,0 +1,128 @@
+//! Finds a client's partitions, and lets operators protect, delete by force and restore objects.
+
+use super::{ObjectClient, SendRequest};
+use crate::health::CallClass;
+use keyraft_core::domain::{ClientRole, ManagementChange, Name, ObjectId, PartitionChange, PartitionId};
+use keyraft_protocol::{
+    ApiError, DeletedObject, FailureKind, GrantedPartition, KeyManagement, KeyRef, SlotAnswer, SlotRequest,
+};
+
+impl<R: SendRequest> ObjectClient<R> {
+    /// Works in this partition instead of `default`. It has to be chosen before the login.
+    #[must_use]
+    pub fn in_partition(self, partition: PartitionId) -> Self {
+        Self { partition, ..self }
+    }
+
+    /// The same by its name.
+    ///
+    /// # Errors
+    /// This client has no such partition, or the group does not answer in time.
+    pub async fn in_partition_named(self, name: &Name) -> Result<Self, ApiError> {
+        let found = self.partitions().await?.into_iter().find(|partition| partition.name == *name);
+        let Some(partition) = found else {
+            let text = if self.is_operator {
+                format!("there is no partition '{name}': see 'keyraft partition list'")
+            } else {
+                format!(
+                    "this client has no partition '{name}': an operator gives it one with 'keyraft client grant'"
+                )
+            };
+            return Err(ApiError::new(FailureKind::NotFound, text));
+        };
+        Ok(self.in_partition(partition.id))
+    }
+
+    /// This client's partitions, the oldest grant first. An operator has all.
+    ///
+    /// # Errors
+    /// The group does not answer in time.
+    pub async fn partitions(&self) -> Result<Vec<GrantedPartition>, ApiError> {
+        let reply = self.session.send(self, None, SlotRequest::Partitions, CallClass::Search).await;
+        match reply.map(|reply| reply.body.answer).map_err(ApiError::from) {
+            Ok(SlotAnswer::Partitions(partitions)) => Ok(partitions),
+            Ok(_) => Err(ApiError::unexpected_answer()),
+            // A group with a member of an older release has no other partition.
+            Err(failure) if failure.kind == FailureKind::Unsupported => {
+                let name = PartitionId::DEFAULT_NAME.parse().map_err(|_| failure)?;
+                Ok(vec![GrantedPartition { id: PartitionId::DEFAULT, name, role: ClientRole::Officer }])
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Changes a partition, its grants or its objects. All members in sync have applied the change afterwards.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn change_partition(&self, partition: &Name, change: PartitionChange) -> Result<(), ApiError> {
+        self.manage(ManagementChange::Partition(partition.clone(), change)).await
+    }
+
+    /// Protects the objects that this operator creates, from the start.
+    #[must_use]
+    pub fn protecting(self, protects: bool) -> Self {
+        Self { protects, ..self }
+    }
+
+    /// The protected objects, ascending.
+    ///
+    /// # Errors
+    /// This client is no operator, or the group does not answer in time.
+    pub async fn protected(&self) -> Result<Vec<ObjectId>, ApiError> {
+        let mut all = Vec::new();
+        loop {
+            let page =
+                match self.call(SlotRequest::Manage(KeyManagement::ListProtected(all.last().copied()))).await
+                {
+                    Err(failure) if failure.kind == FailureKind::Unsupported => return Ok(all),
+                    reply => reply?.found()?,
+                };
+            all.extend(page.objects);
+            if !page.more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Deletes an object even if it is protected, or has CKA_DESTROYABLE = false.
+    ///
+    /// # Errors
+    /// It does not exist, this client is no operator, or the group does not answer in time.
+    pub async fn force_delete(&self, object: ObjectId) -> Result<(), ApiError> {
+        self.change(|change| Ok(SlotRequest::Manage(KeyManagement::ForceDestroy(change, object))))
+            .await
+            .map(drop)
+    }
+
+    /// The deleted objects that can be restored, ascending.
+    ///
+    /// # Errors
+    /// This client is no operator, or the group does not answer in time.
+    pub async fn deleted(&self) -> Result<Vec<DeletedObject>, ApiError> {
+        let mut all: Vec<DeletedObject> = Vec::new();
+        loop {
+            let request = SlotRequest::Manage(KeyManagement::ListDeleted(all.last().map(|last| last.object)));
+            let SlotAnswer::Deleted { objects, more } = self.call(request).await?.body.answer else {
+                return Err(ApiError::unexpected_answer());
+            };
+            all.extend(objects);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Creates new objects from one or two deleted ones. Returns their ids in the same order.
+    ///
+    /// # Errors
+    /// One is not kept, this client is no operator, or the group does not answer in time.
+    pub async fn restore(&self, deleted: &[ObjectId]) -> Result<Vec<ObjectId>, ApiError> {
+        let request = |change| Ok(SlotRequest::Manage(KeyManagement::Restore(change, deleted.to_vec())));
+        let ids = self.change(request).await?.created()?.into_iter().map(|new| match new.key {
+            KeyRef::Object(id) => Ok(id),
+            KeyRef::Session { .. } => Err(ApiError::unexpected_answer()),
+        });
+        ids.collect()
+    }
+}

@@ -1,0 +1,35 @@
+//! What only operators do with the objects of a partition.
+
+use super::Change;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{AttributeRecord, ObjectId, Principal};
+use serde::{Deserialize, Serialize};
+
+/// An operator's call. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum KeyManagement {
+    /// The protected objects after this one. The answer is Found.
+    ListProtected(Option<ObjectId>),
+    /// Deletes an object even if it is protected, or has CKA_DESTROYABLE = false. The answer is Done.
+    ForceDestroy(Change, ObjectId),
+    /// The deleted objects after this one that are still kept. The answer is Deleted.
+    ListDeleted(Option<ObjectId>),
+    /// Creates new objects from one or two deleted ones, which are then no longer kept. The answer is Created, in the
+    /// same order.
+    Restore(Change, Vec<ObjectId>),
+}
+
+/// A deleted object that can be restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedObject {
+    /// The id that it had.
+    pub object: ObjectId,
+    /// Its readable attributes, never with a secret value.
+    pub record: AttributeRecord,
+    /// Who deleted it.
+    pub by: Principal,
+    /// When.
+    pub deleted: UnixMillis,
+    /// When it will be purged.
+    pub until: UnixMillis,
+}

@@ -1,0 +1,32 @@
+//! The partitions as operators see them. Pure.
+
+use keyraft_core::domain::{GroupId, Principal, Role};
+use keyraft_protocol::PartitionRow;
+use keyraft_state::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// All partitions, `default` first.
+pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow> {
+    let applications = state.applications().all().map(|(name, _)| Principal::of_application(name));
+    let clients: BTreeSet<Principal> = applications.chain(state.grants().clients().cloned()).collect();
+    let mut grants = BTreeMap::<_, Vec<_>>::new();
+    for client in clients {
+        for (partition, role) in state.grants().of(&client) {
+            grants.entry(partition).or_default().push((client.clone(), role));
+        }
+    }
+    let rows = state.partitions().map(|(id, partition)| PartitionRow {
+        id,
+        name: partition.name.clone(),
+        label: state.token_label(id).unwrap_or_default(),
+        serial: id.serial(group),
+        user_pin: state.pins().pin(Role::User).hash.is_some(),
+        so_pin: state.pins().pin(Role::SecurityOfficer).hash.is_some(),
+        usage: state.partition_usage(id),
+        quotas: partition.quotas.clone(),
+        keep_deleted_seconds: partition.keep_deleted_seconds,
+        deleted: 0,
+        grants: grants.remove(&id).unwrap_or_default(),
+    });
+    rows.collect()
+}

@@ -1,0 +1,115 @@
+//! Applies the rules of partitions to every request: at the member that receives it from its client, and again at each
+//! member that it is passed to, because the first one may be behind.
+
+use super::Dispatcher;
+use super::partition_rules::PartitionAccess;
+use keyraft_core::domain::{FeatureLevel, Principal};
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, SlotCall, SlotRequest};
+use keyraft_state::State;
+
+/// What the guard has to know about a request.
+pub(super) struct Guarded {
+    /// None for requests of operators that are no calls to a slot.
+    access: Option<PartitionAccess>,
+    /// True if it may reach a member that cannot decode it unless the group has partitions.
+    needs_partitions: bool,
+}
+
+impl Guarded {
+    pub fn of(request: &ClientRequest) -> Self {
+        let (access, call) = match request {
+            ClientRequest::Slot(call) => (Some(PartitionAccess::of_call(call)), Some(&call.request)),
+            ClientRequest::Operator(call) => (
+                Some(PartitionAccess::new(Principal::operator(), call.at.partition, &call.request)),
+                Some(&call.request),
+            ),
+            _ => (None, None),
+        };
+        // That one is answered by the member that receives it.
+        let needs_partitions = request.info().level >= FeatureLevel::PARTITIONS
+            && !matches!(call, Some(SlotRequest::Partitions));
+        Self { access, needs_partitions }
+    }
+
+    /// For a call that this member executes itself.
+    pub fn of_call(call: &SlotCall) -> Self {
+        Self { access: Some(PartitionAccess::of_call(call)), needs_partitions: false }
+    }
+
+    fn check_form(&self) -> ApiResult<()> {
+        self.access.iter().try_for_each(PartitionAccess::check_form)
+    }
+
+    fn check(&self, state: &State) -> ApiResult<()> {
+        let (level, needed) = (state.feature_level(), FeatureLevel::PARTITIONS);
+        if self.needs_partitions && level < needed {
+            let text = format!(
+                "this request needs feature level {needed}, and the group is at level {level}: upgrade all members"
+            );
+            return Err(ApiError::new(FailureKind::Unsupported, text));
+        }
+        self.access.iter().try_for_each(|access| access.check_permission(state))
+    }
+
+    fn restrict(&self, state: &State, mut answer: Answer) -> ApiResult<Answer> {
+        if let (Some(access), Answer::Slot(reply) | Answer::Operator { reply, .. }) =
+            (&self.access, &mut answer)
+        {
+            access.restrict(state, &mut reply.answer)?;
+        }
+        Ok(answer)
+    }
+}
+
+impl Dispatcher {
+    /// Executes a request if it is permitted, and returns what its caller may have of the answer.
+    pub(super) async fn guard<F: Future<Output = ApiResult<Answer>>>(
+        &self,
+        request: Guarded,
+        execute: impl FnOnce() -> F,
+    ) -> ApiResult<Answer> {
+        request.check_form()?;
+        if let Err(refusal) = self.cx.state.read(|state| request.check(state)) {
+            Box::pin(self.confirm_refusal(&request, refusal)).await?;
+        }
+        let answer = execute().await?;
+        let applied = self.cx.state.read(State::applied);
+        // A member with a newer state has applied the same rules. For this one, a moved key is still at its old place.
+        if matches!(&answer, Answer::Slot(reply) | Answer::Operator { reply, .. } if reply.index > applied) {
+            return Ok(answer);
+        }
+        self.cx.state.read(|state| request.restrict(state, answer))
+    }
+
+    /// The same on the calling thread. None if the call has to take the other path, as all refused ones do.
+    pub(super) fn guard_inline(
+        &self,
+        call: &SlotCall,
+        execute: impl FnOnce() -> Option<ApiResult<Answer>>,
+    ) -> Option<ApiResult<Answer>> {
+        let request = Guarded::of_call(call);
+        request.check_form().and_then(|()| self.cx.state.read(|state| request.check(state))).ok()?;
+        Some(execute()?.and_then(|answer| self.cx.state.read(|state| request.restrict(state, answer))))
+    }
+
+    /// This member may have missed a grant, so a refusal is final only at the read index.
+    async fn confirm_refusal(&self, request: &Guarded, refusal: ApiError) -> ApiResult<()> {
+        if !self.quorum.catch_up(limits::FIND_WAIT).await {
+            // Operators read diagnostics without a quorum, and do without those that are not supported.
+            if refusal.kind == FailureKind::Unsupported
+                && request.access.iter().all(PartitionAccess::is_by_operator)
+            {
+                return Err(refusal);
+            }
+            let text = format!("as far as {} knows without a quorum, {refusal}", self.cx.named(self.cx.me));
+            return Err(ApiError::new(FailureKind::NotInSync, text));
+        }
+        // A new group starts at the first level, which its primary raises a moment later.
+        let (level, next) = self.cx.state.read(|state| (state.feature_level(), state.next_feature_level()));
+        if next.is_some() {
+            let _ = tokio::time::timeout(limits::ATTEMPT, self.cx.level_above(level)).await;
+        }
+        self.cx.state.read(|state| request.check(state))
+    }
+}

@@ -1,0 +1,165 @@
+//! What a call to a slot needs in its partition, and what its answer may contain. Pure. No match has a wildcard, so a
+//! new call or answer does not compile until it is listed here.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use crate::context::rejection_failure;
+use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
+use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal};
+use keyraft_protocol::{
+    ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest,
+};
+use keyraft_state::State;
+
+/// Who may make a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Needs {
+    Nothing,
+    Role(ClientRole),
+    Operator,
+}
+
+/// What is remembered of a call until its answer is there.
+pub(super) struct PartitionAccess {
+    who: Principal,
+    partition: PartitionId,
+    needs: Needs,
+    /// The token objects that it names.
+    objects: Vec<ObjectId>,
+    /// The one among them that it changes or deletes.
+    changed: Option<ObjectId>,
+    has_foreign_session_object: bool,
+}
+
+impl PartitionAccess {
+    pub fn of_call(call: &SlotCall) -> Self {
+        Self::new(call.who.clone(), call.partition(), &call.request)
+    }
+
+    pub fn new(who: Principal, partition: PartitionId, request: &SlotRequest) -> Self {
+        let needs = Needs::Role(ClientRole::User);
+        let user = Self {
+            who,
+            partition,
+            needs,
+            objects: Vec::new(),
+            changed: None,
+            has_foreign_session_object: false,
+        };
+        let officer = Needs::Role(ClientRole::Officer);
+        match request {
+            SlotRequest::Partitions => Self { needs: Needs::Nothing, ..user },
+            SlotRequest::Info
+            | SlotRequest::Login { .. }
+            | SlotRequest::Renew
+            | SlotRequest::Find { .. }
+            | SlotRequest::Random { .. } => user,
+            SlotRequest::Read(object) | SlotRequest::ReadAhead { object, .. } => {
+                user.with(&KeyRef::Object(*object))
+            }
+            SlotRequest::Use { key, .. }
+            | SlotRequest::SetAttributes { key: key @ KeyRef::Session { .. }, .. } => user.with(key),
+            SlotRequest::Wrap { wrapping, key, .. } => user.with(wrapping).with(key),
+            SlotRequest::Reseal { name, .. } => user.with(&KeyRef::Session { name: *name, sealed: None }),
+            SlotRequest::Create { keep, by, .. } => {
+                let needs = match keep {
+                    Persistence::Session => needs,
+                    Persistence::Replicated => officer,
+                    Persistence::Protected => Needs::Operator,
+                };
+                by.used_key().into_iter().fold(Self { needs, ..user }, Self::with)
+            }
+            SlotRequest::SetAttributes { key: KeyRef::Object(object), .. }
+            | SlotRequest::Destroy { object, .. } => {
+                Self { needs: officer, changed: Some(*object), ..user }.with(&KeyRef::Object(*object))
+            }
+            SlotRequest::SetPin { .. } | SlotRequest::InitPin { .. } | SlotRequest::InitToken { .. } => {
+                Self { needs: officer, ..user }
+            }
+            SlotRequest::Manage(_) => Self { needs: Needs::Operator, ..user },
+        }
+    }
+
+    fn with(mut self, key: &KeyRef) -> Self {
+        match key {
+            KeyRef::Object(object) => self.objects.push(*object),
+            KeyRef::Session { name, .. } => {
+                self.has_foreign_session_object |= name.partition() != self.partition
+            }
+        }
+        self
+    }
+
+    pub fn is_by_operator(&self) -> bool {
+        self.who.is_operator()
+    }
+
+    /// Refuses a call that no grant can permit.
+    pub fn check_form(&self) -> ApiResult<()> {
+        if self.needs == Needs::Operator && !self.who.is_operator() {
+            let text = format!(
+                "only operators protect, restore and force the deletion of keys, and {} is none",
+                self.who
+            );
+            return Err(ApiError::new(FailureKind::Forbidden, text));
+        }
+        if self.has_foreign_session_object {
+            return Err(ApiError::pkcs11(
+                CKR_OBJECT_HANDLE_INVALID,
+                "the session object belongs to another slot",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Refuses a call for which the caller lacks the role, or which changes a protected object. Handles of other
+    /// partitions pass: [`State::content_in`] does not find them, so they get the very answer of an unused handle.
+    pub fn check_permission(&self, state: &State) -> ApiResult<()> {
+        let role = match self.needs {
+            Needs::Nothing => return Ok(()),
+            Needs::Role(role) => role,
+            Needs::Operator => ClientRole::Officer,
+        };
+        let checked = state.check_role(&self.who, self.partition, role).and_then(|()| {
+            self.changed.map_or(Ok(()), |object| state.check_unprotected(self.partition, object))
+        });
+        checked.map_err(|rejection| rejection_failure(&rejection))
+    }
+
+    /// Takes out of an answer whatever belongs to another partition, whichever code has made it. This also ends calls
+    /// during which the grant was revoked or the key was moved.
+    pub fn restrict(&self, state: &State, answer: &mut SlotAnswer) -> ApiResult<()> {
+        let is_foreign = |object: &ObjectId| state.is_foreign(self.partition, *object);
+        let foreign = self.objects.iter().find(|object| is_foreign(object));
+        // A change was checked when it was applied. It has happened, so it is not refused now.
+        if self.needs == Needs::Role(ClientRole::User) {
+            self.check_permission(state)?;
+            if let Some(object) = foreign {
+                return Err(ApiError::pkcs11(
+                    CKR_OBJECT_HANDLE_INVALID,
+                    format!("there is no object {object}"),
+                ));
+            }
+        }
+        match answer {
+            SlotAnswer::Found { objects, .. } => objects.retain(|object| !is_foreign(object)),
+            SlotAnswer::Records(records) => records.retain(|(object, _)| !is_foreign(object)),
+            SlotAnswer::Record(_) if foreign.is_some() => *answer = SlotAnswer::Done,
+            SlotAnswer::Created(created) => {
+                let moved =
+                    created.iter_mut().filter(|new| matches!(&new.key, KeyRef::Object(id) if is_foreign(id)));
+                moved.for_each(|new| (new.record, new.warnings) = (None, Vec::new()));
+            }
+            SlotAnswer::Done
+            | SlotAnswer::Info(_)
+            | SlotAnswer::Ticket(_)
+            | SlotAnswer::Record(_)
+            | SlotAnswer::Output(_)
+            | SlotAnswer::SendSealed(_)
+            | SlotAnswer::Resealed(_)
+            | SlotAnswer::Partitions(_)
+            | SlotAnswer::Deleted { .. } => {}
+        }
+        Ok(())
+    }
+}
