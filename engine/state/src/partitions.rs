@@ -359,3 +359,6 @@ impl State {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

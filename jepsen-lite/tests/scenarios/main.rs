@@ -6,6 +6,7 @@ mod harness; // what scenarios are written with
 mod changes; // creations and deletions while the primary fails
 mod elections; // who is the primary, and when
 mod failover; // the calls of applications while members fail
+mod grants; // grants, moves and protection in partitions
 mod isolation; // members without a quorum, and leases
 mod login; // PINs and tickets
 mod members; // joins and removals

@@ -34,6 +34,7 @@ mod on_demand; // small tokens
 mod pin_key; // a PIN that a device seals
 mod post_quantum; // ML-DSA, ML-KEM and SLH-DSA
 mod recovery; // the offline recovery key
+mod released_backups;
 mod replacement; // members that take the places of others
 mod restricted_tokens;
 mod rotation; // the rotation of the SMK

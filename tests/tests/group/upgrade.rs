@@ -126,6 +126,22 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
         keyraft_tests::commands::make_primary(&group, index).await;
         wait_for_signatures(&mut applications).await;
         assert_eq!(group.status(index).await.feature_level, old_level, "a member is not upgraded yet");
+        if old_level < FeatureLevel::PARTITIONS {
+            new.select(&mut group);
+            group
+                .run(index, &["partition", "create", "ca"])
+                .await
+                .assert_error(Exit::Refused, "feature level 4");
+            for command in [
+                &["key", "create", "aes:128", "--label", "brief"][..],
+                &["key", "list"],
+                &["key", "delete", "brief"],
+                &["client", "list"],
+                &["status"],
+            ] {
+                group.json(index, command).await;
+            }
+        }
         if adds_post_quantum {
             new.select(&mut group);
             let reason = refusal_of_post_quantum_key(&group, index).await;
@@ -135,6 +151,12 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     }
     new.install(&mut group, 0, new_release).await;
     wait_for_level(&group, new_release.newest_level).await;
+    // The applications keep their slot, and the counts below show that this key is not in it.
+    group.json(0, &["partition", "create", "ca"]).await;
+    group.json(0, &["client", "grant", "web", "--partition", "ca", "--role", "user"]).await;
+    group.json(0, &["key", "create", "aes:256", "--label", "root", "--partition", "ca"]).await;
+    let (mut late, session) = old.application(&config);
+    assert_eq!(late.request_ok(&format!("find {session} root")), "[]");
     let mut objects = 0;
     if adds_post_quantum {
         group.json(0, CREATE_POST_QUANTUM).await;
@@ -153,7 +175,7 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     }
     assert_eq!(list(&group.members[0].socket).await.len(), objects, "keys are missing or were not deleted");
     for member in &group.members {
-        assert_eq!(wait_replicated(&member.socket, 3).await, objects, "{} has other keys", member.name);
+        assert_eq!(wait_replicated(&member.socket, 3).await, objects + 1, "{} has other keys", member.name);
     }
     if adds_post_quantum {
         check_old_clients_ignore_post_quantum_key(&mut group, &old).await;
@@ -290,15 +312,16 @@ async fn release_that_is_too_old_starts_no_new_epoch() {
 }
 
 const ARCHIVE: &str = "member.tar.gz";
-const VERIFY: &[&str] = &["key", "verify", "kept", "--in", "domain-secret", "--signature", "kept.sig"];
-const SIGN: &[&str] = &["key", "sign", "kept", "--in", "domain-secret", "--out", "kept.sig"];
+pub(super) const VERIFY: &[&str] =
+    &["key", "verify", "kept", "--in", "domain-secret", "--signature", "kept.sig"];
+pub(super) const SIGN: &[&str] = &["key", "sign", "kept", "--in", "domain-secret", "--out", "kept.sig"];
 
-async fn run(group: &Group, command: &[&str]) {
+pub(super) async fn run(group: &Group, command: &[&str]) {
     let output = group.run(0, command).await;
     assert_eq!(output.code, 0, "{command:?}: {}", output.text());
 }
 
-fn tar(group: &Group, action: &str, archive: &Path, files: &[&str]) {
+pub(super) fn tar(group: &Group, action: &str, archive: &Path, files: &[&str]) {
     let mut tar = Command::new("tar");
     tar.args([action, "--gzip", "--no-same-owner", "--file"]).arg(archive).args(files);
     assert!(tar.current_dir(group.path("")).status().expect("tar runs").success());

@@ -1,0 +1,80 @@
+//! Grants, moves and protection while calls are in progress and members are behind.
+
+use crate::harness::*;
+use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT};
+use keyraft_core::domain::PartitionChange::{self, Create, Grant, Move, Protect, Revoke};
+use keyraft_core::domain::{
+    ClientRole, GroupOption, IsolatedService, PartitionId, PartitionSettings, Principal, Resource,
+};
+use keyraft_protocol::{FailureKind, SlotCall, SlotRequest};
+use std::time::Duration;
+
+const REFUSED: Result<(), FailureKind> = Err(FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
+
+fn change(group: &mut Group, partition: &str, change: PartitionChange) {
+    let (objects, name) = (group.socket(0).objects(), partition.parse().expect("is a name"));
+    group.run(async move { objects.change_partition(&name, change).await }).expect("is changed");
+}
+
+fn call(group: &mut Group, at: usize, partition: u32) -> Result<(), FailureKind> {
+    let call = SlotCall {
+        slot: PartitionId(partition).into(),
+        ..first_attempt(None, SlotRequest::Random { bytes: 8 })
+    };
+    group.slot(at, call).map(drop).map_err(|failure| failure.kind)
+}
+
+#[test]
+fn answered_grants_and_revocations_hold_at_every_member_that_serves() {
+    scenario(3, |group| {
+        let grant = || Grant(Principal::of_user(0), ClientRole::User);
+        change(group, "ca", Create(PartitionSettings::default()));
+        assert_eq!([0, 1, 2].map(|at| call(group, at, 1)), [REFUSED; 3]);
+        group.isolate(2);
+        change(group, "ca", grant());
+        let missed = Err(FailureKind::NotInSync);
+        assert_eq!([0, 1, 2].map(|at| call(group, at, 1)), [Ok(()), Ok(()), missed.clone()]);
+
+        group.heal();
+        group.wait_in_sync();
+        group.set(GroupOption::IsolatedService(IsolatedService::Fence));
+        group.wait_until(|group| call(group, 2, 1).is_ok());
+        group.isolate(2);
+        change(group, "ca", Revoke(Principal::of_user(0)));
+        assert_eq!([2, 1, 0].map(|at| call(group, at, 1)), [missed, REFUSED, REFUSED]);
+    });
+}
+
+#[test]
+fn deletion_in_progress_does_not_overtake_a_protection_or_a_move() {
+    scenario(3, |group| {
+        change(group, "ca", Create(PartitionSettings::default()));
+        let [protected, moved] = ["protected", "moved"].map(|label| group.create(0, label));
+        for (key, rescue, code) in [
+            (protected, Protect(vec![protected]), CKR_ACTION_PROHIBITED),
+            (moved, Move(vec![moved], "ca".parse().expect("is a name")), CKR_OBJECT_HANDLE_INVALID),
+        ] {
+            group.hold_at("delete.checked");
+            let deletion = group.spawn(group.socket(0).delete(key));
+            group.wait_held_at("delete.checked");
+            change(group, "default", rescue);
+            group.release("delete.checked");
+            assert_eq!(group.finish(deletion).map_err(|failure| failure.ckr()), Err(code));
+        }
+        assert_eq!(Vec::from_iter(group.machine(1).token.copies()), [protected, moved]);
+    });
+}
+
+#[test]
+fn quota_of_calls_slows_only_its_partition() {
+    scenario(1, |group| {
+        let settings = PartitionSettings { quotas: [(Resource::Calls, 5)].into(), ..Default::default() };
+        change(group, "slow", Create(settings));
+        change(group, "slow", Grant(Principal::of_user(0), ClientRole::User));
+        let [limited, other] = [1, 0].map(|partition| {
+            group.timed(|group| (0..21).for_each(|_| call(group, 0, partition).expect("is answered"))).1
+        });
+        assert_within(limited, Duration::from_secs(3)..);
+        assert_within(other, ..=21 * ROUND_TRIP);
+    });
+}
