@@ -3,6 +3,7 @@
 use keyraft_core::domain::{ClientRole, MemberId, Name, PartitionId, Principal, QuotaUsage, Resource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// The slot of an application's call. The order of the variants is the wire format: below feature level 4, this is a
 /// `bool`, whose values are encoded like the first two.
@@ -34,7 +35,7 @@ impl From<PartitionId> for SlotName {
 }
 
 /// Where an operator's call is executed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedTarget", into = "EncodedTarget")]
 pub struct CallTarget {
     /// At this member. If None, any in-sync member uses a key, and the member that received the call answers
@@ -42,6 +43,12 @@ pub struct CallTarget {
     pub member: Option<MemberId>,
     /// In this partition.
     pub partition: PartitionId,
+}
+
+impl fmt::Debug for CallTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} in partition {}", self.member, self.partition)
+    }
 }
 
 impl From<Option<MemberId>> for CallTarget {

@@ -71,6 +71,7 @@ fn quota_of_calls_slows_only_its_partition() {
         let settings = PartitionSettings { quotas: [(Resource::Calls, 5)].into(), ..Default::default() };
         change(group, "slow", Create(settings));
         change(group, "slow", Grant(Principal::of_user(0), ClientRole::User));
+        group.wait_until(|group| call(group, 0, 0).is_ok());
         let [limited, other] = [1, 0].map(|partition| {
             group.timed(|group| (0..21).for_each(|_| call(group, 0, partition).expect("is answered"))).1
         });
