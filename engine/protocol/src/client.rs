@@ -169,6 +169,17 @@ pub enum ClientRequest {
     FixedMember,
     /// Asks all members which connected applications could use no other one. Needs feature level 3.
     DependentApplications,
+    /// Sets a PIN of a partition. Needs feature level 4.
+    SetPartitionPin {
+        /// The partition.
+        partition: Name,
+        /// The role.
+        role: Role,
+        /// The new PIN.
+        pin: SecretBytes,
+        /// How long the old PIN and its logins stay valid. With 0, they end at once.
+        keep_old_seconds: u64,
+    },
 }
 
 impl ClientRequest {

@@ -74,6 +74,11 @@ impl ClientRequest {
             }
             Self::SetOption(option) => change().audited("option set", format!("{option:?}")),
             Self::SetPin { role, .. } => change().audited("pin set", role),
+            Self::SetPartitionPin { role, keep_old_seconds, .. } => match keep_old_seconds {
+                0 => change().audited("pin set", role),
+                seconds => change().audited("pin set", format!("{role}, keeps the old PIN for {seconds} s")),
+            }
+            .since(FeatureLevel::PARTITIONS),
             Self::AddClient { name, .. } => change().audited("client add", name),
             Self::RemoveClient(name) => change().audited("client remove", name),
             Self::ChangeAddress(address) => change().audited("address", format!("{address:?}")),

@@ -126,6 +126,9 @@ impl Dispatcher {
             ClientRequest::Slot(call) => self.objects.slot_here(&call).await,
             ClientRequest::Operator(call) => Box::pin(self.operator_call_here(*call)).await,
             ClientRequest::SetPin { role, pin } => self.logins.set_pin(role, &pin).await,
+            ClientRequest::SetPartitionPin { .. } => {
+                Err(ApiError::new(FailureKind::Unsupported, "all partitions use the PINs of 'default'"))
+            }
             ClientRequest::AddClient { name, signing_request, host_config } => {
                 self.access.add_client(name, &signing_request, host_config).await
             }

@@ -61,7 +61,7 @@ pub(crate) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
     Some(match request {
         ClientRequest::Slot(call) => slot_call_info(call),
         ClientRequest::Operator(call) => slot_request_info(&call.request),
-        ClientRequest::SetPin { .. } => info(Kind::Pin, None),
+        ClientRequest::SetPin { .. } | ClientRequest::SetPartitionPin { .. } => info(Kind::Pin, None),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
         _ => OperationInfo { name: request.info().command?, ..info(Kind::Admin, None) },
     })
