@@ -19,6 +19,7 @@ pub mod envelope; // how a wrapped key is transported and stored
 #[cfg(feature = "test-hooks")]
 pub mod fuzz_api; // decoders, for fuzz targets only
 mod key_copy; // copies between groups
+mod key_restore; // creates chosen objects of a backup
 mod keyring; // the generations of the SMK, for requests
 pub mod leadership; // selection of the leader and the voters
 pub mod local_changes; // changes to a single member's own slot

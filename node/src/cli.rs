@@ -24,7 +24,7 @@ pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 
 pub use addresses::{AddressAdd, AddressCommand};
 pub use audit::{AuditCommand, AuditExport, AuditFormat, AuditVerify};
-pub use backup::{BackupCommand, BackupRestore};
+pub use backup::{BackupCommand, BackupFile, BackupRestore};
 pub use csr::KeyCsr;
 pub use dashboard::Dashboard;
 pub use diagnostics::{Drill, Explain, Status};
@@ -254,7 +254,7 @@ pub enum Command {
     /// Use this member's token again after it was repaired or replaced. With the offline recovery key,
     /// restore a group that has lost all of its tokens
     Recover(Recover),
-    /// Write a backup of the group, or create a group from one
+    /// Write, verify and list backups, and restore keys or the whole group
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Start a new cluster with this member alone after a majority of the members is permanently lost. The

@@ -2,6 +2,7 @@
 
 mod addresses; // `address list`
 mod audit; // `audit`
+mod backup; // `backup`, and the last one in `status`
 mod dependencies; // what depends on some of the members
 mod domains; // `domain list`
 mod host_config; // `host-config` and `settings push`
@@ -16,6 +17,7 @@ mod vacancies; // the places of former members
 
 pub use addresses::{AddressRow, addresses};
 pub use audit::{audit_verification, cef_line, syslog_line};
+pub use backup::{backup_created, backup_object, backup_status, backup_table};
 pub use dependencies::DependencyView;
 pub use domains::{domain_warnings, domains};
 pub use host_config::{host_config, host_configs, settings_push};

@@ -128,16 +128,16 @@ pub fn kill_after(limit: std::time::Duration) {
 
 /// The environment variables that have to be set or removed before the token's library is loaded.
 fn required_environment(config: &Config) -> BTreeMap<String, Option<String>> {
-    let mut variables = BTreeMap::new();
-    if config.token.module.is_none() {
-        // The OpenSSL of the embedded token must not read a configuration file that loads other libraries,
-        // and its tokens must not depend on the caller's environment.
-        variables.insert("OPENSSL_CONF".into(), Some("/dev/null".into()));
-        variables.insert("KRYOPTIC_EC_POINT_ENCODING".into(), None);
-    }
+    let mut variables = if config.token.module.is_none() { embedded_environment() } else { BTreeMap::new() };
     variables
         .extend(config.token.environment.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
     variables
+}
+
+/// The OpenSSL of the embedded token must not read a configuration file that loads other libraries, and its tokens must
+/// not depend on the caller's environment.
+fn embedded_environment() -> BTreeMap<String, Option<String>> {
+    [("OPENSSL_CONF".into(), Some("/dev/null".into())), ("KRYOPTIC_EC_POINT_ENCODING".into(), None)].into()
 }
 
 fn environment_changes(
@@ -152,7 +152,17 @@ fn environment_changes(
 /// Sets the configured environment for the token's library. The process executes itself again, because
 /// changing the environment of a running process is not safe. Must be called before any thread is started.
 pub fn apply_environment(config: &Config) -> Result<(), CommandError> {
-    let changes = environment_changes(config, |name| std::env::var_os(name));
+    execute_again(environment_changes(config, |name| std::env::var_os(name)))
+}
+
+/// The same for an embedded token without a configuration.
+pub fn apply_embedded_environment() -> Result<(), CommandError> {
+    let mut changes = embedded_environment();
+    changes.retain(|name, value| std::env::var_os(name) != value.as_ref().map(OsString::from));
+    execute_again(changes)
+}
+
+fn execute_again(changes: BTreeMap<String, Option<String>>) -> Result<(), CommandError> {
     if changes.is_empty() {
         return Ok(());
     }

@@ -106,7 +106,13 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Manuals { dir } => manuals::write(dir),
         Command::Init(options) => init(cli, options),
         Command::Join(options) => join(cli, options),
-        Command::Backup(BackupCommand::Restore(options)) => restore_backup(cli, options),
+        Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => restore_backup(cli, options),
+        Command::Backup(BackupCommand::Verify(file)) => {
+            print(cli, &command::backup_objects::inspect(file, false)?)
+        }
+        Command::Backup(BackupCommand::List(file)) => {
+            print(cli, &command::backup_objects::inspect(file, true)?)
+        }
         Command::Check if !is_member_running(cli)? => check(cli),
         Command::Recover(options) if !is_member_running(cli)? => recover(cli, options),
         Command::Recover(options) if options.recovery_key.is_some() => Err(CommandError::usage(
@@ -170,7 +176,7 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             | Command::ForceQuorum(_)
             | Command::Migrate(_)
             | Command::Token(_)
-            | Command::Backup(BackupCommand::Restore(_)),
+            | Command::Backup(BackupCommand::Restore { keys: None, .. }),
         ) => Err(CommandError::usage(
             "this command works on the data directory of a member, not over the network",
             "run it on the member's machine, without --operator and KEYRAFT_OPERATOR",

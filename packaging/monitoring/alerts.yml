@@ -126,6 +126,20 @@ groups:
           summary: "1 % of the key operations at {{ $labels.instance }} take more than 0.5 s"
           description: "Check its token and its machine. 'keyraft member standby' takes a member out of service."
 
+      # Only the primary counts, because a member that is cut off misses later backups.
+      - alert: KeyraftKeysNotBackedUp
+        expr: |
+          max by (job) (
+            keyraft_backup_newer_keys > 0 and time() - keyraft_backup_timestamp_seconds > 86400
+              and keyraft_backup_possible == 1 and keyraft_is_primary == 1
+          )
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has had no backup for a day, and {{ $value }} keys are in none"
+          description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
+
       - alert: KeyraftNotMonitored
         expr: absent(up{job=~"keyraft.*"})
         for: 5m

@@ -1,7 +1,11 @@
-//! Requests that read a backup from a member, page by page. They change nothing, and may be repeated.
+//! Requests that read a backup from a member page by page, record it, and restore objects from it.
 
+use super::slot::Change;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{GroupId, LogIndex, MemberId};
+use keyraft_core::domain::{
+    BackupPoint, CloneRecipients, Envelope, Generation, GroupId, LogIndex, MemberId, ObjectClass, ObjectId,
+    PartitionId, RecoveryCopy,
+};
 use serde::{Deserialize, Serialize};
 
 /// A request about a backup. The order of the variants is the wire format.
@@ -18,6 +22,15 @@ pub enum BackupRequest {
     },
     /// The caller needs no further page.
     End(BackupId),
+    /// Like Begin, but a member without a quorum sends what it has.
+    Open {
+        /// Whether such a member turns a remote operator away, whose client then tries the others.
+        prefer_quorum: bool,
+    },
+    /// The objects that only the asked member has.
+    LeftOut,
+    /// The last backup, as the asked member knows it.
+    Status,
 }
 
 /// Identifies a backup while it is being read.
@@ -51,6 +64,16 @@ pub enum BackupAnswer {
     Begun(BackupId, BackupSummary),
     /// The answer to Page.
     Page(BackupPage),
+    /// The answer to Open.
+    Opened(Box<OpenedBackup>),
+    /// The answer to LeftOut.
+    LeftOut(Vec<LeftOutObject>),
+    /// The answer to Status.
+    Status(BackupStatus),
+    /// The answer to [`KeyRestoreRequest::Prepare`].
+    Prepared(Box<RestoreTarget>),
+    /// The answer to [`KeyRestoreRequest::Create`]: the new objects, in the same order.
+    Restored(Vec<ObjectId>),
 }
 
 /// A part of a backup file. The file is the concatenation of its pages.
@@ -61,4 +84,76 @@ pub struct BackupPage {
     pub bytes: Vec<u8>,
     /// Where the next page begins. None after the last one.
     pub next: Option<u64>,
+}
+
+/// A backup whose pages can be read.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OpenedBackup {
+    /// Its name in further requests.
+    pub id: BackupId,
+    /// What it contains.
+    pub summary: BackupSummary,
+    /// True if a quorum has confirmed that it has every acknowledged change.
+    pub has_quorum: bool,
+    /// What is recorded once the file is on disk. None below feature level 4.
+    pub point: Option<BackupPoint>,
+    /// What it lacks of each member. None if the member could not be asked.
+    pub left_out: Vec<(MemberId, Option<Vec<LeftOutObject>>)>,
+}
+
+/// An object of a member's own slot.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LeftOutObject {
+    /// Its handle there.
+    pub object: ObjectId,
+    /// Its class.
+    pub class: ObjectClass,
+    /// The beginning of its label.
+    pub label: String,
+    /// True for an adopted key that cannot leave its token.
+    pub is_member_only: bool,
+}
+
+/// How much of a group is backed up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// Without one, there are no backups.
+    pub has_recovery_key: bool,
+    /// When the last recorded backup was created.
+    pub last: Option<UnixMillis>,
+    /// The number of secret and private keys that it lacks.
+    pub newer_keys: u64,
+}
+
+/// A step of a restore into the running group. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum KeyRestoreRequest {
+    /// Asks how keys have to be wrapped, and whether the one or two objects with these origins exist.
+    Prepare(Vec<ObjectId>),
+    /// Creates one or two objects, once however often it is sent.
+    Create {
+        /// The id of the change.
+        change: Change,
+        /// Where they go.
+        partition: PartitionId,
+        /// The generation in the answer to Prepare.
+        generation: Generation,
+        /// The objects under its envelope key, which proves that the sender has the recovery key.
+        objects: Envelope,
+    },
+}
+
+/// The generation for new keys, as the holder of the recovery key needs it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RestoreTarget {
+    /// Its number.
+    pub generation: Generation,
+    /// Its keys, encrypted to the recovery key.
+    pub recovery: RecoveryCopy,
+    /// Its SMK wrapped by itself.
+    pub self_blob: Vec<u8>,
+    /// The recipients in a group without an SMK.
+    pub cloning: Option<CloneRecipients>,
+    /// For each origin in the request: the object that exists, and its partition.
+    pub existing: Vec<Option<(ObjectId, PartitionId)>>,
 }

@@ -180,6 +180,10 @@ pub enum ClientRequest {
         /// How long the old PIN and its logins stay valid. With 0, they end at once.
         keep_old_seconds: u64,
     },
+    /// Records a backup whose file is complete and on disk.
+    RecordBackup(keyraft_core::domain::BackupPoint),
+    /// A step of the restore of chosen objects from a backup.
+    KeyRestore(Box<super::backup::KeyRestoreRequest>),
 }
 
 impl ClientRequest {

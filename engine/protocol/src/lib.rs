@@ -36,7 +36,10 @@ pub mod typed; // requests with the type of their answer
 pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
 pub use audit::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
-pub use backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
+pub use backup::{
+    BackupAnswer, BackupId, BackupPage, BackupRequest, BackupStatus, BackupSummary, KeyRestoreRequest,
+    LeftOutObject, OpenedBackup, RestoreTarget,
+};
 pub use caller_kind::CallerKind;
 pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, GroupStatus, MemberStatus, ObjectRow,

@@ -3,7 +3,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::backup::BackupRequest;
+use super::backup::{BackupRequest, KeyRestoreRequest};
 use super::client::ClientRequest;
 use super::failure::{ApiError, FailureKind, InDoubt};
 use super::join::DomainChange;
@@ -124,6 +124,23 @@ impl ClientRequest {
                 .since(FeatureLevel::THIRD),
 
             Self::Synchronize => read().audited("synchronize", ""),
+            Self::Backup(BackupRequest::Open { .. }) => {
+                read().audited("backup create", "").since(FeatureLevel::PARTITIONS)
+            }
+            Self::Backup(BackupRequest::LeftOut | BackupRequest::Status) => {
+                read().since(FeatureLevel::PARTITIONS)
+            }
+            Self::RecordBackup(point) => row(Primary, Modification)
+                .audited("backup record", point.index)
+                .shown_as("backup create")
+                .since(FeatureLevel::PARTITIONS),
+            Self::KeyRestore(step) => match &**step {
+                KeyRestoreRequest::Prepare(_) => row(Primary, Nothing),
+                KeyRestoreRequest::Create { partition, .. } => {
+                    change().audited("backup restore", format!("into partition {partition}"))
+                }
+            }
+            .since(FeatureLevel::PARTITIONS),
             Self::Backup(BackupRequest::Begin) => read().audited("backup create", ""),
             Self::Copies | Self::FixedMember | Self::DependentApplications => {
                 read().since(FeatureLevel::THIRD)

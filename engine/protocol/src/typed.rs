@@ -100,6 +100,13 @@ requests! {
 
     begin_backup() -> (BackupId, BackupSummary) =
         R::Backup(BackupRequest::Begin), A::Backup(BackupAnswer::Begun(id, summary)) => (id, summary);
+    open_backup(prefer_quorum: bool) -> super::OpenedBackup =
+        R::Backup(BackupRequest::Open { prefer_quorum }), A::Backup(BackupAnswer::Opened(opened)) => *opened;
+    backup_status() -> super::BackupStatus =
+        R::Backup(BackupRequest::Status), A::Backup(BackupAnswer::Status(status)) => status;
+    prepare_key_restore(origins: Vec<ObjectId>) -> super::RestoreTarget =
+        R::KeyRestore(super::KeyRestoreRequest::Prepare(origins).into()),
+        A::Backup(BackupAnswer::Prepared(target)) => *target;
     backup_page(id: BackupId, from: u64) -> BackupPage =
         R::Backup(BackupRequest::Page { id, from }), A::Backup(BackupAnswer::Page(page)) => page;
     foreign_objects(label: Option<String>) -> Vec<ForeignObject> =

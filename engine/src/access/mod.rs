@@ -6,6 +6,7 @@ mod partitions; // the partitions as operators see them (pure)
 mod topology; // what applications fetch
 
 pub use certificates::authority_context;
+pub(crate) use partitions::partition_rows;
 
 use crate::audit::AuditLog;
 use crate::context::Context;

@@ -59,6 +59,11 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
         record.add_detail("not set: the value differs");
     } else if let Answer::Backup(BackupAnswer::Begun(_, summary)) = answer {
         record.add_detail(format!("{} objects at {}", summary.objects, summary.index));
+    } else if let Answer::Backup(BackupAnswer::Opened(opened)) = answer {
+        let quorum = if opened.has_quorum { "" } else { ", without a quorum" };
+        record.add_detail(format!("{} objects at {}{quorum}", opened.summary.objects, opened.summary.index));
+    } else if let Answer::Backup(BackupAnswer::Restored(objects)) = answer {
+        record.objects.extend(objects);
     } else if let Answer::KeyCopy(answer) = answer
         && let KeyCopyAnswer::Imported(objects) = &**answer
     {

@@ -20,6 +20,6 @@ mod tests;
 mod writer; // produces the pages of a file
 
 pub use format::{BackupError, Header};
-pub(crate) use open_backups::Backups;
+pub(crate) use open_backups::{Backups, backup_status};
 pub use reader::BackupReader;
 pub use writer::BackupWriter;

@@ -2,18 +2,19 @@
 
 use super::{BackupWriter, Header};
 use crate::blocking;
-use crate::context::{Context, internal, token_failure};
+use crate::context::{Context, calls, internal, token_failure};
 use crate::envelope::EnvelopeKey;
 use crate::keyring::Keyring;
+use crate::local_changes::LocalChanges;
 use crate::quorum::Quorum;
 use crate::router::Router;
 use crate::transport::random_bytes;
-use keyraft_core::domain::Generation;
+use keyraft_core::domain::{Generation, MemberId, WrapAlgorithm};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupRequest, BackupSummary, ClientRequest,
-    FailureKind,
+    Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary,
+    ClientRequest, FailureKind, LeftOutObject, OpenedBackup,
 };
 use keyraft_state::State;
 use keyraft_token::Token;
@@ -67,6 +68,7 @@ pub(crate) struct Backups {
     quorum: Arc<Quorum>,
     keyring: Arc<Keyring>,
     router: Arc<Router>,
+    local_changes: Arc<LocalChanges>,
     #[new(default)]
     open: Arc<OpenBackups>,
 }
@@ -74,7 +76,19 @@ pub(crate) struct Backups {
 impl Backups {
     pub async fn execute_backup(&self, request: BackupRequest) -> ApiResult<Answer> {
         match request {
-            BackupRequest::Begin => self.begin_backup().await.map(Answer::Backup),
+            BackupRequest::Begin => {
+                // The answer could not say that the quorum is missing.
+                self.quorum.wait_read_index_with_retry().await?;
+                let opened = self.begin_backup(true).await?;
+                Ok(Answer::Backup(BackupAnswer::Begun(opened.id, opened.summary)))
+            }
+            BackupRequest::Open { .. } => {
+                Ok(Answer::Backup(BackupAnswer::Opened(self.open_backup().await?.into())))
+            }
+            BackupRequest::LeftOut => Ok(Answer::Backup(BackupAnswer::LeftOut(self.own_objects()))),
+            BackupRequest::Status => {
+                Ok(Answer::Backup(BackupAnswer::Status(self.cx.state.read(backup_status))))
+            }
             BackupRequest::Page { id, .. } | BackupRequest::End(id) if id.member != self.cx.me => {
                 self.router.forward_to(id.member, ClientRequest::Backup(request), limits::OVERALL).await
             }
@@ -86,8 +100,51 @@ impl Backups {
         }
     }
 
-    async fn begin_backup(&self) -> ApiResult<BackupAnswer> {
-        self.quorum.wait_read_index_with_retry().await?;
+    /// Needs no lease, because it uses no key, and only the recovery key opens the file.
+    async fn open_backup(&self) -> ApiResult<OpenedBackup> {
+        // Asked first, so that an object that the group adopts meanwhile is either named or contained.
+        let asked = self
+            .cx
+            .members()
+            .into_iter()
+            .map(|member| async move { (member, self.left_out_of(member).await) });
+        let left_out = futures::future::join_all(asked).await;
+        let has_quorum = tokio::select! {
+            biased;
+            reached = self.quorum.wait_read_index_with_retry() => reached.map(|_| true)?,
+            () = self.quorum.wait_until_quorum_is_lost() => false,
+        };
+        Ok(OpenedBackup { left_out, ..self.begin_backup(has_quorum).await? })
+    }
+
+    async fn left_out_of(&self, member: MemberId) -> Option<Vec<LeftOutObject>> {
+        if member == self.cx.me {
+            return Some(self.own_objects());
+        }
+        let call = calls::forward(ClientRequest::Backup(BackupRequest::LeftOut));
+        match self.cx.call_member(member, call, limits::ATTEMPT).await {
+            Ok(Answer::Backup(BackupAnswer::LeftOut(objects))) => Some(objects),
+            _ => None,
+        }
+    }
+
+    fn own_objects(&self) -> Vec<LeftOutObject> {
+        let list = self.local_changes.list();
+        let opened = list.objects().filter_map(|entry| self.local_changes.get(entry.content.object));
+        let rows = opened.map(|(name, opened)| LeftOutObject {
+            object: name.object,
+            class: opened.content.record.class,
+            label: opened.content.record.label().chars().take(limits::LEFT_OUT_LABEL_CHARS).collect(),
+            is_member_only: opened
+                .content
+                .wrapped
+                .as_ref()
+                .is_some_and(|key| key.algorithm == WrapAlgorithm::InToken),
+        });
+        rows.collect()
+    }
+
+    async fn begin_backup(&self, has_quorum: bool) -> ApiResult<OpenedBackup> {
         let checkpoint = self.cx.consensus.pin_applied();
         let state = &checkpoint.state;
         let recipient = self.keyring.recovery_key()?.ok_or_else(|| {
@@ -103,6 +160,7 @@ impl Backups {
             index: state.applied(),
             objects: state.active_count() as u64,
         };
+        let point = Some(state.backup_point(summary.created));
         let file_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
         let encrypted = self.token.encrypt_to(&recipient, file_key.expose()).await;
         let header = Header { recipient, file_key: encrypted.map_err(|e| token_failure(self.cx.me, &e))? };
@@ -112,10 +170,10 @@ impl Backups {
             BackupId { member: self.cx.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };
         self.open.open(id, writer);
         info!(
-            code = Event::BackupBegun.code(), index = %summary.index, objects = summary.objects,
+            code = Event::BackupBegun.code(), index = %summary.index, objects = summary.objects, has_quorum,
             "an operator reads a backup"
         );
-        Ok(BackupAnswer::Begun(id, summary))
+        Ok(OpenedBackup { id, summary, has_quorum, point, left_out: Vec::new() })
     }
 
     fn envelope_keys_of(&self, state: &State) -> ApiResult<BTreeMap<Generation, EnvelopeKey>> {
@@ -138,5 +196,14 @@ impl Backups {
             let text = format!("the store of {me}: {error}. Run 'keyraft backup create' at another member");
             ApiError::new(FailureKind::Refused, text)
         })
+    }
+}
+
+/// How much of a state is backed up.
+pub(crate) fn backup_status(state: &State) -> BackupStatus {
+    BackupStatus {
+        has_recovery_key: state.smks().any(|smk| smk.recovery.is_some()),
+        last: state.last_backup(),
+        newer_keys: state.keys_newer_than_backup(),
     }
 }

@@ -15,6 +15,7 @@ use crate::discovery::{Discovery, Processes};
 use crate::distribution::Distributor;
 use crate::envelope::EnvelopeKeys;
 use crate::key_copy::KeyCopies;
+use crate::key_restore::KeyRestores;
 use crate::keyring::Keyring;
 use crate::local_changes::LocalChanges;
 use crate::logins::Logins;
@@ -100,7 +101,7 @@ pub(super) fn assemble(
         access.clone(),
         domains,
     ));
-    let backups = feature!(Backups, cx, token, quorum, keyring, router);
+    let backups = feature!(Backups, cx, token, quorum, keyring, router, local_changes);
     let operation_log = Arc::new(OperationLog::new(cx.clone(), cx.clock.unix()));
     let diagnostics = feature!(
         Diagnostics,
@@ -160,6 +161,7 @@ pub(super) fn assemble(
         objects,
         comparisons
     );
+    let key_restores = feature!(KeyRestores, cx, quorum, keyring, objects);
     let key_copies = feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects);
 
     audit.audit_event("member start", format!("group {}, epoch {}", cx.group, cx.epoch));
@@ -215,6 +217,7 @@ pub(super) fn assemble(
         distributor,
         own_slot,
         key_copies,
+        key_restores,
     };
     Service(Arc::new(dispatcher))
 }

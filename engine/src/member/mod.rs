@@ -1,6 +1,7 @@
 //! A complete member: how it is created, recovered, checked and run.
 
 mod assembly; // connects the features
+mod backup_objects; // lists the objects of a backup, and wraps them for the running group
 mod check; // checks a member before it serves
 mod engine; // a running member
 mod feature_level; // follows the group's feature level
@@ -18,6 +19,7 @@ mod token_reopening; // decides when a failed token is opened anew
 
 pub use crate::data_dir::{self, old_data_dir};
 pub use crate::keyring::{Dependencies, Dependency, DependencyKind};
+pub use backup_objects::{BackupObject, RewrapError};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
     unlock_stopped,

@@ -1,8 +1,11 @@
 //! Status of a running member for monitoring. It does not keep the member alive, and reports when the member
 //! has stopped.
 
+use crate::access::partition_rows;
+use crate::backup::backup_status;
 use crate::requests::Dispatcher;
-use keyraft_core::domain::MemberId;
+use crate::telemetry::group_metrics;
+use keyraft_core::domain::{FeatureLevel, MemberId};
 use keyraft_protocol::FailureKind;
 use std::sync::{Arc, Weak};
 
@@ -50,6 +53,13 @@ impl Monitor {
     /// The metrics in Prometheus' text format. None once the member has stopped.
     pub fn metrics(&self) -> Option<Result<String, std::fmt::Error>> {
         let member = self.0.upgrade()?;
-        Some(member.operation_log.metrics().text(&member.diagnostics.gauge_values()))
+        let own = member.operation_log.metrics().text(&member.diagnostics.gauge_values());
+        let state = member.cx.state.read(Clone::clone);
+        // Lower levels record no backups, which must not look as if there were none.
+        if state.feature_level() < FeatureLevel::PARTITIONS {
+            return Some(own);
+        }
+        let group = group_metrics(backup_status(&state), &partition_rows(member.cx.group, &state));
+        Some(own.and_then(|own| Ok(own + &group?)))
     }
 }

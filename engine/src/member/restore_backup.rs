@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// A backup file that was read to its end, and in which the recovery key decrypts every object.
 pub struct VerifiedBackup {
-    reader: BackupReader<BufReader<File>>,
-    keys: BTreeMap<Generation, EnvelopeKey>,
-    recovery: Arc<RecoveryKey>,
+    pub(super) reader: BackupReader<BufReader<File>>,
+    pub(super) keys: BTreeMap<Generation, EnvelopeKey>,
+    pub(super) recovery: Arc<RecoveryKey>,
 }
 
 /// What was restored.
@@ -76,6 +76,7 @@ impl VerifiedBackup {
         identity.roster = Roster(vec![RosterRow { member, address: info.address.clone(), tls: info.tls }]);
         let unsupported = self.store_objects(&*store, &info)?;
         let mut surviving_log = SurvivingLog::of_checkpoint(self.reader.checkpoint().clone());
+        surviving_log.state.count_as_backed_up(backup.created);
         surviving_log.state.reset_exclusions(member, &unsupported);
         surviving_log.force_new_cluster(member, info, &mut log, &store).await?;
         let notice = format!("'keyraft backup restore', with a backup of log index {}", backup.index);

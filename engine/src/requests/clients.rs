@@ -10,7 +10,8 @@ use keyraft_core::domain::{MemberId, Principal, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, FailureKind, ManagementRequest, Route, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, BackupRequest, ClientRequest, FailureKind, ManagementRequest, Route,
+    SlotCall, SlotRequest,
 };
 use keyraft_state::Command;
 use tracing::info;
@@ -155,6 +156,8 @@ impl Dispatcher {
             ClientRequest::KeyCopy(request) => {
                 Box::pin(self.key_copies.execute_key_copy(*request, until)).await
             }
+            ClientRequest::RecordBackup(point) => self.cx.propose_simple(Command::RecordBackup(point)).await,
+            ClientRequest::KeyRestore(step) => Box::pin(self.key_restores.execute(*step, until)).await,
             ClientRequest::Adopt(adoption) => self.objects.adopt(*adoption, until).await,
             ClientRequest::CompareAndSet(request) => self.objects.compare_and_set(*request, until).await,
             ClientRequest::HealthReports => Ok(self.diagnostics.health_reports().await),
@@ -196,6 +199,12 @@ impl Dispatcher {
                     | Check
                     | Explain { .. }
                     | Topology { .. }
+                    | ClientRequest::Backup(
+                        BackupRequest::Open { prefer_quorum: false }
+                            | BackupRequest::Page { .. }
+                            | BackupRequest::End(_)
+                            | BackupRequest::Status
+                    )
             )
         {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was

@@ -19,6 +19,7 @@ use crate::diagnostics::operation_log::{OperationLog, slot_call_info};
 use crate::discovery::Processes;
 use crate::distribution::Distributor;
 use crate::key_copy::KeyCopies;
+use crate::key_restore::KeyRestores;
 use crate::logins::Logins;
 use crate::objects::Objects;
 use crate::own_slot::OwnSlot;
@@ -209,4 +210,5 @@ pub(crate) struct Dispatcher {
     pub(crate) distributor: Arc<Distributor>,
     pub(crate) own_slot: Arc<OwnSlot>,
     pub(crate) key_copies: Arc<KeyCopies>,
+    pub(crate) key_restores: Arc<KeyRestores>,
 }

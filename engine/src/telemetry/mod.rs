@@ -3,6 +3,7 @@
 
 mod callers; // counts the processes that members serve
 mod client_table; // the operations and errors of each client
+mod group_metrics; // metrics of backups and partitions
 mod latency; // a histogram of durations
 pub mod metrics; // metrics for Prometheus
 pub(crate) mod process_table; // a bounded table of processes
@@ -14,6 +15,7 @@ mod steps; // the steps of a change
 
 pub use callers::{CallerTable, count_processes};
 pub use client_table::ClientTable;
+pub use group_metrics::group_metrics;
 pub use latency::percentiles;
 pub use metrics::{GaugeValues, Kind, Metrics, OperationResult};
 pub use rate::Rate;

@@ -101,6 +101,8 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::Rotation(change) => state.change_rotation(change),
         Command::ReplaceAuthority(authority) => state.replace_authority(authority),
         Command::RaiseFeatureLevel(level) => state.raise_feature_level(level),
+        Command::RecordBackup(point) => state.record_backup(point),
+        Command::RecordOrigins(origins) => Ok(state.record_origins(origins)),
         Command::CountRetry { member } => state.count_retry(index, member),
         Command::RequestReadmission { member } => state.request_readmission(index, member),
         Command::SetWeight { member, weight } => state.set_weight(member, weight),

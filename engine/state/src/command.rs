@@ -266,6 +266,10 @@ pub enum Command {
         /// The change.
         change: ObjectChange,
     },
+    /// Records a backup whose file is complete.
+    RecordBackup(keyraft_core::domain::BackupPoint),
+    /// Records objects that were restored from a backup, each with the id that it first had.
+    RecordOrigins(Vec<(ObjectId, ObjectId)>),
 }
 
 /// Who changes objects, and in which partition. Its role is checked when the change is applied.
@@ -377,6 +381,8 @@ impl fmt::Display for Command {
             Self::ChangeAddress(change) => write!(f, "ChangeAddress {change:?}"),
             Self::Rotation(change) => write!(f, "Rotation {change}"),
             Self::RaiseFeatureLevel(level) => write!(f, "RaiseFeatureLevel {level}"),
+            Self::RecordBackup(point) => write!(f, "RecordBackup {}", point.index),
+            Self::RecordOrigins(origins) => write!(f, "RecordOrigins {}", origins.len()),
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
             Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),

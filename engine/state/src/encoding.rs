@@ -22,7 +22,7 @@ fn write_fields<S: Serializer>(state: &&State, serializer: S) -> Result<S::Ok, S
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.feature_level >= FeatureLevel::PARTITIONS {
-            (Writing(self), &*self.vacancies, (&self.partitions,)).serialize(serializer)
+            (Writing(self), &*self.vacancies, (&self.partitions, &self.backups)).serialize(serializer)
         } else if self.feature_level >= FeatureLevel::THIRD {
             (Writing(self), &*self.vacancies).serialize(serializer)
         } else {
@@ -53,7 +53,8 @@ impl<'de> Visitor<'de> for Parts {
             state.vacancies = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?);
         }
         if state.feature_level >= FeatureLevel::PARTITIONS {
-            (state.partitions,) = parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
+            (state.partitions, state.backups) =
+                parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
         }
         Ok(state)
     }

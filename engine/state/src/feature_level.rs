@@ -30,6 +30,7 @@ impl State {
             member.info.release.check_level(level).map_err(Rejection::UnsupportedLevel)?;
         }
         self.feature_level = level;
+        self.recount_newer_keys();
         Ok(Effects { group_data_changed: true, ..Effects::default() })
     }
 }
@@ -57,6 +58,7 @@ impl Command {
     /// command. A new variant, also of a type within a command, gets the level of the next release.
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
+            Self::RecordBackup(_) | Self::RecordOrigins(_) => FeatureLevel::PARTITIONS,
             Self::Admit { info, .. } | Self::Announce { info, .. } => info.profile.feature_level(),
             Self::Manage { change, .. } if matches!(**change, ManagementChange::ForgetMember(_)) => {
                 FeatureLevel::THIRD

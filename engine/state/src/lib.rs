@@ -11,6 +11,7 @@ mod addresses; // virtual addresses
 mod applications; // applications with a certificate
 mod apply; // applies a command
 mod authority; // rotation of the CA
+mod backups; // the last backup
 mod carry_over; // a state from another format
 mod cloning; // groups without an SMK
 pub mod command; // commands and their results
@@ -226,6 +227,8 @@ pub struct State {
     vacancies: Arc<Places>,
     #[serde(skip)]
     partitions: partitions::Partitions,
+    #[serde(skip)]
+    backups: backups::Backups,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

@@ -70,6 +70,7 @@ impl State {
             let phase = Phase::Creating(request.id);
             self.objects
                 .insert(content.object, Object { content, class, not_approved, phase, excluded, index });
+            self.count_for_backup(content.object);
             contents.push((content, envelope));
         }
         self.pending.insert(request.id);
@@ -296,6 +297,7 @@ impl State {
 
     fn remove_objects(&mut self, ids: &[ObjectId]) {
         for id in ids {
+            self.uncount_for_backup(*id);
             self.objects.remove(id);
             self.quotas.release_object(*id);
             self.unplace(*id);

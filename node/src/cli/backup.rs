@@ -2,6 +2,7 @@
 
 use super::CreateToken;
 use clap::{Args, Subcommand};
+use keyraft_core::domain::Name;
 use std::path::PathBuf;
 
 /// Commands for backups.
@@ -12,8 +13,33 @@ pub enum BackupCommand {
         /// The file, which must not exist
         file: PathBuf,
     },
-    /// Create a group from a backup, with this machine's token as its only member
-    Restore(BackupRestore),
+    /// Check that a backup is complete and that the recovery key decrypts it. Needs no member
+    Verify(BackupFile),
+    /// List the objects in a backup. Needs no member
+    List(BackupFile),
+    /// Restore chosen keys into the running group. Without --key, create a group from the backup, with this machine's
+    /// token as its only member
+    Restore {
+        /// The backup.
+        #[command(flatten)]
+        options: BackupRestore,
+        /// Label or object id in the backup (label:TEXT or id:N if it could be both). May be repeated
+        #[arg(long = "key", value_name = "KEY", num_args = 1.., conflicts_with = "create_token")]
+        keys: Option<Vec<String>>,
+        /// Restore the keys into this partition instead of the one that they were in
+        #[arg(long, value_name = "NAME", requires = "keys", conflicts_with = "create_token")]
+        partition: Option<Name>,
+    },
+}
+
+/// Options of `backup verify` and `backup list`.
+#[derive(Debug, Args)]
+pub struct BackupFile {
+    /// File written by 'keyraft backup create'
+    pub file: PathBuf,
+    /// PEM file (mode 600) with the private recovery key
+    #[arg(long, value_name = "FILE")]
+    pub recovery_key: PathBuf,
 }
 
 /// Options of `backup restore`.

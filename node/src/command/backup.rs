@@ -6,19 +6,24 @@ use crate::engine::{self, NewMember};
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
 use crate::member_client::Requests;
-use crate::output::CommandOutput;
+use crate::output::{self, CommandOutput};
 use crate::time_format::format_utc;
+use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::member::VerifiedBackup;
-use keyraft_protocol::{BackupId, BackupRequest, BackupSummary, ClientRequest, typed};
+use keyraft_protocol::{BackupId, BackupRequest, BackupSummary, ClientRequest, OpenedBackup, typed};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
 /// Writes a backup. The file gets its name when it is complete and on disk.
-pub(super) async fn create(client: Requests<'_>, path: &Path) -> Result<CommandOutput, CommandError> {
+pub(super) async fn create(
+    client: Requests<'_>,
+    path: &Path,
+    is_remote: bool,
+) -> Result<CommandOutput, CommandError> {
     if path.exists() {
         let what = format!("{} exists, and a backup never replaces a file", path.display());
         return Err(CommandError::usage(what, "use another name, for example with the date"));
@@ -26,7 +31,8 @@ pub(super) async fn create(client: Requests<'_>, path: &Path) -> Result<CommandO
     let failed = |error: io::Error| CommandError::io(format!("writing {}", path.display()), &error);
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new().prefix(".keyraft-backup.").tempfile_in(dir).map_err(failed)?;
-    let (id, summary) = client.request(typed::begin_backup()).await?;
+    let opened = open(client, is_remote).await?;
+    let (id, summary) = (opened.id, opened.summary);
     let copied = copy_pages(client, id, |bytes| file.write_all(bytes).map_err(failed)).await;
     // If this is lost, the member closes the backup by itself later.
     let _ = client.member.call(ClientRequest::Backup(BackupRequest::End(id)), limits::ATTEMPT).await;
@@ -35,7 +41,28 @@ pub(super) async fn create(client: Requests<'_>, path: &Path) -> Result<CommandO
     file.persist_noclobber(path).map_err(|error| failed(error.error))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
     let text = format!("wrote {} to {}", describe(&summary), path.display());
-    Ok(CommandOutput::line(text, summary_json(&summary)))
+    // The file is a good backup even if the group does not learn of it.
+    let recorded = match opened.point.clone() {
+        Some(_) if !opened.has_quorum => Err("there is no quorum".into()),
+        Some(point) => client.change(ClientRequest::RecordBackup(point)).await.map_err(|error| error.message),
+        None => Err("not all members are upgraded".into()),
+    };
+    Ok(output::backup_created(CommandOutput::line(text, summary_json(&summary)), &opened, recorded))
+}
+
+async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup, CommandError> {
+    let group = client.status().await?;
+    if group.feature_level < FeatureLevel::PARTITIONS {
+        let (id, summary) = client.request(typed::begin_backup()).await?;
+        let left_out = group.members.iter().map(|row| (row.member, None)).collect();
+        return Ok(OpenedBackup { id, summary, has_quorum: true, point: None, left_out });
+    }
+    // The first member that answers may be cut off while the others have a quorum.
+    let briefly = Requests { limit: client.limit.min(limits::QUORUM_WAIT + limits::ATTEMPT), ..client };
+    if is_remote && let Ok(opened) = briefly.request(typed::open_backup(true)).await {
+        return Ok(opened);
+    }
+    Ok(client.request(typed::open_backup(false)).await?)
 }
 
 async fn copy_pages(
@@ -65,7 +92,7 @@ pub async fn restore(
     let member = NewMember::read(config, so_pin, &mut inputs);
     inputs.check()?;
     let member = member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))?;
-    let report = member.restore(verify(options)?).await?;
+    let report = member.restore(verify(&options.file, &options.recovery_key)?).await?;
     engine::clear_attempt(config)?;
     if let Some((object, reason)) = report.unsupported.first_key_value() {
         eprintln!(
@@ -87,10 +114,10 @@ pub async fn restore(
     Ok(CommandOutput::line(text, json))
 }
 
-fn verify(options: &BackupRestore) -> Result<VerifiedBackup, CommandError> {
-    let key = super::restore::read_recovery_key(&options.recovery_key)?;
-    let path = options.file.display();
-    let file = File::open(&options.file).map_err(|error| {
+pub(crate) fn verify(file: &Path, recovery_key: &Path) -> Result<VerifiedBackup, CommandError> {
+    let key = super::restore::read_recovery_key(recovery_key)?;
+    let path = file.display();
+    let file = File::open(file).map_err(|error| {
         CommandError::usage(format!("cannot read {path}: {error}"), "use a file from 'keyraft backup create'")
     })?;
     VerifiedBackup::open(file, key).map_err(|error| {
@@ -99,11 +126,11 @@ fn verify(options: &BackupRestore) -> Result<VerifiedBackup, CommandError> {
     })
 }
 
-fn describe(backup: &BackupSummary) -> String {
+pub(super) fn describe(backup: &BackupSummary) -> String {
     format!("{} objects of group {} as of {}", backup.objects, backup.group, format_utc(backup.created))
 }
 
-fn summary_json(backup: &BackupSummary) -> Value {
+pub(super) fn summary_json(backup: &BackupSummary) -> Value {
     json!({
         "group": backup.group.to_string(),
         "member": backup.member.to_string(),

@@ -70,7 +70,13 @@ pub(super) async fn status_view(client: Requests<'_>) -> Result<CommandOutput, C
     let group = output::with_refused_keys(group, reports.as_deref().unwrap_or_default());
     let callers = callers.unwrap_or_default();
     let addresses = if reports.is_some() { client.request(typed::addresses()).await? } else { Vec::new() };
-    Ok(output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix()))
+    let mut view =
+        output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix());
+    if let Some(backup) = risks.backup.map(|backup| output::backup_status(backup, Clock.unix())) {
+        view.text = format!("{}\n{}", view.text, backup.text);
+        view.json["backup"] = backup.json;
+    }
+    Ok(view)
 }
 
 /// Without what this caller has no permission for, or what a release is too old for.
@@ -91,7 +97,8 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
     };
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
-    Ok(Risks { places: places?, dependencies: dependencies?, dependents, copies, is_copy: false })
+    let backup = client.request_if_allowed(group, typed::backup_status()).await?;
+    Ok(Risks { places: places?, backup, dependencies: dependencies?, dependents, copies, is_copy: false })
 }
 
 /// `check` of a running member. Dependencies are notes, and do not change its exit code.

@@ -3,6 +3,7 @@
 mod addresses; // virtual addresses
 pub(crate) mod audit; // `audit`
 pub(crate) mod backup; // `backup`
+pub(crate) mod backup_objects; // `backup verify`, `backup list` and `backup restore --key`
 mod client; // applications with a certificate
 mod credentials; // writes the folder of an application or an operator
 mod dependencies; // what only some members can do
@@ -56,7 +57,12 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
             operator::run(client, command, cli.global.operator.as_deref()).await.map(Some)
         }
         Command::Settings(command) => settings::run(client, command).await.map(Some),
-        Command::Backup(BackupCommand::Create { file }) => backup::create(client, file).await.map(Some),
+        Command::Backup(BackupCommand::Create { file }) => {
+            backup::create(client, file, cli.global.operator.is_some()).await.map(Some)
+        }
+        Command::Backup(BackupCommand::Restore { options, keys: Some(keys), partition }) => {
+            backup_objects::restore(client, options, keys, partition.as_ref()).await.map(Some)
+        }
         Command::Explain(options) => {
             let (rows, silent) = client.request(typed::explain(options.client.clone(), options.last)).await?;
             Ok(Some(output::operations(&rows, &silent)))

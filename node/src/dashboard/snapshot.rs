@@ -7,7 +7,7 @@ use crate::output::{Risks, with_refused_keys};
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_core::limits;
-use keyraft_protocol::{CoverageGaps, GroupStatus, MemberActivity, MemberHealth, typed};
+use keyraft_protocol::{CoverageGaps, GroupStatus, MemberActivity, MemberHealth, PartitionRow, typed};
 
 /// The answers of a member at one time. A part that failed has its reason, and the page shows the others.
 pub(super) struct Snapshot {
@@ -17,6 +17,7 @@ pub(super) struct Snapshot {
     pub addresses: Result<Vec<VirtualAddress>, String>,
     pub risks: Result<Risks, String>,
     pub activity: Result<Vec<(MemberId, Option<MemberActivity>)>, String>,
+    pub partitions: Result<Vec<PartitionRow>, String>,
     pub gaps: Result<CoverageGaps, String>,
 }
 
@@ -35,8 +36,13 @@ impl Snapshot {
         // At the same time, because each waits for silent members.
         let status_and_risks = async {
             let status = member_client::status(client, limit).await?;
-            let risks = command::risks(Requests::new(client, limit), &status).await;
-            Ok::<_, CommandError>((status, risks.map_err(|error| error.message)))
+            let client = Requests::new(client, limit);
+            let (risks, partitions) = tokio::join!(
+                command::risks(client, &status),
+                client.request_if_allowed(&status, typed::partitions())
+            );
+            let partitions = partitions.map(Option::unwrap_or_default).map_err(|error| error.message);
+            Ok::<_, CommandError>((status, partitions, risks.map_err(|error| error.message)))
         };
         let (status, reports, addresses, activity, gaps) = tokio::join!(
             status_and_risks,
@@ -45,11 +51,12 @@ impl Snapshot {
             request(client, limit, typed::activity()),
             request(client, limit, typed::coverage_gaps()),
         );
-        let ((status, risks), reports) = (status?, reports?);
+        let ((status, partitions, risks), reports) = (status?, reports?);
         Ok(Self {
             now: Clock.unix(),
             status: with_refused_keys(status, &reports),
             risks,
+            partitions,
             reports,
             addresses: addresses.map_err(|failure| failure.message),
             activity: activity.map_err(|failure| failure.message),

@@ -4,11 +4,11 @@
 use super::advice;
 use super::snapshot::Snapshot;
 use crate::output;
-use keyraft_core::domain::{MemberId, ServingRole, pkcs11_names};
+use keyraft_core::domain::{MemberId, Resource, ServingRole, pkcs11_names};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Callers, ClientActivity, CoverageCell, CoverageGaps, CoverageRow, CoverageState, EventLevel, LoggedEvent,
-    MemberStatus, Operation, Percentiles, TokenHealth,
+    MemberStatus, Operation, PartitionRow, Percentiles, TokenHealth,
 };
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -54,11 +54,36 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         "members": members.map(|(row, role)| member(snapshot, row, role, &shares)).collect::<Value>(),
         "objects": status.objects,
         "gaps": snapshot.gaps.as_ref().map_or_else(|why| json!({"error": why}), gaps),
+        "backup": known_risks.backup.map(|backup| output::backup_status(backup, *now).text),
+        "partitions": snapshot.partitions.as_deref().map_or_else(|why| json!({"error": why}), partitions),
         "activity_error": snapshot.activity.as_ref().err(),
         "silent": silent.map(|(member, _)| member.to_string()).collect::<Value>(),
         "applications": applications(snapshot),
         "events": events(snapshot),
     })
+}
+
+/// The partitions that are closest to a quota, then the largest.
+fn partitions(all: &[PartitionRow]) -> Value {
+    let mut sorted: Vec<_> = all.iter().collect();
+    sorted.sort_by_key(|row| {
+        let percent = |resource, used: u64| {
+            row.quotas.get(&resource).map_or(0, |quota| used.saturating_mul(100) / (*quota).max(1))
+        };
+        let fullest =
+            percent(Resource::Objects, row.usage.objects).max(percent(Resource::Bytes, row.usage.bytes));
+        Reverse((fullest, row.usage.objects))
+    });
+    let rows = sorted.into_iter().take(limits::DASHBOARD_PARTITIONS_MAX).map(|row| {
+        json!({
+            "name": row.name.to_string(),
+            "objects": [row.usage.objects, row.quotas.get(&Resource::Objects)],
+            "bytes": [row.usage.bytes, row.quotas.get(&Resource::Bytes)],
+            "calls": row.quotas.get(&Resource::Calls),
+            "deleted": row.deleted,
+        })
+    });
+    json!({"rows": rows.collect::<Value>(), "total": all.len()})
 }
 
 /// The part of all operations that each member executes. Empty without load. A member's rate counts what it

@@ -213,6 +213,8 @@ pub struct Risks {
     pub copies: Vec<String>,
     /// True if the process that has answered is such a copy.
     pub is_copy: bool,
+    /// The last backup. It does not change the verdict.
+    pub backup: Option<keyraft_protocol::BackupStatus>,
 }
 
 /// `status` of a group without [`Risks`].
@@ -235,7 +237,7 @@ pub fn status_with_risks(
     risks: &Risks,
     now: UnixMillis,
 ) -> CommandOutput {
-    let Risks { places, dependents, dependencies, copies, is_copy } = risks;
+    let Risks { places, dependents, dependencies, copies, is_copy, .. } = risks;
     let (singles, vacancies) =
         (SingleMember::find(status, addresses, places), Vacancy::find(places, |_| true));
     let rows = member_rows(status, reports, dependencies.keys, now);

@@ -114,6 +114,7 @@ pub async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
     new.start(0).await;
     assert_eq!(wait_replicated(&new.members[0].socket, 1).await, rows.len());
     let first = new.status(0).await.answered_by;
+    assert!(new.run(0, &["status"]).await.text().contains("ago; 0 keys are newer"));
     check_usable(&new.members[0].socket, &keys[keys.len() - 1], first, &[first]).await;
     let took = Clock.now() - start;
     println!("restore of {} keys: {took:?}", keys.len());

@@ -101,7 +101,9 @@ fn originals(group: &Group) -> Vec<StoredObject> {
 
 #[tokio::test]
 pub(super) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member() {
-    let mut group = Group::form(&[Embedded, SoftHsm]).await;
+    let mut group = Group::prepare(&[Embedded, SoftHsm]);
+    let (recovery_key, _) = keyraft_tests::backups::new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &recovery_key]).await;
     set_user_pin(&group).await;
     let taken = KeyAlgorithm::GenericSecret { bytes: 32 };
     create_at(&group.members[0].socket, "taken", taken).await.expect("is created");
@@ -119,6 +121,8 @@ pub(super) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member()
     assert_eq!(outputs(&a, &ADOPTED_USES), adopted, "the other token has other keys");
     assert_eq!(outputs(&b, &MEMBER_ONLY_USES), member_only);
     assert!(tool(&a, MEMBER_ONLY_USES[0]).is_err());
+    let backup = group.run(0, &["backup", "create", "keys.backup"]).await.text();
+    assert!(backup.contains("'fixed-aes' (secret), which cannot leave the token of m2"), "{backup}");
     assert!(tool(&b, "--delete-object --type secrkey --id 12").is_err());
     let rows = list(&group.members[0].socket).await;
     let ecdh = rows.iter().find(|row| label(row) == "ecdh" && row.class.is_resident()).expect("is listed");

@@ -3,6 +3,7 @@
 mod addresses; // virtual addresses
 mod audit; // the audit log
 mod backup; // backup files
+mod backup_keys;
 mod certificates; // rotation of the CA, and renewal
 mod clients; // applications on other machines
 mod cloning; // groups without an SMK, and copies between groups

@@ -299,3 +299,49 @@ tests:
             exp_annotations:
               summary: "Prometheus scrapes no keyraft member"
               description: "Set member.metrics, and list the members in a job whose name begins with 'keyraft'."
+
+  - name: the first backup is late
+    interval: 5m
+    input_series:
+      - series: 'keyraft_backup_newer_keys{job="keyraft",instance="a"}'
+        values: 3x400
+      - series: 'keyraft_backup_timestamp_seconds{job="keyraft",instance="a"}'
+        values: 0x330 99000x70
+      - series: 'keyraft_backup_possible{job="keyraft",instance="a"}'
+        values: 1x400
+      - series: 'keyraft_is_primary{job="keyraft",instance="a"}'
+        values: 1x400
+      - series: 'keyraft_backup_newer_keys{job="keyraft",instance="cut-off"}'
+        values: 9x400
+      - series: 'keyraft_backup_timestamp_seconds{job="keyraft",instance="cut-off"}'
+        values: 0x400
+      - series: 'keyraft_backup_possible{job="keyraft",instance="cut-off"}'
+        values: 1x400
+      - series: 'keyraft_is_primary{job="keyraft",instance="cut-off"}'
+        values: 0x400
+      - series: 'keyraft_backup_newer_keys{job="keyraft-unchanged",instance="a"}'
+        values: 0x400
+      - series: 'keyraft_backup_timestamp_seconds{job="keyraft-unchanged",instance="a"}'
+        values: 0x400
+      - series: 'keyraft_backup_possible{job="keyraft-unchanged",instance="a"}'
+        values: 1x400
+      - series: 'keyraft_is_primary{job="keyraft-unchanged",instance="a"}'
+        values: 1x400
+      - series: 'keyraft_backup_newer_keys{job="keyraft-no-recovery-key",instance="a"}'
+        values: 3x400
+      - series: 'keyraft_backup_timestamp_seconds{job="keyraft-no-recovery-key",instance="a"}'
+        values: 0x400
+      - series: 'keyraft_backup_possible{job="keyraft-no-recovery-key",instance="a"}'
+        values: 0x400
+      - series: 'keyraft_is_primary{job="keyraft-no-recovery-key",instance="a"}'
+        values: 1x400
+    alert_rule_test:
+      - { eval_time: 25h, alertname: KeyraftKeysNotBackedUp, exp_alerts: [] }
+      - eval_time: 27h
+        alertname: KeyraftKeysNotBackedUp
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft has had no backup for a day, and 3 keys are in none"
+              description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
+      - { eval_time: 28h, alertname: KeyraftKeysNotBackedUp, exp_alerts: [] }

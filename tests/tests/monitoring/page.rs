@@ -100,7 +100,12 @@ async fn shows_a_healthy_group(browser: &Browser) {
     browser.wait_for("#applications [data-key=web]", &["CKR_PIN_INCORRECT", "login at m"]).await;
     browser.wait_for("#events", &["older events"]).await;
     let order = browser.evaluate("[...document.querySelectorAll('section')].map(section => section.id)");
-    assert_eq!(order, json!(["health", "tolerance", "members", "keys", "applications", "events"]));
+    assert_eq!(
+        order,
+        json!(["health", "tolerance", "members", "keys", "partitions", "applications", "events"])
+    );
+    browser.wait_for("#partitions", &["default"]).await;
+    browser.wait_for("#health", &["last backup: never"]).await;
     let foreign =
         "performance.getEntriesByType('resource').filter(file => !file.name.startsWith(location.href))";
     assert_eq!(browser.evaluate(foreign), json!([]));

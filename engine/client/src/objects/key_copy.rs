@@ -1,8 +1,11 @@
-//! Copies objects from one group to another. Only an operator of both may do that.
+//! Copies objects from another group or from a backup. Only operators may do that.
 
 use super::{ObjectClient, SendRequest};
 use keyraft_core::domain::ObjectId;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, KeyCopyAnswer, KeyCopyRequest};
+use keyraft_core::domain::{Envelope, Generation};
+use keyraft_protocol::{
+    Answer, ApiError, BackupAnswer, ClientRequest, KeyCopyAnswer, KeyCopyRequest, KeyRestoreRequest,
+};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Copies one object or both keys of a pair to another group, completely or not at all. Returns their ids there.
@@ -28,6 +31,30 @@ impl<R: SendRequest> ObjectClient<R> {
         };
         match other.with_change_id(copy).await? {
             KeyCopyAnswer::Imported(objects) => Ok(objects),
+            _ => Err(ApiError::unexpected_answer()),
+        }
+    }
+
+    /// Creates objects of a backup, which were sealed under the envelope key of a generation. Returns their new ids.
+    ///
+    /// # Errors
+    /// The group refuses the objects, or does not answer in time.
+    pub async fn restore_from_backup(
+        &self,
+        generation: Generation,
+        objects: &Envelope,
+    ) -> Result<Vec<ObjectId>, ApiError> {
+        let create = |change| {
+            let step = KeyRestoreRequest::Create {
+                change,
+                partition: self.partition,
+                generation,
+                objects: objects.clone(),
+            };
+            self.requests.send(ClientRequest::KeyRestore(Box::new(step)))
+        };
+        match self.with_change_id(create).await? {
+            Answer::Backup(BackupAnswer::Restored(objects)) => Ok(objects),
             _ => Err(ApiError::unexpected_answer()),
         }
     }

@@ -49,7 +49,7 @@ impl CloningKey {
 }
 
 /// The keys that can unwrap a [`ClonedKey`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloneRecipients {
     /// The cloning keys of tokens.
     pub tokens: Vec<CloningKey>,

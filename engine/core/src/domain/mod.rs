@@ -5,7 +5,8 @@ pub mod ability; // what a token can do
 pub mod attribute; // attributes
 pub mod attribute_record; // the record of an object
 pub mod audit; // options for the audit log
-pub mod cloning; // replication without a shared SMK
+pub mod backup; // the moment of a backup
+mod cloning; // replication without a shared SMK
 pub mod cloning_domain; // names of cloning domains
 pub mod digest_info; // hashes as RSA signs them
 pub mod fips; // what is approved in FIPS mode
@@ -40,6 +41,7 @@ pub use ability::{Ability, OaepFeature, members_by_ability};
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
 pub use audit::{AuditFull, AuditKeep};
+pub use backup::BackupPoint;
 pub use cloning::{CloneRecipients, ClonedKey, CloningKey, Replication};
 pub use cloning_domain::DomainId;
 pub use digest_info::digest_info;

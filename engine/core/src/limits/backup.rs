@@ -12,3 +12,5 @@ pub const BACKUP_PAGE_BYTES: usize = 256 * 1024;
 pub const BACKUP_RECORD_MAX_BYTES: usize = super::ENVELOPE_MAX_BYTES + 1024;
 /// Objects that one `key adopt` looks at. Their list fits into one frame.
 pub const ADOPTED_OBJECTS_MAX: usize = 50_000;
+/// The characters of a label that name an object which a backup leaves out.
+pub const LEFT_OUT_LABEL_CHARS: usize = 64;

@@ -28,3 +28,5 @@ pub const DASHBOARD_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub const DASHBOARD_REFRESH_TIMEOUT: Duration = Duration::from_secs(6);
 /// The body of a request to the dashboard, bytes.
 pub const DASHBOARD_BODY_MAX_BYTES: usize = 256;
+/// The partitions that the page shows.
+pub const DASHBOARD_PARTITIONS_MAX: usize = 20;

@@ -103,6 +103,7 @@ function steps(list) {
 
 function health(state) {
   const lines = [...state.findings.map((text) => h("li", text)), ...state.notes.map((text) => h("li.muted", text))];
+  if (state.backup) lines.push(h("li.muted", state.backup));
   // The headline replaces the first words.
   const summary = state.summary.slice(state.summary.indexOf(": ") + 2);
   return [h("p.summary", summary), lines.length > 0 && h("ul.findings", lines), steps(state.steps)];
@@ -175,6 +176,29 @@ function keys({ gaps, objects }) {
   ];
 }
 
+function partitions({ partitions: { error, rows, total } }) {
+  if (error) return [h("p.empty", `Not known: ${error}`)];
+  if (!total) return [h("p.empty", "The group has partitions once all members are upgraded.")];
+  const usage = ([used, quota]) => {
+    if (quota === null) return number(used);
+    const text = `${number(used)} of ${number(quota)}`;
+    return used >= 0.9 * quota ? badge("warning", text) : text;
+  };
+  const row = ({ name, objects, bytes, calls, deleted }) => [
+    name,
+    h("bdi", name),
+    usage(objects),
+    usage(bytes),
+    calls === null ? none() : `${number(calls)}/s`,
+    number(deleted),
+  ];
+  return [
+    table(["Partition", "Objects", "Bytes", "Quota of calls", "Deleted and kept"], rows.map(row)),
+    total > rows.length &&
+      remark(`These are the fullest ${rows.length} of ${number(total)}. `, h("code", "keyraft partition list"), " lists all."),
+  ];
+}
+
 // Applications and events are remembered by each member.
 function activity(state, content, what) {
   if (state.activity_error) return [h("p.empty", `Not known: ${state.activity_error}`)];
@@ -223,7 +247,7 @@ function events(state) {
   return activity(state, content, "the events");
 }
 
-const SECTIONS = { tolerance, members, keys, applications, events };
+const SECTIONS = { tolerance, members, keys, partitions, applications, events };
 
 // Refreshing.
 

@@ -19,6 +19,7 @@ fn snapshot(size: u64) -> Snapshot {
         addresses: Ok(Vec::new()),
         risks: Ok(Risks::default()),
         activity: Ok(Vec::new()),
+        partitions: Ok(Vec::new()),
         gaps: Ok(CoverageGaps::default()),
     }
 }

@@ -1,0 +1,50 @@
+//! The metrics of backups and partitions. They are built at each scrape, so a deleted partition leaves no series. Pure.
+
+use keyraft_core::domain::Resource;
+use keyraft_protocol::{BackupStatus, PartitionRow};
+use prometheus_client::encoding::prometheus_text;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+
+/// A metric's name, its help text, and its value for a partition.
+type Column = (&'static str, &'static str, fn(&PartitionRow) -> Option<u64>);
+
+const COLUMNS: [Column; 6] = [
+    ("partition_objects", "Objects of a partition", |row| Some(row.usage.objects)),
+    ("partition_bytes", "Stored size of a partition's objects", |row| Some(row.usage.bytes)),
+    ("partition_deleted_objects", "Deleted objects that a partition keeps", |row| Some(row.deleted)),
+    ("partition_quota_objects", "A partition's quota of objects", |row| {
+        row.quotas.get(&Resource::Objects).copied()
+    }),
+    ("partition_quota_bytes", "A partition's quota of bytes", |row| {
+        row.quotas.get(&Resource::Bytes).copied()
+    }),
+    ("partition_quota_calls", "A partition's quota of calls per second", |row| {
+        row.quotas.get(&Resource::Calls).copied()
+    }),
+];
+
+/// The metrics in Prometheus' text format.
+pub fn group_metrics(backup: BackupStatus, partitions: &[PartitionRow]) -> Result<String, std::fmt::Error> {
+    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    let mut registry = Registry::with_prefix("keyraft");
+    let last = backup.last.map_or(0, |at| at.0 / 1000);
+    for (name, help, value) in [
+        ("backup_possible", "1 if the group has a recovery key", backup.has_recovery_key.into()),
+        ("backup_timestamp_seconds", "When the last backup was created, 0 if never", last),
+        ("backup_newer_keys", "Secret and private keys that the last backup lacks", backup.newer_keys),
+    ] {
+        registry.register(name, help, ConstGauge::new(signed(value)));
+    }
+    for (name, help, read) in COLUMNS {
+        let family = Family::<[(&str, String); 1], Gauge>::default();
+        for (row, value) in partitions.iter().filter_map(|row| Some((row, read(row)?))) {
+            family.get_or_create(&[("partition", row.name.to_string())]).set(signed(value));
+        }
+        registry.register(name, help, family);
+    }
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &registry)?;
+    Ok(text)
+}

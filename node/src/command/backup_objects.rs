@@ -1,0 +1,282 @@
+//! `backup verify`, `backup list` and `backup restore --key`. The recovery key stays in this process.
+
+use super::backup::{describe, summary_json, verify};
+use crate::cli::{BackupFile, BackupRestore};
+use crate::encoding::hex;
+use crate::exit::{CommandError, Exit};
+use crate::member_client::{Objects, Requests};
+use crate::output::{self, CommandOutput, printable};
+use crate::process;
+use crate::secret::fill_random;
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, Name, ObjectClass, ObjectId, PartitionId,
+};
+use keyraft_engine::member::{BackupObject, VerifiedBackup};
+use keyraft_protocol::{GrantedPartition, typed};
+use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
+use serde_json::{Value, json};
+use std::fmt::Display;
+use std::path::Path;
+
+/// The objects that the error about an ambiguous label names.
+const CANDIDATES_SHOWN: usize = 8;
+
+/// Verifies a backup, and lists its objects if that is wanted.
+pub(crate) fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput, CommandError> {
+    process::harden_process()?;
+    let mut backup = verify(&options.file, &options.recovery_key)?;
+    let state = backup.state();
+    let deleted = state.contents().count().saturating_sub(state.object_count());
+    let mut json = summary_json(&backup.summary());
+    json["partitions"] = state.partitions().map(|(_, row)| row.name.to_string()).collect();
+    json["deleted"] = deleted.into();
+    let mut text = format!(
+        "the backup is intact: {}\npartitions: {}, deleted objects that are kept: {deleted}",
+        describe(&backup.summary()),
+        state.partitions().count()
+    );
+    if lists {
+        let mut rows = Vec::new();
+        backup.for_each_object(|object| rows.push(output::backup_object(&object))).map_err(refused)?;
+        text = format!("{text}\n\n{}", output::backup_table(&rows));
+        json["contents"] = rows.into();
+    }
+    Ok(CommandOutput { text, json })
+}
+
+/// Restores keys into the running group. All names are checked before anything is created.
+pub(super) async fn restore(
+    client: Requests<'_>,
+    options: &BackupRestore,
+    names: &[String],
+    partition: Option<&Name>,
+) -> Result<CommandOutput, CommandError> {
+    process::apply_embedded_environment()?;
+    process::harden_process()?;
+    let mut backup = verify(&options.file, &options.recovery_key)?;
+    let (theirs, ours) = (backup.summary().group, client.status().await?.group);
+    if theirs != ours {
+        let what = format!("the backup is of group {theirs}, and this is group {ours}");
+        return Err(CommandError::new(
+            Exit::Refused,
+            what,
+            "restore it as a group of its own, then use 'keyraft key copy'",
+        ));
+    }
+    let keys = find_keys(&mut backup, names)?;
+    let partitions = client.objects()?.partitions().await?;
+    let dir =
+        tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
+    let token = temporary_token(dir.path())?;
+    let mut restore = KeyRestore { client, backup, token, partitions, lines: Vec::new(), rows: Vec::new() };
+    let result = restore.restore_all(&keys, partition).await;
+    restore.token.close().await;
+    let text = restore.lines.join("\n");
+    if result.is_err() && !text.is_empty() {
+        eprintln!("{text}");
+    }
+    result.map(|()| CommandOutput { text, json: json!({"objects": restore.rows}) })
+}
+
+/// An embedded token that has only session objects, so no key reaches its directory.
+fn temporary_token(dir: &Path) -> Result<Token, CommandError> {
+    let mut random = [0; 16];
+    fill_random(&mut random)?;
+    let (source, pin) = (ModuleSource::Embedded { dir: dir.join("token") }, Pin::new(hex(&random)));
+    let opened = keyraft_token::initialize(&source, "restore", &pin, &pin).and_then(|()| {
+        let (slot, settings) = (SlotChoice::Only, TokenSettings::default());
+        Token::open_throwaway(
+            TokenConfig { source, slot, pin: Some(pin), residency: None, fips: None, settings },
+            false,
+        )
+    });
+    opened.map_err(|error| refused(format!("a temporary embedded token cannot be created: {error}")))
+}
+
+struct KeyRestore<'a> {
+    client: Requests<'a>,
+    backup: VerifiedBackup,
+    token: Token,
+    partitions: Vec<GrantedPartition>,
+    lines: Vec<String>,
+    rows: Vec<Value>,
+}
+
+impl<'a> KeyRestore<'a> {
+    async fn restore_all(
+        &mut self,
+        keys: &[Vec<BackupObject>],
+        partition: Option<&Name>,
+    ) -> Result<(), CommandError> {
+        for key in keys {
+            // The objects of one creation have the same protection.
+            for part in key.chunk_by(|a, b| a.protected == b.protected) {
+                self.restore(part, partition.unwrap_or(&part[0].partition)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn restore(&mut self, key: &[BackupObject], partition: &Name) -> Result<(), CommandError> {
+        let origins = key.iter().map(|object| object.origin).collect();
+        let target = self.client.request(typed::prepare_key_restore(origins)).await?;
+        let mut missing = Vec::new();
+        for (object, existing) in key.iter().zip(&target.existing) {
+            let existing = match existing {
+                None => self.find_by_name(object, partition).await?,
+                known => *known,
+            };
+            match existing {
+                Some(at) => self.report(object, at, false),
+                None => missing.push(object.clone()),
+            }
+        }
+        let Some(first) = missing.first() else { return Ok(()) };
+        let mut nonce = [0; 12];
+        fill_random(&mut nonce)?;
+        let sealed = self.backup.rewrap(&self.token, &missing, &target, nonce).await;
+        let sealed =
+            sealed.map_err(|error| refused(format!("{} was not restored: {error}", named(first))))?;
+        let (partition, objects) = self.objects_of(partition)?;
+        let created = objects.restore_from_backup(target.generation, &sealed).await?;
+        for (object, new) in missing.iter().zip(created) {
+            self.report(object, (new, partition), true);
+        }
+        Ok(())
+    }
+
+    fn objects_of(&self, name: &Name) -> Result<(PartitionId, Objects<'a>), CommandError> {
+        let partition = self.partitions.iter().find(|row| row.name == *name).ok_or_else(|| {
+            let remedy =
+                format!("run 'keyraft partition create {name}', or choose another one with --partition");
+            CommandError::new(Exit::NotFound, format!("the group has no partition '{name}'"), remedy)
+        })?;
+        Ok((partition.id, self.client.objects()?.in_partition(partition.id)))
+    }
+
+    /// Finds a key that was imported again. A newer key of the same name is an error, because applications would then
+    /// find two.
+    async fn find_by_name(
+        &self,
+        object: &BackupObject,
+        name: &Name,
+    ) -> Result<Option<(ObjectId, PartitionId)>, CommandError> {
+        let (record, (partition, objects)) = (&object.content.record, self.objects_of(name)?);
+        if record.bytes(A::LABEL).is_empty() {
+            return Ok(None);
+        }
+        let template = [
+            (A::CLASS, V::Number(record.class.number())),
+            (A::LABEL, V::Bytes(record.bytes(A::LABEL).to_vec())),
+        ];
+        let mut namesakes = objects.list(&template.into(), usize::MAX).await?.0;
+        // Objects that existed side by side may do so again.
+        namesakes.retain(|row| {
+            row.bytes(A::ID).unwrap_or_default() == record.bytes(A::ID)
+                && (object.deleted || self.backup.state().object(row.object).is_none())
+                && !self.rows.iter().any(|done| done["object"] == row.object.0)
+        });
+        let identifying =
+            [A::VALUE, A::PUBLIC_KEY_INFO, A::CHECK_VALUE].into_iter().find(|a| !record.bytes(*a).is_empty());
+        let same =
+            namesakes.iter().find(|row| identifying.is_some_and(|a| row.bytes(a) == Some(record.bytes(a))));
+        match (same, namesakes.first()) {
+            (None, Some(other)) => Err(CommandError::new(
+                Exit::Refused,
+                format!(
+                    "{} was not restored: object {} in partition '{name}' now has its label",
+                    named(object),
+                    other.object
+                ),
+                "delete or move that object, or choose another partition with --partition",
+            )),
+            _ => Ok(same.map(|row| (row.object, partition))),
+        }
+    }
+
+    fn report(&mut self, object: &BackupObject, (id, partition): (ObjectId, PartitionId), is_new: bool) {
+        let name = self.partitions.iter().find(|row| row.id == partition).map(|row| row.name.to_string());
+        let name = name.unwrap_or_else(|| partition.to_string());
+        let verb = if is_new { "was restored" } else { "already exists" };
+        let record = &object.content.record;
+        let note = if is_new && record.flag(A::TRUSTED) { ", without CKA_TRUSTED" } else { "" };
+        self.lines.push(format!("{} {verb} as object {id} in partition '{name}'{note}", named(object)));
+        self.rows.push(json!({
+            "object": id.0,
+            "from": object.name.object.0,
+            "class": record.class.to_string(),
+            "label": record.label(),
+            "partition": name,
+            "restored": is_new,
+        }));
+    }
+}
+
+fn find_keys(backup: &mut VerifiedBackup, names: &[String]) -> Result<Vec<Vec<BackupObject>>, CommandError> {
+    let mut found = vec![Vec::new(); names.len()];
+    let visit = |object: BackupObject| {
+        for (name, found) in names.iter().zip(&mut found) {
+            if has_id(&object, name) || has_label(&object, name) {
+                found.push(object.clone());
+            }
+        }
+    };
+    backup.for_each_object(visit).map_err(refused)?;
+    names.iter().zip(&found).try_for_each(|(name, found)| check_unique(name, found))?;
+    Ok(found)
+}
+
+fn has_id(object: &BackupObject, name: &str) -> bool {
+    name.strip_prefix("id:").unwrap_or(name).parse() == Ok(object.name.object.0)
+}
+
+fn has_label(object: &BackupObject, name: &str) -> bool {
+    let is_id = name.strip_prefix("id:").is_some_and(|id| id.parse::<u64>().is_ok());
+    !is_id && object.content.record.bytes(A::LABEL) == name.strip_prefix("label:").unwrap_or(name).as_bytes()
+}
+
+/// A name means one object, or both keys of a pair.
+fn check_unique(name: &str, found: &[BackupObject]) -> Result<(), CommandError> {
+    let is_pair = |a: &BackupObject, b: &BackupObject| {
+        let (private, public) = (&a.content.record, &b.content.record);
+        (private.class, public.class) == (ObjectClass::PrivateKey, ObjectClass::PublicKey)
+            && private.algorithm == public.algorithm
+            && a.partition == b.partition
+    };
+    match found {
+        [] => Err(CommandError::new(
+            Exit::NotFound,
+            format!("the backup has no key '{name}'"),
+            "'keyraft backup list' shows its keys",
+        )),
+        [_] => Ok(()),
+        _ if found.iter().any(|object| has_id(object, name)) => Err(CommandError::usage(
+            format!("in the backup, '{name}' is the id of one object and the label of another"),
+            format!("write id:{name} or label:{name}"),
+        )),
+        [a, b] if is_pair(a, b) || is_pair(b, a) => Ok(()),
+        _ => {
+            let shown = found.iter().take(CANDIDATES_SHOWN).map(|object| {
+                let deleted = if object.deleted { ", deleted" } else { "" };
+                format!(
+                    "id:{} ({} in {}{deleted})",
+                    object.name.object, object.content.record.class, object.partition
+                )
+            });
+            let remedy = format!("choose among {}", shown.collect::<Vec<_>>().join(", "));
+            Err(CommandError::usage(
+                format!("{} objects in the backup have the label '{name}'", found.len()),
+                remedy,
+            ))
+        }
+    }
+}
+
+fn named(object: &BackupObject) -> String {
+    let record = &object.content.record;
+    format!("'{}' ({}, id:{})", printable(&record.label()), record.class, object.name.object)
+}
+
+fn refused(error: impl Display) -> CommandError {
+    CommandError::new(Exit::Refused, error.to_string(), "")
+}
