@@ -22,6 +22,12 @@ impl PartitionId {
         self == Self::DEFAULT
     }
 
+    /// Its slot number in the module, with the `client.toml` of `client add`. It is above the automatic numbers of
+    /// groups and members, and fits into a C int. `default` has the number of its group, which is 0 there.
+    pub fn slot_id(self) -> u64 {
+        if self.is_default() { 0 } else { (1 << 30) + u64::from(self.0) }
+    }
+
     /// The serial number of its token. That of `default` is the group's id.
     pub fn serial(self, group: GroupId) -> String {
         format!("{:016x}", u64::from_be_bytes(group.0) ^ u64::from(self.0))
