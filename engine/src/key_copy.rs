@@ -53,7 +53,12 @@ impl KeyCopies {
                 exported => KeyCopyAnswer::Exported(exported?),
             },
             KeyCopyRequest::Import { target, objects } => {
-                KeyCopyAnswer::Imported(self.import_copy(&target, &objects, until).await?)
+                let to = Destination::of_operator(PartitionId::DEFAULT);
+                KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
+            }
+            KeyCopyRequest::ImportInto { target, objects, partition, protected } => {
+                let to = Destination { protected, ..Destination::of_operator(partition) };
+                KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
             }
         };
         Ok(Answer::KeyCopy(Box::new(answer)))
@@ -178,6 +183,7 @@ impl KeyCopies {
         &self,
         target: &CopyTarget,
         sealed: &Envelope,
+        to: &Destination,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         let context = self.keyring.request_context(target.change.request, target.change.watermark, sealed)?;
@@ -198,15 +204,8 @@ impl KeyCopies {
         for content in contents {
             received.push((generation, self.receive_object(target.change, content, generation).await?));
         }
-        let objects = self
-            .objects
-            .create_and_replicate(
-                context,
-                &ObjectSource::Delegated(received),
-                &Destination::of_operator(PartitionId::DEFAULT),
-                until,
-            )
-            .await?;
+        let objects =
+            self.objects.create_and_replicate(context, &ObjectSource::Delegated(received), to, until).await?;
         info!(code = Event::ObjectsImported.code(), ?objects, from = %source, "objects of another group were created");
         Ok(objects)
     }

@@ -32,8 +32,8 @@ pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
 pub use keys::{
-    Bytes, Format, ImportKind, Key, KeyCipher, KeyCreate, KeyDecapsulate, KeyEncapsulate, KeyImport, KeyKem,
-    KeySign, KeyTraits, KeyUse, KeyVerify, Streams, Usage,
+    Bytes, Format, ImportKind, Key, KeyCipher, KeyCommand, KeyCreate, KeyDecapsulate, KeyDelete,
+    KeyEncapsulate, KeyImport, KeyKem, KeyPurge, KeySign, KeyTraits, KeyUse, KeyVerify, Streams, Usage,
 };
 pub use migrate::Migrate;
 pub use names::MemberName;
@@ -196,8 +196,7 @@ pub enum Command {
     /// Test the capabilities of the token with temporary keys, and look for problems
     Check,
     /// Create, use and delete keys
-    #[command(subcommand)]
-    Key(Key),
+    Key(KeyCommand),
     /// Rotate the storage master key (SMK), which protects all keys of the group
     #[command(subcommand)]
     Smk(SmkCommand),

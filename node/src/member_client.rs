@@ -8,10 +8,10 @@ use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{FeatureLevel, ObjectId, Places};
+use keyraft_core::domain::{FeatureLevel, Name, ObjectId, PartitionId, Places};
 use keyraft_core::limits;
 use keyraft_protocol::typed::TypedRequest;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, typed};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, PartitionRow, typed};
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -58,9 +58,7 @@ pub type Objects<'a> = ObjectClient<Requests<'a>>;
 
 /// The token objects of the group, with requests to this member that are retried until `limit`.
 pub fn objects(client: &dyn MemberClient, limit: Duration) -> Result<Objects<'_>, CommandError> {
-    let mut nonce = [0; 8];
-    fill_random(&mut nonce)?;
-    Ok(ObjectClient::new(Requests::new(client, limit), u64::from_be_bytes(nonce)))
+    Requests::new(client, limit).objects()
 }
 
 /// The requests of one command.
@@ -70,12 +68,34 @@ pub struct Requests<'a> {
     pub member: &'a dyn MemberClient,
     /// How long each one is retried.
     pub limit: Duration,
+    /// The partition of its objects.
+    #[new(default)]
+    pub partition: PartitionId,
 }
 
 impl<'a> Requests<'a> {
     /// See [`objects`].
     pub fn objects(self) -> Result<Objects<'a>, CommandError> {
-        objects(self.member, self.limit)
+        let mut nonce = [0; 8];
+        fill_random(&mut nonce)?;
+        Ok(ObjectClient::new(self, u64::from_be_bytes(nonce)).in_partition(self.partition))
+    }
+
+    /// The same requests for the objects of a partition.
+    pub async fn in_partition(self, name: &Name) -> Result<Self, CommandError> {
+        let partition = match name.to_string().as_str() {
+            PartitionId::DEFAULT_NAME => PartitionId::DEFAULT,
+            _ => self.objects()?.in_partition_named(name).await?.partition(),
+        };
+        Ok(Self { partition, ..self })
+    }
+
+    /// All partitions. Empty below feature level 4.
+    pub async fn partition_rows(self) -> Result<Vec<PartitionRow>, ApiError> {
+        match self.request(typed::partitions()).await {
+            Err(failure) if failure.kind == FailureKind::Unsupported => Ok(Vec::new()),
+            rows => rows,
+        }
     }
 
     /// See [`status`].

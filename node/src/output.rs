@@ -7,6 +7,7 @@ mod dependencies; // what depends on some of the members
 mod domains; // `domain list`
 mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
+mod key_lists; // lists of existing and deleted objects
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
 mod quotas; // quotas of clients
@@ -22,6 +23,9 @@ pub use dependencies::DependencyView;
 pub use domains::{domain_warnings, domains};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;
+pub use key_lists::{
+    deleted_objects, deleted_row, describe_object, describe_objects, objects_with_protection,
+};
 pub use member_state::{recovery_json, recovery_text, synchronized, with_refused_keys};
 pub use operations::operations;
 pub use quotas::quotas;
@@ -239,29 +243,8 @@ fn object_json(row: &ObjectRow) -> Value {
     })
 }
 
-/// `key list`, and the result of `key create` and `key import`. `more` is true if there are further objects.
-pub fn objects(rows: &[ObjectRow], more: bool) -> CommandOutput {
-    let cells = rows.iter().map(|row| {
-        vec![
-            row.object.to_string(),
-            row.class.to_string(),
-            row.algorithm.map(|k| k.to_string()).unwrap_or_default(),
-            printable(&text_of(&row.attributes, AttributeType::LABEL)),
-            hex_of(&row.attributes, AttributeType::ID),
-        ]
-    });
-    let mut text = table(&["OBJECT", "CLASS", "KIND", "LABEL", "ID"], cells);
-    if more {
-        text.push_str("\nthere are more objects: increase --limit, or select a --label");
-    }
-    CommandOutput {
-        text,
-        json: json!({"objects": rows.iter().map(object_json).collect::<Vec<_>>(), "more": more}),
-    }
-}
-
 /// `key show`: all readable attributes. For a readable key only the lengths of its secret parts are printed.
-pub fn object(row: &ObjectRow) -> CommandOutput {
+pub fn object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
     let is_key = matches!(row.class, ObjectClass::SecretKey | ObjectClass::PrivateKey);
     let value = |attribute: AttributeType, value: &AttributeValue| match value {
         AttributeValue::Bool(flag) => json!(flag),
@@ -293,8 +276,10 @@ pub fn object(row: &ObjectRow) -> CommandOutput {
         };
         [name.clone(), text]
     });
-    let text = name_value_table(first_rows.into_iter().chain(shown));
+    let protection = is_protected.then(|| ["protected".into(), "yes".into()]);
+    let text = name_value_table(first_rows.into_iter().chain(protection).chain(shown));
     let mut json = object_json(row);
+    json["protected"] = json!(is_protected);
     json["attributes"] = Value::Object(attributes);
     CommandOutput { text, json }
 }
@@ -449,7 +434,7 @@ pub(crate) mod tests {
     #[test]
     fn objects_golden() {
         assert_eq!(
-            objects(&[row()], true).text,
+            objects_with_protection(&[row()], true, |_| false).text,
             "OBJECT  CLASS   KIND     LABEL         ID\n\
              7       secret  aes:256  pay\u{fffd}[2Jments  0a1b\n\
              there are more objects: increase --limit, or select a --label"
@@ -458,7 +443,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_secret_value_is_never_printed() {
-        let view = object(&row());
+        let view = object(&row(), false);
         for text in [view.text, view.json.to_string()] {
             assert!(text.contains("<6 bytes>"), "{text}");
             assert!(!text.contains(&hex(b"secret")) && !text.contains("\"secret\",\"v"), "{text}");
@@ -470,7 +455,7 @@ pub(crate) mod tests {
         let value = AttributeValue::Bytes(vec![0xAB; 1952]);
         let attributes = [AttributeType::VALUE, AttributeType::PUBLIC_KEY_INFO].map(|a| (a, value.clone()));
         let (class, algorithm) = (ObjectClass::PublicKey, "ml-dsa:65".parse().ok());
-        let view = object(&ObjectRow { class, algorithm, attributes: attributes.into(), ..row() });
+        let view = object(&ObjectRow { class, algorithm, attributes: attributes.into(), ..row() }, false);
         assert!(!view.text.contains("abab"), "{}", view.text);
         assert_eq!(view.json["attributes"]["CKA_VALUE"], "ab".repeat(1952));
     }

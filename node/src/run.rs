@@ -2,7 +2,7 @@
 
 use crate::cli::{
     AuditCommand, BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken,
-    Global, GroupPins, Init, Join, Key, Recover, TokenCommand,
+    Global, GroupPins, Init, Join, Key, KeyCommand, Recover, TokenCommand,
 };
 use crate::config::{self, Config, LogSection};
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
@@ -181,9 +181,11 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             "this command works on the data directory of a member, not over the network",
             "run it on the member's machine, without --operator and KEYRAFT_OPERATOR",
         )),
-        (Some(_), None, Command::Check | Command::Recover(_) | Command::Key(Key::Adopt { .. })) => {
-            Err(CommandError::usage("this command concerns one member", "name its address with --via"))
-        }
+        (
+            Some(_),
+            None,
+            Command::Check | Command::Recover(_) | Command::Key(KeyCommand { action: Key::Adopt { .. }, .. }),
+        ) => Err(CommandError::usage("this command concerns one member", "name its address with --via")),
         _ => Ok(()),
     }
 }

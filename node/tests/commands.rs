@@ -1,6 +1,8 @@
 //! Tests all commands of the program with one member and an embedded token, with valid and invalid input.
 //! Invalid input must cause the documented exit code and an error with a solution, and change nothing.
 
+#[path = "commands/key_safety.rs"]
+mod key_safety;
 #[path = "commands/openssl.rs"]
 mod openssl;
 #[path = "../../tests/src/ports.rs"]

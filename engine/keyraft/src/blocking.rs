@@ -16,13 +16,14 @@ pub use host_config::{Cluster, HostConfig};
 
 use crate::error::fill_random;
 use crate::link::Link;
+use crate::partition::PartitionClient;
 use crate::{ConnectOptions, Error, KeySpec, Mechanism};
 use keyraft_client::domain::{
     AttributeType, AttributeValue, Attributes, KeyAlgorithm, Mechanism as TokenMechanism, ObjectClass,
     ObjectId, UseKind,
 };
 use keyraft_client::failover::{ClientOptions, GroupClient};
-use keyraft_client::objects::{NewObject, ObjectClient, ObjectRow, Purpose, ecdsa};
+use keyraft_client::objects::{NewObject, ObjectRow, Purpose, ecdsa};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_client::{Sockets, run_blocking};
 use std::fmt;
@@ -46,7 +47,7 @@ use zeroize::Zeroizing;
 /// # }
 /// ```
 #[derive(Clone)]
-pub struct Group(Arc<ObjectClient<GroupClient<Link>>>);
+pub struct Group(Arc<PartitionClient>);
 
 /// Without connections and credentials.
 impl fmt::Debug for Group {
@@ -60,7 +61,7 @@ impl Group {
     /// members' user. For other users and remote members, see [`ConnectOptions`].
     ///
     /// # Errors
-    /// No member is named, or the operating system returns no random bytes.
+    /// No member is named.
     pub fn connect(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Result<Self, Error> {
         Self::connect_with(sockets.into_iter().fold(ConnectOptions::new(), ConnectOptions::member))
     }
@@ -73,22 +74,16 @@ impl Group {
         options.check()?;
         let client_options = options.client_options();
         let sockets = Sockets::new(options.members, |problem| tracing::debug!("{problem}"));
-        Self::new(Link::Sockets(sockets), client_options, options.pin)
+        Self::new(Link::Sockets(sockets), client_options, options.pin, options.partition.as_deref())
     }
 
     pub(crate) fn new(
         link: Link,
         options: ClientOptions,
         pin: Option<Zeroizing<String>>,
+        partition: Option<&str>,
     ) -> Result<Self, Error> {
-        let mut nonce = [0; 8];
-        fill_random(&mut nonce)?;
-        let objects = ObjectClient::new(GroupClient::new(link, options), u64::from_ne_bytes(nonce));
-        let objects = match pin {
-            Some(pin) => objects.with_pin(SecretBytes(Zeroizing::new(pin.as_bytes().to_vec()))),
-            None => objects,
-        };
-        Ok(Self(Arc::new(objects)))
+        Ok(Self(Arc::new(PartitionClient::new(Arc::new(GroupClient::new(link, options)), pin, partition)?)))
     }
 
     /// Generates a key in the tokens of all members. Once this returns, the key survives the loss of any minority of the
@@ -97,7 +92,7 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub fn generate(&self, spec: KeySpec) -> Result<Key, Error> {
-        self.create(&NewObject::Generated(spec.key_type), &spec.attributes)
+        self.create(&NewObject::Generated(spec.key_type), &spec)
     }
 
     /// Imports a key: the value of a secret key, or a private key in PKCS#8 (DER).
@@ -106,11 +101,12 @@ impl Group {
     /// See [`Error`].
     pub fn import(&self, spec: KeySpec, value: &[u8]) -> Result<Key, Error> {
         let value = SecretBytes(Zeroizing::new(value.to_vec()));
-        self.create(&NewObject::Key(spec.key_type, value), &spec.attributes)
+        self.create(&NewObject::Key(spec.key_type, value), &spec)
     }
 
-    fn create(&self, object: &NewObject, attributes: &Attributes) -> Result<Key, Error> {
-        let rows = run_blocking(self.0.create(object, attributes))?;
+    fn create(&self, object: &NewObject, spec: &KeySpec) -> Result<Key, Error> {
+        let objects = if spec.is_protected { self.0.protecting()? } else { self.0.objects()? };
+        let rows = run_blocking(objects.create(object, &spec.attributes))?;
         let mut keys = self.keys_of(rows);
         keys.pop().ok_or_else(|| Error::Refused("the group created no key".into()))
     }
@@ -138,11 +134,12 @@ impl Group {
             Err(Error::NotFound(_)) => {}
             found => return found,
         }
+        let is_protected = spec.is_protected;
         let own = self.generate(spec.label(label))?;
         let first = self.with_label(label)?.into_iter().min_by_key(|key| key.data.object);
         match first {
             Some(first) if first.data.object != own.data.object => {
-                own.delete()?;
+                own.discard(is_protected)?;
                 Ok(first)
             }
             _ => Ok(own),
@@ -163,7 +160,7 @@ impl Group {
     }
 
     fn list(&self, template: &Attributes) -> Result<Vec<Key>, Error> {
-        Ok(self.keys_of(run_blocking(self.0.list(template, usize::MAX))?.0))
+        Ok(self.keys_of(run_blocking(self.0.objects()?.list(template, usize::MAX))?.0))
     }
 
     /// The secret and private keys among these objects, with the public keys that belong to them.
@@ -324,8 +321,12 @@ impl Key {
         fill_random(&mut output)?;
         let token_mechanism = mechanism.mechanism(&output, &[]);
         let (key, data) = (self.public_object()?, SecretBytes(data.to_vec().into()));
-        let (encrypted, _) =
-            run_blocking(self.group.0.encrypt_with_any_iv(key, token_mechanism, &mut output, data))?;
+        let (encrypted, _) = run_blocking(self.group.0.objects()?.encrypt_with_any_iv(
+            key,
+            token_mechanism,
+            &mut output,
+            data,
+        ))?;
         output.extend_from_slice(&encrypted.0);
         Ok(output)
     }
@@ -347,7 +348,9 @@ impl Key {
     /// # Errors
     /// See [`Error`].
     pub fn encapsulate(&self) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), Error> {
-        let shared = run_blocking(self.group.0.encapsulate(self.public_object()?, Some(self.data.key_type)))?;
+        let shared = run_blocking(
+            self.group.0.objects()?.encapsulate(self.public_object()?, Some(self.data.key_type)),
+        )?;
         Ok((shared.ciphertext, shared.secret.0))
     }
 
@@ -358,7 +361,7 @@ impl Key {
     /// See [`Error`].
     pub fn decapsulate(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
         let (object, key_type) = (self.data.object, Some(self.data.key_type));
-        Ok(run_blocking(self.group.0.decapsulate(object, key_type, ciphertext))?.secret.0)
+        Ok(run_blocking(self.group.0.objects()?.decapsulate(object, key_type, ciphertext))?.secret.0)
     }
 
     /// Deletes the key in all tokens.
@@ -367,7 +370,21 @@ impl Key {
     /// See [`Error`].
     pub fn delete(self) -> Result<(), Error> {
         for object in std::iter::once(self.data.object).chain(self.data.public) {
-            run_blocking(self.group.0.delete(object))?;
+            run_blocking(self.group.0.objects()?.delete(object))?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a key that was never handed out.
+    fn discard(self, is_protected: bool) -> Result<(), Error> {
+        let objects = self.group.0.objects()?;
+        for object in std::iter::once(self.data.object).chain(self.data.public) {
+            if is_protected {
+                run_blocking(objects.force_delete(object))?;
+            } else {
+                run_blocking(objects.delete(object))?;
+            }
+            run_blocking(objects.purge_if_kept(object))?;
         }
         Ok(())
     }
@@ -414,7 +431,7 @@ impl Key {
         data: Vec<u8>,
     ) -> Result<Zeroizing<Vec<u8>>, Error> {
         let data = SecretBytes(Zeroizing::new(data));
-        Ok(run_blocking(self.group.0.use_key(object, kind, mechanism, data))?.0.0)
+        Ok(run_blocking(self.group.0.objects()?.use_key(object, kind, mechanism, data))?.0.0)
     }
 }
 

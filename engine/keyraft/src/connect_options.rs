@@ -41,6 +41,7 @@ pub struct ConnectOptions {
     is_fixed: bool,
     failover_threshold: Option<u8>,
     pub(crate) pin: Option<Zeroizing<String>>,
+    pub(crate) partition: Option<String>,
     timeout: Option<Duration>,
     /// The settings of a client.toml. Those above take precedence.
     of_file: Option<ClientOptions>,
@@ -137,7 +138,14 @@ impl ConnectOptions {
         self
     }
 
-    /// Logs in with the group's user PIN. Without it, the program has to run as root or as the members' user.
+    /// Uses the keys of this partition. Without it, an operator uses `default`, and a client with a PIN the partition of its
+    /// oldest grant. The first call decides: if that grant is revoked, calls fail until the program connects anew.
+    #[must_use]
+    pub fn partition(self, name: impl Into<String>) -> Self {
+        Self { partition: Some(name.into()), ..self }
+    }
+
+    /// Logs in with the partition's user PIN. Without it, the program has to run as root or as the members' user.
     #[must_use]
     pub fn pin(self, pin: impl Into<String>) -> Self {
         Self { pin: Some(Zeroizing::new(pin.into())), ..self }

@@ -31,7 +31,7 @@ impl Group {
     /// See [`blocking::Group::connect`].
     ///
     /// # Errors
-    /// No member is named, or the operating system returns no random bytes.
+    /// No member is named.
     pub fn connect(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Result<Self, Error> {
         blocking::Group::connect(sockets).map(Self)
     }

@@ -18,11 +18,12 @@ use keyraft_client::domain::{
 pub struct KeySpec {
     pub(crate) key_type: KeyAlgorithm,
     pub(crate) attributes: Attributes,
+    pub(crate) is_protected: bool,
 }
 
 impl KeySpec {
     fn new(key_type: KeyAlgorithm) -> Self {
-        Self { key_type, attributes: Attributes::new() }
+        Self { key_type, attributes: Attributes::new(), is_protected: false }
     }
 
     /// An ECDSA key pair on the curve P-256.
@@ -112,6 +113,13 @@ impl KeySpec {
     #[must_use]
     pub fn extractable(self) -> Self {
         self.with(A::EXTRACTABLE, AttributeValue::Bool(true))
+    }
+
+    /// Protects the new key against changes and deletion, until `keyraft key unprotect`. Only operators and members can
+    /// create such a key: it is refused with [`ConnectOptions::pin`](crate::ConnectOptions::pin).
+    #[must_use]
+    pub fn protected(self) -> Self {
+        Self { is_protected: true, ..self }
     }
 
     /// The key only signs and verifies. By default, an RSA key also decrypts, and an EC key also agrees on secrets (ECDH).

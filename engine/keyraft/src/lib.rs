@@ -71,6 +71,10 @@
 //! The tokens of the group must support these types. The embedded token does with the feature `post-quantum`, which is a
 //! default.
 //!
+//! # Partitions
+//!
+//! A [`Group`] has the keys of one partition: see [`ConnectOptions::partition`] and [`Member::partition`].
+//!
 //! # Manage a group
 //!
 //! [`HostConfig`] says which members and sites applications use. [`ConnectOptions::operator`] connects as an operator from
@@ -96,6 +100,7 @@ mod link; // how requests reach the group
 mod local_member; // requests to the member in this process
 #[cfg(feature = "member")]
 mod member; // a member in this process
+mod partition; // chooses the partition
 mod runtime; // the threads of this library
 mod server; // the servers of host configurations
 #[cfg(feature = "member")]

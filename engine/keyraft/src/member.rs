@@ -210,15 +210,17 @@ impl MemberOptions {
 async fn start(config: MemberConfig) -> Result<Member, Error> {
     let engine = start_engine(&config).await?;
     let local = LocalMember::new(engine.service());
-    let group = blocking::Group::new(
-        Link::Member(local.clone()),
-        ClientOptions::new(1, config.token.settings.timeouts.change()),
-        None,
-    )?;
+    let timeout = config.token.settings.timeouts.change();
+    let group = local_group(&local, timeout, None)?;
     let (id, mut supervisor) = (engine.member(), JoinSet::new());
     let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
     supervisor.spawn(supervise(engine, config, local.clone(), failed, stopped));
-    Ok(Member { id, supervisor, stop, failure, local: StopOnDrop(local), group: group.into() })
+    Ok(Member { id, supervisor, stop, failure, local: StopOnDrop(local), group, timeout })
+}
+
+fn local_group(local: &LocalMember, timeout: Duration, partition: Option<&str>) -> Result<Group, Error> {
+    Ok(blocking::Group::new(Link::Member(local.clone()), ClientOptions::new(1, timeout), None, partition)?
+        .into())
 }
 
 impl From<SetupError> for Error {
@@ -253,6 +255,7 @@ pub struct Member {
     failure: watch::Receiver<Option<String>>,
     local: StopOnDrop,
     group: Group,
+    timeout: Duration,
 }
 
 /// Ends the requests of keys that outlive their member.
@@ -268,6 +271,14 @@ impl Member {
     /// The keys of its group. Operations run in its own token, or at another member if that fails.
     pub fn group(&self) -> &Group {
         &self.group
+    }
+
+    /// Like [`Member::group`], for another partition than `default`.
+    ///
+    /// # Errors
+    /// The name is invalid. A partition that does not exist is reported when a key is used.
+    pub fn partition(&self, name: &str) -> Result<Group, Error> {
+        local_group(&self.local.0, self.timeout, Some(name))
     }
 
     /// Resolves when this member has all keys of the group and serves. Before that, the others execute its operations.

@@ -145,6 +145,30 @@ async fn digests_of_large_messages_are_signed() {
 }
 
 #[tokio::test]
+async fn member_has_protected_keys_in_a_partition() {
+    use keyraft_client::failover::{ClientOptions, GroupClient};
+    use keyraft_client::{
+        MemberAddress, Sockets, domain::PartitionChange, objects::ObjectClient, run_blocking,
+    };
+    let (dir, member) = one_member().await;
+    member.ready().await.expect("serves");
+    assert!(matches!(member.partition("no name"), Err(Error::Refused(_))));
+    let ca = member.partition("ca").expect("is a name");
+    assert!(matches!(ca.find("root").await, Err(Error::Refused(_))));
+
+    let socket = Sockets::new(vec![MemberAddress::Socket(dir.path().join("a/keyraft.sock"))], |_| {});
+    let operator =
+        ObjectClient::new(GroupClient::new(socket, ClientOptions::new(1, Duration::from_secs(20))), 1);
+    let (name, create) = ("ca".parse().expect("is a name"), PartitionChange::Create(Default::default()));
+    run_blocking(operator.change_partition(&name, create)).expect("creates it");
+    let key = ca.generate(KeySpec::ec_p256().label("root").protected()).await.expect("generates");
+    assert!(matches!(key.clone().delete().await, Err(Error::Refused(why)) if why.contains("protected")));
+    key.sign("message").await.expect("signs");
+    ca.generate(KeySpec::aes(256)).await.expect("generates").delete().await.expect("is not protected");
+    assert!(member.group().keys().await.expect("lists").is_empty());
+}
+
+#[tokio::test]
 async fn usages_of_a_key_are_restricted() {
     let (_dir, member) = one_member().await;
     let signs = member.group().generate(KeySpec::rsa(2048).sign_only()).await.expect("generates");

@@ -16,8 +16,8 @@ use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
     AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ClusterEpoch, ContentKey,
     Envelope, FeatureLevel, Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason,
-    LogIndex, MemberId, Name, ObjectClass, ObjectId, Options, RecoveryCopy, Release, RequestId, Role,
-    ServingRole, UnsupportedReason, VirtualAddress,
+    LogIndex, MemberId, Name, ObjectClass, ObjectId, Options, PartitionId, RecoveryCopy, Release, RequestId,
+    Role, ServingRole, UnsupportedReason, VirtualAddress,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -184,6 +184,8 @@ pub enum ClientRequest {
     RecordBackup(keyraft_core::domain::BackupPoint),
     /// A step of the restore of chosen objects from a backup.
     KeyRestore(Box<super::backup::KeyRestoreRequest>),
+    /// Like Adopt, for another partition than `default`. Needs feature level 4.
+    AdoptInto(Box<Adoption>, PartitionId),
 }
 
 impl ClientRequest {

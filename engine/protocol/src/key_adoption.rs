@@ -1,6 +1,6 @@
 //! Requests of `key adopt`. They concern the token of the member that receives them, and may be repeated.
 
-use keyraft_core::domain::{ForeignObject, KeyAlgorithm, ObjectClass, ObjectId};
+use keyraft_core::domain::{ForeignObject, KeyAlgorithm, ObjectClass, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 /// A request of `key adopt`. The order of the variants is the wire format.
@@ -13,6 +13,8 @@ pub enum KeyAdoptionRequest {
     },
     /// Takes one of them into the group, if that is possible.
     Adopt(ForeignObject),
+    /// The same for another partition than `default`. Needs feature level 4.
+    AdoptInto(ForeignObject, PartitionId),
 }
 
 /// An answer for `key adopt`. The order of the variants is the wire format.

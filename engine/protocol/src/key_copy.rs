@@ -1,7 +1,7 @@
 //! `key copy`: an operator of two groups carries these messages between them (docs/KEY_PROTECTION.md).
 
 use super::slot::Change;
-use keyraft_core::domain::{CloningKey, Envelope, GroupId, ObjectId};
+use keyraft_core::domain::{CloningKey, Envelope, GroupId, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 /// A step of a copy. The order of the variants is the wire format.
@@ -22,6 +22,17 @@ pub enum KeyCopyRequest {
         target: CopyTarget,
         /// The answer to Export.
         objects: Envelope,
+    },
+    /// Like Import, which creates unprotected objects in `default`. Needs feature level 4.
+    ImportInto {
+        /// The answer to Prepare.
+        target: CopyTarget,
+        /// The answer to Export.
+        objects: Envelope,
+        /// The partition of the new objects.
+        partition: PartitionId,
+        /// Whether they are protected.
+        protected: bool,
     },
 }
 

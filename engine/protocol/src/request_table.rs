@@ -11,7 +11,9 @@ use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::ManagementRequest;
 use super::{Persistence, SlotName, SlotRequest};
-use keyraft_core::domain::{FeatureLevel, HostConfigEdit, ManagementChange, ServingRole};
+use keyraft_core::domain::{
+    FeatureLevel, ForeignObject, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
+};
 use std::fmt::Display;
 
 /// A row of the table.
@@ -84,17 +86,10 @@ impl ClientRequest {
             Self::ChangeAddress(address) => change().audited("address", format!("{address:?}")),
             Self::RotateSmk { after } => change().audited("smk rotate", format!("after {after}")),
             Self::Adopt(adoption) => change().audited("adopt", adoption.content).shown_as("key adopt"),
-            Self::KeyCopy(step) => match &**step {
-                KeyCopyRequest::Prepare(_) => row(Primary, Nothing),
-                KeyCopyRequest::Export { target, .. } => row(Primary, Nothing).audited(
-                    "key copy export",
-                    format!("{} to group {}", target.change.request, target.group),
-                ),
-                KeyCopyRequest::Import { target, .. } => {
-                    change().audited("key copy import", target.change.request)
-                }
+            Self::AdoptInto(adoption, partition) => {
+                change().audited("adopt", adoption.content).shown_as("key adopt").in_partition(*partition)
             }
-            .shown_as("key copy"),
+            Self::KeyCopy(step) => key_copy_row(step).shown_as("key copy"),
             Self::Management(request) => match &**request {
                 ManagementRequest::Change { change: ManagementChange::Partition(name, change), .. } => {
                     row(Primary, Modification)
@@ -115,10 +110,7 @@ impl ClientRequest {
             Self::Recover => local_change().audited("recover", ""),
             Self::ChangeDomain(DomainChange::Add { name, .. }) => local_change().audited("domain add", name),
             Self::ChangeDomain(DomainChange::Remove(name)) => local_change().audited("domain remove", name),
-            Self::KeyAdoption(KeyAdoptionRequest::List { .. }) => local_change().shown_as("key adopt"),
-            Self::KeyAdoption(KeyAdoptionRequest::Adopt(object)) => {
-                local_change().audited("key adopt", format!("handle {}", object.handle))
-            }
+            Self::KeyAdoption(step) => key_adoption_row(step),
             Self::SetMemberAddress { member, address } => local_change()
                 .audited("member set-address", format!("{member} {address}"))
                 .since(FeatureLevel::THIRD),
@@ -187,6 +179,31 @@ fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
     RequestInfo { route, in_doubt, level: FeatureLevel::FIRST, command: None, audit: None }
 }
 
+fn key_copy_row(step: &KeyCopyRequest) -> RequestInfo {
+    let read = row(Route::Primary, InDoubt::Nothing);
+    let import = |request| row(Route::Primary, InDoubt::Creation).audited("key copy import", request);
+    match step {
+        KeyCopyRequest::Prepare(_) => read,
+        KeyCopyRequest::Export { target, .. } => {
+            read.audited("key copy export", format!("{} to group {}", target.change.request, target.group))
+        }
+        KeyCopyRequest::Import { target, .. } => import(target.change.request),
+        KeyCopyRequest::ImportInto { target, partition, .. } => {
+            import(target.change.request).in_partition(*partition)
+        }
+    }
+}
+
+fn key_adoption_row(step: &KeyAdoptionRequest) -> RequestInfo {
+    let change = || row(Route::Here, InDoubt::Creation);
+    let adopt = |object: &ForeignObject| change().audited("key adopt", format!("handle {}", object.handle));
+    match step {
+        KeyAdoptionRequest::List { .. } => change().shown_as("key adopt"),
+        KeyAdoptionRequest::Adopt(object) => adopt(object),
+        KeyAdoptionRequest::AdoptInto(object, partition) => adopt(object).in_partition(*partition),
+    }
+}
+
 fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
     let has_partitions = matches!(slot, SlotName::Partition(_))
         || matches!(
@@ -210,6 +227,12 @@ impl RequestInfo {
 
     fn shown_as(self, command: &'static str) -> Self {
         Self { command: Some(command), ..self }
+    }
+
+    fn in_partition(self, partition: PartitionId) -> Self {
+        let audit =
+            self.audit.map(|(action, detail)| (action, format!("{detail} into partition {partition}")));
+        Self { audit, level: FeatureLevel::PARTITIONS, ..self }
     }
 
     fn since(self, level: FeatureLevel) -> Self {

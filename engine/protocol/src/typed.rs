@@ -12,7 +12,9 @@ use super::management::{ClientRow, GroupSettings, ManagementRequest, QuotaRow};
 use super::service::{Callers, DependentApplication};
 use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
-use keyraft_core::domain::{Fingerprint, ForeignObject, MemberId, Name, ObjectId, Places, VirtualAddress};
+use keyraft_core::domain::{
+    Fingerprint, ForeignObject, MemberId, Name, ObjectId, PartitionId, Places, VirtualAddress,
+};
 
 /// A request whose answer is a `T`.
 #[derive(Debug)]
@@ -111,6 +113,9 @@ requests! {
         R::Backup(BackupRequest::Page { id, from }), A::Backup(BackupAnswer::Page(page)) => page;
     foreign_objects(label: Option<String>) -> Vec<ForeignObject> =
         R::KeyAdoption(KeyAdoptionRequest::List { label }), A::KeyAdoption(KeyAdoptionAnswer::Listed(all)) => all;
+    adopt_key_into(object: ForeignObject, partition: PartitionId) -> AdoptionRow =
+        R::KeyAdoption(KeyAdoptionRequest::AdoptInto(object, partition)),
+        A::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => row;
     adopt_key(object: ForeignObject) -> AdoptionRow =
         R::KeyAdoption(KeyAdoptionRequest::Adopt(object)), A::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => row;
 }

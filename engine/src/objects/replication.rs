@@ -199,7 +199,12 @@ impl Objects {
 
     /// Makes an object of a single member an object of the group: the same key with a new id. Runs at the
     /// primary.
-    pub async fn adopt(&self, adoption: Adoption, until: Instant) -> ApiResult<Answer> {
+    pub async fn adopt(
+        &self,
+        adoption: Adoption,
+        partition: PartitionId,
+        until: Instant,
+    ) -> ApiResult<Answer> {
         let name = adoption.content;
         let context = self.keyring.request_context(adoption.request, 0, &(name.object, name.version))?;
         let bad_request = |text: String| ApiError::new(FailureKind::BadRequest, text);
@@ -209,8 +214,7 @@ impl Objects {
         self.keyring.check_not_forged(&content, name.generation, cryptoki_sys::CKR_ACTION_PROHIBITED)?;
         let generation = content.wrapped.is_some().then_some(name.generation);
         let source = ObjectSource::Record { generation, content: Box::new(content) };
-        self.create_and_replicate(context, &source, &Destination::of_operator(PartitionId::DEFAULT), until)
-            .await?;
+        self.create_and_replicate(context, &source, &Destination::of_operator(partition), until).await?;
         Ok(Answer::Done)
     }
 }

@@ -9,7 +9,7 @@ use crate::virtual_slot::template::Provenance;
 use crate::virtual_slot::{adoption, template};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, ContentKey, EnvelopeContent, Fingerprint, ForeignObject, Generation,
-    ObjectClass, ObjectId,
+    ObjectClass, ObjectId, PartitionId,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -29,7 +29,10 @@ impl OwnSlot {
         Ok(Answer::KeyAdoption(match request {
             KeyAdoptionRequest::List { label } => KeyAdoptionAnswer::Listed(self.list_foreign(label).await?),
             KeyAdoptionRequest::Adopt(object) => {
-                KeyAdoptionAnswer::Adopted(self.adopt_foreign(object).await?)
+                KeyAdoptionAnswer::Adopted(self.adopt_foreign(object, PartitionId::DEFAULT).await?)
+            }
+            KeyAdoptionRequest::AdoptInto(object, partition) => {
+                KeyAdoptionAnswer::Adopted(self.adopt_foreign(object, partition).await?)
             }
         }))
     }
@@ -48,18 +51,22 @@ impl OwnSlot {
         Ok(found.into_iter().map(|(object, _)| object).collect())
     }
 
-    async fn adopt_foreign(&self, object: ForeignObject) -> ApiResult<AdoptionRow> {
+    async fn adopt_foreign(&self, object: ForeignObject, partition: PartitionId) -> ApiResult<AdoptionRow> {
         self.quorum.wait_read_index_with_retry().await?;
         let generation = self.keyring.writable_generation().await?;
         let foreign = self.token.read_foreign(object, generation).await;
         let foreign = foreign.map_err(|e| token_failure(self.cx.me, &e))?;
         let record = &foreign.record;
-        let outcome = match split_refusal(self.copy_to_group(object, &foreign, generation).await)? {
+        let outcome = match split_refusal(self.copy_to_group(object, &foreign, generation, partition).await)?
+        {
             Ok(outcome) => {
                 self.remove_references(|name| name == object.name).await?;
                 outcome
             }
             Err(reason) if record.algorithm.is_none() => AdoptionOutcome::Skipped(reason),
+            Err(reason) if !partition.is_default() => AdoptionOutcome::Skipped(format!(
+                "{reason}; only the partition 'default' can have member-only keys"
+            )),
             Err(reason) => match split_refusal(self.add_reference(object, record, generation).await)? {
                 Ok(()) => AdoptionOutcome::MemberOnly(reason),
                 Err(second) => AdoptionOutcome::Skipped(format!("{reason}; {second}")),
@@ -75,17 +82,31 @@ impl OwnSlot {
         object: ForeignObject,
         foreign: &ForeignRecord,
         generation: Generation,
+        partition: PartitionId,
     ) -> ApiResult<AdoptionOutcome> {
         let content = self.copy_foreign(object, foreign, generation).await?;
-        if let Some(present) = self.find_adopted(&content, generation).await? {
-            return Ok(AdoptionOutcome::Present(present));
+        if let Some(present) = self.find_adopted(&content, generation, partition).await? {
+            return Ok(self.cx.state.read(|state| {
+                match state.partition(state.placement(present).partition) {
+                    // A second copy would give the key to the clients of both partitions.
+                    Some(other) if state.is_foreign(partition, present) => AdoptionOutcome::Skipped(format!(
+                        "the partition '{}' has it as object {present}: see 'keyraft key move'",
+                        other.name
+                    )),
+                    _ => AdoptionOutcome::Present(present),
+                }
+            }));
         }
         let request = self.cx.own_request()?;
         // The primary assigns the id. No object has the one that is used until then.
         let name = ContentKey { object: ObjectId(0), version: FIRST_VERSION, generation };
         let envelope = self.seal_direct(name, &content, request)?.envelope;
         let adoption = Box::new(Adoption { request, content: name, envelope });
-        self.objects.change_at_primary(ClientRequest::Adopt(adoption), limits::OVERALL).await?;
+        let request = match partition {
+            PartitionId::DEFAULT => ClientRequest::Adopt(adoption),
+            _ => ClientRequest::AdoptInto(adoption, partition),
+        };
+        self.objects.change_at_primary(request, limits::OVERALL).await?;
         Ok(AdoptionOutcome::Adopted)
     }
 
@@ -109,11 +130,12 @@ impl OwnSlot {
     }
 
     /// The object of the group with the same label, id and value. Refuses a key whose label and id belong to
-    /// another key, because applications would then get either of them.
+    /// another key in `target`, because applications would then get either of them.
     async fn find_adopted(
         &self,
         content: &EnvelopeContent,
         generation: Generation,
+        target: PartitionId,
     ) -> ApiResult<Option<ObjectId>> {
         let record = &content.record;
         let template = adoption::search_template(record);
@@ -128,7 +150,7 @@ impl OwnSlot {
             }
         }
         let is_named = [A::LABEL, A::ID].iter().any(|attribute| !record.bytes(*attribute).is_empty());
-        match candidates.first() {
+        match candidates.iter().find(|other| !self.cx.state.read(|state| state.is_foreign(target, **other))) {
             Some(other) if is_named && record.class != ObjectClass::Certificate => {
                 let text =
                     format!("object {other} is another key with this label and id: rename one of them");

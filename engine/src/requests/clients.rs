@@ -6,7 +6,7 @@ use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
 use crate::transport::pki::OperatorSubject;
 use futures::FutureExt;
-use keyraft_core::domain::{MemberId, Principal, ServingRole};
+use keyraft_core::domain::{MemberId, PartitionId, Principal, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -158,7 +158,10 @@ impl Dispatcher {
             }
             ClientRequest::RecordBackup(point) => self.cx.propose_simple(Command::RecordBackup(point)).await,
             ClientRequest::KeyRestore(step) => Box::pin(self.key_restores.execute(*step, until)).await,
-            ClientRequest::Adopt(adoption) => self.objects.adopt(*adoption, until).await,
+            ClientRequest::Adopt(adoption) => {
+                self.objects.adopt(*adoption, PartitionId::DEFAULT, until).await
+            }
+            ClientRequest::AdoptInto(adoption, to) => self.objects.adopt(*adoption, to, until).await,
             ClientRequest::CompareAndSet(request) => self.objects.compare_and_set(*request, until).await,
             ClientRequest::HealthReports => Ok(self.diagnostics.health_reports().await),
             ClientRequest::Explain { client: Some(name), .. } if name == ClientRequest::DEPENDENCIES => {

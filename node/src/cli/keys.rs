@@ -5,9 +5,20 @@ use crate::encoding::Encoding;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use keyraft_client::objects::NamedMechanism;
-use keyraft_core::domain::{ApplicationName, KeyAlgorithm};
+use keyraft_core::domain::{ApplicationName, KeyAlgorithm, Name};
 use keyraft_core::limits;
 use std::path::PathBuf;
+
+/// A command for the keys of one partition.
+#[derive(Debug, Args)]
+pub struct KeyCommand {
+    /// The partition of the keys. Without it, 'default'
+    #[arg(long, global = true, value_name = "NAME")]
+    pub partition: Option<Name>,
+    /// The command.
+    #[command(subcommand)]
+    pub action: Key,
+}
 
 /// Commands for keys.
 #[derive(Debug, Subcommand)]
@@ -31,6 +42,9 @@ pub enum Key {
         /// Maximum number of keys
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         limit: u32,
+        /// List the deleted keys that can be restored
+        #[arg(long)]
+        deleted: bool,
     },
     /// Show a key with its attributes
     Show {
@@ -41,9 +55,38 @@ pub enum Key {
         pem: bool,
     },
     /// Delete a key. A label selects both keys of a pair, an id only one object
-    Delete {
-        /// Object id, or a label that is unique
+    Delete(KeyDelete),
+    /// Bring back a deleted key that its partition still keeps. It gets a new object id
+    Restore {
+        /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them
+        #[arg(required = true, value_name = "KEY")]
+        keys: Vec<String>,
+        /// Even if another key has its label
+        #[arg(long)]
+        allow_duplicate: bool,
+    },
+    /// Drop deleted keys, so that they cannot be restored
+    Purge(KeyPurge),
+    /// Refuse all changes and deletions of a key
+    Protect {
+        /// Object id, or a label, which selects a pair with its certificates
         key: String,
+    },
+    /// Allow changes and deletions of a key again
+    Unprotect {
+        /// Object id, or a label, which selects a pair with its certificates
+        key: String,
+    },
+    /// Move a key to another partition. It keeps its object id and its protection
+    Move {
+        /// Object id, or a label, which selects a pair with its certificates
+        key: String,
+        /// Its new partition
+        #[arg(long, value_name = "PARTITION")]
+        to: Name,
+        /// Even if another key there has its label
+        #[arg(long)]
+        allow_duplicate: bool,
     },
     /// Copy a key to another group that has a cloning domain in common with this one
     Copy {
@@ -52,6 +95,9 @@ pub enum Key {
         /// The folder that 'keyraft operator add' wrote in the other group
         #[arg(long, value_name = "FOLDER")]
         to: PathBuf,
+        /// The partition in the other group. By default the one with the same name
+        #[arg(long, value_name = "NAME")]
+        to_partition: Option<Name>,
     },
     /// Let one client, and no other, fetch a key that was registered by KMIP
     Release {
@@ -78,6 +124,36 @@ pub enum Key {
     Decapsulate(KeyDecapsulate),
 }
 
+/// Options of `key delete`.
+#[derive(Debug, Args)]
+pub struct KeyDelete {
+    /// Object id, or a label that is unique. The prefix id: or label: says which
+    pub key: String,
+    /// Only show what would be deleted
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask on a terminal
+    #[arg(long)]
+    pub yes: bool,
+    /// Even if the key is protected, or has CKA_DESTROYABLE=false
+    #[arg(long)]
+    pub force: bool,
+}
+
+/// Options of `key purge`.
+#[derive(Debug, Args)]
+pub struct KeyPurge {
+    /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them
+    #[arg(required_unless_present = "all", value_name = "KEY")]
+    pub keys: Vec<String>,
+    /// All deleted keys of the partition
+    #[arg(long, conflicts_with = "keys")]
+    pub all: bool,
+    /// Do not ask on a terminal
+    #[arg(long)]
+    pub yes: bool,
+}
+
 /// Attributes of a new key.
 #[derive(Debug, Args)]
 pub struct KeyTraits {
@@ -96,6 +172,9 @@ pub struct KeyTraits {
     /// Set CKA_MODIFIABLE=false: the attributes cannot be changed later
     #[arg(long)]
     pub no_modifiable: bool,
+    /// Refuse all changes and deletions, until 'keyraft key unprotect'
+    #[arg(long)]
+    pub protect: bool,
     /// Permit only these operations. By default all that the key type supports
     #[arg(long, value_name = "USE,...", value_delimiter = ',')]
     pub only: Vec<Usage>,

@@ -80,6 +80,7 @@ async fn delete_test_keys(objects: &Objects<'_>, label: &str) -> Result<usize, C
     let (rows, _) = objects.list(&with_label(label), usize::MAX).await?;
     for row in &rows {
         objects.delete(row.object).await?;
+        objects.purge_if_kept(row.object).await?;
     }
     Ok(rows.iter().filter(|row| row.class == ObjectClass::SecretKey).count())
 }

@@ -1,38 +1,53 @@
-//! Commands that create, import, list, show and delete keys.
+//! Commands that create, import, list, show, protect and move keys.
 
-use super::key_lookup::{KeyLookup, KeyRole, with_label};
-use super::{key_copy, key_csr, key_encapsulation, key_import, key_operations};
-use crate::cli::{Key, KeyTraits, Usage};
+use super::key_lookup::{KeyLookup, KeyRole, other_partitions, partition_options, with_label};
+use super::key_selection::ids_of;
+use super::{key_copy, key_csr, key_deletion, key_encapsulation, key_import, key_operations};
+use crate::cli::{Key, KeyCommand, KeyTraits, Usage};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{Objects, Requests, delete_all};
+use crate::member_client::{Objects, Requests};
 use crate::output::{self, CommandOutput};
 use keyraft_client::objects::NewObject;
-use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
+use keyraft_core::domain::{
+    AttributeType, AttributeValue, Attributes, Name, ObjectClass, PartitionChange, PartitionId,
+};
 use keyraft_protocol::ObjectRow;
 use serde_json::json;
 
 pub(super) async fn run(
     client: Requests<'_>,
-    command: &Key,
+    command: &KeyCommand,
     json: bool,
 ) -> Result<Option<CommandOutput>, CommandError> {
+    let default = PartitionId::DEFAULT_NAME.parse().expect("is a valid name");
+    let partition = command.partition.as_ref().unwrap_or(&default);
+    let client = client.in_partition(partition).await?;
     let objects = client.objects()?;
     let lookup = KeyLookup::new(&objects);
-    let view = match command {
+    let view = match &command.action {
         Key::Create(create) => {
-            create_object(&objects, &NewObject::Generated(create.algorithm), &create.traits, Vec::new())
+            create_object(objects, &NewObject::Generated(create.algorithm), &create.traits, Vec::new())
                 .await?
         }
         Key::Import(import) => {
             let (object, warnings) = key_import::read(import)?;
-            create_object(&objects, &object, &import.traits, warnings).await?
+            create_object(objects, &object, &import.traits, warnings).await?
         }
         Key::Adopt { label } => super::key_adoption::run(client, label.as_deref()).await?,
-        Key::List { label, limit: max } => {
-            let template = label.as_deref().map(with_label).unwrap_or_default();
-            let (rows, more) = objects.list(&template, *max as usize).await?;
-            output::objects(&rows, more)
+        Key::List { label, limit: max, deleted } => {
+            let view = list(&objects, label.as_deref(), *max as usize, *deleted).await?;
+            // A label that exists is listed without a quorum, for which the note would wait.
+            let has_found_label = label.is_some() && view.json["objects"] != json!([]);
+            if command.partition.is_none()
+                && !has_found_label
+                && !json
+                && let Some(options) = partition_options(&other_partitions(client, *deleted).await)
+            {
+                let keys = if *deleted { "deleted keys" } else { "keys" };
+                eprintln!("note: this is the partition 'default', and others have {keys}: use {options}");
+            }
+            view
         }
         Key::Show { key, pem } => {
             let row = show(&objects, key, *pem).await?;
@@ -40,16 +55,21 @@ pub(super) async fn run(
                 let pem = pem_of(&row)?;
                 return Ok(Some(CommandOutput::line(pem.trim_end(), json!({"pem": pem}))));
             }
-            output::object(&row)
+            output::object(&row, objects.protected().await?.contains(&row.object))
         }
-        Key::Delete { key } => {
-            let found = lookup.find_object_or_pair(key).await?;
-            delete_all(&objects, &found).await?;
-            let ids: Vec<String> = found.iter().map(ToString::to_string).collect();
-            let deleted: Vec<u64> = found.iter().map(|object| object.0).collect();
-            CommandOutput::line(format!("deleted {}", ids.join(" and ")), json!({"deleted": deleted}))
+        Key::Delete(options) => key_deletion::delete(&objects, partition, options, json).await?,
+        Key::Restore { keys, allow_duplicate } => {
+            key_deletion::restore(&objects, keys, *allow_duplicate).await?
         }
-        Key::Copy { key, to } => key_copy::run(&objects, key, to, client.limit).await?,
+        Key::Purge(options) => key_deletion::purge(&objects, partition, options).await?,
+        Key::Protect { key } => set_protection(&objects, partition, key, true).await?,
+        Key::Unprotect { key } => set_protection(&objects, partition, key, false).await?,
+        Key::Move { key, to, allow_duplicate } => {
+            move_key(&objects, partition, key, to, *allow_duplicate).await?
+        }
+        Key::Copy { key, to, to_partition } => {
+            key_copy::run(&objects, key, to, to_partition.as_ref().unwrap_or(partition), client.limit).await?
+        }
         Key::Release { key, to } => {
             let object = lookup.find(key, KeyRole::Private).await?.object;
             objects.release_key(object, to).await?;
@@ -72,14 +92,67 @@ pub(super) async fn run(
 }
 
 async fn create_object(
-    objects: &Objects<'_>,
+    objects: Objects<'_>,
     object: &NewObject,
     traits: &KeyTraits,
     mut warnings: Vec<String>,
 ) -> Result<CommandOutput, CommandError> {
-    let rows = objects.create(object, &attributes(traits, object.class())).await?;
+    let rows = objects.protecting(traits.protect).create(object, &attributes(traits, object.class())).await?;
     warnings.extend(rows.iter().flat_map(|row| row.warnings.clone()));
-    Ok(output::objects(&rows, false).with_warnings(&warnings))
+    Ok(output::objects_with_protection(&rows, false, |_| traits.protect).with_warnings(&warnings))
+}
+
+async fn list(
+    objects: &Objects<'_>,
+    label: Option<&str>,
+    max: usize,
+    deleted: bool,
+) -> Result<CommandOutput, CommandError> {
+    if deleted {
+        let mut rows = objects.deleted().await?;
+        rows.retain(|row| {
+            label.is_none_or(|label| row.record.bytes(AttributeType::LABEL) == label.as_bytes())
+        });
+        return Ok(output::deleted_objects(&rows[..rows.len().min(max)], rows.len() > max));
+    }
+    let (rows, more) = objects.list(&label.map(with_label).unwrap_or_default(), max).await?;
+    let protected = objects.protected().await?;
+    Ok(output::objects_with_protection(&rows, more, |object| protected.binary_search(&object).is_ok()))
+}
+
+async fn set_protection(
+    objects: &Objects<'_>,
+    partition: &Name,
+    key: &str,
+    protect: bool,
+) -> Result<CommandOutput, CommandError> {
+    let rows = KeyLookup::new(objects).find_with_certificates(key).await?;
+    let (change, done) = match protect {
+        true => (PartitionChange::Protect(ids_of(&rows)), "protected"),
+        false => (PartitionChange::Unprotect(ids_of(&rows)), "unprotected"),
+    };
+    objects.change_partition(partition, change).await?;
+    Ok(CommandOutput::line(
+        format!("{done}:{}", output::describe_objects(&rows)),
+        json!({done: ids_of(&rows)}),
+    ))
+}
+
+async fn move_key(
+    objects: &Objects<'_>,
+    from: &Name,
+    key: &str,
+    to: &Name,
+    allow_duplicate: bool,
+) -> Result<CommandOutput, CommandError> {
+    let rows = KeyLookup::new(objects).find_with_certificates(key).await?;
+    if !allow_duplicate && from != to {
+        let target = objects.requests().in_partition(to).await?.objects()?;
+        KeyLookup::new(&target).check_labels_are_free(&rows, &[]).await?;
+    }
+    objects.change_partition(from, PartitionChange::Move(ids_of(&rows), to.clone())).await?;
+    let text = format!("moved to the partition '{to}':{}", output::describe_objects(&rows));
+    Ok(CommandOutput::line(text, json!({"moved": ids_of(&rows), "partition": to})))
 }
 
 /// A label refers to the private key of a pair. With --pem it refers to the public key.
@@ -163,6 +236,7 @@ mod tests {
             extractable: true,
             no_sensitive: false,
             no_modifiable: false,
+            protect: false,
             only: vec![Usage::Sign],
         };
         let template = attributes(&traits, ObjectClass::PrivateKey);

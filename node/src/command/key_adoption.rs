@@ -3,6 +3,7 @@
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
+use keyraft_core::domain::PartitionId;
 use keyraft_protocol::typed;
 
 pub(super) async fn run(client: Requests<'_>, label: Option<&str>) -> Result<CommandOutput, CommandError> {
@@ -14,7 +15,11 @@ pub(super) async fn run(client: Requests<'_>, label: Option<&str>) -> Result<Com
     }
     let (count, mut rows) = (objects.len(), Vec::new());
     for object in objects {
-        match client.request(typed::adopt_key(object)).await {
+        let request = match client.partition {
+            PartitionId::DEFAULT => typed::adopt_key(object),
+            partition => typed::adopt_key_into(object, partition),
+        };
+        match client.request(request).await {
             Ok(row) => rows.push(row),
             Err(failure) => {
                 let help =

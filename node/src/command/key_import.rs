@@ -118,7 +118,7 @@ fn check_secret(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::{Cli, Command, Key};
+    use crate::cli::{Cli, Command, Key, KeyCommand};
     use clap::Parser;
 
     fn import(line: &str, value: &[u8]) -> Result<(NewObject, Vec<String>), CommandError> {
@@ -128,7 +128,9 @@ mod tests {
         let arguments =
             ["keyraft", "key", "import"].into_iter().chain(line.split(' ')).chain(["--in", &path]);
         let cli = Cli::try_parse_from(arguments).expect("parses");
-        let Command::Key(Key::Import(import)) = cli.command else { panic!("is an import") };
+        let Command::Key(KeyCommand { action: Key::Import(import), .. }) = cli.command else {
+            panic!("is an import")
+        };
         read(&import)
     }
 

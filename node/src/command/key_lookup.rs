@@ -1,9 +1,20 @@
 //! Finds a key by its object id, or by its label if that is unique.
 
+use super::key_selection::{are_duplicates, is_object_or_pair, is_one_key, label_of};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::Objects;
+use crate::member_client::{Objects, Requests};
+use crate::output::{self, printable};
+use futures::{StreamExt, stream};
+use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ObjectClass, ObjectId};
-use keyraft_protocol::ObjectRow;
+use keyraft_protocol::{
+    Answer, ApiError, ClientRequest, DeletedObject, FailureKind, ObjectRow, PartitionRow,
+};
+
+/// Objects or partitions that one message names.
+const NAMED_MAX: usize = 8;
+/// Partitions that are searched at the same time for a missing key.
+const SEARCHES_MAX: usize = 8;
 
 /// Which key of a pair is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +44,9 @@ enum KeyName {
     Label(String),
 }
 
-/// Digits are an object id. With the prefix `label:` they are a label.
+/// Digits are an object id, also after `id:`. Everything after `label:` is a label.
 fn parse(name: &str) -> KeyName {
-    match (name.strip_prefix("label:"), name.parse()) {
+    match (name.strip_prefix("label:"), name.strip_prefix("id:").unwrap_or(name).parse()) {
         (Some(label), _) => KeyName::Label(label.into()),
         (None, Ok(number)) => KeyName::Object(ObjectId(number)),
         (None, Err(_)) => KeyName::Label(name.into()),
@@ -43,51 +54,211 @@ fn parse(name: &str) -> KeyName {
 }
 
 /// Finds keys.
-#[derive(derive_new::new)]
-pub struct KeyLookup<'a, 'c>(&'a Objects<'c>);
+#[derive(Clone, Copy, derive_new::new)]
+pub struct KeyLookup<'a, 'c> {
+    objects: &'a Objects<'c>,
+    /// What is searched instead of the existing objects.
+    #[new(default)]
+    deleted: Option<&'a [DeletedObject]>,
+    /// True if an id has to work without a quorum, which alone can confirm that it is nobody's label.
+    #[new(default)]
+    is_for_use: bool,
+}
 
-impl KeyLookup<'_, '_> {
+impl<'a> KeyLookup<'a, '_> {
+    /// Searches these deleted objects.
+    pub fn among(self, deleted: &'a [DeletedObject]) -> Self {
+        Self { deleted: Some(deleted), ..self }
+    }
+
     /// The only object with this name.
     pub async fn find(&self, name: &str, role: KeyRole) -> Result<ObjectRow, CommandError> {
-        let label = match parse(name) {
-            KeyName::Object(object) => {
-                let row = self.0.read(object).await?;
-                return if role.accepts(row.class) { Ok(row) } else { Err(wrong_class(name, row.class)) };
+        let all = Self { is_for_use: true, ..*self }.select(name, |_| true).await?;
+        let (rows, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|row| role.accepts(row.class));
+        match (rows.as_slice(), others.as_slice()) {
+            ([one], _) => Ok(one.clone()),
+            ([], [other]) if parse(name) == KeyName::Object(other.object) => {
+                Err(wrong_class(name, other.class))
             }
-            KeyName::Label(label) => label,
-        };
-        let mut rows = self.find_by_label(&label).await?;
-        rows.retain(|row| role.accepts(row.class));
-        match rows.as_slice() {
-            [one] => Ok(one.clone()),
-            [] => Err(not_found(name)),
-            many => Err(ambiguous(name, many)),
+            ([], _) => Err(self.not_found(name).await),
+            (many, _) => Err(self.ambiguous(name, many)),
         }
     }
 
     /// One object for an id. For a label, a single object or both keys of a pair.
-    pub async fn find_object_or_pair(&self, name: &str) -> Result<Vec<ObjectId>, CommandError> {
-        let label = match parse(name) {
-            KeyName::Object(object) => return Ok(vec![object]),
-            KeyName::Label(label) => label,
-        };
-        let rows = self.find_by_label(&label).await?;
-        let pair = |a: &ObjectRow, b: &ObjectRow| {
-            a.algorithm == b.algorithm
-                && a.class == ObjectClass::PrivateKey
-                && b.class == ObjectClass::PublicKey
-        };
-        match rows.as_slice() {
-            [] => Err(not_found(name)),
-            [one] => Ok(vec![one.object]),
-            [a, b] if pair(a, b) || pair(b, a) => Ok(vec![a.object, b.object]),
-            many => Err(ambiguous(name, many)),
+    pub async fn find_object_or_pair(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
+        self.select(name, is_object_or_pair).await
+    }
+
+    /// The same, with the certificates that have the pair's label.
+    pub async fn find_with_certificates(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
+        self.select(name, is_one_key).await
+    }
+
+    /// Refuses objects whose label belongs to another key here, or to one in `earlier`.
+    pub async fn check_labels_are_free(
+        &self,
+        rows: &[ObjectRow],
+        earlier: &[ObjectRow],
+    ) -> Result<(), CommandError> {
+        for row in rows.iter().filter(|row| !label_of(row).is_empty()) {
+            let existing = self.find_by_label(label_of(row)).await?;
+            if let Some(other) = existing.iter().chain(earlier).find(|other| are_duplicates(row, other)) {
+                return Err(CommandError::new(
+                    Exit::Refused,
+                    format!(
+                        "{} has the same label, so applications could get either. Nothing was changed",
+                        output::describe_object(other)
+                    ),
+                    "move or delete that object first, or use --allow-duplicate",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn select(
+        &self,
+        name: &str,
+        is_unique: fn(&[ObjectRow]) -> bool,
+    ) -> Result<Vec<ObjectRow>, CommandError> {
+        match self.find_all(name).await? {
+            rows if rows.is_empty() => Err(self.not_found(name).await),
+            rows if is_unique(&rows) => Ok(rows),
+            rows => Err(self.ambiguous(name, &rows)),
         }
     }
 
-    async fn find_by_label(&self, label: &str) -> Result<Vec<ObjectRow>, CommandError> {
-        Ok(self.0.list(&with_label(label), usize::MAX).await?.0)
+    /// Refuses a name that is the id of one object and the label of another.
+    async fn find_all(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
+        let row = match parse(name) {
+            KeyName::Label(label) => return self.find_by_label(label.as_bytes()).await,
+            KeyName::Object(object) => self.find_by_id(object).await?,
+        };
+        let row = match row {
+            Some(row) => row,
+            None if name.starts_with("id:") => return self.find_by_label(name.as_bytes()).await,
+            // Digits alone never select a label, or a repeated deletion would hit another key.
+            None => return Ok(Vec::new()),
+        };
+        let Some(other) = self.find_other(name, row.object).await? else { return Ok(vec![row]) };
+        let mut by_id = format!("id:{}", row.object);
+        while self.find_other(&by_id, row.object).await?.is_some() {
+            by_id.insert("id:".len(), '0');
+        }
+        let [first, second] = [&row, &other].map(output::describe_object);
+        Err(CommandError::usage(
+            format!("'{name}' could mean {first} or {second}"),
+            format!("write {by_id} for the first, or label:{name} for the second"),
+        ))
     }
+
+    /// An object other than `object` with this label.
+    async fn find_other(&self, label: &str, object: ObjectId) -> Result<Option<ObjectRow>, CommandError> {
+        if self.is_for_use {
+            let client = *self.objects.requests();
+            let once =
+                ObjectClient::new(OneAttempt(client), self.objects.nonce()).in_partition(client.partition);
+            match once.find(&with_label(label), None).await {
+                Ok((found, _)) if found.is_empty() => return Ok(None),
+                // A member that knows the label answers without a quorum too.
+                Err(failure) if failure.kind == FailureKind::NoQuorum => return Ok(None),
+                _ => {}
+            }
+        }
+        Ok(self.find_by_label(label.as_bytes()).await?.into_iter().find(|row| row.object != object))
+    }
+
+    async fn find_by_id(&self, object: ObjectId) -> Result<Option<ObjectRow>, CommandError> {
+        if let Some(deleted) = self.deleted {
+            return Ok(deleted.iter().find(|kept| kept.object == object).map(output::deleted_row));
+        }
+        match self.objects.read(object).await {
+            Err(failure) if failure.kind == FailureKind::NotFound => Ok(None),
+            row => Ok(Some(row?)),
+        }
+    }
+
+    async fn find_by_label(&self, label: &[u8]) -> Result<Vec<ObjectRow>, CommandError> {
+        if let Some(deleted) = self.deleted {
+            return Ok(deleted
+                .iter()
+                .map(output::deleted_row)
+                .filter(|row| label_of(row) == label)
+                .collect());
+        }
+        let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.to_vec()))].into();
+        Ok(self.objects.list(&template, usize::MAX).await?.0)
+    }
+
+    async fn not_found(&self, name: &str) -> CommandError {
+        let (key, list) = match self.deleted {
+            Some(_) => ("deleted key", "'keyraft key list --deleted' shows those that are kept"),
+            None => ("key", "'keyraft key list' shows the existing keys"),
+        };
+        let (what, help) =
+            (format!("there is no {key} '{}'", printable(name)), self.find_elsewhere(name).await);
+        CommandError::new(Exit::NotFound, what, help.as_deref().unwrap_or(list))
+    }
+
+    /// Says how to reach a key that was not found. Errors are ignored, because this is only a hint.
+    async fn find_elsewhere(&self, name: &str) -> Option<String> {
+        if name.parse::<u64>().is_ok() && !self.find_by_label(name.as_bytes()).await.ok()?.is_empty() {
+            return Some(format!("a number is an object id: write label:{name} for the key with this label"));
+        }
+        let client = *self.objects.requests();
+        let search = |other: PartitionRow| async move {
+            let objects = Requests { partition: other.id, ..client }.objects().ok()?;
+            let deleted = if self.deleted.is_some() { Some(objects.deleted().await.ok()?) } else { None };
+            let lookup = KeyLookup { deleted: deleted.as_deref(), ..KeyLookup::new(&objects) };
+            (!lookup.find_all(name).await.ok()?.is_empty()).then_some(other)
+        };
+        let searches = stream::iter(other_partitions(client, self.deleted.is_some()).await).map(search);
+        let found = tokio::time::timeout(client.limit, searches.buffered(SEARCHES_MAX).collect::<Vec<_>>());
+        let found: Vec<_> = found.await.ok()?.into_iter().flatten().collect();
+        Some(format!("it is in another partition: use {}", partition_options(&found)?))
+    }
+
+    fn ambiguous(&self, name: &str, rows: &[ObjectRow]) -> CommandError {
+        let described = rows.iter().take(NAMED_MAX).map(|row| {
+            let id = row.bytes(AttributeType::ID).map(|id| format!(", CKA_ID {}", crate::encoding::hex(id)));
+            format!("{} ({}{})", row.object, row.class, id.unwrap_or_default())
+        });
+        let ids = described.collect::<Vec<_>>().join(", ");
+        let help = match self.deleted {
+            Some(_) => {
+                format!("use the object ids of one key: {ids}. 'keyraft key list --deleted' has their times")
+            }
+            None => format!("use one of the object ids: {ids}"),
+        };
+        CommandError::usage(format!("{} objects have the label '{}'", rows.len(), printable(name)), help)
+    }
+}
+
+/// Sends requests without retries.
+struct OneAttempt<'a>(Requests<'a>);
+
+impl SendRequest for OneAttempt<'_> {
+    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        self.0.member.call(request, self.0.limit).await
+    }
+}
+
+/// The other partitions that have objects, or deleted ones. It is for hints, so it is empty after any error.
+pub(super) async fn other_partitions(client: Requests<'_>, deleted: bool) -> Vec<PartitionRow> {
+    let typed = keyraft_protocol::typed::partitions();
+    let mut rows = OneAttempt(client).send(typed.request).await.and_then(typed.read).unwrap_or_default();
+    rows.retain(|row| {
+        row.id != client.partition && 0 < if deleted { row.deleted } else { row.usage.objects }
+    });
+    rows
+}
+
+/// `--partition ca or --partition web`. None without partitions.
+pub(super) fn partition_options(rows: &[PartitionRow]) -> Option<String> {
+    let named = rows.iter().take(NAMED_MAX).map(|row| format!("--partition {}", row.name));
+    let rest = (rows.len() > NAMED_MAX).then(|| "see 'keyraft partition list'".into());
+    named.chain(rest).reduce(|text, next| format!("{text} or {next}"))
 }
 
 /// The template of all objects with a label.
@@ -95,41 +266,22 @@ pub(crate) fn with_label(label: &str) -> Attributes {
     [(AttributeType::LABEL, AttributeValue::Bytes(label.as_bytes().to_vec()))].into()
 }
 
-fn not_found(name: &str) -> CommandError {
-    CommandError::new(
-        Exit::NotFound,
-        format!("there is no key '{name}'"),
-        "'keyraft key list' shows the existing keys",
-    )
-}
-
 fn wrong_class(name: &str, class: ObjectClass) -> CommandError {
     let what = format!("object {name} has the class '{class}', which does not support this operation");
     CommandError::usage(what, "use the other key of the pair: 'keyraft key list' shows both")
 }
 
-fn ambiguous(name: &str, rows: &[ObjectRow]) -> CommandError {
-    let described = rows.iter().take(8).map(|row| {
-        let id = row.bytes(AttributeType::ID).map(|id| format!(", CKA_ID {}", crate::encoding::hex(id)));
-        format!("{} ({}{})", row.object, row.class, id.unwrap_or_default())
-    });
-    let what = format!("{} objects have the label '{name}'", rows.len());
-    CommandError::usage(
-        what,
-        format!("use one of the object ids: {}", described.collect::<Vec<_>>().join(", ")),
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::key_selection::ids_of;
     use crate::member_client::{MemberClient, objects};
     use futures::future::BoxFuture;
     use keyraft_core::domain::{AttributeRecord, Curve, KeyAlgorithm, LogIndex, MemberId};
-    use keyraft_protocol::{Answer, ApiError, ClientRequest, SlotAnswer, SlotReply, SlotRequest};
+    use keyraft_protocol::{SlotAnswer, SlotReply, SlotRequest};
     use std::time::Duration;
 
-    /// A member of a group with objects of these classes, by their ids from 1. All have the same label.
+    /// A member of a group with objects of these classes, by their ids from 1. All have the label `x`.
     struct Keys(&'static [ObjectClass]);
 
     impl Keys {
@@ -142,10 +294,18 @@ mod tests {
 
     impl MemberClient for Keys {
         fn call(&self, request: ClientRequest, _: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
-            let ClientRequest::Operator(call) = request else { panic!("{request:?}") };
+            let ClientRequest::Operator(call) = request else {
+                return Box::pin(async { Err(ApiError::new(FailureKind::Unsupported, "no partitions")) });
+            };
             let answer = match call.request {
-                SlotRequest::Find { .. } => {
-                    let objects = (1..=self.0.len() as u64).map(ObjectId).collect();
+                SlotRequest::Find { template, .. } if template == with_label("1") => {
+                    return Box::pin(async { Err(ApiError::new(FailureKind::NoQuorum, "is not confirmed")) });
+                }
+                SlotRequest::Find { template, .. } => {
+                    let objects = (1..=self.0.len() as u64)
+                        .map(ObjectId)
+                        .filter(|_| template == with_label("x"))
+                        .collect();
                     Some(SlotAnswer::Found { objects, more: false })
                 }
                 SlotRequest::ReadAhead { object, .. } | SlotRequest::Read(object) => {
@@ -173,8 +333,11 @@ mod tests {
         assert_eq!(lookup.find("x", KeyRole::Private).await.map(|r| r.object), Ok(ObjectId(1)));
         assert_eq!(lookup.find("x", KeyRole::Public).await.map(|r| r.object), Ok(ObjectId(2)));
         assert_eq!(lookup.find("2", KeyRole::Private).await.expect_err("is public").exit, Exit::Usage);
-        assert_eq!(lookup.find_object_or_pair("x").await, Ok(vec![ObjectId(1), ObjectId(2)]));
-        assert_eq!(lookup.find_object_or_pair("2").await, Ok(vec![ObjectId(2)]));
+        assert_eq!(
+            lookup.find_object_or_pair("x").await.map(|r| ids_of(&r)),
+            Ok(vec![ObjectId(1), ObjectId(2)])
+        );
+        assert_eq!(lookup.find_object_or_pair("2").await.map(|r| ids_of(&r)), Ok(vec![ObjectId(2)]));
     }
 
     #[tokio::test]
@@ -186,6 +349,15 @@ mod tests {
         assert!(problem.help.contains("1 (secret), 2 (secret)"), "{problem}");
         let problem = lookup.find("7", KeyRole::Any).await.expect_err("does not exist");
         assert_eq!(problem.exit, Exit::NotFound);
+    }
+
+    #[tokio::test]
+    async fn only_a_use_by_id_needs_no_quorum() {
+        let keys = Keys(&[ObjectClass::SecretKey]);
+        let objects = objects(&keys, LIMIT / 2).expect("has random bytes");
+        let lookup = KeyLookup::new(&objects);
+        assert_eq!(lookup.find("1", KeyRole::Private).await.map(|r| r.object), Ok(ObjectId(1)));
+        assert_eq!(lookup.find_object_or_pair("1").await.expect_err("may be a label").exit, Exit::TryAgain);
     }
 
     #[test]

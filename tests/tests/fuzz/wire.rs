@@ -6,7 +6,6 @@ use crate::samples::{
     slot_info, status, template, ticket, topology,
 };
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::ForeignObject;
 use keyraft_core::domain::{
     AddressChange, AttributeType, AttributeValue, CloningKey, InviteId, LogIndex, LoginMethod, Resource,
     SessionObjectId, UseKind, Version, VirtualAddress, WithoutQuorum,
@@ -14,6 +13,7 @@ use keyraft_core::domain::{
 use keyraft_core::domain::{
     Fingerprint, GroupId, HostConfig, ManagementChange, Name, Options, Recipient, Server,
 };
+use keyraft_core::domain::{ForeignObject, PartitionId};
 use keyraft_engine::fuzz_api;
 use keyraft_protocol::{
     AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, Answer, ApiError, Callers, Change,
@@ -192,14 +192,36 @@ pub fn client_requests() -> Vec<ClientRequest> {
         ClientRequest::HealthReports,
         ClientRequest::Explain { client: Some("web".into()), last: 20 },
     ];
+    requests.extend(keys_into_a_partition());
     requests.extend(slot_calls().into_iter().map(|call| ClientRequest::Slot(Box::new(call))));
     requests
 }
 
-fn key_export() -> ClientRequest {
+fn copy_target() -> CopyTarget {
     let (change, token) = (Change { request: request(), watermark: 1 }, CloningKey([[4; 32]; 2]));
-    let target = CopyTarget { group: GroupId([1; 8]), change, token, proofs: vec![[5; 32]] };
-    ClientRequest::KeyCopy(Box::new(KeyCopyRequest::Export { target, objects: vec![OBJECT] }))
+    CopyTarget { group: GroupId([1; 8]), change, token, proofs: vec![[5; 32]] }
+}
+
+fn key_export() -> ClientRequest {
+    ClientRequest::KeyCopy(Box::new(KeyCopyRequest::Export { target: copy_target(), objects: vec![OBJECT] }))
+}
+
+fn keys_into_a_partition() -> [ClientRequest; 3] {
+    let (target, partition) = (copy_target(), PartitionId(2));
+    let import = KeyCopyRequest::ImportInto { target, objects: envelope(), partition, protected: true };
+    let content = keyraft_core::domain::ContentKey {
+        object: OBJECT,
+        version: keyraft_state::command::FIRST_VERSION,
+        generation: GENERATION,
+    };
+    [
+        ClientRequest::KeyCopy(Box::new(import)),
+        ClientRequest::KeyAdoption(KeyAdoptionRequest::AdoptInto(FOREIGN, partition)),
+        ClientRequest::AdoptInto(
+            Box::new(keyraft_protocol::Adoption { request: request(), content, envelope: envelope() }),
+            partition,
+        ),
+    ]
 }
 
 fn host_config() -> (Name, HostConfig) {

@@ -202,6 +202,19 @@ async fn keys_are_copied_to_another_group_and_back() {
     objects.create(&NewObject::Generated(AES), &kept).await.expect("is created");
     assert_not_copied(&home, "kept", &to_remote, Exit::Refused, "CKA_COPYABLE").await;
     assert_eq!(list(&remote.members[0].socket).await.len(), 3);
+
+    home.json(0, &["partition", "create", "ca"]).await;
+    home.json(0, &["key", "create", "ec:p256", "--label", "web", "--partition", "ca", "--protect"]).await;
+    let copy = ["key", "copy", "web", "--partition", "ca", "--to", &to_remote];
+    assert!(home.run(0, &copy).await.stderr.contains("--to-partition"));
+    for (name, options) in [("ca", &[][..]), ("spare", &["--to-partition", "spare"])] {
+        // A key that passed through `default` would exceed this quota.
+        remote.json(0, &["partition", "set", "default", "--objects", "3"]).await;
+        remote.json(0, &["partition", "create", name]).await;
+        home.json(0, &[&copy, options].concat()).await;
+        assert_eq!(remote.json(1, &["key", "show", "web", "--partition", name]).await["protected"], true);
+    }
+    assert_eq!(list(&remote.members[0].socket).await.len(), 3);
 }
 
 async fn send(group: &Group, step: KeyCopyRequest) -> Result<KeyCopyAnswer, ApiError> {

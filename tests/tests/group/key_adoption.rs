@@ -72,6 +72,22 @@ async fn check_results(group: &Group, copied: &str) {
     }
 }
 
+async fn check_adoption_into_a_partition(group: &Group) {
+    group.json(0, &["partition", "create", "ca"]).await;
+    for (label, partition, result, reason) in [
+        ("taken", "ca", "adopted", ""),
+        ("taken", "ca", "present", ""),
+        ("taken", "default", "skipped", "the partition 'ca' has it"),
+        ("fixed-aes", "ca", "skipped", "member-only"),
+    ] {
+        let results = adopt(group, &["--label", label, "--partition", partition]).await;
+        assert!(results[label].0 == result && results[label].1.contains(reason), "{results:?}");
+    }
+    assert_eq!(list(&group.members[0].socket).await.len(), 1);
+    group.json(0, &["key", "delete", "taken", "--partition", "ca"]).await;
+    group.json(0, &["partition", "delete", "ca"]).await;
+}
+
 /// Creates the keys and a certificate in the token of the second member. Returns that token.
 fn fill_token(group: &Group) -> Target {
     let conf = group.members[1].dir.join("softhsm2.conf").display().to_string();
@@ -114,6 +130,7 @@ pub(super) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member()
     group.start(1).await;
     group.wait_in_sync().await;
 
+    check_adoption_into_a_partition(&group).await;
     check_results(&group, "adopted").await;
     let count = wait_replicated(&group.members[0].socket, 2).await;
     let members = Target::group_as("members", &group, "members.toml", 0..2, "ha_only = false");

@@ -1,14 +1,14 @@
 //! Copies objects from another group or from a backup. Only operators may do that.
 
 use super::{ObjectClient, SendRequest};
-use keyraft_core::domain::ObjectId;
-use keyraft_core::domain::{Envelope, Generation};
+use keyraft_core::domain::{Envelope, Generation, ObjectId, PartitionId};
 use keyraft_protocol::{
     Answer, ApiError, BackupAnswer, ClientRequest, KeyCopyAnswer, KeyCopyRequest, KeyRestoreRequest,
 };
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Copies one object or both keys of a pair to another group, completely or not at all. Returns their ids there.
+    /// They get the partition and the protection of the objects that `other` creates.
     ///
     /// # Errors
     /// The groups have no cloning domain in common, or one of them refuses the objects or does not answer in time.
@@ -27,7 +27,13 @@ impl<R: SendRequest> ObjectClient<R> {
             let KeyCopyAnswer::Exported(objects) = self.send_key_copy(export).await? else {
                 return Err(ApiError::unexpected_answer());
             };
-            other.send_key_copy(KeyCopyRequest::Import { target, objects }).await
+            let import = match (other.partition, other.protects) {
+                (PartitionId::DEFAULT, false) => KeyCopyRequest::Import { target, objects },
+                (partition, protected) => {
+                    KeyCopyRequest::ImportInto { target, objects, partition, protected }
+                }
+            };
+            other.send_key_copy(import).await
         };
         match other.with_change_id(copy).await? {
             KeyCopyAnswer::Imported(objects) => Ok(objects),

@@ -31,6 +31,7 @@ use keyraft_protocol::{
     OperatorCall, Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Sends requests to a member, or to the member in the same process.
@@ -74,6 +75,12 @@ impl<R: SendRequest> SendRequest for &R {
     }
 }
 
+impl<R: SendRequest + Send> SendRequest for Arc<R> {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = Result<Answer, ApiError>> + Send {
+        (**self).send(request)
+    }
+}
+
 /// The token objects of a group, for one run of a program. Several tasks may use it at the same time.
 pub struct ObjectClient<R> {
     requests: R,
@@ -109,6 +116,11 @@ impl<R: SendRequest> ObjectClient<R> {
     #[must_use]
     pub fn with_pin(self, pin: SecretBytes) -> Self {
         Self { session: Session::with_pin(pin), is_operator: false, ..self }
+    }
+
+    /// What sends its requests.
+    pub fn requests(&self) -> &R {
+        &self.requests
     }
 
     /// The random number that identifies this client.

@@ -33,6 +33,11 @@ impl<R: SendRequest> ObjectClient<R> {
         Ok(self.in_partition(partition.id))
     }
 
+    /// The partition in which it works.
+    pub fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
     /// This client's partitions, the oldest grant first. An operator has all.
     ///
     /// # Errors
@@ -111,6 +116,36 @@ impl<R: SendRequest> ObjectClient<R> {
                 return Ok(all);
             }
         }
+    }
+
+    /// One deleted object. None if it is not kept.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::deleted`].
+    pub async fn find_deleted(&self, object: ObjectId) -> Result<Option<DeletedObject>, ApiError> {
+        let request = SlotRequest::Manage(KeyManagement::ListDeleted(object.0.checked_sub(1).map(ObjectId)));
+        match self.call(request).await.map(|reply| reply.body.answer) {
+            Ok(SlotAnswer::Deleted { objects, .. }) => {
+                Ok(objects.into_iter().find(|kept| kept.object == object))
+            }
+            Ok(_) => Err(ApiError::unexpected_answer()),
+            Err(failure) if failure.kind == FailureKind::Unsupported => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Purges a deleted object that nobody will want back, if it is kept and this client is an operator.
+    ///
+    /// # Errors
+    /// The group does not answer in time.
+    pub async fn purge_if_kept(&self, object: ObjectId) -> Result<(), ApiError> {
+        if self.is_operator
+            && self.find_deleted(object).await?.is_some()
+            && let Some(own) = self.partitions().await?.into_iter().find(|row| row.id == self.partition)
+        {
+            self.change_partition(&own.name, PartitionChange::Purge(vec![object])).await?;
+        }
+        Ok(())
     }
 
     /// Creates new objects from one or two deleted ones. Returns their ids in the same order.

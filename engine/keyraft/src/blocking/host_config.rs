@@ -53,11 +53,11 @@ impl Group {
     }
 
     fn settings(&self) -> Result<GroupSettings, Error> {
-        Ok(run_blocking(self.0.settings())?)
+        Ok(run_blocking(self.0.objects()?.settings())?)
     }
 
     fn manage(&self, change: ManagementChange) -> Result<(), Error> {
-        Ok(run_blocking(self.0.manage(change))?)
+        Ok(run_blocking(self.0.objects()?.manage(change))?)
     }
 }
 

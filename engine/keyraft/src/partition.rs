@@ -1,0 +1,79 @@
+//! Chooses the partition of a group's keys with the first call, and keeps it.
+
+use crate::error::{Error, fill_random};
+use crate::link::Link;
+use keyraft_client::domain::Name;
+use keyraft_client::failover::GroupClient;
+use keyraft_client::objects::ObjectClient;
+use keyraft_client::protocol::SecretBytes;
+use keyraft_client::run_blocking;
+use std::sync::{Arc, OnceLock};
+use zeroize::Zeroizing;
+
+pub(crate) type Objects = ObjectClient<Arc<GroupClient<Link>>>;
+
+/// A client of one partition.
+pub(crate) struct PartitionClient {
+    group: Arc<GroupClient<Link>>,
+    /// None for an operator.
+    pin: Option<Zeroizing<String>>,
+    name: Option<Name>,
+    objects: OnceLock<Objects>,
+    protecting: OnceLock<Objects>,
+}
+
+impl PartitionClient {
+    pub fn new(
+        group: Arc<GroupClient<Link>>,
+        pin: Option<Zeroizing<String>>,
+        name: Option<&str>,
+    ) -> Result<Self, Error> {
+        let name = name.map(str::parse::<Name>).transpose();
+        let name = name.map_err(|why| Error::Refused(format!("the partition's name is invalid: {why}")))?;
+        Ok(Self { group, pin, name, objects: OnceLock::new(), protecting: OnceLock::new() })
+    }
+
+    /// The partition's objects. No lock is held while the group is asked, so each caller has its own timeout.
+    pub fn objects(&self) -> Result<&Objects, Error> {
+        if let Some(objects) = self.objects.get() {
+            return Ok(objects);
+        }
+        let mut objects = self.new_client()?;
+        if self.name.is_some() || self.pin.is_some() {
+            // The oldest grant is the first, so a later one changes nothing, also after a restart.
+            let granted = run_blocking(objects.partitions())?;
+            let chosen = granted.iter().find(|row| self.name.as_ref().is_none_or(|name| row.name == *name));
+            objects = objects.in_partition(chosen.ok_or_else(|| self.not_granted())?.id);
+        }
+        Ok(self.objects.get_or_init(|| objects))
+    }
+
+    /// The same for the creation of protected keys.
+    pub fn protecting(&self) -> Result<&Objects, Error> {
+        if self.pin.is_some() {
+            let text =
+                "only operators create protected keys: connect without a PIN, or use 'keyraft key protect'";
+            return Err(Error::Refused(text.into()));
+        }
+        let objects = self.new_client()?.in_partition(self.objects()?.partition()).protecting(true);
+        Ok(self.protecting.get_or_init(|| objects))
+    }
+
+    fn new_client(&self) -> Result<Objects, Error> {
+        let mut nonce = [0; 8];
+        fill_random(&mut nonce)?;
+        let objects = ObjectClient::new(self.group.clone(), u64::from_ne_bytes(nonce));
+        Ok(match &self.pin {
+            Some(pin) => objects.with_pin(SecretBytes(Zeroizing::new(pin.as_bytes().to_vec()))),
+            None => objects,
+        })
+    }
+
+    /// Not [`Error::NotFound`], which callers take for a missing key.
+    fn not_granted(&self) -> Error {
+        let name = self.name.as_ref().map(|name| format!(" '{name}'")).unwrap_or_default();
+        Error::Refused(format!(
+            "this client has no partition{name}: see 'keyraft partition list' and 'keyraft client grant'"
+        ))
+    }
+}

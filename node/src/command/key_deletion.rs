@@ -1,0 +1,187 @@
+//! `key delete`, `key restore` and `key purge`.
+
+use super::key_lookup::KeyLookup;
+use super::key_selection::ids_of;
+use crate::cli::{KeyDelete, KeyPurge};
+use crate::exit::{CommandError, Exit};
+use crate::member_client::{Objects, on_thread};
+use crate::output::{self, CommandOutput, describe_object, describe_objects};
+use crate::time_format::format_utc;
+use futures::future::join_all;
+use keyraft_core::domain::{AttributeType, AttributeValue, Name, ObjectClass, ObjectId, PartitionChange};
+use keyraft_core::limits;
+use keyraft_protocol::ObjectRow;
+use serde_json::json;
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+pub(super) async fn delete(
+    objects: &Objects<'_>,
+    partition: &Name,
+    options: &KeyDelete,
+    json: bool,
+) -> Result<CommandOutput, CommandError> {
+    let rows = KeyLookup::new(objects).find_object_or_pair(&options.key).await?;
+    let (ids, protected) = (ids_of(&rows), objects.protected().await?);
+    let obstacle = rows.iter().find_map(|row| why_force_is_needed(row, &protected));
+    if let Some(why) = obstacle.as_ref().filter(|_| !options.force) {
+        return Err(CommandError::new(
+            Exit::Refused,
+            format!("{why}. Nothing was deleted"),
+            "use --force to delete it anyway",
+        ));
+    }
+    let mut view = output::objects_with_protection(&rows, false, |object| protected.contains(&object));
+    view.json["dry_run"] = json!(options.dry_run);
+    if options.dry_run || should_ask(options.yes) {
+        let plan = describe_deletion(objects, partition, &rows).await?;
+        if options.dry_run {
+            view.json["deleted"] = json!([]);
+            return Ok(CommandOutput::line(format!("would delete {plan}"), view.json));
+        }
+        confirm(&format!("This deletes {plan}")).await?;
+    }
+    delete_together(objects, &rows, obstacle.is_some()).await?;
+    for (index, row) in rows.iter().enumerate() {
+        // The key is deleted, so the command must not fail any more.
+        let until =
+            objects.find_deleted(row.object).await.map(|kept| kept.map(|kept| format_utc(kept.until)));
+        let outcome = match &until {
+            Ok(Some(until)) => format!("can be restored until {until} with 'keyraft key restore'"),
+            Ok(None) => "is not kept: only a backup can restore it".into(),
+            Err(_) => "may be kept: see 'keyraft key list --deleted'".into(),
+        };
+        if let Ok(until) = until {
+            view.json["objects"][index]["kept_until"] = json!(until);
+        }
+        // Scripts compare the line on standard output.
+        if !json {
+            eprintln!("{} {outcome}", describe_object(row));
+        }
+    }
+    view.json["deleted"] = json!(ids);
+    let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
+    Ok(CommandOutput::line(format!("deleted {}", ids.join(" and ")), view.json))
+}
+
+pub(super) async fn restore(
+    objects: &Objects<'_>,
+    names: &[String],
+    allow_duplicate: bool,
+) -> Result<CommandOutput, CommandError> {
+    let keys = find_deleted_keys(objects, names).await?;
+    if !allow_duplicate {
+        for (index, key) in keys.iter().enumerate() {
+            KeyLookup::new(objects).check_labels_are_free(key, &keys[..index].concat()).await?;
+        }
+    }
+    let mut rows = Vec::new();
+    for part in keys.iter().flat_map(|key| key.chunks(limits::OBJECTS_PER_REQUEST_MAX)) {
+        let ids = objects.restore(&ids_of(part)).await.map_err(|mut failure| {
+            if !rows.is_empty() {
+                failure.message += &format!(". Restored before that:{}", describe_objects(&rows));
+            }
+            failure
+        })?;
+        rows.extend(ids.into_iter().zip(part).map(|(object, old)| ObjectRow { object, ..old.clone() }));
+    }
+    let protected = objects.protected().await?;
+    Ok(output::objects_with_protection(&rows, false, |object| protected.contains(&object)))
+}
+
+pub(super) async fn purge(
+    objects: &Objects<'_>,
+    partition: &Name,
+    options: &KeyPurge,
+) -> Result<CommandOutput, CommandError> {
+    let rows = match options.all {
+        true => objects.deleted().await?.iter().map(output::deleted_row).collect(),
+        false => find_deleted_keys(objects, &options.keys).await?.concat(),
+    };
+    let (ids, list) = (ids_of(&rows), describe_objects(&rows));
+    let json = json!({"purged": ids});
+    if ids.is_empty() {
+        return Ok(CommandOutput::line(format!("the partition '{partition}' has no deleted keys"), json));
+    }
+    if should_ask(options.yes) {
+        confirm(&format!(
+            "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
+        ))
+        .await?;
+    }
+    for part in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+        objects.change_partition(partition, PartitionChange::Purge(part.to_vec())).await?;
+    }
+    Ok(CommandOutput::line(format!("purged:{list}"), json))
+}
+
+/// Each object needs a request of its own, so an error says whether the other key of a pair is gone.
+async fn delete_together(objects: &Objects<'_>, rows: &[ObjectRow], force: bool) -> Result<(), CommandError> {
+    let results = join_all(rows.iter().map(|row| async move {
+        if force { objects.force_delete(row.object).await } else { objects.delete(row.object).await }
+    }))
+    .await;
+    let Some(mut failure) = results.iter().find_map(|result| result.clone().err()) else { return Ok(()) };
+    if let Some((row, _)) = rows.iter().zip(&results).find(|(_, result)| result.is_ok()) {
+        failure.message =
+            format!("only {} was deleted. For the other key: {}", describe_object(row), failure.message);
+    }
+    Err(failure.into())
+}
+
+fn why_force_is_needed(row: &ObjectRow, protected: &[ObjectId]) -> Option<String> {
+    if protected.contains(&row.object) {
+        return Some(format!("{} is protected", describe_object(row)));
+    }
+    (row.attributes.get(&AttributeType::DESTROYABLE) == Some(&AttributeValue::Bool(false)))
+        .then(|| format!("{} has CKA_DESTROYABLE = false", describe_object(row)))
+}
+
+async fn describe_deletion(
+    objects: &Objects<'_>,
+    partition: &Name,
+    rows: &[ObjectRow],
+) -> Result<String, CommandError> {
+    let own = objects.requests().partition_rows().await?.into_iter().find(|row| row.name == *partition);
+    let kept = match own.map_or(0, |row| row.keep_deleted_seconds) {
+        0 => "no deleted keys: only a backup can restore them".into(),
+        seconds => format!("deleted keys for {}", humantime::format_duration(Duration::from_secs(seconds))),
+    };
+    Ok(format!("from the partition '{partition}':{}\nThe partition keeps {kept}.", describe_objects(rows)))
+}
+
+/// The objects of each name, each only once. A pair comes before its certificates, so that one request restores it.
+async fn find_deleted_keys(
+    objects: &Objects<'_>,
+    names: &[String],
+) -> Result<Vec<Vec<ObjectRow>>, CommandError> {
+    let deleted = objects.deleted().await?;
+    let mut keys: Vec<Vec<ObjectRow>> = Vec::new();
+    for name in names {
+        let mut key = KeyLookup::new(objects).among(&deleted).find_with_certificates(name).await?;
+        key.retain(|row| keys.iter().flatten().all(|other| other.object != row.object));
+        key.sort_by_key(|row| row.class == ObjectClass::Certificate);
+        keys.push(key);
+    }
+    Ok(keys)
+}
+
+/// A question that nobody sees would make a script hang.
+fn should_ask(yes: bool) -> bool {
+    !yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+async fn confirm(plan: &str) -> Result<(), CommandError> {
+    eprint!("{plan}\nContinue? [y/N] ");
+    // On another thread, so that Ctrl-C still ends the command.
+    let answer =
+        on_thread(|| Ok(io::stdin().lines().next().and_then(Result::ok).unwrap_or_default())).await?;
+    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(CommandError::new(
+        Exit::Refused,
+        "this was not confirmed. Nothing was changed",
+        "answer y, or use --yes",
+    ))
+}

@@ -1,0 +1,85 @@
+//! Lists of existing and deleted objects.
+
+use super::{CommandOutput, hex_of, object_json, printable, table, text_of};
+use crate::time_format::format_utc;
+use keyraft_core::domain::{AttributeType, ObjectId};
+use keyraft_protocol::{DeletedObject, ObjectRow};
+use serde_json::{Value, json};
+
+/// `key list`, and the results of commands that create objects. `more` is true if there are further objects.
+pub fn objects_with_protection(
+    rows: &[ObjectRow],
+    more: bool,
+    is_protected: impl Fn(ObjectId) -> bool,
+) -> CommandOutput {
+    let entries = rows.iter().map(|row| {
+        let (mut cells, mut json, is_protected) =
+            (first_cells(row), object_json(row), is_protected(row.object));
+        cells.push(hex_of(&row.attributes, AttributeType::ID));
+        cells.push(if is_protected { "yes" } else { "" }.into());
+        json["protected"] = json!(is_protected);
+        (cells, json)
+    });
+    // Only a table with rows leaves out its empty columns.
+    list(if rows.is_empty() { &["ID"] } else { &["ID", "PROTECTED"] }, entries, more)
+}
+
+/// `key list --deleted`.
+pub fn deleted_objects(deleted: &[DeletedObject], more: bool) -> CommandOutput {
+    let entries = deleted.iter().map(|kept| {
+        let row = deleted_row(kept);
+        let (mut cells, mut json) = (first_cells(&row), object_json(&row));
+        let [at, until] = [kept.deleted, kept.until].map(format_utc);
+        let minute = |time: &str| time.rsplit_once(':').map_or(time.into(), |(start, _)| format!("{start}Z"));
+        cells.extend([minute(&at), printable(&kept.by.0), minute(&until)]);
+        json["deleted_at"] = json!(at);
+        json["deleted_by"] = json!(kept.by);
+        json["kept_until"] = json!(until);
+        (cells, json)
+    });
+    list(&["DELETED", "BY", "KEPT UNTIL"], entries, more)
+}
+
+/// A deleted object as it was.
+pub fn deleted_row(DeletedObject { object, record, .. }: &DeletedObject) -> ObjectRow {
+    let (class, algorithm, attributes) = (record.class, record.algorithm, record.attributes.clone());
+    ObjectRow { object: *object, class, algorithm, attributes, warnings: Vec::new() }
+}
+
+/// `object 2 (private ec:p256, label "ca")`
+pub fn describe_object(row: &ObjectRow) -> String {
+    let kind = row.algorithm.map(|kind| format!(" {kind}")).unwrap_or_default();
+    format!(
+        "object {} ({}{kind}, label {:?})",
+        row.object,
+        row.class,
+        text_of(&row.attributes, AttributeType::LABEL)
+    )
+}
+
+/// The same for several objects, each after a line break.
+pub fn describe_objects(rows: &[ObjectRow]) -> String {
+    rows.iter().flat_map(|row| ["\n  ".into(), describe_object(row)]).collect()
+}
+
+fn first_cells(row: &ObjectRow) -> Vec<String> {
+    vec![
+        row.object.to_string(),
+        row.class.to_string(),
+        row.algorithm.map(|kind| kind.to_string()).unwrap_or_default(),
+        printable(&text_of(&row.attributes, AttributeType::LABEL)),
+    ]
+}
+
+fn list(
+    last_columns: &[&str],
+    entries: impl Iterator<Item = (Vec<String>, Value)>,
+    more: bool,
+) -> CommandOutput {
+    let (cells, objects): (Vec<_>, Vec<_>) = entries.unzip();
+    let mut text = table(&[&["OBJECT", "CLASS", "KIND", "LABEL"], last_columns].concat(), cells);
+    if more {
+        text.push_str("\nthere are more objects: increase --limit, or select a --label");
+    }
+    CommandOutput { text, json: json!({"objects": objects, "more": more}) }
+}
