@@ -128,14 +128,18 @@ pub fn clients(clients: &[ClientRow]) -> CommandOutput {
 }
 
 /// `operator list`.
-pub fn operators(operators: &[(Name, Fingerprint)]) -> CommandOutput {
-    let rows = operators.iter().map(|(name, tls)| vec![name.to_string(), hex(&tls.0)]);
-    let json: Vec<Value> =
-        operators.iter().map(|(name, tls)| json!({"operator": name, "key": hex(&tls.0)})).collect();
+pub fn operators(operators: &[(Name, Fingerprint)], read_only: &[(Name, Fingerprint)]) -> CommandOutput {
+    let all = || operators.iter().map(|row| (&row.0, hex(&row.1.0), read_only.contains(row)));
+    let rows = all().map(|(name, key, read_only)| {
+        vec![name.to_string(), key, if read_only { "read-only" } else { "full" }.into()]
+    });
+    let json: Vec<Value> = all()
+        .map(|(name, key, read_only)| json!({"operator": name, "key": key, "read_only": read_only}))
+        .collect();
     let text = if operators.is_empty() {
         "no operator has a certificate: 'keyraft operator add' creates one".into()
     } else {
-        table(&["OPERATOR", "KEY SHA-256"], rows)
+        table(&["OPERATOR", "KEY SHA-256", "ACCESS"], rows)
     };
     CommandOutput { text, json: json!({"operators": json}) }
 }

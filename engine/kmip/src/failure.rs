@@ -60,6 +60,8 @@ impl From<ApiError> for Failure {
             CKR_KEY_FUNCTION_NOT_PERMITTED
             | CKR_KEY_NOT_WRAPPABLE
             | CKR_ACTION_PROHIBITED
+            | CKR_TOKEN_NOT_PRESENT
+            | CKR_TOKEN_WRITE_PROTECTED
             | CKR_ATTRIBUTE_READ_ONLY
             | CKR_FUNCTION_REJECTED => Reason::PermissionDenied,
             CKR_KEY_UNEXTRACTABLE => Reason::NotExtractable,

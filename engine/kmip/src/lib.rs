@@ -23,6 +23,7 @@ mod tag; // the tags of items
 pub mod ttlv; // the encoding (pure)
 
 pub use object::is_created_by_kmip;
+pub use operation::OPERATION_COUNT;
 pub use session::Session;
 pub use slot::Slot;
 pub use tag::Tag;

@@ -40,7 +40,10 @@ pub(crate) enum ObjectOperation {
 use ObjectOperation as O;
 use Operation::OnObjects;
 
-const OPERATIONS: [(u32, Operation); 17] = [
+/// The number of supported operations. The test of roles and partitions needs a row for each.
+pub const OPERATION_COUNT: usize = 17;
+
+const OPERATIONS: [(u32, Operation); OPERATION_COUNT] = [
     (0x01, OnObjects(O::Create)),
     (0x02, OnObjects(O::CreateKeyPair)),
     (0x03, OnObjects(O::Register)),

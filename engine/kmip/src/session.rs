@@ -11,14 +11,17 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{LoginMethod, ObjectId};
-use keyraft_protocol::{Answer, ClientRequest, SecretBytes, SlotAnswer, SlotCall, SlotRequest};
+use keyraft_core::domain::{LoginMethod, ObjectId, PartitionId};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, SecretBytes, SlotAnswer, SlotCall, SlotRequest};
 use zeroize::Zeroizing;
 
 /// The state of a connection.
 #[derive(derive_new::new)]
 pub struct Session {
     slot: Slot,
+    /// It never changes, so that a revocation cannot make a name mean the key of another partition.
+    #[new(default)]
+    partition: Option<PartitionId>,
     /// The login for the password of the last request. Further requests with that password use its ticket.
     #[new(default)]
     login: Option<(Option<SecretBytes>, ObjectClient<Slot>)>,
@@ -104,6 +107,10 @@ impl Session {
 
     /// The client for this password, which logs in with its first call.
     async fn log_in(&mut self, pin: &Option<SecretBytes>) -> Result<&ObjectClient<Slot>> {
+        let partition = match self.partition {
+            Some(partition) => partition,
+            None => *self.partition.insert(oldest_grant(&self.slot).await?),
+        };
         // A wrong PIN is not tried again, because each attempt counts. Other refusals end, for example by an unlock.
         let is_current = |objects: &ObjectClient<Slot>| {
             objects.login_refusal().is_none_or(|code| code == CKR_PIN_INCORRECT && pin.is_some())
@@ -112,14 +119,14 @@ impl Session {
             Some(login) if login.0 == *pin && is_current(&login.1) => login,
             _ => {
                 // An attempt with an empty PIN would count as a wrong one.
-                if pin.is_none() && !logs_in_by_certificate(&self.slot).await? {
+                if pin.is_none() && !logs_in_by_certificate(&self.slot, partition).await? {
                     return Err(Reason::AuthenticationNotSuccessful.because(
-                        "the request has no password: send the group's user PIN as the password, or run 'keyraft \
+                        "the request has no password: send the partition's user PIN as the password, or run 'keyraft \
                          client set NAME --login certificate'",
                     ));
                 }
                 let nonce = getrandom::u64().map_err(|error| Reason::GeneralFailure.because(error))?;
-                let objects = ObjectClient::new(self.slot.clone(), nonce);
+                let objects = ObjectClient::new(self.slot.clone(), nonce).in_partition(partition);
                 (pin.clone(), objects.with_pin(pin.clone().unwrap_or_else(|| secret(&[]))))
             }
         };
@@ -127,8 +134,28 @@ impl Session {
     }
 }
 
-async fn logs_in_by_certificate(slot: &Slot) -> Result<bool> {
-    let answer = slot.send(ClientRequest::Slot(Box::new(SlotCall::new(SlotRequest::Info)))).await?;
+async fn oldest_grant(slot: &Slot) -> Result<PartitionId> {
+    let answer = slot.send(ClientRequest::Slot(Box::new(SlotCall::new(SlotRequest::Partitions)))).await?;
+    let Answer::Slot(reply) = answer else { return Err(ApiError::unexpected_answer().into()) };
+    let SlotAnswer::Partitions(granted) = reply.answer else {
+        return Err(ApiError::unexpected_answer().into());
+    };
+    let (reason, text) = match granted.first() {
+        Some(oldest) => return Ok(oldest.id),
+        None if reply.may_be_stale => {
+            (Reason::GeneralFailure, "this member knows no grant of this client, and reaches no quorum")
+        }
+        None => (
+            Reason::PermissionDenied,
+            "this client has no partition: an operator gives it one with 'keyraft client grant'",
+        ),
+    };
+    Err(reason.because(text))
+}
+
+async fn logs_in_by_certificate(slot: &Slot, partition: PartitionId) -> Result<bool> {
+    let call = SlotCall { slot: partition.into(), ..SlotCall::new(SlotRequest::Info) };
+    let answer = slot.send(ClientRequest::Slot(Box::new(call))).await?;
     let Answer::Slot(reply) = answer else { return Ok(false) };
     Ok(matches!(reply.answer, SlotAnswer::Info(info) if info.login == LoginMethod::Certificate))
 }
@@ -138,9 +165,7 @@ mod tests {
     use super::*;
     use crate::slot::SlotResult;
     use keyraft_core::domain::{AttributeType, GroupId, LogIndex};
-    use keyraft_protocol::{
-        ApiError, CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket,
-    };
+    use keyraft_protocol::{CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket};
 
     const QUERY: u32 = 0x18;
     const REKEY: u32 = 0x04;
@@ -178,6 +203,11 @@ mod tests {
                 so_pin: pin,
                 member: None,
             })),
+            SlotRequest::Partitions => SlotAnswer::Partitions(vec![keyraft_protocol::GrantedPartition {
+                id: PartitionId::DEFAULT,
+                name: "default".parse().expect("a name"),
+                role: keyraft_core::domain::ClientRole::Officer,
+            }]),
             SlotRequest::Login { role, attempt, .. } => {
                 SlotAnswer::Ticket(Ticket { client: attempt.client, who: call.who, role, pin: None })
             }

@@ -24,7 +24,7 @@ mod member; // requests between members
 mod older_releases; // answers for callers of an older release
 mod partition; // how calls name their partition
 mod process; // which process runs a member, and where
-mod request_table; // how each request is routed, retried and recorded
+mod request_table; // who may send each request, and how it is routed, retried and recorded
 mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
@@ -58,7 +58,7 @@ pub use member::{
 };
 pub use partition::{CallTarget, GrantedPartition, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
-pub use request_table::{RequestInfo, Route};
+pub use request_table::{RequestInfo, Route, Sender};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use secret_bytes::SecretBytes;
 pub use service::{

@@ -36,6 +36,15 @@ pub enum ManagementRequest {
     Places,
     /// The partitions with their grants, also without a quorum. Needs feature level 4.
     Partitions,
+    /// Like AddOperator, for one that changes nothing and uses no key. Needs feature level 4.
+    AddReadOnlyOperator {
+        /// Its name.
+        name: Name,
+        /// Its certificate request.
+        signing_request: Vec<u8>,
+    },
+    /// Like Operators, but only the read-only ones. Needs feature level 4.
+    ReadOnlyOperators,
 }
 
 /// An application in `client list`.

@@ -10,7 +10,7 @@ use super::join::DomainChange;
 use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::ManagementRequest;
-use super::{Persistence, SlotName, SlotRequest};
+use super::{KeyManagement, Persistence, SlotName, SlotRequest};
 use keyraft_core::domain::{
     FeatureLevel, ForeignObject, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
 };
@@ -19,6 +19,10 @@ use std::fmt::Display;
 /// A row of the table.
 #[derive(Debug)]
 pub struct RequestInfo {
+    /// Who may send it. Unless a row says otherwise, only operators that are not read-only.
+    pub senders: &'static [Sender],
+    /// True if an operator with a certificate gets the answer although no quorum confirms that it is still listed.
+    pub works_without_quorum: bool,
     /// Where the request is executed.
     pub route: Route,
     /// What is unknown if an attempt has no answer.
@@ -30,6 +34,26 @@ pub struct RequestInfo {
     /// The action and the detail of its audit record. The member describes calls about objects itself.
     pub audit: Option<(&'static str, String)>,
 }
+
+/// The kinds of clients. What one may do within a partition depends on its grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender {
+    /// Root or the member's own user at its socket, or the program that contains the member.
+    LocalOperator,
+    /// An operator with a certificate.
+    Operator,
+    /// One that was added with `--read-only`.
+    ReadOnlyOperator,
+    /// An application with a certificate.
+    Application,
+    /// Any other user of the member's socket.
+    SocketUser,
+}
+
+use Sender::{Application, LocalOperator, Operator, ReadOnlyOperator, SocketUser};
+
+const FULL_OPERATORS: &[Sender] = &[LocalOperator, Operator];
+const ALL_OPERATORS: &[Sender] = &[LocalOperator, Operator, ReadOnlyOperator];
 
 /// Where a request is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,9 +72,17 @@ impl ClientRequest {
         let change = || row(Primary, Creation);
         let local_change = || row(Here, Creation);
         let read = || row(Here, Nothing);
+        let listing = || read().sent_by(ALL_OPERATORS);
+        let diagnostic = || listing().without_quorum();
         match self {
-            Self::Slot(call) => slot_row(call.slot, &call.request),
-            Self::Operator(call) => slot_row(call.at.partition.into(), &call.request),
+            Self::Slot(call) => slot_row(call.slot, &call.request).sent_by(&[
+                LocalOperator,
+                Operator,
+                Application,
+                SocketUser,
+            ]),
+            Self::Operator(call) => slot_row(call.at.partition.into(), &call.request)
+                .sent_by(if is_listing(&call.request) { ALL_OPERATORS } else { FULL_OPERATORS }),
             Self::CompareAndSet(_) => row(Primary, Modification),
 
             Self::Invite { life_seconds } => change().audited("invite", format!("for {life_seconds} s")),
@@ -96,32 +128,41 @@ impl ClientRequest {
                         .audited(change.label(), format!("{name}: {change:?}"))
                         .since(FeatureLevel::PARTITIONS)
                 }
-                ManagementRequest::Partitions => read().since(FeatureLevel::PARTITIONS),
+                ManagementRequest::Partitions => diagnostic().since(FeatureLevel::PARTITIONS),
                 ManagementRequest::Change { change, .. } => row(Primary, Modification)
                     .audited(change.label(), format!("{change:?}"))
                     .shown_as(command_of(change)),
                 ManagementRequest::AddOperator { name, .. } => change().audited("operator add", name),
                 ManagementRequest::Settings | ManagementRequest::Operators | ManagementRequest::Quotas => {
-                    read()
+                    listing()
                 }
-                ManagementRequest::Places => read().since(FeatureLevel::THIRD),
+                ManagementRequest::AddReadOnlyOperator { name, .. } => change()
+                    .audited("operator add", format!("{name}, read-only"))
+                    .since(FeatureLevel::PARTITIONS),
+                ManagementRequest::ReadOnlyOperators => listing().since(FeatureLevel::PARTITIONS),
+                ManagementRequest::Places => diagnostic().since(FeatureLevel::THIRD),
             },
 
             Self::Recover => local_change().audited("recover", ""),
-            Self::ChangeDomain(DomainChange::Add { name, .. }) => local_change().audited("domain add", name),
-            Self::ChangeDomain(DomainChange::Remove(name)) => local_change().audited("domain remove", name),
+            // An operator can invite a member, so a domain of its own choice would give it the SMK.
+            Self::ChangeDomain(change) => match change {
+                DomainChange::Add { name, .. } => local_change().audited("domain add", name),
+                DomainChange::Remove(name) => local_change().audited("domain remove", name),
+            }
+            .sent_by(&[LocalOperator]),
             Self::KeyAdoption(step) => key_adoption_row(step),
             Self::SetMemberAddress { member, address } => local_change()
                 .audited("member set-address", format!("{member} {address}"))
                 .since(FeatureLevel::THIRD),
 
             Self::Synchronize => read().audited("synchronize", ""),
-            Self::Backup(BackupRequest::Open { .. }) => {
-                read().audited("backup create", "").since(FeatureLevel::PARTITIONS)
-            }
-            Self::Backup(BackupRequest::LeftOut | BackupRequest::Status) => {
-                read().since(FeatureLevel::PARTITIONS)
-            }
+            Self::Backup(BackupRequest::Open { prefer_quorum }) => RequestInfo {
+                works_without_quorum: !prefer_quorum,
+                ..read().audited("backup create", "").since(FeatureLevel::PARTITIONS)
+            },
+            Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_)) => read().without_quorum(),
+            Self::Backup(BackupRequest::LeftOut) => read().since(FeatureLevel::PARTITIONS),
+            Self::Backup(BackupRequest::Status) => diagnostic().since(FeatureLevel::PARTITIONS),
             Self::RecordBackup(point) => row(Primary, Modification)
                 .audited("backup record", point.index)
                 .shown_as("backup create")
@@ -134,24 +175,33 @@ impl ClientRequest {
             }
             .since(FeatureLevel::PARTITIONS),
             Self::Backup(BackupRequest::Begin) => read().audited("backup create", ""),
-            Self::Copies | Self::FixedMember | Self::DependentApplications => {
-                read().since(FeatureLevel::THIRD)
+
+            Self::Status => {
+                diagnostic().sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application, SocketUser])
             }
-            Self::Status
-            | Self::StatusAtReadIndex
-            | Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_))
-            | Self::Topology { .. }
-            | Self::Coverage { .. }
-            | Self::CoverageGaps
+            Self::Topology { .. } => {
+                diagnostic().sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
+            }
+            Self::FixedMember => read()
+                .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
+                .since(FeatureLevel::THIRD),
+            Self::Copies | Self::DependentApplications => diagnostic().since(FeatureLevel::THIRD),
+            Self::StatusAtReadIndex | Self::Coverage { .. } | Self::Clients | Self::AuditHeads(_) => {
+                listing()
+            }
+            Self::CoverageGaps
             | Self::Check
             | Self::Addresses
-            | Self::Clients
             | Self::Callers
             | Self::Activity
             | Self::HealthReports
-            | Self::AuditHeads(_)
-            | Self::Explain { .. } => read(),
+            | Self::Explain { .. } => diagnostic(),
         }
+    }
+
+    /// True if this kind of client may send it.
+    pub fn is_permitted_for(&self, sender: Sender) -> bool {
+        self.info().senders.contains(&sender)
     }
 
     /// What is unknown if an attempt has no answer.
@@ -176,7 +226,15 @@ impl ClientRequest {
 }
 
 fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
-    RequestInfo { route, in_doubt, level: FeatureLevel::FIRST, command: None, audit: None }
+    RequestInfo {
+        senders: FULL_OPERATORS,
+        works_without_quorum: false,
+        route,
+        in_doubt,
+        level: FeatureLevel::FIRST,
+        command: None,
+        audit: None,
+    }
 }
 
 fn key_copy_row(step: &KeyCopyRequest) -> RequestInfo {
@@ -219,7 +277,30 @@ fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
     })
 }
 
+/// True for a call that only lists objects. A search for a value would confirm a guessed one.
+fn is_listing(request: &SlotRequest) -> bool {
+    if let SlotRequest::Find { template, .. } = request {
+        return !template.keys().any(|attribute| attribute.is_secret_part());
+    }
+    matches!(
+        request,
+        SlotRequest::Info
+            | SlotRequest::Partitions
+            | SlotRequest::Read(_)
+            | SlotRequest::ReadAhead { .. }
+            | SlotRequest::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_))
+    )
+}
+
 impl RequestInfo {
+    fn sent_by(self, senders: &'static [Sender]) -> Self {
+        Self { senders, ..self }
+    }
+
+    fn without_quorum(self) -> Self {
+        Self { works_without_quorum: true, ..self }
+    }
+
     /// The action is part of the audit log's format. It is also the command, unless `shown_as` follows.
     fn audited(self, action: &'static str, detail: impl Display) -> Self {
         Self { audit: Some((action, detail.to_string())), ..self.shown_as(action) }

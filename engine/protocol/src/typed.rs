@@ -92,6 +92,11 @@ requests! {
     add_operator(name: Name, signing_request: Vec<u8>) -> Certified =
         R::Management(ManagementRequest::AddOperator { name, signing_request }.into()),
         A::Certified { certificate, topology } => (certificate, topology);
+    add_read_only_operator(name: Name, signing_request: Vec<u8>) -> Certified =
+        R::Management(ManagementRequest::AddReadOnlyOperator { name, signing_request }.into()),
+        A::Certified { certificate, topology } => (certificate, topology);
+    read_only_operators() -> Vec<(Name, Fingerprint)> =
+        R::Management(ManagementRequest::ReadOnlyOperators.into()), A::Operators(rows) => rows;
     operators() -> Vec<(Name, Fingerprint)> =
         R::Management(ManagementRequest::Operators.into()), A::Operators(rows) => rows;
     settings() -> GroupSettings = R::Management(ManagementRequest::Settings.into()), A::Settings(all) => *all;

@@ -10,7 +10,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest,
-    NamedMember,
+    NamedMember, Sender,
 };
 use keyraft_state::{Command, CommandResult, RequestState, State};
 use tracing::info;
@@ -21,6 +21,18 @@ type Sign = fn(&[u8], &[u8], &[u8], &Name, GroupId) -> Result<Vec<u8>, PkiError>
 impl Access {
     pub fn is_listed_operator(&self, operator: &OperatorSubject) -> bool {
         self.cx.state.read(|state| state.access().has_operator(&operator.name, operator.tls))
+    }
+
+    /// What an operator may send. None if it was removed.
+    pub fn kind_of_operator(&self, operator: &OperatorSubject) -> Option<Sender> {
+        self.cx.state.read(|state| {
+            let kind = if state.is_read_only_operator(&operator.name) {
+                Sender::ReadOnlyOperator
+            } else {
+                Sender::Operator
+            };
+            state.access().has_operator(&operator.name, operator.tls).then_some(kind)
+        })
     }
 
     pub async fn execute_management(&self, request: ManagementRequest) -> ApiResult<Answer> {
@@ -36,16 +48,27 @@ impl Access {
                 info!(code = Event::ClientCertified.code(), %name, "an operator has a certificate");
                 Ok(certified)
             }
+            ManagementRequest::AddReadOnlyOperator { name, signing_request } => {
+                let (tls, certified) = self.certify_caller(pki::sign_operator, &name, &signing_request)?;
+                self.cx.propose_simple(Command::AddReadOnlyOperator { name: name.clone(), tls }).await?;
+                info!(code = Event::ClientCertified.code(), %name, "a read-only operator has a certificate");
+                Ok(certified)
+            }
             ManagementRequest::Places => Ok(Answer::Places(Box::new(self.cx.state.read(State::places)))),
             ManagementRequest::Partitions => {
                 self.quorum.catch_up(limits::FIND_WAIT).await;
                 Ok(Answer::Partitions(self.cx.state.read(|state| partition_rows(self.cx.group, state))))
             }
             ManagementRequest::Quotas => self.quotas.list_quotas().await,
-            ManagementRequest::Operators => {
+            ManagementRequest::Operators | ManagementRequest::ReadOnlyOperators => {
+                let all = matches!(request, ManagementRequest::Operators);
                 self.quorum.wait_read_index_with_retry().await?;
                 Ok(Answer::Operators(self.cx.state.read(|state| {
-                    state.access().operators().map(|(name, tls)| (name.clone(), tls)).collect()
+                    let listed = state
+                        .access()
+                        .operators()
+                        .filter(|(name, _)| all || state.is_read_only_operator(name));
+                    listed.map(|(name, tls)| (name.clone(), tls)).collect()
                 })))
             }
         }

@@ -149,28 +149,20 @@ impl AuditLog {
         result
     }
 
-    /// Checks a local user's permission, and records a change that it may not request.
-    pub fn authorize_local_audited(
-        &self,
-        uid: u32,
-        request: ClientRequest,
-        authorize: fn(u32, ClientRequest) -> ApiResult<ClientRequest>,
-    ) -> ApiResult<ClientRequest> {
-        let description = audit::describe_request(&request, false);
-        authorize(uid, request).inspect_err(|failure| {
-            if let Some((_, record)) = description {
-                // Like a use, so that these records cannot displace those of real changes.
-                self.record_result(
-                    Class::Use,
-                    Record { who: Principal::of_user(uid).0, ..record },
-                    self.cx.me,
-                    &Err(failure.clone()),
-                );
-            }
-        })
+    /// Records a change that a user of the socket may not request. `status` tries reads that it can do without.
+    pub fn record_forbidden_change(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
+        if let Some((_, record)) = audit::describe_request(request, false) {
+            // Like a use, so that these records cannot displace those of real changes.
+            self.record_result(
+                Class::Use,
+                Record { who: who.0, ..record },
+                self.cx.me,
+                &Err(failure.clone()),
+            );
+        }
     }
 
-    /// Records an operator's request that an application has sent. No quota limits these requests, so repetitions
+    /// Records a request that a certificate does not permit. No quota limits these requests, so repetitions
     /// are left out, or they could fill the log.
     pub fn record_forbidden(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
         let description = audit::describe_request(request, true);

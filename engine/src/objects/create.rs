@@ -129,7 +129,7 @@ impl Objects {
                     Ok(()) => self.create_and_replicate(context, &source, &to, until).await,
                     Err(refusal) => Err(refusal),
                 };
-                match created.map_err(|failure| self.explain_missing_key(&call.request, failure)) {
+                match created.map_err(|failure| self.explain_missing_key(call, failure)) {
                     Err(refusal) if refusal.needs_another_token() => {
                         let created = Box::pin(self.delegate_creation(call, refusal, until)).await?;
                         let source = ObjectSource::Delegated(created);

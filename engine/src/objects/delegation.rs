@@ -18,12 +18,13 @@ use std::time::Instant;
 
 impl Objects {
     /// The error of a call, as [`FailureKind::Unsupported`] if this member is excluded from one of its keys.
-    pub(super) fn explain_missing_key(&self, request: &SlotRequest, failure: ApiError) -> ApiError {
+    pub(super) fn explain_missing_key(&self, call: &SlotCall, failure: ApiError) -> ApiError {
         if failure.kind != FailureKind::NotInSync || self.serving.check_may_answer().is_err() {
             return failure;
         }
-        let exclusion = used_keys(request).into_iter().find_map(|key| {
+        let exclusion = used_keys(&call.request).into_iter().find_map(|key| {
             let KeyRef::Object(object) = key else { return None };
+            self.cx.active_content(call.partition(), *object)?;
             let reason = self.serving.exclusion_from(*object)?;
             Some(format!("{} does not have object {object}: {reason}", self.cx.named(self.cx.me)))
         });
@@ -164,7 +165,7 @@ impl Objects {
             Ok(answer) => {
                 Ok(Answer::Slot(Box::new(SlotReply::new(self.cx.state.read(|s| s.applied()), answer))))
             }
-            Err(failure) => Err(self.explain_missing_key(&call.request, failure)),
+            Err(failure) => Err(self.explain_missing_key(call, failure)),
         };
         self.quorum.wait_for_deletions(result).await
     }

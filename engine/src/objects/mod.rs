@@ -150,8 +150,7 @@ impl Objects {
             SlotRequest::Partitions => Ok(Box::pin(self.slot_partitions(&call.who)).await),
             _ => self.slot_answer(call, until).await.map(|answer| (answer, false)),
         };
-        let (answer, may_be_stale) =
-            answer.map_err(|failure| self.explain_missing_key(&call.request, failure))?;
+        let (answer, may_be_stale) = answer.map_err(|failure| self.explain_missing_key(call, failure))?;
         self.operation_log.record_caller(call);
         let index = self.cx.state.read(|state| state.applied());
         Ok(Answer::Slot(Box::new(SlotReply { may_be_stale, ..self.slot_reply(index, answer) })))

@@ -1,6 +1,8 @@
 //! Records the requests of applications and operators, and hands them to their features.
 
 use super::Dispatcher;
+use super::answer_view::AnswerView;
+use super::authorization::authorize;
 use super::partition_guard::Guarded;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
@@ -10,19 +12,24 @@ use keyraft_core::domain::{MemberId, PartitionId, Principal, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, BackupRequest, ClientRequest, FailureKind, ManagementRequest, Route,
-    SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, Route, Sender, SlotCall, SlotRequest,
 };
 use keyraft_state::Command;
 use tracing::info;
 
 impl Dispatcher {
     /// Executes a client's request at the right member. `by` is set to the member that executed it.
-    async fn client(&self, request: ClientRequest, by: &mut MemberId) -> ApiResult<Answer> {
+    async fn client(
+        &self,
+        view: AnswerView<'_>,
+        request: ClientRequest,
+        by: &mut MemberId,
+    ) -> ApiResult<Answer> {
         self.processes.check_copy_may_answer(&request)?;
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.is_to_member_slot());
         let result = self.guard(Guarded::of(&request), || self.route_request(request, by)).await;
+        let result = result.map(|answer| self.restrict_to_view(view, answer));
         if is_for_member_slot { result } else { self.quorum.wait_for_deletions(result).await }
     }
 
@@ -178,38 +185,12 @@ impl Dispatcher {
         operator: &OperatorSubject,
         mut request: ClientRequest,
     ) -> ApiResult<Answer> {
-        use ClientRequest::{
-            Activity, Addresses, Callers, Check, Copies, CoverageGaps, DependentApplications, Explain,
-            HealthReports, Status, Topology,
-        };
         // The operator's folder may still list this member, whose diagnostics would say that all others are down.
         if self.diagnostics.removed(self.cx.me).is_some() {
             let text = format!("{} was removed from the group: run 'keyraft operator refresh'", self.cx.me);
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
-        let reads_places = matches!(&request, ClientRequest::Management(what) if matches!(**what, ManagementRequest::Places));
-        if !reads_places
-            && !matches!(
-                request,
-                Status
-                    | HealthReports
-                    | Activity
-                    | CoverageGaps
-                    | Copies
-                    | Callers
-                    | Addresses
-                    | DependentApplications
-                    | Check
-                    | Explain { .. }
-                    | Topology { .. }
-                    | ClientRequest::Backup(
-                        BackupRequest::Open { prefer_quorum: false }
-                            | BackupRequest::Page { .. }
-                            | BackupRequest::End(_)
-                            | BackupRequest::Status
-                    )
-            )
-        {
+        if !request.info().works_without_quorum {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
             // executed, also after a timeout.
             self.quorum.wait_read_index().await.map_err(|failure| {
@@ -217,27 +198,27 @@ impl Dispatcher {
                 ApiError::new(FailureKind::NotPrimary { primary: None }, text)
             })?;
         }
-        if !self.access.is_listed_operator(operator) {
+        let Some(sender) = self.access.kind_of_operator(operator) else {
             let text = format!("the operator '{}' was removed with 'keyraft operator remove'", operator.name);
             return Err(ApiError::new(FailureKind::Forbidden, text));
-        }
-        // An operator can invite a member, so a domain of its own choice would give it the SMK.
-        if matches!(request, ClientRequest::ChangeDomain(_)) {
-            let text =
-                "cloning domains are changed on the member's machine: run this there, without --operator";
-            info!(code = Event::ConnectionRefused.code(), operator = %operator.name, "{text}");
-            return Err(ApiError::new(FailureKind::Forbidden, text));
-        }
+        };
         let who = Principal::of_operator(&operator.name);
-        if let ClientRequest::Slot(call) = &mut request {
-            call.who = who.clone();
+        if let Err(refusal) = authorize(sender, &who, &mut request) {
+            if sender == Sender::Operator {
+                info!(code = Event::ConnectionRefused.code(), operator = %operator.name, "{refusal}");
+            }
+            self.audit.record_forbidden(who, &request, &refusal);
+            return Err(refusal);
         }
-        self.execute_and_record(who, request).await.map(|answer| self.access.with_topology_hint(answer))
+        self.execute_and_record(sender, who, request)
+            .await
+            .map(|answer| self.access.with_topology_hint(answer))
     }
 
     /// Executes a client's request and records it.
     pub(super) async fn execute_and_record(
         &self,
+        sender: Sender,
         client: Principal,
         request: ClientRequest,
     ) -> ApiResult<Answer> {
@@ -246,10 +227,10 @@ impl Dispatcher {
             self.operation_log.warn_if_repeated_after_loss(&client, call);
         }
         let Some(info) = operation_info(&request) else {
-            return self.execute_audited(&client, request, &mut by).await;
+            return self.execute_audited(sender, &client, request, &mut by).await;
         };
         let running = self.operation_log.start_operation(info);
-        let result = self.execute_audited(&client, request, &mut by).await;
+        let result = self.execute_audited(sender, &client, request, &mut by).await;
 
         self.operation_log.finish_operation(running, client, by, &result);
         result
@@ -257,13 +238,14 @@ impl Dispatcher {
 
     async fn execute_audited(
         &self,
+        sender: Sender,
         who: &Principal,
         mut request: ClientRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
         let audited = self.audit.begin_request(who, &mut request).await?;
         // Boxed, because the type of this future would be too deep for the compiler.
-        let result = self.client(request, by).boxed().await;
+        let result = self.client(AnswerView { sender, who }, request, by).boxed().await;
         self.audit.finish_request(who, audited, *by, result).await
     }
 }

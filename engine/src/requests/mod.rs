@@ -1,6 +1,7 @@
 //! Checks who may send a request, and hands it to its feature. Any member accepts any request, and forwards those
 //! that only the primary or another in-sync member can execute.
 
+mod answer_view; // what each kind of client sees of an answer (pure)
 mod authorization; // what each kind of client may do
 mod clients; // requests of applications and operators
 mod members; // requests of other members
@@ -30,12 +31,12 @@ use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::serving::Serving;
 use crate::transport::pki::CertSubject;
-use crate::transport::{Caller, ConnectionId, Handler, is_operator};
-use authorization::{authorize_application, authorize_local_user, without_operator_data};
+use crate::transport::{Caller, ConnectionId, Handler};
+use authorization::{authorize, kind_of_user};
 use futures::future::BoxFuture;
 use keyraft_core::domain::{FeatureLevel, Generation, MemberId, Principal};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request, Response};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request, Response, Sender};
 use keyraft_state::{State, SyncState};
 use keyraft_token::Token;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ impl Service {
     /// handlers, in every crate that awaits it.
     pub fn call(&self, request: ClientRequest) -> BoxFuture<'_, ApiResult<Answer>> {
         let client = Principal::of_user(rustix::process::geteuid().as_raw());
-        Box::pin(self.0.execute_and_record(client, request))
+        Box::pin(self.0.execute_and_record(Sender::LocalOperator, client, request))
     }
 
     async fn respond(
@@ -71,16 +72,20 @@ impl Service {
                 self.0.processes.note_older_process(from);
                 self.0.handle_member_request(connection, from, request).await.map(Response::Member)
             }
-            (Caller::Application(name), Request::Client(request)) => {
-                let request = authorize_application(&name, request)?;
+            (Caller::Application(name), Request::Client(mut request)) => {
+                let who = Principal::of_application(&name);
+                authorize(Sender::Application, &who, &mut request)?;
                 self.0.audit.record_certificate_login(connection, &request);
-                let answer = self.0.execute_and_record(Principal::of_application(&name), request).await?;
-                Ok(Response::Client(without_operator_data(self.0.access.with_topology_hint(answer))))
+                let answer = self.0.execute_and_record(Sender::Application, who, request).await?;
+                Ok(Response::Client(self.0.access.with_topology_hint(answer)))
             }
-            (Caller::Local { uid, .. }, Request::Client(request)) => {
-                let request = self.0.audit.authorize_local_audited(uid, request, authorize_local_user)?;
-                let answer = self.0.execute_and_record(Principal::of_user(uid), request).await?;
-                Ok(Response::Client(if is_operator(uid) { answer } else { without_operator_data(answer) }))
+            (Caller::Local { uid, .. }, Request::Client(mut request)) => {
+                let (sender, who) = (kind_of_user(uid), Principal::of_user(uid));
+                if let Err(refusal) = authorize(sender, &who, &mut request) {
+                    self.0.audit.record_forbidden_change(who, &request, &refusal);
+                    return Err(refusal);
+                }
+                self.0.execute_and_record(sender, who, request).await.map(Response::Client)
             }
             (Caller::Operator(operator), Request::Client(request)) => {
                 self.0.execute_for_operator(&operator, request).await.map(Response::Client)

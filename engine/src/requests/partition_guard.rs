@@ -2,6 +2,7 @@
 //! member that it is passed to, because the first one may be behind.
 
 use super::Dispatcher;
+use super::answer_view::AnswerView;
 use super::partition_rules::PartitionAccess;
 use keyraft_core::domain::{FeatureLevel, Principal};
 use keyraft_core::limits;
@@ -91,6 +92,16 @@ impl Dispatcher {
         let request = Guarded::of_call(call);
         request.check_form().and_then(|()| self.cx.state.read(|state| request.check(state))).ok()?;
         Some(execute()?.and_then(|answer| self.cx.state.read(|state| request.restrict(state, answer))))
+    }
+
+    /// Only the member that a client is connected to knows its kind.
+    pub(super) fn restrict_to_view(&self, view: AnswerView<'_>, mut answer: Answer) -> Answer {
+        match &mut answer {
+            Answer::Status(status) => self.cx.state.read(|state| view.restrict_status(state, status)),
+            Answer::Operator { reply, .. } => view.restrict_objects(&mut reply.answer),
+            _ => {}
+        }
+        answer
     }
 
     /// This member may have missed a grant, so a refusal is final only at the read index.

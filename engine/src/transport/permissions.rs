@@ -1,7 +1,7 @@
 //! Who may use a member's socket, and which requests each kind of caller may send.
 
 use super::Caller;
-use keyraft_protocol::{ApiError, ApiResult, ClientRequest, FailureKind, MemberRequest, Request};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, MemberRequest, Request, Sender};
 use std::io;
 
 /// The requests that each kind of caller may send. Further checks are made by the handler.
@@ -11,15 +11,7 @@ pub(super) fn may_send(caller: &Caller, request: &Request) -> bool {
         Caller::Unproven => matches!(request, Request::Join(_)),
         Caller::Recovering(_) => matches!(request, Request::Member(MemberRequest::RejoinWithNewToken(_))),
         Caller::Application(_) => {
-            matches!(
-                request,
-                Request::Client(
-                    ClientRequest::Slot(_)
-                        | ClientRequest::Status
-                        | ClientRequest::Topology { .. }
-                        | ClientRequest::FixedMember
-                )
-            )
+            matches!(request, Request::Client(request) if request.is_permitted_for(Sender::Application))
         }
         Caller::Local { .. } | Caller::Operator(_) => matches!(request, Request::Client(_)),
     }

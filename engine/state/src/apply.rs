@@ -92,7 +92,8 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::AddClient { name, tls } => state.applications.add(name, tls),
         Command::RemoveClient { name } => state.remove_client(name),
         Command::AddBoundClient { name, tls, host_config } => state.add_bound_client(name, tls, host_config),
-        Command::AddOperator { name, tls } => state.add_operator(name, tls),
+        Command::AddOperator { name, tls } => state.add_operator(name, tls, false),
+        Command::AddReadOnlyOperator { name, tls } => state.add_operator(name, tls, true),
         Command::Manage { request, change } => state.manage(index, &request, *change),
         Command::SetServingRole { member, serving_role } => {
             state.set_serving_role(index, member, serving_role)

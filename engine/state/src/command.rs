@@ -270,6 +270,13 @@ pub enum Command {
     RecordBackup(keyraft_core::domain::BackupPoint),
     /// Records objects that were restored from a backup, each with the id that it first had.
     RecordOrigins(Vec<(ObjectId, ObjectId)>),
+    /// Like AddOperator, for one that changes nothing and uses no key.
+    AddReadOnlyOperator {
+        /// Its name.
+        name: Name,
+        /// The key of its certificate.
+        tls: Fingerprint,
+    },
 }
 
 /// Who changes objects, and in which partition. Its role is checked when the change is applied.
@@ -372,6 +379,7 @@ impl fmt::Display for Command {
             Self::AddBoundClient { name, host_config, .. } => {
                 write!(f, "AddBoundClient {name} {host_config}")
             }
+            Self::AddReadOnlyOperator { name, .. } => write!(f, "AddReadOnlyOperator {name}"),
             Self::AddOperator { name, .. } => write!(f, "AddOperator {name}"),
             Self::Manage { request, change } => write!(f, "Manage {} {}", request.id, change.label()),
             Self::RemoveClient { name } => write!(f, "RemoveClient {name}"),

@@ -58,7 +58,9 @@ impl Command {
     /// command. A new variant, also of a type within a command, gets the level of the next release.
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
-            Self::RecordBackup(_) | Self::RecordOrigins(_) => FeatureLevel::PARTITIONS,
+            Self::AddReadOnlyOperator { .. } | Self::RecordBackup(_) | Self::RecordOrigins(_) => {
+                FeatureLevel::PARTITIONS
+            }
             Self::Admit { info, .. } | Self::Announce { info, .. } => info.profile.feature_level(),
             Self::Manage { change, .. } if matches!(**change, ManagementChange::ForgetMember(_)) => {
                 FeatureLevel::THIRD

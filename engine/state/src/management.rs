@@ -54,8 +54,13 @@ impl State {
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
-    pub(super) fn add_operator(&mut self, name: Name, tls: Fingerprint) -> Applied {
-        if self.access.has_operator(&name, tls) {
+    /// True for an operator that was added with `--read-only`.
+    pub fn is_read_only_operator(&self, name: &Name) -> bool {
+        self.partitions.read_only_operators.contains(name)
+    }
+
+    pub(super) fn add_operator(&mut self, name: Name, tls: Fingerprint, read_only: bool) -> Applied {
+        if self.access.has_operator(&name, tls) && self.is_read_only_operator(&name) == read_only {
             return Ok(Effects::default());
         }
         if self.access.operators.contains_key(&name) {
@@ -63,6 +68,9 @@ impl State {
         }
         if self.access.operators.len() >= REMOTE_OPERATORS_MAX {
             return Err(ManagementRejection::TooManyOperators.into());
+        }
+        if read_only {
+            self.partitions.read_only_operators.insert(name.clone());
         }
         self.access.operators.insert(name, tls);
         Ok(Effects { group_data_changed: true, ..Effects::default() })
@@ -101,6 +109,7 @@ impl State {
             }
             ManagementChange::ForgetMember(member) => Err(Rejection::NoSuchMember(member)),
             ManagementChange::RemoveOperator(name) => {
+                self.partitions.read_only_operators.remove(&name);
                 self.access.operators.remove(&name).ok_or(ManagementRejection::NoSuchOperator(name))?;
                 // The operator may have created an invitation, and could use it to return as a member.
                 self.invites = OrdMap::new();

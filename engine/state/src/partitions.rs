@@ -65,6 +65,9 @@ pub(super) struct Partitions {
     #[serde(deserialize_with = "shared::map")]
     placements: OrdMap<ObjectId, Placement>,
     pub(super) grants: Grants,
+    /// The operators that only list what the partitions hold. All others are officers of each.
+    #[serde(deserialize_with = "shared::set")]
+    pub(super) read_only_operators: imbl::OrdSet<Name>,
 }
 
 impl Default for Partitions {
@@ -75,6 +78,7 @@ impl Default for Partitions {
             last: PartitionId::DEFAULT,
             placements: OrdMap::new(),
             grants: Grants::default(),
+            read_only_operators: imbl::OrdSet::new(),
         }
     }
 }

@@ -14,6 +14,9 @@ pub enum OperatorCommand {
         /// Directory for the new files members.txt, key.pem, certificate.pem and authority.pem
         #[arg(long, value_name = "FOLDER")]
         out: PathBuf,
+        /// Permit only the status, the dashboard and lists: no change, no use of a key, no secret value
+        #[arg(long)]
+        read_only: bool,
     },
     /// Update the members in the folder of --operator. Run it after the address of a member has changed
     Refresh,

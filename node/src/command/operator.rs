@@ -18,17 +18,18 @@ pub(super) async fn run(
     own_folder: Option<&Path>,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        OperatorCommand::Add { name, out } => {
+        OperatorCommand::Add { name, out, read_only } => {
             let members = format_members(&client.objects()?.settings().await?);
             let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
-            let add = typed::add_operator(name.clone(), new.signing_request()?);
+            let add = if *read_only { typed::add_read_only_operator } else { typed::add_operator };
+            let add = add(name.clone(), new.signing_request()?);
             new.finish(client.request(add).await, &members)?;
             let folder = out.display().to_string();
             let text = format!(
                 "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
                  and use it there with --operator or KEYRAFT_OPERATOR"
             );
-            Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder})))
+            Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder, "read_only": read_only})))
         }
         OperatorCommand::Refresh => {
             let folder = own_folder
@@ -38,7 +39,12 @@ pub(super) async fn run(
             replace_file(&path, &members, Access::PUBLIC)?;
             Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
         }
-        OperatorCommand::List => Ok(output::operators(&client.request(typed::operators()).await?)),
+        OperatorCommand::List => {
+            let all = client.request(typed::operators()).await?;
+            let group = client.request(typed::status_at_read_index()).await?;
+            let read_only = client.request_if_allowed(&group, typed::read_only_operators()).await?;
+            Ok(output::operators(&all, &read_only.unwrap_or_default()))
+        }
         OperatorCommand::Remove { name } => {
             client.objects()?.manage(ManagementChange::RemoveOperator(name.clone())).await?;
             Ok(CommandOutput::done(format!(

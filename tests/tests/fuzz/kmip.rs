@@ -29,6 +29,11 @@ fn answer(request: ClientRequest) -> Answer {
             so_pin: pin,
             member: None,
         })),
+        SlotRequest::Partitions => SlotAnswer::Partitions(vec![keyraft_protocol::GrantedPartition {
+            id: keyraft_core::domain::PartitionId::DEFAULT,
+            name: "default".parse().expect("a name"),
+            role: keyraft_core::domain::ClientRole::Officer,
+        }]),
         SlotRequest::Login { role, attempt, .. } => {
             SlotAnswer::Ticket(Ticket { client: attempt.client, who: Principal::default(), role, pin: None })
         }

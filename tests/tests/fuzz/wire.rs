@@ -170,6 +170,8 @@ pub fn client_requests() -> Vec<ClientRequest> {
             renew: Some(vec![1; 400]),
         },
         ClientRequest::Backup(BackupRequest::Open { prefer_quorum: true }),
+        ClientRequest::Management(ManagementRequest::ReadOnlyOperators.into()),
+        keyraft_protocol::typed::add_read_only_operator(host_config().0, vec![0x30; 300]).request,
         ClientRequest::RecordBackup(
             keyraft_state::State::default().backup_point(keyraft_core::clock::UnixMillis(5)),
         ),

@@ -137,6 +137,24 @@ fn bindings_connect_existing_clients_with_existing_configurations() {
 }
 
 #[test]
+fn operator_is_read_only_until_it_is_removed() {
+    let mut state = group();
+    state.feature_level = keyraft_core::domain::FeatureLevel::PARTITIONS;
+    let read_only = || Command::AddReadOnlyOperator { name: name("ann"), tls: TLS };
+    let full = || Command::AddOperator { name: name("ann"), tls: TLS };
+    let exists = Err(ManagementRejection::OperatorExists(name("ann")).into());
+    for _ in 0..2 {
+        assert_eq!(apply(&mut state, read_only()), Ok(()));
+    }
+    assert_eq!(apply(&mut state, full()), exists);
+    assert!(state.is_read_only_operator(&name("ann")));
+    manage(&mut state, ManagementChange::RemoveOperator(name("ann"))).expect("removes it");
+    assert_eq!(apply(&mut state, full()), Ok(()));
+    assert_eq!(apply(&mut state, read_only()), exists);
+    assert!(!state.is_read_only_operator(&name("ann")));
+}
+
+#[test]
 fn removing_an_operator_revokes_open_invitations() {
     let mut state = group();
     let add = |tls| Command::AddOperator { name: name("ann"), tls };
@@ -161,9 +179,12 @@ fn numbers_of_configurations_and_operators_are_limited() {
     assert_eq!(manage(&mut state, create("more", &[])), Err(ManagementRejection::TooManyHostConfigs.into()));
     assert_eq!(manage(&mut state, edit(HostConfigEdit::RemoveServers)), Ok(()));
     for number in 0..REMOTE_OPERATORS_MAX {
-        state.add_operator(name(&format!("o{number}")), TLS).expect("has space");
+        state.add_operator(name(&format!("o{number}")), TLS, false).expect("has space");
     }
-    assert_eq!(state.add_operator(name("more"), TLS), Err(ManagementRejection::TooManyOperators.into()));
+    assert_eq!(
+        state.add_operator(name("more"), TLS, false),
+        Err(ManagementRejection::TooManyOperators.into())
+    );
 }
 
 pub(crate) fn every_command() -> Vec<Command> {
