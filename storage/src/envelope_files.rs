@@ -195,6 +195,19 @@ impl EnvelopeFiles {
 
     /// Frees the space of deleted envelopes.
     pub fn compact(&self) -> Result<(), StorageError> {
+        let usage = self.usage()?;
+        segments_to_rewrite(&usage).into_iter().try_for_each(|start| self.rewrite(start, usage[&start].live))
+    }
+
+    /// Rewrites every file that contains a deleted envelope.
+    pub fn erase_deleted(&self) -> Result<(), StorageError> {
+        for (start, usage) in self.usage()?.into_iter().filter(|(_, usage)| usage.live < usage.total) {
+            self.rewrite(start, usage.live)?;
+        }
+        self.data_dir.guard("delete envelopes", || self.dir.sync())
+    }
+
+    fn usage(&self) -> Result<BTreeMap<u64, Usage>, StorageError> {
         self.flush(&self.writing.lock())?;
         let index = self.index.lock();
         let (segments, written) = (index.segments.clone(), index.written);
@@ -210,7 +223,7 @@ impl EnvelopeFiles {
                 usage.live += u64::from(bytes);
             }
         });
-        segments_to_rewrite(&usage).into_iter().try_for_each(|start| self.rewrite(start, usage[&start].live))
+        Ok(usage)
     }
 
     /// Copies the records that are in use from a file to the end, and deletes the file.

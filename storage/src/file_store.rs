@@ -29,6 +29,17 @@ impl FileStore {
     ) -> Self {
         Self { envelopes, shared, checkpoint_lock: Mutex::new(()), preloaded: Mutex::new(preloaded) }
     }
+
+    /// Waits until the log's writer has executed an operation.
+    fn execute(&self, operation: Operation) -> io::Result<()> {
+        let (tx, rx) = sync_channel(1);
+        let done = Box::new(move |result| {
+            // The receiver is only dropped after it has received this.
+            let _ = tx.send(result);
+        });
+        self.shared.writer.queue(operation, 0, None, done);
+        rx.recv().map_err(|_| io::Error::other("the log's writer has stopped: restart the member"))?
+    }
 }
 
 impl Store for FileStore {
@@ -61,13 +72,13 @@ impl Store for FileStore {
     /// Also waits for the log entries that are queued, so that a checkpoint is never ahead of the log on disk.
     fn sync(&self) -> io::Result<()> {
         let end = self.envelopes.sync()?;
-        let (tx, rx) = sync_channel(1);
-        let done = Box::new(move |result| {
-            // The receiver is only dropped after it has received this.
-            let _ = tx.send(result);
-        });
-        self.shared.writer.queue(Operation::EnvelopesSynced { end }, 0, None, done);
-        rx.recv().map_err(|_| io::Error::other("the log's writer has stopped: restart the member"))?
+        self.execute(Operation::EnvelopesSynced { end })
+    }
+
+    fn erase_deleted(&self) -> io::Result<()> {
+        self.execute(Operation::ErasePurged)?;
+        self.envelopes.erase_deleted()?;
+        self.sync()
     }
 
     fn save_checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<()> {

@@ -166,7 +166,9 @@ impl LogFiles {
         let mut bytes = vec![0; (span.end - span.start) as usize];
         match self.dir.open_file(number).and_then(|file| file.read_exact_at(&mut bytes, span.start)) {
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
-                return missing();
+                // `erase_before` may have moved the entries to another file.
+                let has_moved = self.locate(&range, budget).is_some_and(|(now, _)| now != number);
+                return if has_moved { self.read(range, budget) } else { missing() };
             }
             other => other?,
         }
@@ -273,6 +275,29 @@ impl LogAppender {
             self.last_file = None;
         }
         Ok(())
+    }
+
+    /// Replaces the oldest file by a copy that begins with the log's first entry. If a crash leaves both, the copy is read.
+    pub fn erase_before(&mut self, first: u64) -> io::Result<()> {
+        self.purge(first)?;
+        let oldest = self.files.segments.lock().front().filter(|oldest| oldest.first < first).map(|oldest| {
+            let start = oldest.offset(first);
+            let ends = oldest.ends[(first - oldest.first) as usize..].iter().map(|end| end - start).collect();
+            (oldest.first, start, Segment { first, ends })
+        });
+        if let Some((number, start, rest)) = oldest {
+            let mut bytes = vec![0; rest.offset(rest.end()) as usize];
+            self.files.dir.open_file(number)?.read_exact_at(&mut bytes, start)?;
+            let file = self.files.dir.create_with(first, &bytes)?;
+            let mut segments = self.files.segments.lock();
+            segments[0] = rest;
+            if segments.len() == 1 {
+                self.last_file = Some((file, bytes.len() as u64));
+            }
+            drop(segments);
+            self.files.dir.remove(number)?;
+        }
+        self.files.dir.sync()
     }
 
     /// Releases the lock before the caller waits for the disk.

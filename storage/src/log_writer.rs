@@ -31,6 +31,8 @@ pub enum Operation {
     Truncate { end: u64 },
     /// Removes all entries up to this one.
     Purge { upto: LogId },
+    /// Removes the purged entries that share a file with others.
+    ErasePurged,
     /// Records up to which position the envelopes are synced.
     EnvelopesSynced { end: u64 },
 }
@@ -212,6 +214,9 @@ impl Worker {
                 let purged = (!mutant::is_on(Mutant::ForgetLastPurged)).then_some(upto);
                 self.write_watermarks(Watermarks { purged, first, end, ..self.marks.clone() })?;
                 self.data_dir.guard("purge the log", || self.appender.purge(first))
+            }
+            Operation::ErasePurged => {
+                self.data_dir.guard("erase purged entries", || self.appender.erase_before(self.marks.first))
             }
             Operation::EnvelopesSynced { end } => {
                 let envelopes_end = self.marks.envelopes_end.max(end);

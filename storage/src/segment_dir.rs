@@ -1,9 +1,12 @@
 //! A directory of numbered files, each a sequence of records.
 
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
+
+/// The name of a file until it is complete.
+const INCOMPLETE: &str = "incomplete";
 
 /// The directory of the log or of the envelopes.
 pub struct SegmentDir(PathBuf);
@@ -16,6 +19,9 @@ impl SegmentDir {
         for file in std::fs::read_dir(&path)? {
             let name = file?.file_name();
             let name = name.to_string_lossy();
+            if name == INCOMPLETE {
+                std::fs::remove_file(path.join(INCOMPLETE))?;
+            }
             numbers.extend(name.parse().ok().filter(|number| file_name(*number) == name));
         }
         numbers.sort_unstable();
@@ -26,6 +32,17 @@ impl SegmentDir {
     pub fn create(&self, number: u64) -> io::Result<File> {
         let file = read_write().create(true).truncate(true).mode(0o600).open(self.path(number))?;
         file.sync_all()?;
+        self.sync()?;
+        Ok(file)
+    }
+
+    /// Creates a file that appears completely or not at all. It is durable when this returns.
+    pub fn create_with(&self, number: u64, bytes: &[u8]) -> io::Result<File> {
+        let path = self.0.join(INCOMPLETE);
+        let mut file = read_write().create(true).truncate(true).mode(0o600).open(&path)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        std::fs::rename(path, self.path(number))?;
         self.sync()?;
         Ok(file)
     }

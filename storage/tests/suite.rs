@@ -293,6 +293,33 @@ fn log_is_truncated_and_purged_across_files() {
 }
 
 #[test]
+fn erased_log_begins_with_its_first_entry_also_if_a_crash_has_left_the_old_file() {
+    let size = limits::LOG_SEGMENT_BYTES as usize / 4;
+    for (purged, has_crashed) in [(1, false), (1, true), (3, false), (4, false), (4, true), (5, false)] {
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = |number: u64| dir.path().join(format!("log/{number:020}"));
+        let mut storage = open(dir.path());
+        let mut entries: Vec<_> = (0..6).map(|i| entry(1, i, i, size)).collect();
+        entries.iter().for_each(|entry| append(&mut storage.log, vec![entry.clone()]).expect("appends"));
+        let old_file = file(purged / 4 * 4);
+        let old = std::fs::read(&old_file).expect("reads");
+        block_on(storage.log.purge(id(1, purged))).expect("purges");
+        storage.store.erase_deleted().expect("erases");
+        entries.push(entry(1, 6, 6, 10));
+        append(&mut storage.log, entries[6..].to_vec()).expect("appends");
+        assert!(file(purged + 1).exists() && !old_file.exists(), "purged {purged}");
+        let expected = &entries[purged as usize + 1..];
+        assert!(block_on(storage.log.try_get_log_entries(..)).expect("reads") == expected, "purged {purged}");
+        drop(storage);
+        if has_crashed {
+            std::fs::write(&old_file, old).expect("writes");
+        }
+        let found = block_on(open(dir.path()).log.try_get_log_entries(..)).expect("reads");
+        assert!(found == expected && !old_file.exists(), "purged {purged}");
+    }
+}
+
+#[test]
 fn deleted_envelopes_leave_the_disk_and_the_others_stay() {
     let dir = tempfile::tempdir().expect("a folder");
     let (size, count) = (limits::ENVELOPE_SEGMENT_BYTES as usize / 64, 160);

@@ -51,6 +51,8 @@ mutants! {
     DestroyOnUnconfirmedState = "destroy-on-unconfirmed-state";
     /// A deletion is reported as done while the token still holds the key.
     KeepStaleCopy = "keep-stale-copy";
+    /// A deleted key that is kept becomes usable again without a restore.
+    ReviveKeptKey = "revive-kept-key";
     /// Keys are used without a lease in a group with fencing.
     ServeWithoutALease = "serve-without-a-lease";
     /// A new primary ignores the changes that were pending when it was elected.

@@ -30,6 +30,6 @@ pub struct DeletedObject {
     pub by: Principal,
     /// When.
     pub deleted: UnixMillis,
-    /// When it will be purged.
+    /// When it expires. Time during which the group does not run postpones that.
     pub until: UnixMillis,
 }

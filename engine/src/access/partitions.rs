@@ -25,7 +25,7 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
         usage: state.partition_usage(id),
         quotas: partition.quotas.clone(),
         keep_deleted_seconds: partition.keep_deleted_seconds,
-        deleted: 0,
+        deleted: state.kept_usage(id).objects,
         grants: grants.remove(&id).unwrap_or_default(),
     });
     rows.collect()

@@ -118,7 +118,10 @@ pub(crate) fn rejection_failure(rejection: &Rejection) -> ApiError {
             PartitionRejection::NotGranted(_) => FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT },
             PartitionRejection::NotAnOfficer(..) => FailureKind::Pkcs11 { code: CKR_TOKEN_WRITE_PROTECTED },
             PartitionRejection::Protected(_) => FailureKind::Pkcs11 { code: CKR_ACTION_PROHIBITED },
-            PartitionRejection::Quota(..) => FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY },
+            PartitionRejection::NotKept(_) => FailureKind::NotFound,
+            PartitionRejection::Quota(..) | PartitionRejection::KeptFull(..) => {
+                FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY }
+            }
             _ => FailureKind::Refused,
         },
         Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },

@@ -107,7 +107,7 @@ impl Keyring {
 pub(crate) fn smk_status(state: &State) -> SmkStatus {
     let rotation = state.rotation();
     let objects_of = |generation| match state.smks().count() {
-        1 => state.object_count(),
+        1 => state.content_count(),
         _ => state.contents().filter(|content| content.generation == generation).count(),
     };
     let generations = state.smks().map(|smk| smk.generation).map(|generation| GenerationStatus {

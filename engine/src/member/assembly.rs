@@ -194,6 +194,7 @@ pub(super) fn assemble(
     primary.spawn_tasks(tasks);
     serving.spawn_tasks(tasks);
     rotation.spawn_tasks(tasks);
+    objects.spawn_tasks(tasks);
 
     let dispatcher = Dispatcher {
         cx,

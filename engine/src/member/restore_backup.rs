@@ -123,6 +123,8 @@ impl VerifiedBackup {
             }
             Ok(store.put_contents(&[(name, envelope)]).map_err(ConsensusError::from)?)
         })?;
+        // No token holds the deleted objects that are kept.
+        unsupported.retain(|id, _| self.reader.checkpoint().state.kept(*id).is_none());
         Ok(unsupported)
     }
 }

@@ -13,8 +13,8 @@ use cryptoki_sys::{
     CKR_UNWRAPPING_KEY_HANDLE_INVALID,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, FipsMixed,
-    Generation, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, SessionObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
+    FipsMixed, Generation, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, SessionObjectId,
 };
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
@@ -44,6 +44,8 @@ pub(crate) enum ObjectSource {
     Encapsulated { plan: ImportPlan, mechanism: Mechanism, key: UsedKey, ciphertext: Option<Vec<u8>> },
     /// The token of another member or group has created them. They are wrapped under this generation.
     Delegated(Vec<(Generation, EnvelopeContent)>),
+    /// Deleted objects that are restored.
+    Kept(Vec<(ContentKey, EnvelopeContent)>),
 }
 
 impl ObjectSource {
@@ -54,6 +56,7 @@ impl ObjectSource {
             Self::Pair { plan, .. } => Some(plan.algorithm),
             Self::Record { .. }
             | Self::Delegated(_)
+            | Self::Kept(_)
             | Self::Unwrapped { .. }
             | Self::Derived { .. }
             | Self::Encapsulated { .. }
@@ -66,6 +69,7 @@ impl ObjectSource {
         match self {
             Self::Pair { .. } => 2,
             Self::Delegated(contents) => contents.len() as u64,
+            Self::Kept(kept) => kept.len() as u64,
             _ => 1,
         }
     }
@@ -74,7 +78,7 @@ impl ObjectSource {
     pub(crate) fn needs_token(&self) -> bool {
         match self {
             Self::Record { content, .. } => content.wrapped.is_some(),
-            Self::Delegated(_) => false,
+            Self::Kept(_) | Self::Delegated(_) => false,
             _ => true,
         }
     }
@@ -89,6 +93,7 @@ impl ObjectSource {
             Self::Delegated(contents) => {
                 contents.iter().any(|(_, content)| private(&content.record.attributes))
             }
+            Self::Kept(kept) => kept.iter().any(|(_, content)| private(&content.record.attributes)),
             Self::DerivedData { record, .. } => private(&record.attributes),
             Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. } => {
                 private(&plan.attributes)
@@ -393,6 +398,12 @@ impl Objects {
             ObjectSource::Record { generation: wrapped_under, content } => {
                 let from = wrapped_under.unwrap_or(generation);
                 Ok(vec![self.rotation.rewrap_content((**content).clone(), from, generation).await?])
+            }
+            ObjectSource::Kept(kept) => {
+                let rewrap = |(name, content): (ContentKey, _)| {
+                    self.rotation.rewrap_content(content, name.generation, generation)
+                };
+                futures::future::try_join_all(kept.iter().cloned().map(rewrap)).await
             }
             ObjectSource::Delegated(contents) => of_generation(contents, generation),
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {

@@ -1,6 +1,7 @@
 //! Deletes objects.
 
 use super::{Objects, SlotResult};
+use crate::blocking::spawn_blocking;
 use crate::context::{failpoints, internal, rejection_failure, unexpected};
 use crate::transport::random_bytes;
 use crate::virtual_slot::policy::{CallerContext, may_touch};
@@ -9,7 +10,7 @@ use futures::{StreamExt, stream};
 use keyraft_core::domain::{AttributeType as A, ClientId, ObjectId, RequestId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, Change, FailureKind, SlotAnswer};
-use keyraft_state::{Author, CommandResult, ObjectChange, Rejection, RequestState};
+use keyraft_state::{Author, CommandResult, ObjectChange, Rejection, RequestState, State};
 use std::time::Instant;
 
 impl Objects {
@@ -65,6 +66,10 @@ impl Objects {
             let objects: Vec<ObjectId> = active.map(|(id, _)| id).collect();
             (objects, ClientId { born: state.applied(), nonce: u64::from_be_bytes(nonce) })
         });
+        // A token must not end up half empty because the rest cannot be kept.
+        let (state, by, all) = (self.cx.state.read(State::clone), author.clone(), objects.clone());
+        let room = spawn_blocking(move || state.check_room_to_keep(&by, &all)).await.map_err(internal)?;
+        room.map_err(|rejection| rejection_failure(&rejection))?;
         let deletions = objects.into_iter().zip(1u64..).map(|(object, sequence)| {
             // `buffered` yields the results in order, so when a deletion starts, the one that lies a full
             // window before it is complete.

@@ -8,6 +8,7 @@ mod crypto_ops; // operations with keys
 mod delegates; // which members get a refused call (pure)
 mod delegation; // calls that need another member's token
 mod delete; // deletes objects
+mod deleted; // deleted objects that are kept
 mod encapsulation; // checks encapsulations
 mod fallback; // the result of a request that is tried at several members (pure)
 mod find; // searches and reads objects
@@ -205,8 +206,11 @@ impl Objects {
                 KeyManagement::ForceDestroy(change, object) => {
                     Box::pin(self.delete(*change, *object, &author_of(call), true)).await
                 }
-                KeyManagement::ListDeleted(_) | KeyManagement::Restore(..) => {
-                    Err(ApiError::new(FailureKind::Refused, "no deleted object is kept"))
+                KeyManagement::ListDeleted(after) => {
+                    Box::pin(self.list_deleted(caller.partition, *after)).await
+                }
+                KeyManagement::Restore(change, deleted) => {
+                    Box::pin(self.restore_deleted(*change, deleted, caller.partition, until)).await
                 }
             },
             SlotRequest::Use { key, kind, mechanism, data } => {

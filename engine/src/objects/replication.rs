@@ -52,11 +52,14 @@ impl Objects {
             drop(expected);
             self.quotas.assign_owner(&mut objects, &to.author)?;
             step_ended("generate");
-            let put = self.cx.object_command(
-                context,
-                &to.author,
-                ObjectChange::Create { objects, protected: to.protected },
-            );
+            let change = match source {
+                ObjectSource::Kept(kept) => ObjectChange::Restore {
+                    deleted: kept.iter().map(|(name, _)| name.object).collect(),
+                    objects,
+                },
+                _ => ObjectChange::Create { objects, protected: to.protected },
+            };
+            let put = self.cx.object_command(context, &to.author, change);
             let outcome = self.cx.propose(put).await?;
             step_ended("commit");
             failpoints::point("create.committed").await;

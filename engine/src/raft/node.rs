@@ -224,6 +224,19 @@ impl Consensus {
         result.map(|_| ()).map_err(|_| ConsensusError::Deadline("writing a checkpoint"))
     }
 
+    /// Removes the log up to an applied entry from this member's files, and all envelopes that were unused by then. False
+    /// if a backup or a snapshot still reads them.
+    pub async fn erase_up_to(&self, index: LogIndex) -> Result<bool, ConsensusError> {
+        self.check_not_shut_down()?;
+        self.persist_applied(index).await?;
+        self.inner.raft.trigger().purge_log(index.0).await.map_err(ConsensusError::stopped)?;
+        let is_purged = |metrics: &Metrics| metrics.purged.is_some_and(|last| last.index >= index.0);
+        let purged = self.inner.raft.wait(Some(OVERALL)).metrics(is_purged, "the log is purged").await;
+        purged.map_err(|_| ConsensusError::Deadline("purging the log"))?;
+        let snapshot_store = self.inner.snapshot_store.clone();
+        Ok(blocking(move || snapshot_store.erase_up_to(index)).await?)
+    }
+
     /// The applied state. The store keeps its envelopes until the last handle is dropped.
     pub fn pin_applied(&self) -> Arc<keyraft_state::store::Checkpoint> {
         self.inner.snapshot_store.use_live()

@@ -445,8 +445,7 @@ impl SnapshotSender<'_> {
 /// that cannot be read.
 fn read_chunk(snapshot: &Snapshot, last: Option<ObjectId>) -> Result<Vec<(ContentKey, Envelope)>, String> {
     let (mut contents, mut bytes) = (Vec::new(), 0);
-    for (_, object) in snapshot.checkpoint.state.objects_after(last) {
-        let key = object.content;
+    for key in snapshot.checkpoint.state.contents_after(last) {
         let envelope = match snapshot.content(key) {
             Ok(Some(envelope)) => envelope,
             Ok(None) => return Err(format!("the content of object {key} is missing in the store")),

@@ -379,7 +379,7 @@ impl IncomingSnapshot {
         let Some(checkpoint) = self.checkpoint.clone() else {
             return Err(invalid_snapshot("an end before the state"));
         };
-        let referenced = checkpoint.state.object_count() as u64;
+        let referenced = checkpoint.state.content_count() as u64;
         if contents != self.contents || referenced != contents {
             return Err(invalid_snapshot(format!(
                 "{referenced} contents are referenced and {} arrived",

@@ -216,6 +216,16 @@ impl SnapshotStore {
         needed
     }
 
+    /// Removes from the files what no state since `index` refers to. False while an older state is in use.
+    pub(super) fn erase_up_to(&self, index: LogIndex) -> io::Result<bool> {
+        if self.needed().iter().any(|checkpoint| checkpoint.state.applied() < index) {
+            return Ok(false);
+        }
+        self.collect_garbage()?;
+        let _guard = self.collecting.lock();
+        self.store.erase_deleted().map(|()| true)
+    }
+
     /// Deletes unreferenced envelopes and returns their number. Blocks while it reads all names. Meanwhile it
     /// delays only those who want to store an envelope that is being deleted.
     pub(super) fn collect_garbage(&self) -> io::Result<u64> {

@@ -84,7 +84,10 @@ impl Rotation {
                         batch.push((ContentKey { generation, ..old }, envelope));
                     }
                     Err(failure) => {
-                        let text = format!("no member in sync could rewrap object {}: {failure}", old.object);
+                        let is_kept = self.cx.state.read(|state| state.kept(old.object).is_some());
+                        let hint = if is_kept { ". It is deleted: 'keyraft key purge' drops it" } else { "" };
+                        let text =
+                            format!("no member in sync could rewrap object {}: {failure}{hint}", old.object);
                         result = Err(ApiError::new(failure.kind, text));
                     }
                 }

@@ -1,6 +1,7 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{Author, Command, CommandResult, Effects, LeaveReason, ObjectChange, Refusal, Rejection, State};
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, PartitionId};
 use keyraft_core::limits::TEXT_MAX_BYTES;
 
@@ -66,15 +67,19 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
                     state.create_objects(index, &request, &author, objects, protected)
                 }
                 ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
-                ObjectChange::Remove { objects, force, .. } => {
-                    state.delete_objects(index, &request, &author, objects, force)
+                ObjectChange::Remove { objects, force, at } => {
+                    state.delete_objects(index, &request, &author, objects, force, at)
+                }
+                ObjectChange::Restore { deleted, objects } => {
+                    state.restore_objects(&request, &author, &deleted, objects)
                 }
             }
         }
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
         Command::Remove { request, objects } => {
-            state.delete_objects(index, &request, &in_default(), objects, false)
+            state.delete_objects(index, &request, &in_default(), objects, false, UnixMillis(0))
         }
+        Command::AgeKept { since, elapsed_ms } => Ok(state.age_kept(since, elapsed_ms)),
         Command::SetOption(option) => state.set_option(index, option),
         Command::SetPin { role, hash, follows, by } => {
             hash.iter().try_for_each(|hash| state.check_writable(hash.generation))?;

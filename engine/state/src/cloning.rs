@@ -26,6 +26,9 @@ impl State {
                 || self
                     .objects()
                     .any(|(_, row)| row.class.is_resident() && row.content.generation == smk.generation)
+                || self
+                    .kept_after(None)
+                    .any(|row| row.class.is_resident() && row.content.generation == smk.generation)
         })
     }
 

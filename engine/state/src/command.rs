@@ -277,6 +277,13 @@ pub enum Command {
         /// The key of its certificate.
         tls: Fingerprint,
     },
+    /// Advances the timer of the deleted objects that are kept, and drops the expired ones.
+    AgeKept {
+        /// The timer's last step. Ignored if there was another one since.
+        since: LogIndex,
+        /// The time since then, by a monotonic clock.
+        elapsed_ms: u64,
+    },
 }
 
 /// Who changes objects, and in which partition. Its role is checked when the change is applied.
@@ -321,6 +328,13 @@ pub enum ObjectChange {
         /// True if protected objects are deleted too.
         force: bool,
     },
+    /// Like Create, from deleted objects. They are kept until it is finalized.
+    Restore {
+        /// The deleted objects.
+        deleted: Vec<ObjectId>,
+        /// The new ones, in the same order.
+        objects: Vec<NewObject>,
+    },
 }
 
 impl Command {
@@ -364,6 +378,10 @@ impl fmt::Display for Command {
                 write!(f, "Remove {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {o}"))
             }
+            Self::ChangeObjects { request, change: ObjectChange::Restore { deleted, .. }, .. } => {
+                write!(f, "Restore {} {deleted:?}", request.id)
+            }
+            Self::AgeKept { elapsed_ms, .. } => write!(f, "AgeKept {elapsed_ms} ms"),
             Self::SetOption(option) => write!(f, "SetOption {option:?}"),
             Self::SetPin { role, follows, .. } => write!(f, "SetPin {role} after {follows}"),
             Self::CountPinAttempt { who, role, attempt, .. } => {

@@ -22,7 +22,8 @@ fn write_fields<S: Serializer>(state: &&State, serializer: S) -> Result<S::Ok, S
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.feature_level >= FeatureLevel::PARTITIONS {
-            (Writing(self), &*self.vacancies, (&self.partitions, &self.backups)).serialize(serializer)
+            (Writing(self), &*self.vacancies, (&self.partitions, &self.backups, &self.deleted))
+                .serialize(serializer)
         } else if self.feature_level >= FeatureLevel::THIRD {
             (Writing(self), &*self.vacancies).serialize(serializer)
         } else {
@@ -53,7 +54,7 @@ impl<'de> Visitor<'de> for Parts {
             state.vacancies = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?);
         }
         if state.feature_level >= FeatureLevel::PARTITIONS {
-            (state.partitions, state.backups) =
+            (state.partitions, state.backups, state.deleted) =
                 parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
         }
         Ok(state)

@@ -69,6 +69,7 @@ impl Command {
                 FeatureLevel::PARTITIONS
             }
             Self::ChangeObjects { .. } => FeatureLevel::PARTITIONS,
+            Self::AgeKept { .. } => FeatureLevel::PARTITIONS,
             Self::Bootstrap(_)
             | Self::Invite { .. }
             | Self::RemoveMember { .. }

@@ -15,6 +15,7 @@ mod backups; // the last backup
 mod carry_over; // a state from another format
 mod cloning; // groups without an SMK
 pub mod command; // commands and their results
+mod deleted; // restores, purges and expires deleted objects
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
 mod encoding; // the formats of checkpoints
@@ -24,6 +25,7 @@ mod fips; // keys that members in FIPS mode may not hold
 #[cfg(test)]
 mod fixtures; // what tests start from
 mod grants; // the roles of clients in partitions
+mod kept; // the bounds of the deleted objects that are kept
 mod management; // host configurations, bindings and operators
 mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
@@ -52,8 +54,10 @@ pub use command::{
     Author, Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject,
     ObjectChange, Refusal, RequestContext, RequestState,
 };
+pub use deleted::KeptMarks;
 pub use fencing::Fence;
 pub use grants::Grants;
+pub use kept::KeptObject;
 pub use management_rejection::ManagementRejection;
 pub use partition_rejection::PartitionRejection;
 pub use partitions::{Partition, Placement};
@@ -229,6 +233,8 @@ pub struct State {
     partitions: partitions::Partitions,
     #[serde(skip)]
     backups: backups::Backups,
+    #[serde(skip)]
+    deleted: deleted::Deleted,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.
@@ -425,13 +431,15 @@ impl State {
         }
     }
 
-    /// The envelopes that this state refers to, which a checkpoint of it must keep.
+    /// The envelopes that this state refers to, which a checkpoint of it must keep: one for each existing or kept
+    /// object, ascending by id.
     pub fn contents(&self) -> impl Iterator<Item = ContentKey> {
-        self.objects.values().map(|object| object.content)
+        self.contents_after(None)
     }
 
     /// True if [`State::contents`] includes this envelope.
     pub fn has_content(&self, content: ContentKey) -> bool {
         self.objects.get(&content.object).is_some_and(|object| object.content == content)
+            || self.kept(content.object).is_some_and(|kept| kept.content == content)
     }
 }

@@ -6,6 +6,7 @@ use super::{
     Author, CommandResult, Effects, Finalization, FinalizationResult, NewObject, Object, Phase, Placement,
     Refusal, Rejection, RequestContext, RequestState, State,
 };
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Envelope, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version};
 use keyraft_core::limits::{
     ENVELOPE_MAX_BYTES, FINALIZATIONS_PER_ENTRY_MAX, ID_BLOCK_COUNT, MEMBERS_MAX, OBJECTS_PER_REQUEST_MAX,
@@ -56,7 +57,7 @@ impl State {
         // id.
         self.check_new_objects(request, &objects)?;
         self.check_quotas(author, &objects)?;
-        let at = Placement { partition: author.partition, protected, ..Placement::default() };
+        let at = Placement { partition: author.partition, protected, creator_owns: !protected, bytes: 0 };
         let ids: Vec<ObjectId> = objects.iter().map(|object| object.content.object).collect();
         let mut contents = Vec::with_capacity(objects.len());
         for NewObject { content, class, not_approved, envelope, excluded, owner } in objects {
@@ -128,6 +129,7 @@ impl State {
         author: &Author,
         ids: Vec<ObjectId>,
         force: bool,
+        at: UnixMillis,
     ) -> Applied {
         check_ids(request, ids.iter().copied())?;
         if let Some(missing) = ids.iter().find(|id| self.content_in(author.partition, **id).is_none()) {
@@ -137,6 +139,7 @@ impl State {
         if !force {
             ids.iter().try_for_each(|id| self.check_unprotected(author.partition, *id))?;
         }
+        self.keep_objects(author, &ids, at)?;
         for id in &ids {
             if let Some(object) = self.objects.get_mut(id) {
                 object.phase = Phase::Deleting(request.id);
@@ -175,7 +178,9 @@ impl State {
         }
         object.content = content;
         object.index = index;
-        self.count_envelope(id, owner, self.placement(id), envelope.sealed.len());
+        let mut at = self.placement(id);
+        at.creator_owns &= owner.is_none() || owner.as_ref() == self.quotas.owner_of(id);
+        self.count_envelope(id, owner, at, envelope.sealed.len());
         let recorded = self.record_result(index, request, RequestState::Replaced(id));
         Ok(Effects { contents: vec![(content, envelope)], objects: vec![id], ..recorded })
     }
@@ -250,6 +255,7 @@ impl State {
             // A deletion cannot be aborted, and a finalized request does not change.
             _ => return None,
         };
+        self.finish_restore(id, matches!(state, RequestState::Created(_)));
         self.pending.remove(&id);
         self.requests.finish(id, index, state);
         Some(objects)

@@ -47,4 +47,24 @@ pub enum PartitionRejection {
     /// There is nothing to revoke.
     #[error("{0} has no role in the partition '{1}': see 'keyraft partition show {1}'")]
     NoSuchGrant(Principal, Name),
+    /// No such deleted object is kept in the partition.
+    #[error(
+        "no deleted object {0} is kept in this partition. It may have been restored, purged or have expired: see \
+         'keyraft key list --deleted'"
+    )]
+    NotKept(ObjectId),
+    /// Its deletion or restore is not finalized.
+    #[error("object {0} is still being deleted or restored. Nothing was changed: try again")]
+    KeptBusy(ObjectId),
+    /// The object cannot be kept, because of the bound of the client, partition or group that the text names.
+    #[error(
+        "object {0} was not deleted, because no more deleted objects can be kept for {2}. An operator makes room with \
+         'keyraft key purge', or runs 'keyraft partition set {1} --keep-deleted off'"
+    )]
+    KeptFull(ObjectId, Name, String),
+    /// The partition still keeps deleted objects.
+    #[error(
+        "the partition '{0}' still keeps {1} deleted objects: drop them with 'keyraft key purge --all --partition {0}'"
+    )]
+    KeepsDeleted(Name, u64),
 }

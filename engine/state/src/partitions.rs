@@ -54,6 +54,8 @@ pub struct Placement {
     pub protected: bool,
     /// The size of its envelope.
     pub bytes: u32,
+    /// True if it counts against the quotas of its creator, and was never protected or restored.
+    pub creator_owns: bool,
 }
 
 /// The partitions with their objects and clients.
@@ -244,7 +246,7 @@ impl State {
         }
     }
 
-    fn place(&mut self, object: ObjectId, at: Placement) {
+    pub(super) fn place(&mut self, object: ObjectId, at: Placement) {
         self.unplace(object);
         self.partitions.placements.insert(object, at);
         if let Some(Partition { placed, .. }) = self.partitions.all.get_mut(&at.partition) {
@@ -307,13 +309,15 @@ impl State {
                 }
                 self.change_placements(id, objects, |at| Placement { partition, ..at })
             }
-            PartitionChange::Protect(objects) => {
-                self.change_placements(id, objects, |at| Placement { protected: true, ..at })
-            }
+            PartitionChange::Protect(objects) => self.change_placements(id, objects, |at| Placement {
+                protected: true,
+                creator_owns: false,
+                ..at
+            }),
             PartitionChange::Unprotect(objects) => {
                 self.change_placements(id, objects, |at| Placement { protected: false, ..at })
             }
-            PartitionChange::Purge(_) => Err(malformed("no deleted object is kept")),
+            PartitionChange::Purge(objects) => self.purge_objects(id, &objects),
         }
     }
 
@@ -344,6 +348,10 @@ impl State {
         let objects = self.partition_usage(id).objects;
         if objects > 0 {
             return Err(PartitionRejection::NotEmpty(name, objects).into());
+        }
+        let kept = self.kept_usage(id).objects;
+        if kept > 0 {
+            return Err(PartitionRejection::KeepsDeleted(name, kept).into());
         }
         self.partitions.all.remove(&id);
         self.partitions.grants.forget_partition(id);

@@ -100,6 +100,10 @@ impl Quotas {
         Ok(())
     }
 
+    pub(super) fn owner_of(&self, id: ObjectId) -> Option<&Principal> {
+        self.owned.get(&id).map(|(owner, _)| owner)
+    }
+
     /// Counts a new object or version. A version without an owner keeps the previous one.
     pub(super) fn count_object(&mut self, id: ObjectId, owner: Option<Principal>, bytes: usize) {
         let previous = self.release_object(id);

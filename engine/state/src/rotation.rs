@@ -260,12 +260,16 @@ impl State {
         }
         let mut effects = Effects::default();
         for (name, envelope) in contents {
+            let mut is_used = self.rewrap_kept(name, envelope.sealed.len());
             if let Some(object) = self.objects.get_mut(&name.object)
                 && object.content.version == name.version
                 && object.content.generation < name.generation
             {
                 object.content = name;
                 self.count_envelope(name.object, None, self.placement(name.object), envelope.sealed.len());
+                is_used = true;
+            }
+            if is_used {
                 effects.objects.push(name.object);
                 effects.contents.push((name, envelope));
             }

@@ -41,6 +41,11 @@ pub trait Store: Send + Sync + 'static {
     /// Deletes all envelopes for which `keep` returns false. Returns their number.
     fn retain_contents(&self, keep: &dyn Fn(ContentKey) -> bool) -> io::Result<u64>;
 
+    /// Removes the bytes of all deleted envelopes and purged log entries from the files, if this store has files.
+    fn erase_deleted(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes all stored envelopes durable.
     fn sync(&self) -> io::Result<()>;
 

@@ -4,6 +4,7 @@
 mod harness; // what scenarios are written with
 
 mod changes; // creations and deletions while the primary fails
+mod deleted; // deleted keys that are kept
 mod elections; // who is the primary, and when
 mod failover; // the calls of applications while members fail
 mod grants; // grants, moves and protection in partitions

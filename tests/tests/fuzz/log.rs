@@ -8,7 +8,7 @@ use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_engine::fuzz_api;
 use keyraft_state::raft::{Entry, LogId, Vote};
 use keyraft_state::store::Checkpoint;
-use keyraft_state::{Command, CommandResult, State};
+use keyraft_state::{Author, Command, CommandResult, ObjectChange, State};
 
 /// An encoded entry: term 5, this index, and a command.
 pub fn entry(index: u64, command: &[u8]) -> Vec<u8> {
@@ -34,6 +34,20 @@ fn state() -> State {
     state
 }
 
+fn commands_of_kept_objects() -> Vec<Vec<u8>> {
+    let restores = golden("commands.txt").into_iter().filter_map(|command| {
+        let Ok(Command::CreateObjects { request, objects }) = codec::decode(&command, FRAME_MAX_BYTES) else {
+            return None;
+        };
+        let change = ObjectChange::Restore { deleted: vec![ObjectId(1)], objects };
+        Some(Command::ChangeObjects { request, author: Author::operator(Default::default()), change })
+    });
+    restores
+        .chain([Command::AgeKept { since: LogIndex(0), elapsed_ms: 9 }])
+        .map(|command| bytes(&command))
+        .collect()
+}
+
 /// An encoded checkpoint.
 pub fn checkpoint() -> Vec<u8> {
     bytes(&Checkpoint { state: state(), ..Checkpoint::default() })
@@ -42,7 +56,7 @@ pub fn checkpoint() -> Vec<u8> {
 #[test]
 fn commands_and_their_effects() {
     let before = state();
-    fuzz(golden("commands.txt"), |bytes| {
+    fuzz([golden("commands.txt"), commands_of_kept_objects()].concat(), |bytes| {
         let Ok(command) = codec::decode::<Command>(bytes, FRAME_MAX_BYTES) else { return false };
         for mut state in [State::default(), before.clone()] {
             let next = LogIndex(state.applied().0 + 1);

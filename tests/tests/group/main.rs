@@ -17,6 +17,7 @@ mod imports; // certificates and check values
 mod input_lengths; // wrong lengths, and the limits of all interfaces
 mod invalid_input; // invalid input
 mod isolation; // force-quorum
+mod kept; // deleted keys on disks and in backups
 mod key_adoption; // keys that a token already holds
 mod kmip; // the KMIP port
 mod lagging; // applications at members that are not up to date

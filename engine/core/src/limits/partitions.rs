@@ -1,5 +1,8 @@
 //! Limits of partitions and grants.
 
+use crate::domain::QuotaUsage;
+use std::time::Duration;
+
 /// Partitions of a group, including `default`.
 pub const PARTITIONS_MAX: usize = 2048;
 /// The highest number of a partition. Numbers are never used again, and have three bytes in a session object's name.
@@ -14,3 +17,22 @@ pub const GRANTED_USERS_MAX: usize = 4096;
 pub const OBJECTS_PER_PARTITION_CHANGE_MAX: usize = 1024;
 /// The longest time for which deleted objects are kept, seconds: ten years.
 pub const KEEP_DELETED_MAX_SECONDS: u64 = 3650 * 86_400;
+
+/// The deleted objects that are kept for one deleting client in one partition.
+pub const KEPT_EACH_CLIENT_MAX: QuotaUsage = QuotaUsage { objects: 10_000, bytes: 16 << 20 };
+/// Up to this, a client's share also grows in a partition or group that has used half of its bound.
+pub const KEPT_EACH_CLIENT_MIN: QuotaUsage = QuotaUsage { objects: 100, bytes: 256 << 10 };
+/// The deleted objects that a partition keeps.
+pub const KEPT_EACH_PARTITION_MAX: QuotaUsage = QuotaUsage { objects: 50_000, bytes: 128 << 20 };
+/// The deleted objects that a group keeps.
+pub const KEPT_MAX: QuotaUsage = QuotaUsage { objects: 250_000, bytes: 512 << 20 };
+/// A page of the list of kept objects ends with the one that reaches this size.
+pub const KEPT_PAGE_BYTES: usize = 256 * 1024;
+/// Kept objects whose time begins or ends with one entry.
+pub const KEPT_AGED_PER_ENTRY_MAX: usize = 8192;
+/// How often a member checks whether kept objects have expired or were purged.
+pub const KEPT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the primary records the time for which objects were kept. A restart of all members loses at most this.
+pub const KEPT_AGING_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a member rewrites its files for expired objects.
+pub const ERASE_EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);

@@ -1,0 +1,148 @@
+//! Lists, restores and expires the deleted objects that are kept, and erases purged ones from this member's files.
+
+use super::{Destination, ObjectSource, Objects, SlotResult};
+use crate::context::{Tasks, rejection_failure};
+use crate::raft::ConsensusError;
+use crate::virtual_slot::{remove_secret_value, visible};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{ContentKey, LogIndex, ObjectId, PartitionId};
+use keyraft_core::events::Event;
+use keyraft_core::{codec, limits};
+use keyraft_protocol::{
+    ApiError, ApiResult, Change, CreatedObject, DeletedObject, FailureKind, KeyRef, SlotAnswer,
+};
+use keyraft_state::{Command, State};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, error};
+
+impl Objects {
+    /// Without a quorum, this member answers from its own state.
+    pub(super) async fn list_deleted(&self, partition: PartitionId, after: Option<ObjectId>) -> SlotResult {
+        self.quorum.catch_up(limits::FIND_WAIT).await;
+        let pinned = self.cx.consensus.pin_applied();
+        let (mut objects, mut bytes) = (Vec::new(), 0);
+        for row in pinned.state.kept_after(after).filter(|row| row.partition == partition) {
+            if bytes >= limits::KEPT_PAGE_BYTES {
+                return Ok(SlotAnswer::Deleted { objects, more: true });
+            }
+            let mut record = visible(&self.keyring.record(row.content)?);
+            remove_secret_value(&mut record);
+            let until = UnixMillis(row.deleted.0.saturating_add(row.keep_ms));
+            let listed = DeletedObject {
+                object: row.content.object,
+                record,
+                by: row.by.clone(),
+                deleted: row.deleted,
+                until,
+            };
+            bytes += codec::encoded_len(&listed).unwrap_or(limits::KEPT_PAGE_BYTES);
+            objects.push(listed);
+        }
+        Ok(SlotAnswer::Deleted { objects, more: false })
+    }
+
+    /// Creates new objects from kept ones. Runs at the primary.
+    pub(super) async fn restore_deleted(
+        &self,
+        change: Change,
+        deleted: &[ObjectId],
+        partition: PartitionId,
+        until: Instant,
+    ) -> SlotResult {
+        if !(1..=limits::OBJECTS_PER_REQUEST_MAX).contains(&deleted.len()) {
+            return Err(not_a_pair());
+        }
+        let context =
+            self.keyring.request_context(change.request, change.watermark, &(partition, deleted))?;
+        self.cx.run_until(until, Box::pin(self.quorum.wait_read_index_with_retry())).await?;
+        // Read first: if an earlier attempt has used the objects up, the request table then has its result.
+        let source = self.kept_source(partition, deleted);
+        let ids = match self.cx.repeated(&context)? {
+            Some(state) => self.created(self.wait_finished(context.id, state).await?)?,
+            None => {
+                self.create_and_replicate(context, &source?, &Destination::of_operator(partition), until)
+                    .await?
+            }
+        };
+        let created = |id| CreatedObject {
+            key: KeyRef::Object(id),
+            record: None,
+            warnings: self.exclusion_warnings(id),
+        };
+        Ok(SlotAnswer::Created(ids.into_iter().map(created).collect()))
+    }
+
+    fn kept_source(&self, partition: PartitionId, deleted: &[ObjectId]) -> ApiResult<ObjectSource> {
+        let pinned = self.cx.consensus.pin_applied();
+        let open = |id: &ObjectId| {
+            let name = pinned.state.kept_in(partition, *id).map_err(|why| rejection_failure(&why))?.content;
+            Ok((name, self.keyring.content(name)?))
+        };
+        let kept: Vec<(ContentKey, _)> = deleted.iter().map(open).collect::<ApiResult<_>>()?;
+        // The members that cannot hold new objects are determined once for a request.
+        let keys =
+            kept.iter().map(|(_, content)| &content.record).filter(|record| record.class.is_resident());
+        if BTreeSet::from_iter(keys.map(|record| record.algorithm)).len() > 1 {
+            return Err(not_a_pair());
+        }
+        Ok(ObjectSource::Kept(kept))
+    }
+
+    pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
+        tasks.spawn(self.clone().age_kept_objects());
+        tasks.spawn(self.clone().erase_purged_objects());
+    }
+
+    /// Every member measures the time since the timer's last step, so a change of the primary loses none.
+    async fn age_kept_objects(self: Arc<Self>) {
+        let last_step = || self.cx.state.read(State::kept_marks).aged;
+        loop {
+            let (since, start) = (last_step(), self.cx.clock.now());
+            while last_step() == since {
+                sleep(limits::KEPT_CHECK_INTERVAL).await;
+                let elapsed = self.cx.clock.now().saturating_duration_since(start);
+                if self.cx.leads() && self.cx.state.read(State::next_aging).is_some_and(|due| due <= elapsed)
+                {
+                    let step = Command::AgeKept { since, elapsed_ms: elapsed.as_millis() as u64 };
+                    if let Ok(Err(failure)) = timeout(limits::OVERALL, self.cx.propose(step)).await {
+                        debug!(%failure, "the expiry of deleted objects is repeated");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Begins anew after a start, because the last process may have been interrupted.
+    async fn erase_purged_objects(self: Arc<Self>) {
+        let (mut erased, mut next_for_expired) = (LogIndex(0), self.cx.clock.now());
+        loop {
+            let marks = self.cx.state.read(State::kept_marks);
+            // Meanwhile the other members receive these entries, so that they need no snapshot.
+            sleep(limits::KEPT_CHECK_INTERVAL).await;
+            let index = marks.purged.max(marks.expired);
+            if index <= erased || (marks.purged <= erased && self.cx.clock.now() < next_for_expired) {
+                continue;
+            }
+            match self.cx.consensus.erase_up_to(index).await {
+                Ok(true) => {
+                    (erased, next_for_expired) = (index, self.cx.clock.now() + limits::ERASE_EXPIRED_INTERVAL)
+                }
+                Err(error @ ConsensusError::Store(_)) => {
+                    error!(code = Event::ContentsNotDeleted.code(), %error, "purged objects could not be erased");
+                    sleep(limits::KEPT_AGING_INTERVAL).await;
+                }
+                result => debug!(?result, "the erasure of purged objects is repeated"),
+            }
+        }
+    }
+}
+
+fn not_a_pair() -> ApiError {
+    ApiError::new(
+        FailureKind::BadRequest,
+        "a restore names one deleted object or a key pair: restore others separately",
+    )
+}

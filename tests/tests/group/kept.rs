@@ -1,0 +1,85 @@
+//! Deleted keys in the files of members and in backups.
+
+use keyraft_core::domain::{KeyAlgorithm, PartitionChange, PartitionSettings};
+use keyraft_state::store::Store;
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::backups::{encrypted, new_key, restore};
+use keyraft_tests::keys::{CreatedKey, create_at, delete, objects, show};
+use keyraft_tests::stores::{open_store, write_checkpoints};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The files below a path that contain these bytes.
+fn files_with(path: &Path, bytes: &[u8]) -> Vec<PathBuf> {
+    if let Ok(entries) = fs::read_dir(path) {
+        return entries.flatten().flat_map(|entry| files_with(&entry.path(), bytes)).collect();
+    }
+    let content = fs::read(path).unwrap_or_default();
+    let is_found = content.contains(&bytes[0]) && content.windows(bytes.len()).any(|window| window == bytes);
+    Vec::from_iter(is_found.then(|| path.into()))
+}
+
+async fn change(group: &Group, change: PartitionChange) {
+    let (client, name) =
+        (objects(&group.members[0].socket, STEP_LIMIT), "default".parse().expect("is a name"));
+    client.change_partition(&name, change).await.expect("is changed");
+}
+
+async fn wait_erased(group: &Group, member: usize, bytes: &[u8]) {
+    eventually(async || {
+        let files = files_with(&group.members[member].data(), bytes);
+        files.is_empty().then_some(()).ok_or(format!("the envelope is still in {files:?}"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn purged_key_leaves_all_data_directories_and_a_kept_one_survives_a_backup() {
+    const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
+    let (mut group, mut new) = (Group::prepare(&[Embedded; 3]), Group::prepare(&[Embedded]));
+    let (public, private) = new_key(&new, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    let settings = PartitionSettings { keep_deleted_seconds: Some(3600), ..Default::default() };
+    change(&group, PartitionChange::Set(settings)).await;
+    let socket = &group.members[0].socket;
+    let purged = create_at(socket, "purged", AES).await.expect("is created");
+    let kept = create_at(socket, "kept", AES).await.expect("is created");
+    let ciphertext = encrypted(&group, &kept).await;
+    for key in [&purged, &kept] {
+        delete(&objects(socket, STEP_LIMIT), key).await.expect("is deleted");
+    }
+    write_checkpoints(&group).await;
+    group.stop(2).await;
+    let envelope = {
+        let (storage, checkpoint) = open_store(&group, 2);
+        let name = checkpoint.state.kept(purged.token_object()).expect("is kept").content;
+        storage.store.content(name).expect("reads").expect("exists").sealed
+    };
+    for member in &group.members {
+        assert!(!files_with(&member.data(), &envelope).is_empty());
+    }
+
+    change(&group, PartitionChange::Purge(purged.ids())).await;
+    wait_erased(&group, 0, &envelope).await;
+    wait_erased(&group, 1, &envelope).await;
+    group.start(2).await;
+    wait_erased(&group, 2, &envelope).await;
+    group.wait_in_sync().await;
+
+    let file = new.path("keys.backup").display().to_string();
+    group.json(2, &["backup", "create", &file]).await;
+    drop(group);
+    new.json(0, &restore(&file, &private)).await;
+    new.start(0).await;
+    new.wait_in_sync().await;
+    let socket = &new.members[0].socket;
+    let client = objects(socket, STEP_LIMIT);
+    assert_eq!(
+        Vec::from_iter(client.deleted().await.expect("lists").iter().map(|row| row.object)),
+        kept.ids()
+    );
+    let restored = client.restore(&kept.ids()).await.expect("is restored");
+    let restored = CreatedKey { rows: vec![show(socket, restored[0]).await], ..kept };
+    assert_eq!(encrypted(&new, &restored).await, ciphertext);
+}
