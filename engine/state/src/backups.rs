@@ -47,7 +47,12 @@ impl State {
 
     /// The id that an object had before it was first restored from a backup, or else its own.
     pub fn origin(&self, object: ObjectId) -> ObjectId {
-        self.backups.origins.get(&object).copied().unwrap_or(object)
+        self.backups
+            .origins
+            .get(&object)
+            .copied()
+            .or(self.kept(object).map(|kept| kept.origin))
+            .unwrap_or(object)
     }
 
     /// The object with this [`State::origin`], unless it was deleted.

@@ -124,6 +124,7 @@ impl State {
                 deleted: at,
                 keep_ms: partition.keep_deleted_seconds.saturating_mul(1000),
                 bytes,
+                origin: self.origin(id),
                 evictable: is_own.then_some(self.applied),
                 expires_ms: None,
                 restoring: None,
@@ -166,6 +167,8 @@ impl State {
         }
         let effects = self.create_objects(self.applied, request, author, objects, false)?;
         for (old, (new, protected)) in deleted.iter().zip(protections) {
+            // Otherwise a backup would restore the same key a second time.
+            self.record_origins(vec![(new, self.origin(*old))]);
             self.deleted.kept.update(*old, |row| row.restoring = Some(request.id));
             self.place(new, Placement { protected, creator_owns: false, ..self.placement(new) });
         }

@@ -28,6 +28,8 @@ pub struct KeptObject {
     pub deleted: UnixMillis,
     /// For how long it is kept.
     pub keep_ms: u64,
+    /// See [`State::origin`](crate::State::origin).
+    pub(super) origin: ObjectId,
     pub(super) bytes: u32,
     /// The entry that deleted it, if it may be evicted.
     pub(super) evictable: Option<LogIndex>,

@@ -226,6 +226,7 @@ proptest! {
             let mut present = Vec::from_iter(present.map(|id| origins[&id]));
             present.sort();
             assert!(present.iter().eq(&keys), "{present:?} instead of {keys:?}");
+assert!(contents.iter().all(|name| state.origin(name.object) == origins[&name.object]));
             let stored = codec::encode(state).expect("encodes");
             assert_eq!(codec::decode::<State>(&stored, 1 << 20).expect("decodes"), *state);
         }
