@@ -18,6 +18,7 @@ mod large; // a million keys
 mod load; // callers and their latencies
 mod members; // a group of members
 mod on_demand; // the cost of a hot key in a small token
+mod partitions; // the cost of many partitions
 mod pauses; // pauses when a member is lost
 mod pkcs11; // the limit of a token
 mod shares; // the benefit of more members
@@ -78,6 +79,8 @@ enum Bench {
     Audit,
     /// Signing with one key, resident compared with residency "on-demand"
     OnDemand,
+    /// Signing in a group with 1,000 partitions, compared with one
+    Partitions,
     /// The benefit of more members, and the cost of a slow one
     Shares,
     /// How long operations pause when a member is lost
@@ -117,6 +120,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
     }
     if let Ok(task) = std::env::var(shares::TASK) {
         return shares::measure(&task);
+    }
+    if std::env::var_os(partitions::SIGNER).is_some() {
+        return partitions::measure().map_err(CommandError::unexpected);
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -158,6 +164,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::OnDemand) {
         on_demand::run(options).await?;
+    }
+    if options.is_selected(Bench::Partitions) {
+        partitions::run(options).await?;
     }
     if options.is_selected(Bench::Shares) {
         shares::run(options).await?;

@@ -202,7 +202,7 @@ impl Group {
     }
 
     /// Executes a command of a member, and returns its JSON output.
-    async fn run(&self, index: usize, arguments: &[&str]) -> Result<serde_json::Value, CommandError> {
+    pub async fn run(&self, index: usize, arguments: &[&str]) -> Result<serde_json::Value, CommandError> {
         let mut command = self.command(index)?;
         command.arg("--json").args(arguments);
         if arguments.contains(&"--create-token") {
