@@ -92,8 +92,13 @@ impl<'a> Machine<'a> {
 
     /// Runs `Check` once.
     pub fn check(&self) -> Result<(), String> {
-        let command = self.shell(Some(&self.network_namespace), &self.page.check);
-        check_success(finish_within(command, PROGRAM_LIMIT)?).map(drop)
+        self.run(&self.page.check).map(drop)
+    }
+
+    /// Runs commands that must succeed, and returns their standard output.
+    pub fn run(&self, script: &str) -> Result<String, String> {
+        let command = self.shell(Some(&self.network_namespace), script);
+        check_success(finish_within(command, PROGRAM_LIMIT)?).map(|output| output.stdout)
     }
 
     /// The end of the servers' logs.

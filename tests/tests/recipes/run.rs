@@ -62,6 +62,10 @@ pub fn run(pages: &[Page], source: &Path, with_faults: bool) -> Vec<Outcome> {
         .zip(&pauses)
         .filter_map(|(machine, pause)| Some((machine, *pause.as_ref().ok()?)))
         .collect();
+    let named = |name| working.iter().find(|(machine, _)| machine.page.name == name);
+    if let (Some((nginx, _)), Some((ca, _))) = (named("nginx"), named("openssl")) {
+        check_separation(nginx, ca);
+    }
     let measured =
         (with_faults && !working.is_empty()).then(|| check_during_faults(&runtime, &mut group, &working));
     let outcome = |(machine, pause): (&Machine<'_>, Result<Duration, String>)| {
@@ -70,6 +74,28 @@ pub fn run(pages: &[Page], source: &Path, with_faults: bool) -> Vec<Outcome> {
         outcome.map_err(|problem| format!("{problem}\n{}", machine.logs()))
     };
     machines.iter().zip(pauses).map(outcome).collect()
+}
+
+/// nginx does not see the CA's key, even with the CA's PIN. Neither of them can delete its own key.
+fn check_separation(nginx: &Machine<'_>, ca: &Machine<'_>) {
+    let tool = "pkcs11-tool --module /usr/lib/x86_64-linux-gnu/pkcs11/libkeyraft_pkcs11.so";
+    let pin = ca.run("cat /srv/ca/pin").expect("the CA has a PIN");
+    let in_ca = format!("{tool} --token-label ca --login --pin {pin}");
+    let as_ca = format!("KEYRAFT_CONFIG=/srv/ca/client/client.toml {in_ca}");
+    assert!(ca.run(&format!("{as_ca} -O")).expect("lists").contains("root-ca"));
+    nginx.run(&format!("{in_ca} -O")).expect_err("nginx has no such token");
+    let as_nginx = format!("{tool} --login --pin $(cat /etc/keyraft/web-pin)");
+    let seen = nginx.run(&format!("{tool} -L; {as_nginx} -O")).expect("lists");
+    assert_eq!(seen.matches("token label").count(), 1, "{seen}");
+    assert!(seen.contains("nginx") && !seen.contains("root-ca"), "{seen}");
+    for (machine, tool, key) in [(nginx, as_nginx, "nginx"), (ca, as_ca, "root-ca")] {
+        let error = machine
+            .run(&format!("{tool} --delete-object --type privkey --label {key}"))
+            .expect_err("is a user");
+        assert!(error.contains("CKR_TOKEN_WRITE_PROTECTED"), "{error}");
+    }
+    let refusal = ca.run("! keyraft key delete root-ca --partition ca --yes 2>&1").expect("is refused");
+    assert!(refusal.contains("protected"), "{refusal}");
 }
 
 /// A group of three on a network of its own, with the label that `keyraft setup` chooses.
