@@ -14,7 +14,7 @@ use cryptoki_sys::{
 };
 use keyraft_client::domain::LoginMethod;
 use keyraft_client::limits;
-use keyraft_client::protocol::PinState;
+use keyraft_client::protocol::{PinState, SlotName};
 
 /// Text padded with spaces, truncated between two characters if necessary.
 fn padded<const N: usize>(text: &str) -> [CK_UTF8CHAR; N] {
@@ -48,7 +48,8 @@ pub(crate) fn slot(slot: &Slot) -> CK_SLOT_INFO {
     CK_SLOT_INFO {
         slotDescription: padded(&slot.description()),
         manufacturerID: padded("keyraft"),
-        flags: present | if slot.member_slot.is_some() { CKF_REMOVABLE_DEVICE } else { 0 },
+        flags: present
+            | if slot.name != SlotName::Default || present == 0 { CKF_REMOVABLE_DEVICE } else { 0 },
         hardwareVersion: version(),
         firmwareVersion: version(),
     }
@@ -79,7 +80,7 @@ pub(crate) fn token(module: &Module, id: CK_SLOT_ID) -> Result<CK_TOKEN_INFO> {
         label: padded(&group_info.label()),
         manufacturerID: padded("keyraft"),
         model: padded(if slot.member_slot.is_some() { "member" } else { "virtual slot" }),
-        serialNumber: padded(&group_info.serial()),
+        serialNumber: padded(&group_info.serial(slot.name.partition())),
         flags: flags.iter().filter(|(is_set, _)| *is_set).fold(0, |flags, (_, flag)| flags | flag),
         ulMaxSessionCount: CK_EFFECTIVELY_INFINITE,
         ulSessionCount: sessions,

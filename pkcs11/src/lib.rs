@@ -1,5 +1,5 @@
-//! A PKCS#11 module in which a group of keyraft members is a single slot. Partial data, buffer lengths and
-//! similar details are never sent to a member.
+//! A PKCS#11 module in which each partition of a group of keyraft members is a single slot. Partial data, buffer
+//! lengths and similar details are never sent to a member.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 
@@ -18,11 +18,12 @@ mod output; // output buffers of callers
 mod precheck; // checks of mechanisms and keys before a request
 mod rv; // return values
 mod session; // sessions with their operations
-mod slot; // the state of a group: identity, login, session objects
+mod slot; // the state of a slot: identity, login, session objects
 
 mod create; // creates objects
 mod digest; // hashes in the application's process
 mod generated_iv; // IVs of AES-GCM that the application leaves to the token
+mod group_slots; // the slots of a group's partitions
 mod initialization; // C_Initialize and forks
 mod message; // message-based operations
 mod module; // slots, sessions and all functions, in safe Rust

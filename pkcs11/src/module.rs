@@ -2,6 +2,7 @@
 
 use crate::attribute::{self, Unreadable};
 use crate::config::Config;
+use crate::group_slots::GroupSlots;
 use crate::object::{Object, ObjectContent};
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::output::{Output, OutputBuffer};
@@ -38,47 +39,47 @@ static LAST_SESSION: AtomicU64 = AtomicU64::new(0);
 
 /// The initialised module.
 pub(crate) struct Module {
-    slots: Vec<Arc<Slot>>,
+    groups: Vec<GroupSlots>,
     sessions: RwLock<HashMap<u64, Arc<Session>>>,
 }
 
 impl Module {
     pub fn new(config: &Config) -> Self {
-        let groups = config.groups.iter().map(Slot::new);
-        let members = config.members.iter().map(Slot::of_member);
-        let slots = groups.chain(members).map(Arc::new).collect();
-        Self { slots, sessions: RwLock::default() }
+        Self { groups: GroupSlots::of_config(config), sessions: RwLock::default() }
     }
 
     /// Takes over the state of the groups and objects from the module of a forked process's parent.
     pub fn inherit(&self, parent: &Self) {
-        let pairs = self.slots.iter().zip(&parent.slots);
-        pairs.for_each(|(slot, parent_slot)| slot.inherit(parent_slot));
+        self.groups.iter().zip(&parent.groups).for_each(|(group, parent)| group.inherit(parent));
     }
 
     /// Removes the logins and idle connections that a forked child has inherited.
     pub fn release_inherited(&self) {
-        self.slots.iter().for_each(|slot| slot.release_inherited());
+        self.groups.iter().for_each(GroupSlots::release_inherited);
     }
 
-    /// The ids of all slots, or only of those with a present token.
-    pub fn slots(&self, with_token: bool) -> Vec<u64> {
-        self.slots.iter().filter(|slot| !with_token || slot.is_present()).map(|slot| slot.id).collect()
+    /// The ids of all slots, or only of those with a present token. `refresh` looks for changed grants.
+    pub fn slots(&self, with_token: bool, refresh: bool) -> Vec<u64> {
+        let mut slots: Vec<_> = self.groups.iter().flat_map(|group| group.list(refresh)).collect();
+        // Some programs select by position, which a new partition must not change for the configured slots.
+        slots.sort_by_key(|slot| (!slot.name.partition().is_default(), slot.member_slot.is_some()));
+        slots.iter().filter(|slot| !with_token || slot.is_present()).map(|slot| slot.id).collect()
     }
 
     /// C_WaitForSlotEvent: a slot whose token was inserted or removed since the last call. Only the tokens of
-    /// single members can be. A call that blocks is not supported.
+    /// single members are reported. A call that blocks is not supported.
     pub fn slot_event(&self, flags: u64) -> Result<u64> {
         if flags & CKF_DONT_BLOCK == 0 {
             return Err(Rv(CKR_FUNCTION_NOT_SUPPORTED));
         }
-        let changed = self.slots.iter().find(|slot| slot.presence_changed());
+        let changed =
+            self.groups.iter().flat_map(|group| &group.members).find(|slot| slot.presence_changed());
         changed.map(|slot| slot.id).ok_or(Rv(CKR_NO_EVENT))
     }
 
     /// One slot.
-    pub fn slot(&self, id: u64) -> Result<&Arc<Slot>> {
-        self.slots.iter().find(|slot| slot.id == id).ok_or(Rv(CKR_SLOT_ID_INVALID))
+    pub fn slot(&self, id: u64) -> Result<Arc<Slot>> {
+        self.groups.iter().find_map(|group| group.get(id)).ok_or(Rv(CKR_SLOT_ID_INVALID))
     }
 
     /// One session.
@@ -95,7 +96,7 @@ impl Module {
 
     /// C_OpenSession.
     pub fn open_session(&self, slot: u64, flags: u64) -> Result<u64> {
-        let slot = self.slot(slot)?.clone();
+        let slot = self.slot(slot)?;
         if flags & CKF_SERIAL_SESSION == 0 {
             return Err(Rv(CKR_SESSION_PARALLEL_NOT_SUPPORTED));
         }
@@ -160,7 +161,7 @@ impl Module {
             CKU_USER => Role::User,
             CKU_SO => Role::SecurityOfficer,
             CKU_CONTEXT_SPECIFIC => {
-                session.slot.verify_pin(pin)?;
+                session.slot.verify_pin(pin).map_err(Rv::in_session)?;
                 return session.authenticate();
             }
             _ => return Err(Rv(CKR_USER_TYPE_INVALID)),
@@ -169,7 +170,7 @@ impl Module {
         if role == Role::SecurityOfficer && read_write < all {
             return Err(Rv(CKR_SESSION_READ_ONLY_EXISTS));
         }
-        session.slot.login(role, pin)?;
+        session.slot.login(role, pin).map_err(Rv::in_session)?;
         // The last session may have been closed during the login.
         if session.is_closed() {
             self.logout_without_sessions(&session.slot);
@@ -318,6 +319,7 @@ pub(crate) fn find_init(session: &Session, mut template: Attributes) -> Result<(
     if session.is_searching() {
         return Err(Rv(CKR_OPERATION_ACTIVE));
     }
+    session.slot.check_granted()?;
     let is_token = attribute::flag(&template, A::TOKEN);
     let mut found = VecDeque::new();
     if is_token != Some(true) {

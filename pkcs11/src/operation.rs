@@ -96,7 +96,7 @@ impl KeyedOperation {
         let record = precheck::usable_key(slot, &key, kind.class(), kind.usage(), &mechanism)?;
         let is_restricted = has_allowed_mechanisms(&record);
         let is_shared = |number| {
-            let mut mechanisms = group_info.info.mechanisms.iter();
+            let mut mechanisms = group_info.member_mechanisms.iter();
             mechanisms.any(|info| info.number == number && info.flags & kind.flag() != 0)
         };
         let may_hash_locally = !is_restricted

@@ -1,6 +1,8 @@
 //! Return values for C callers, and the conversion of members' errors.
 
-use cryptoki_sys::{CK_RV, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID};
+use cryptoki_sys::{
+    CK_RV, CKR_DEVICE_REMOVED, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT,
+};
 use keyraft_client::protocol::ApiError;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,6 +20,11 @@ impl From<&ApiError> for Rv {
 }
 
 impl Rv {
+    /// The same error for a function with a session, for which PKCS#11 does not list CKR_TOKEN_NOT_PRESENT.
+    pub fn in_session(self) -> Self {
+        if self.0 == CKR_TOKEN_NOT_PRESENT { Self(CKR_DEVICE_REMOVED) } else { self }
+    }
+
     /// The same error for a call in which the object is a key.
     pub fn as_key_handle_error(self) -> Self {
         if self.0 == CKR_OBJECT_HANDLE_INVALID { Self(CKR_KEY_HANDLE_INVALID) } else { self }

@@ -1,4 +1,4 @@
-//! A group as a slot: the application's identity, its login, and its session objects.
+//! A partition as a slot: the application's identity, its login, and its session objects.
 
 mod key_refs; // how calls refer to session objects
 
@@ -11,7 +11,7 @@ use crate::object::{Object, SessionObjects};
 use crate::rv::{Result, Rv, debug_log};
 use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_RANDOM_NO_RNG, CKR_TOKEN_NOT_PRESENT, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::{AttributeRecord, ClientId, LoginMethod, MechanismInfo, ObjectId};
+use keyraft_client::domain::{AttributeRecord, ClientId, LoginMethod, MechanismInfo, ObjectId, PartitionId};
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{
@@ -22,6 +22,7 @@ use keyraft_client::session::{CallResult, Reply, Session, Transport};
 
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// If no member has returned information about the group, the next request is sent after this time.
@@ -32,17 +33,24 @@ const FIRST_INFO_TIMEOUT: Duration = limits::CONNECT.saturating_mul(3);
 /// Timeout for requests for information about the group whose answer is not essential.
 pub(crate) const QUICK_INFO_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A group as a slot.
+/// A partition of a group as a slot.
 pub(crate) struct Slot {
     /// CK_SLOT_ID
     pub id: u64,
+    /// How calls name it.
+    pub name: SlotName,
     /// See [`GroupConfig::generate_ivs`].
     pub generate_ivs: bool,
     /// The application's session objects.
     pub session_objects: SessionObjects,
     /// Additional state if this is the slot of a single member.
     pub member_slot: Option<MemberSlot>,
-    group: BlockingGroupClient,
+    /// Shared by all partitions of the group.
+    group: Arc<BlockingGroupClient>,
+    /// When the last request for information timed out. Shared too, so that a program does not wait for each slot.
+    last_info_timeout: Arc<Mutex<Option<Instant>>>,
+    /// True if the last answer of a member was that this client has no grant.
+    is_refused: AtomicBool,
     /// The request ids and the login, which all PKCS#11 sessions of the slot share.
     pub client: Session,
     state: Mutex<State>,
@@ -55,10 +63,8 @@ struct State {
     info: Option<Arc<GroupInfo>>,
     /// Until when `info` counts as current.
     info_expires: Option<Instant>,
-    /// The number of logins and changes that have ended. Each may have changed the states of the PINs.
-    info_invalidations: u64,
-    /// When the last request for information about the group timed out.
-    last_info_timeout: Option<Instant>,
+    /// When the last login or change ended. Each may have changed the states of the PINs.
+    info_invalidated: Option<Instant>,
 }
 
 impl State {
@@ -68,27 +74,43 @@ impl State {
 
     fn invalidate_info(&mut self) {
         self.info_expires = None;
-        self.info_invalidations += 1;
+        self.info_invalidated = Some(Clock.now());
     }
 }
 
 /// Information about the group.
 pub(crate) struct GroupInfo {
-    /// The information as returned by a member.
+    /// The information as returned by a member, without the mechanisms.
     pub info: SlotInfo,
+    /// The mechanisms that members execute.
+    pub member_mechanisms: Arc<[MechanismInfo]>,
     /// The mechanisms of the slot, by number.
-    pub mechanisms: Vec<MechanismInfo>,
+    pub mechanisms: Arc<[MechanismInfo]>,
 }
 
 impl GroupInfo {
+    pub fn new(mut info: SlotInfo) -> Self {
+        let mechanisms = mechanism::slot_mechanisms(&info.mechanisms).into();
+        Self { member_mechanisms: std::mem::take(&mut info.mechanisms).into(), mechanisms, info }
+    }
+
+    /// That of another token with the same mechanisms.
+    pub fn with_info(&self, info: SlotInfo) -> Self {
+        Self { info, member_mechanisms: self.member_mechanisms.clone(), mechanisms: self.mechanisms.clone() }
+    }
+
     /// The token's label.
     pub fn label(&self) -> String {
         member_slot::label(&self.info)
     }
 
     /// The token's serial number.
-    pub fn serial(&self) -> String {
-        member_slot::serial(&self.info)
+    pub fn serial(&self, partition: PartitionId) -> String {
+        if partition.is_default() {
+            member_slot::serial(&self.info)
+        } else {
+            partition.serial(self.info.group)
+        }
     }
 
     /// One mechanism of the slot.
@@ -98,23 +120,36 @@ impl GroupInfo {
 }
 
 impl Slot {
-    /// The slot of a group.
+    /// The slot of a group's partition `default`.
     pub fn new(config: &GroupConfig) -> Self {
-        Self::build(config, None)
+        Self::build(config.slot, config.generate_ivs, Arc::new(BlockingGroupClient::new(config)))
     }
 
     /// The slot of a single member.
     pub fn of_member(config: &MemberConfig) -> Self {
-        Self::build(&config.group, Some(MemberSlot::new(config)))
+        Self {
+            name: SlotName::Member,
+            member_slot: Some(MemberSlot::new(config)),
+            ..Self::new(&config.group)
+        }
     }
 
-    fn build(config: &GroupConfig, member_slot: Option<MemberSlot>) -> Self {
+    /// The slot of another partition of the same group.
+    pub fn of_partition(&self, id: u64, partition: PartitionId) -> Self {
+        let slot = Self::build(id, self.generate_ivs, self.group.clone());
+        Self { name: partition.into(), last_info_timeout: self.last_info_timeout.clone(), ..slot }
+    }
+
+    fn build(id: u64, generate_ivs: bool, group: Arc<BlockingGroupClient>) -> Self {
         Self {
-            id: config.slot,
-            generate_ivs: config.generate_ivs,
+            id,
+            name: SlotName::Default,
+            generate_ivs,
             session_objects: SessionObjects::default(),
-            member_slot,
-            group: BlockingGroupClient::new(config),
+            member_slot: None,
+            group,
+            last_info_timeout: Arc::default(),
+            is_refused: AtomicBool::new(false),
             client: Session::default(),
             state: Mutex::default(),
             attribute_cache: AttributeCache::default(),
@@ -123,10 +158,7 @@ impl Slot {
 
     /// A call that does not wait for a pending login.
     fn slot_call(&self, request: SlotRequest) -> SlotCall {
-        SlotCall {
-            slot: if self.member_slot.is_some() { SlotName::Member } else { SlotName::Default },
-            ..self.client.slot_call(self.client.ticket(), request)
-        }
+        SlotCall { slot: self.name, ..self.client.slot_call(self.client.ticket(), request) }
     }
 
     /// The role, even if the login is not completed yet.
@@ -198,6 +230,7 @@ impl Slot {
 
     /// Information about the group, which is requested once.
     pub fn group_info(&self) -> Result<Arc<GroupInfo>> {
+        self.check_granted()?;
         if let Some(known) = self.state.lock().info.clone() {
             return Ok(known);
         }
@@ -207,12 +240,13 @@ impl Slot {
     /// Takes over the state of a forked process's parent, except what another thread was changing at the time
     /// of the fork.
     pub fn inherit(&self, parent: &Self) {
+        self.is_refused.store(parent.is_refused.load(Ordering::Relaxed), Ordering::Relaxed);
         self.attribute_cache.inherit(&parent.attribute_cache);
         if let Some(known) = parent.state.try_lock()
             && known.info.is_some()
         {
-            let mut state = self.state.lock();
-            (state.info, state.last_info_timeout) = (known.info.clone(), known.last_info_timeout);
+            self.state.lock().info.clone_from(&known.info);
+            *self.last_info_timeout.lock() = parent.last_info_timeout.try_lock().and_then(|at| *at);
         }
     }
 
@@ -223,9 +257,35 @@ impl Slot {
         self.member_slot.iter().for_each(MemberSlot::close_idle_in_child);
     }
 
-    /// True if the token is present: always for a group, and while the member answers for a single member.
+    /// True if the token is present: unless its grant is known to be missing, or its single member is silent.
     pub fn is_present(&self) -> bool {
         self.member_slot.as_ref().is_none_or(|member| member.is_present(self.slot_call(SlotRequest::Info)))
+            && self.check_granted().is_ok()
+    }
+
+    /// Precedes answers that need no member. After a refusal it asks one, because the grant may be back.
+    pub fn check_granted(&self) -> Result<()> {
+        if self.is_refused.load(Ordering::Relaxed) {
+            self.ask_briefly(true, |limit| self.request_group_info(limit))
+                .map_err(|_| Rv(CKR_TOKEN_NOT_PRESENT))?;
+        }
+        Ok(())
+    }
+
+    /// Sessions, their objects and the login outlast a grant, because few programs would create them again.
+    pub fn record_grant(&self, is_granted: bool) {
+        self.is_refused.store(!is_granted, Ordering::Relaxed);
+        if !is_granted {
+            self.attribute_cache.clear(Clock.now());
+        }
+    }
+
+    fn record_outcome(&self, result: &CallResult) {
+        match result {
+            Ok(_) if self.is_refused.load(Ordering::Relaxed) => self.record_grant(true),
+            Err(error) if error.is_not_granted() => self.record_grant(false),
+            _ => {}
+        }
     }
 
     /// An error if the token is not present.
@@ -247,32 +307,48 @@ impl Slot {
     /// is short, because programs query all tokens, including unused ones, several times in a row. If no
     /// member answers, the last information is returned, and no request is sent for a while.
     pub fn refresh_group_info(&self) -> Result<Arc<GroupInfo>> {
-        let (info, last_timeout) = {
+        let info = {
             let state = self.state.lock();
             if let Some(info) = state.current_info(Clock.now()) {
                 return Ok(info);
             }
-            (state.info.clone(), state.last_info_timeout)
+            state.info.clone()
         };
-        let timed_out_recently =
-            last_timeout.is_some_and(|at| Clock.now().saturating_duration_since(at) < INFO_RETRY_PAUSE);
-        if let Some(info) = info.clone().filter(|_| timed_out_recently) {
+        if let Some(info) = info.clone().filter(|_| self.timed_out_recently()) {
             return Ok(info);
         }
-        let limit = match info {
-            _ if timed_out_recently => QUICK_INFO_TIMEOUT,
-            Some(_) => limits::TOKEN_INFO,
-            None => FIRST_INFO_TIMEOUT,
-        };
-        match self.request_group_info(limit) {
-            Err(error) if error.is_temporary() => {
-                if !timed_out_recently {
-                    self.state.lock().last_info_timeout = Some(Clock.now());
-                }
-                info.ok_or_else(|| error.into())
-            }
+        match self.ask_briefly(info.is_some(), |limit| self.request_group_info(limit)) {
+            Err(error) if error.is_temporary() => info.ok_or_else(|| error.into()),
             result => Ok(result?),
         }
+    }
+
+    /// Requests the partitions of this client. `is_known` is true if there is an earlier list.
+    pub fn request_partitions(&self, is_known: bool) -> CallResult {
+        let is_known = is_known || self.state.lock().info.is_some();
+        let call = self.client.slot_call(None, SlotRequest::Partitions);
+        let reply =
+            self.ask_briefly(is_known, |limit| self.group.call_within(limit, call, CallClass::Search))?;
+        *self.last_info_timeout.lock() = None;
+        Ok(self.record_reply(reply))
+    }
+
+    fn timed_out_recently(&self) -> bool {
+        self.last_info_timeout
+            .lock()
+            .is_some_and(|at| Clock.now().saturating_duration_since(at) < INFO_RETRY_PAUSE)
+    }
+
+    /// Gives a request for information its timeout, which is shorter if there is an earlier answer.
+    fn ask_briefly<T>(&self, is_known: bool, ask: impl FnOnce(Duration) -> CallResult<T>) -> CallResult<T> {
+        if self.timed_out_recently() {
+            return ask(QUICK_INFO_TIMEOUT);
+        }
+        ask(if is_known { limits::TOKEN_INFO } else { FIRST_INFO_TIMEOUT }).inspect_err(|error| {
+            if error.is_temporary() {
+                *self.last_info_timeout.lock() = Some(Clock.now());
+            }
+        })
     }
 
     /// For tests: moves the time at which the information about the group expires.
@@ -290,16 +366,20 @@ impl Slot {
     }
 
     fn request_group_info(&self, limit: Duration) -> CallResult<Arc<GroupInfo>> {
-        let (requested, invalidations) = (Clock.now(), self.state.lock().info_invalidations);
-        let reply = self.group.call_within(limit, self.slot_call(SlotRequest::Info), CallClass::Search)?;
-        let info = self.record_reply(reply).info()?;
-        let info = Arc::new(GroupInfo { mechanisms: mechanism::slot_mechanisms(&info.mechanisms), info });
+        let requested = Clock.now();
+        let reply = self.group.call_within(limit, self.slot_call(SlotRequest::Info), CallClass::Search);
+        self.record_outcome(&reply);
+        let info = GroupInfo::new(self.record_reply(reply?).info()?);
+        *self.last_info_timeout.lock() = None;
+        Ok(self.record_info(info, requested, requested + limits::TOKEN_INFO_REUSE))
+    }
+
+    /// Keeps the information that a member has returned.
+    pub fn record_info(&self, info: GroupInfo, requested: Instant, expires: Instant) -> Arc<GroupInfo> {
         let mut state = self.state.lock();
-        (state.info, state.last_info_timeout) = (Some(info.clone()), None);
         // Another thread may have logged in while this answer was on its way.
-        state.info_expires =
-            (state.info_invalidations == invalidations).then(|| requested + limits::TOKEN_INFO_REUSE);
-        Ok(info)
+        state.info_expires = state.info_invalidated.is_none_or(|at| at < requested).then_some(expires);
+        state.info.insert(Arc::new(info)).clone()
     }
 
     /// Learns from the reply to a [`Slot::slot_call`].
@@ -335,7 +415,7 @@ impl Slot {
     pub fn record(&self, object: &Object) -> Result<Arc<AttributeRecord>> {
         match object {
             Object::Replicated(id) => self.read(*id),
-            Object::Session(object) => Ok(object.content().record),
+            Object::Session(object) => self.check_granted().map(|()| object.content().record),
         }
     }
 }
@@ -343,12 +423,13 @@ impl Slot {
 /// Its futures block the thread.
 impl Transport for Slot {
     async fn send_call(&self, mut call: SlotCall, class: CallClass) -> CallResult {
-        call.slot = if self.member_slot.is_some() { SlotName::Member } else { SlotName::Default };
+        call.slot = self.name;
         let reply = match call.request {
             // The old ticket remains valid, so this does not wait for members to return.
             SlotRequest::Renew => self.group.call_once(call, class),
             _ => self.group.call_within(Duration::MAX, call, class),
         };
+        self.record_outcome(&reply);
         if class == CallClass::Slow {
             self.state.lock().invalidate_info();
         }

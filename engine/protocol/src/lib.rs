@@ -56,7 +56,7 @@ pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, Q
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
-pub use partition::{CallTarget, GrantedPartition, PartitionRow, SlotName};
+pub use partition::{CallTarget, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use request_table::{RequestInfo, Route, Sender};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
@@ -66,8 +66,8 @@ pub use service::{
     SourceBatch, SourceEntry,
 };
 pub use slot::{
-    Change, CreatedObject, OperatorCall, PinMark, PinProof, PinState, Principal, Role, SlotAnswer, SlotCall,
-    SlotInfo, SlotReply, SlotRequest, Ticket,
+    Change, CreatedObject, GrantedPartition, OperatorCall, PinMark, PinProof, PinState, Principal, Role,
+    SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,

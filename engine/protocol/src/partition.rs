@@ -85,17 +85,6 @@ impl From<EncodedTarget> for CallTarget {
     }
 }
 
-/// A partition in which the caller has a role.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GrantedPartition {
-    /// Its number.
-    pub id: PartitionId,
-    /// Its name. Except for `default`, this is the label of its token.
-    pub name: Name,
-    /// The caller's role.
-    pub role: ClientRole,
-}
-
 /// A partition in `partition list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionRow {

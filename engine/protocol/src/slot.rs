@@ -7,12 +7,12 @@ use super::failure::InDoubt;
 use super::key_ref::{KeyRef, Sealed};
 use super::secret_bytes::SecretBytes;
 use super::topology::TopologyHint;
-use super::{CallTarget, DeletedObject, GrantedPartition, KeyManagement, SlotName};
+use super::{CallTarget, DeletedObject, KeyManagement, SlotName};
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
-    AttributeRecord, Attributes, ClientId, ClusterEpoch, Generation, GroupId, LogIndex, LoginMethod,
-    Mechanism, MechanismInfo, MemberId, ObjectId, PartitionId, RequestId, ServiceMode, SessionObjectId,
-    UseKind,
+    AttributeRecord, Attributes, ClientId, ClientRole, ClusterEpoch, Generation, GroupId, LogIndex,
+    LoginMethod, Mechanism, MechanismInfo, MemberId, Name, ObjectId, PartitionId, RequestId, ServiceMode,
+    SessionObjectId, UseKind,
 };
 pub use keyraft_core::domain::{Principal, Role};
 use keyraft_core::limits;
@@ -461,6 +461,19 @@ pub struct CreatedObject {
     pub record: Option<AttributeRecord>,
     /// A message for each member that does not get it.
     pub warnings: Vec<String>,
+}
+
+/// A partition in which the caller has a role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantedPartition {
+    /// Its number.
+    pub id: PartitionId,
+    /// Its name. Except for `default`, this is the label of its token.
+    pub name: Name,
+    /// The caller's role.
+    pub role: ClientRole,
+    /// Its token, except for operators. Only the first one of a list has the mechanisms, which all share.
+    pub token: Option<SlotInfo>,
 }
 
 /// Information about the slot and its token (CK_SLOT_INFO, CK_TOKEN_INFO).

@@ -13,7 +13,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CallerKind, ClientRequest, FailureKind, GrantedPartition, RetryAdvice, Role,
-    SlotAnswer, SlotCall, SlotInfo,
+    SlotAnswer, SlotCall, SlotInfo, SlotRequest,
 };
 
 /// The index of a search that no primary has confirmed, and whether it has found nothing.
@@ -48,20 +48,32 @@ impl Objects {
     }
 
     /// A caller's partitions, and whether this member may have missed a change of them.
-    pub(super) async fn slot_partitions(&self, who: &Principal) -> (SlotAnswer, bool) {
+    pub(super) async fn slot_partitions(&self, who: &Principal) -> ApiResult<(SlotAnswer, bool)> {
         // Changes of grants wait for the members that serve, so these spare a new process the read index.
-        let is_current = self.cx.has_primary_contact() && self.serving.check_may_answer().is_ok()
-            || self.quorum.catch_up(limits::FIND_WAIT).await;
-        let partitions = self.cx.state.read(|state| {
+        // Without a primary, programs start without waiting for one, and ask the other members.
+        let is_current = self.cx.has_primary_contact()
+            && (self.serving.check_may_answer().is_ok() || self.quorum.catch_up(limits::FIND_WAIT).await);
+        let mut partitions: Vec<GrantedPartition> = self.cx.state.read(|state| {
             let roles = match who.is_operator() {
                 true => state.partitions().map(|(id, _)| (id, ClientRole::Officer)).collect(),
                 false => state.grants().of(who),
             };
-            let granted =
-                |(id, role)| Some(GrantedPartition { id, name: state.partition(id)?.name.clone(), role });
+            let granted = |(id, role)| {
+                Some(GrantedPartition { id, name: state.partition(id)?.name.clone(), role, token: None })
+            };
             roles.into_iter().filter_map(granted).collect()
         });
-        (SlotAnswer::Partitions(partitions), !is_current)
+        if !who.is_operator() {
+            let mut default =
+                *self.slot_info(&SlotCall { who: who.clone(), ..SlotCall::new(SlotRequest::Info) })?;
+            for GrantedPartition { id, name, token, .. } in &mut partitions {
+                let (user_pin, so_pin) = self.logins.pin_states(who);
+                let label = if id.is_default() { default.label.clone() } else { name.to_string() };
+                let mechanisms = std::mem::take(&mut default.mechanisms);
+                *token = Some(SlotInfo { label, mechanisms, user_pin, so_pin, member: None, ..default });
+            }
+        }
+        Ok((SlotAnswer::Partitions(partitions), !is_current))
     }
 
     pub(super) async fn list_protected(&self, partition: PartitionId, after: Option<ObjectId>) -> SlotAnswer {

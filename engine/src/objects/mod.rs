@@ -148,7 +148,7 @@ impl Objects {
                 let found = self.slot_find(call, template, *after, self.check_call(call)?).await;
                 found.map(|(answer, is_confirmed)| (answer, !is_confirmed))
             }
-            SlotRequest::Partitions => Ok(Box::pin(self.slot_partitions(&call.who)).await),
+            SlotRequest::Partitions => Box::pin(self.slot_partitions(&call.who)).await,
             _ => self.slot_answer(call, until).await.map(|answer| (answer, false)),
         };
         let (answer, may_be_stale) = answer.map_err(|failure| self.explain_missing_key(call, failure))?;

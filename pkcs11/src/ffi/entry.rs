@@ -2,7 +2,7 @@
 
 use crate::initialization;
 use crate::module::Module;
-use crate::rv::Result;
+use crate::rv::{Result, Rv};
 use crate::session::Session;
 use cryptoki_sys::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -26,7 +26,7 @@ pub(super) fn with_module(work: impl FnOnce(&Module) -> Result<()>) -> CK_RV {
 pub(super) fn with_session(handle: CK_SESSION_HANDLE, work: impl FnOnce(&Session) -> Result<()>) -> CK_RV {
     catch_panic(|| {
         let session: Arc<Session> = initialization::current()?.session(handle)?;
-        work(&session)
+        work(&session).map_err(Rv::in_session)
     })
 }
 

@@ -7,9 +7,9 @@ use std::ffi::c_void;
 
 functions! {
     C_GetSlotList(module: Module, present: CK_BBOOL, slots: List<CK_SLOT_ID>) =>
-        Ok(module.slots(present != CK_FALSE));
+        Ok(module.slots(present != CK_FALSE, slots.is_null()));
     C_GetSlotInfo(module: Module, slot: CK_SLOT_ID, info: Out<CK_SLOT_INFO>) =>
-        module.slot(slot).map(|slot| info::slot(slot));
+        module.slot(slot).map(|slot| info::slot(&slot));
     C_GetTokenInfo(module: Module, slot: CK_SLOT_ID, info: Out<CK_TOKEN_INFO>) =>
         info::token(module, slot);
     C_WaitForSlotEvent(module: Module, flags: CK_FLAGS, slot: Out<CK_SLOT_ID>, reserved: *mut c_void) =>

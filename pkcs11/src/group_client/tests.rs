@@ -1,6 +1,7 @@
 //! How many calls the module needs, counted at a simulated member.
 
 mod listing; // number of calls for listing objects
+mod partitions; // the slots of partitions
 #[path = "../../../engine/client/src/failover/tests/simulated_member.rs"]
 #[expect(dead_code, reason = "the tests of the failover use the rest")]
 mod simulated_member;

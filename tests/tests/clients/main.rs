@@ -9,6 +9,7 @@ mod gnutls; // GnuTLS
 mod java; // Java
 mod nss; // NSS
 mod openssl; // OpenSSL
+mod partitions; // the slots of partitions
 mod pkcs11_tool; // OpenSC
 mod python; // python-pkcs11
 mod rust; // the cryptoki crate

@@ -38,6 +38,8 @@ pub struct Config {
 pub struct MemberConfig {
     /// Its socket or address, for messages.
     pub address: String,
+    /// The slot id of its group.
+    pub group_slot: u64,
     /// The group with this member only. `slot` is the number of the member's slot.
     pub group: GroupConfig,
 }
@@ -291,7 +293,11 @@ fn member_slots(groups: &[GroupConfig]) -> Result<Vec<MemberConfig>, String> {
                     .checked_add(1)
                     .ok_or("group.slot: no numbers are left for the members' own slots")?;
             }
-            members.push(MemberConfig { address, group: GroupConfig { slot, ..member } });
+            members.push(MemberConfig {
+                address,
+                group_slot: group.slot,
+                group: GroupConfig { slot, ..member },
+            });
         }
     }
     Ok(members)

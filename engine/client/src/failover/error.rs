@@ -76,6 +76,11 @@ impl GroupCallError {
         matches!(self, Self::Unreachable | Self::Failed(ApiError { kind: FailureKind::Deadline, .. }))
     }
 
+    /// True if this application has no grant for the partition.
+    pub fn is_not_granted(&self) -> bool {
+        matches!(self, Self::Failed(failure) if failure.ckr() == cryptoki_sys::CKR_TOKEN_NOT_PRESENT)
+    }
+
     /// True if a member refuses this application.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Failed(failure) if failure.kind == FailureKind::Forbidden)

@@ -150,8 +150,12 @@ impl UnconfirmedSearch {
             }
             _ => return None,
         };
-        let SlotAnswer::Found { objects, .. } = &reply.answer else { return None };
-        reply.may_be_stale.then_some(Self { index: reply.index, is_empty: objects.is_empty() })
+        let is_empty = match &reply.answer {
+            SlotAnswer::Found { objects, .. } => objects.is_empty(),
+            SlotAnswer::Partitions(partitions) => partitions.is_empty(),
+            _ => return None,
+        };
+        reply.may_be_stale.then_some(Self { index: reply.index, is_empty })
     }
 }
 

@@ -50,7 +50,12 @@ impl<R: SendRequest> ObjectClient<R> {
             // A group with a member of an older release has no other partition.
             Err(failure) if failure.kind == FailureKind::Unsupported => {
                 let name = PartitionId::DEFAULT_NAME.parse().map_err(|_| failure)?;
-                Ok(vec![GrantedPartition { id: PartitionId::DEFAULT, name, role: ClientRole::Officer }])
+                Ok(vec![GrantedPartition {
+                    id: PartitionId::DEFAULT,
+                    name,
+                    role: ClientRole::Officer,
+                    token: None,
+                }])
             }
             Err(failure) => Err(failure),
         }

@@ -284,7 +284,7 @@ impl Session {
                 }
                 Ok(login.ticket().cloned())
             }
-            Err(error) if error.is_temporary() => Err(error),
+            Err(error) if error.is_temporary() || error.is_not_granted() => Err(error),
             Err(error) => {
                 if is_final(&error) {
                     self.end_login_if(group, |login| login.is_pending(pending));
@@ -376,7 +376,9 @@ fn is_not_logged_in(error: &GroupCallError) -> bool {
 
 /// True if not even a member that is up to date would accept the login later.
 fn is_final(error: &GroupCallError) -> bool {
-    !error.is_temporary() && !matches!(error, GroupCallError::Failed(failure) if failure.is_unconfirmed())
+    !error.is_temporary()
+        && !error.is_not_granted()
+        && !matches!(error, GroupCallError::Failed(failure) if failure.is_unconfirmed())
 }
 
 #[cfg(test)]

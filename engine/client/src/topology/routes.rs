@@ -45,7 +45,7 @@ impl Endpoint {
     pub fn address_for(&self, request: &ClientRequest) -> &str {
         let ClientRequest::Slot(call) = request else { return &self.acct };
         match call.request {
-            SlotRequest::Info => &self.acct,
+            SlotRequest::Info | SlotRequest::Partitions => &self.acct,
             SlotRequest::Login { .. }
             | SlotRequest::Renew
             | SlotRequest::SetPin { .. }

@@ -23,7 +23,7 @@ impl PartitionId {
     }
 
     /// Its slot number in the module, with the `client.toml` of `client add`. It is above the automatic numbers of
-    /// groups and members, and fits into a C int. `default` has the number of its group, which is 0 there.
+    /// groups and members, and fits into a C int. For `default` this is 0, but its number is the `slot` of `client.toml`.
     pub fn slot_id(self) -> u64 {
         if self.is_default() { 0 } else { (1 << 30) + u64::from(self.0) }
     }

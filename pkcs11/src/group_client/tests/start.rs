@@ -11,13 +11,25 @@ use crate::slot::Slot;
 use cryptoki_sys::{CKF_SERIAL_SESSION, CKF_SIGN, CKM_ECDSA, CKU_USER};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{
-    AttributeRecord, AttributeType, AttributeValue, GroupId, LoginMethod, Mechanism, MechanismInfo,
-    ObjectClass,
+    AttributeRecord, AttributeType, AttributeValue, ClientRole, GroupId, LoginMethod, Mechanism,
+    MechanismInfo, ObjectClass, PartitionId,
 };
 use keyraft_client::limits;
-use keyraft_client::protocol::{FailureKind, PinState, SlotInfo, Ticket};
+use keyraft_client::protocol::{FailureKind, GrantedPartition, PinState, SlotInfo, Ticket};
 
-fn answer(request: SlotRequest) -> SlotAnswer {
+/// The list of these partitions, labelled p1, p2 and so on.
+pub(super) fn granted(ids: impl Iterator<Item = u32>) -> SlotAnswer {
+    let SlotAnswer::Info(mut info) = answer(SlotRequest::Info) else { panic!("no information") };
+    let partition = |id| {
+        let (label, mechanisms) = (format!("p{id}"), std::mem::take(&mut info.mechanisms));
+        let name = label.parse().expect("is a name");
+        let token = Some(SlotInfo { label, mechanisms, member: None, ..*info });
+        GrantedPartition { id: PartitionId(id), name, role: ClientRole::User, token }
+    };
+    SlotAnswer::Partitions(ids.map(partition).collect())
+}
+
+pub(super) fn answer(request: SlotRequest) -> SlotAnswer {
     let pin = PinState { set: true, tries: 0, tries_max: 3 };
     match request {
         SlotRequest::Info => SlotAnswer::Info(Box::new(SlotInfo {
@@ -36,6 +48,7 @@ fn answer(request: SlotRequest) -> SlotAnswer {
             so_pin: pin,
             member: None,
         })),
+        SlotRequest::Partitions => granted(0..1),
         SlotRequest::Login { role, attempt, .. } => {
             SlotAnswer::Ticket(Ticket { client: attempt.client, who: Principal::default(), role, pin: None })
         }
@@ -51,8 +64,7 @@ fn answer(request: SlotRequest) -> SlotAnswer {
 /// A module that has read the token's information, which does not expire during the test.
 fn started_module(members: &[SimulatedMember]) -> Module {
     let module = Module::new(&Config { groups: vec![group(members)], ..Config::default() });
-    assert_eq!(module.slots(true), [0]);
-    info::token(&module, 0).expect("is answered");
+    assert_eq!(module.slots(true, true), [0]);
     module.slot(0).expect("exists").set_info_expiry(Clock.now() + Duration::from_secs(3600));
     module
 }
@@ -61,7 +73,7 @@ fn started_module(members: &[SimulatedMember]) -> Module {
 fn new_process_needs_one_call_for_information_and_one_to_log_in() {
     let members = [SimulatedMember::new(Behaviour::Answers(answer))];
     let module = started_module(&members);
-    info::slot(module.slot(0).expect("exists"));
+    info::slot(&module.slot(0).expect("exists"));
     info::token(&module, 0).expect("is known");
     info::mechanism(&module, 0, CKM_ECDSA).expect("is known");
     let session = module.open_session(0, CKF_SERIAL_SESSION).expect("opens");
@@ -100,7 +112,7 @@ fn known_information_is_awaited_briefly_and_once_even_after_a_fork() {
     check_one_timeout(&members[0], limits::TOKEN_INFO, || {
         info::token(&module, 0).expect("is known");
         info::token(&module, 0).expect("is known");
-        child.inherit(parent);
+        child.inherit(&parent);
         assert!(child.refresh_group_info().is_ok());
     });
 }

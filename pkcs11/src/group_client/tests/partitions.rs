@@ -1,0 +1,74 @@
+//! The slots of partitions, with many grants and without members.
+
+use super::start::{answer, granted};
+use super::*;
+use crate::config::Config;
+use crate::info;
+use crate::module::{Module, random};
+use cryptoki_sys::{CKF_SERIAL_SESSION, CKM_ECDSA, CKR_SLOT_ID_INVALID, CKR_TOKEN_NOT_PRESENT, CKU_USER};
+use keyraft_client::clock::Clock;
+use keyraft_client::domain::PartitionId;
+use keyraft_client::protocol::FailureKind;
+
+const THOUSAND: Behaviour = Behaviour::Answers(|request| match request {
+    SlotRequest::Partitions => granted(1..=1000),
+    request => answer(request),
+});
+
+fn module(members: &[SimulatedMember]) -> Module {
+    let groups = vec![GroupConfig { timeout: Duration::from_secs(2), ..group(members) }];
+    Module::new(&Config { groups, ..Config::default() })
+}
+
+#[test]
+fn a_thousand_tokens_are_listed_with_one_call_and_inherited_by_a_child() {
+    let members = [SimulatedMember::new(THOUSAND)];
+    let parent = module(&members);
+    let slots = parent.slots(true, true);
+    assert_eq!(slots, Vec::from_iter((1..=1000).map(|id| PartitionId(id).slot_id())));
+    assert_eq!(parent.slots(true, false), slots);
+    let check_tokens = |module: &Module| {
+        for (slot, id) in slots.iter().zip(1..) {
+            module.slot(*slot).expect("exists").set_info_expiry(Clock.now() + Duration::from_secs(3600));
+            let token = info::token(module, *slot).expect("is known");
+            assert_eq!(token.label.trim_ascii_end(), format!("p{id}").as_bytes());
+            assert_eq!(token.serialNumber, format!("{id:016x}").as_bytes());
+            info::mechanism(module, *slot, CKM_ECDSA).expect("is shared");
+        }
+    };
+    check_tokens(&parent);
+    assert_eq!(members[0].calls(), 1);
+    assert_eq!(parent.slot(PartitionId(1001).slot_id()).err(), Some(Rv(CKR_SLOT_ID_INVALID)));
+
+    members[0].set_behaviour(Behaviour::Gone);
+    let child = module(&members);
+    child.inherit(&parent);
+    assert_eq!(child.slots(true, true), slots);
+    check_tokens(&child);
+}
+
+#[test]
+fn a_login_to_a_partition_waits_for_a_member_and_for_its_grant() {
+    let members = [SimulatedMember::new(Behaviour::Fails(&FailureKind::NoQuorum))];
+    let module = module(&members);
+    let handle = module.open_session(PartitionId(7).slot_id(), CKF_SERIAL_SESSION).expect("opens");
+    module.login(handle, CKU_USER, Some(b"1234")).expect("is pending");
+    assert_eq!(module.slots(true, true), [0]);
+    let session = module.session(handle).expect("is open");
+    members[0].set_behaviour(Behaviour::Fails(&FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT }));
+    assert_eq!(random(&session, 1).err(), Some(Rv(CKR_TOKEN_NOT_PRESENT)));
+    assert!(!session.slot.is_present());
+    members[0].set_behaviour(THOUSAND);
+    session.slot.read(ObjectId(1)).expect("is answered");
+    assert!(session.slot.client.ticket().is_some());
+    assert_eq!(module.slots(true, false), [0], "the count that the program has is still right");
+    assert_eq!(module.slots(true, true).len(), 1000);
+}
+
+#[test]
+fn a_group_of_an_older_release_has_one_slot() {
+    let members = [SimulatedMember::new(Behaviour::Fails(&FailureKind::Unsupported))];
+    let module = module(&members);
+    assert_eq!(module.slots(true, true), [0]);
+    assert_eq!(module.slot(PartitionId(1).slot_id()).err(), Some(Rv(CKR_SLOT_ID_INVALID)));
+}
