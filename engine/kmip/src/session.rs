@@ -207,6 +207,7 @@ mod tests {
                 id: PartitionId::DEFAULT,
                 name: "default".parse().expect("a name"),
                 role: keyraft_core::domain::ClientRole::Officer,
+                token: None,
             }]),
             SlotRequest::Login { role, attempt, .. } => {
                 SlotAnswer::Ticket(Ticket { client: attempt.client, who: call.who, role, pin: None })

@@ -33,6 +33,7 @@ fn answer(request: ClientRequest) -> Answer {
             id: keyraft_core::domain::PartitionId::DEFAULT,
             name: "default".parse().expect("a name"),
             role: keyraft_core::domain::ClientRole::Officer,
+            token: None,
         }]),
         SlotRequest::Login { role, attempt, .. } => {
             SlotAnswer::Ticket(Ticket { client: attempt.client, who: Principal::default(), role, pin: None })
