@@ -158,6 +158,11 @@ impl State {
         for (old, new) in deleted.iter().zip(&objects) {
             match self.kept_in(author.partition, *old) {
                 Ok(row) if row.restoring.is_some() => return Err(PartitionRejection::KeptBusy(*old).into()),
+                Ok(row) if self.object_with_origin(row.origin).is_some() => {
+                    return Err(malformed(
+                        "the key was already restored from a backup: see 'keyraft key list'",
+                    ));
+                }
                 Ok(row) => protections.push((new.content.object, row.protected)),
                 Err(gone) => {
                     self.mark_late_envelope();

@@ -43,6 +43,8 @@ fn commands_of_kept_objects() -> Vec<Vec<u8>> {
         Some(Command::ChangeObjects { request, author: Author::operator(Default::default()), change })
     });
     restores
+        .chain([Command::RecordBackup(state().backup_point(keyraft_core::clock::UnixMillis(5)))])
+        .chain([Command::RecordOrigins(vec![(ObjectId(2), ObjectId(1))])])
         .chain([Command::AgeKept { since: LogIndex(0), elapsed_ms: 9 }])
         .map(|command| bytes(&command))
         .collect()

@@ -67,7 +67,6 @@ async fn chosen_keys_return_once_from_a_retired_generation() {
     };
     restore("root", Exit::Done, "already exists").await;
     let lines = "key delete root --partition ca --force
-        key purge --all --partition ca
         key delete label:2 --partition gone
         partition delete gone";
     run_lines(&group, lines).await;
@@ -77,6 +76,8 @@ async fn chosen_keys_return_once_from_a_retired_generation() {
     restore("old label:2 --partition default", Exit::Done, "was restored").await;
     restore("root", Exit::Done, "was restored").await;
     restore("root old label:2", Exit::Done, "already exists").await;
+    let twice = group.run(0, &["key", "restore", "root", "--partition", "ca"]).await;
+    assert_ne!(twice.code, 0, "{}", twice.text());
     check_status(&group, "ago; 4 keys are newer").await;
     let lines = "key verify root --partition ca --in domain-secret --signature root.sig
         key sign root --partition ca --in domain-secret --out new.sig --at m2
