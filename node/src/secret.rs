@@ -193,6 +193,10 @@ impl SecretSource {
             }
         };
         let secret = text.strip_suffix('\n').map_or(text.as_str(), |t| t.strip_suffix('\r').unwrap_or(t));
+        // Nobody can type an editor's byte order mark. Existing tokens and domains may have it in their secret.
+        let is_new_pin =
+            matches!(purpose, SecretPurpose::NewPin | SecretPurpose::GroupPin | SecretPurpose::GroupSoPin);
+        let secret = secret.strip_prefix('\u{feff}').filter(|_| is_new_pin).unwrap_or(secret);
         if secret.is_empty() {
             return Err(secret_error(format!("{option}: {self} is empty"), "write the secret to it"));
         }
@@ -264,6 +268,14 @@ mod tests {
         std::fs::write(&path, text).expect("writes");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).expect("sets the mode");
         path
+    }
+
+    #[test]
+    fn byte_order_mark_is_no_part_of_a_new_pin() {
+        let source = SecretSource::Environment("PIN".into());
+        let read = |purpose| source.read_from(purpose, |_| Some("\u{feff}1234\r\n".into())).expect("reads");
+        assert_eq!(*read(SecretPurpose::NewPin), "1234");
+        assert_eq!(*read(SecretPurpose::TokenPin), "\u{feff}1234");
     }
 
     #[test]

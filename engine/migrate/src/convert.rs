@@ -4,8 +4,8 @@ use crate::error::MigrateError;
 use crate::old;
 use data_encoding::BASE64_NOPAD;
 use keyraft_core::domain::{
-    ClientId, ClusterEpoch, ContentKey, EnvelopeContent, Generation, LogIndex, MemberInfo, RecoveryCopy,
-    Release, RequestId, Role, fips,
+    ClientId, ClusterEpoch, ContentKey, EnvelopeContent, Generation, LogIndex, MemberInfo, PartitionId,
+    RecoveryCopy, Release, RequestId, Role, fips,
 };
 use keyraft_engine::envelope::{self, EnvelopeKey, EnvelopeKeys, tags};
 use keyraft_engine::local_changes::{ListFull, LocalChangeList, LocalChanges, MemberObject};
@@ -143,7 +143,9 @@ fn settings(old: &old::Directory, key: &EnvelopeKey) -> Result<Vec<Command>, Mig
         let verifier = pin_verifier(text)
             .ok_or_else(|| MigrateError::damaged(format!("the {role} PIN"), "its hash cannot be read"))?;
         let nonce = random_bytes().map_err(|error| StartError::Random(error.to_string()))?;
-        let hash = verifier.seal((GENERATION, key), role, nonce).map_err(StartError::from)?;
+        let hash = verifier
+            .seal((GENERATION, key), (PartitionId::DEFAULT, role), nonce)
+            .map_err(StartError::from)?;
         commands.push(Command::SetPin { role, hash: Some(hash), follows: 0, by: None });
     }
     for ((who, role), tries) in &pins.tries {

@@ -123,9 +123,9 @@ impl ClientRequest {
             }
             Self::KeyCopy(step) => key_copy_row(step).shown_as("key copy"),
             Self::Management(request) => match &**request {
-                ManagementRequest::Change { change: ManagementChange::Partition(name, change), .. } => {
+                ManagementRequest::Change { change: ManagementChange::Partition(_, change), .. } => {
                     row(Primary, Modification)
-                        .audited(change.label(), format!("{name}: {change:?}"))
+                        .audited(change.label(), change.detail())
                         .since(FeatureLevel::PARTITIONS)
                 }
                 ManagementRequest::Partitions => diagnostic().since(FeatureLevel::PARTITIONS),

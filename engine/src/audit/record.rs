@@ -51,6 +51,9 @@ pub struct Record {
     /// Equal in the two records of a change. Counts from the member's start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<u64>,
+    /// The partition, unless it is `default`: its name, or `#N` if this member knows none with that number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<String>,
     /// The token objects that were used or changed, followed by those that were created.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<ObjectId>,

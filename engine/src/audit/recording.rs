@@ -1,11 +1,13 @@
 //! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
 
 use super::key_values::ValueRequest;
+use super::requests::{attempted_use, called_partition, partition_change};
 use super::{AuditLog, Class, Outcome, Record};
 use crate::audit;
 use crate::telemetry::step_ended;
 use crate::transport::ConnectionId;
-use keyraft_core::domain::{AuditFull, GroupOption, MemberId, Principal};
+use cryptoki_sys::CKR_TOKEN_NOT_PRESENT;
+use keyraft_core::domain::{AuditFull, GroupOption, MemberId, ObjectId, PartitionId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -20,6 +22,8 @@ use tracing::error;
 pub struct AuditedRequest {
     description: Option<(Class, Record)>,
     values: Option<ValueRequest>,
+    partition: PartitionId,
+    attempted: Option<(&'static str, Option<ObjectId>)>,
 }
 
 impl AuditLog {
@@ -29,7 +33,7 @@ impl AuditLog {
         who: &Principal,
         request: &mut ClientRequest,
     ) -> ApiResult<AuditedRequest> {
-        let mut description = audit::describe_request(request, self.records_uses());
+        let mut description = self.describe(request, self.records_uses());
         if let Some((class, record)) = &mut description {
             record.who.clone_from(&who.0);
             // An operator can always let the group continue. The records wait in the queue.
@@ -51,18 +55,44 @@ impl AuditLog {
                 request.set_time_left(until.saturating_duration_since(self.cx.clock.now()));
             }
         }
-        Ok(AuditedRequest { description, values: ValueRequest::of(request) })
+        Ok(AuditedRequest {
+            description,
+            values: ValueRequest::of(request),
+            partition: called_partition(request),
+            attempted: attempted_use(request),
+        })
     }
 
     /// Records the result that member `by` has given, and returns what the client may have of it.
     pub async fn finish_request(
         &self,
         who: &Principal,
-        AuditedRequest { description, values }: AuditedRequest,
+        AuditedRequest { description, values, partition, attempted }: AuditedRequest,
         by: MemberId,
         result: ApiResult<Answer>,
     ) -> ApiResult<Answer> {
-        if let Some((class, record)) = description {
+        let lacks_grant = result
+            .as_ref()
+            .is_err_and(|failure| failure.kind == FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
+        if let Some((action, object)) = attempted.filter(|_| lacks_grant)
+            && !matches!(description, Some((Class::Change, _)))
+        {
+            // Not once for each partition, because a client can name any number.
+            if self.forbidden.should_log((who.clone(), action.into()), self.cx.clock.now()) {
+                let brief = || Record {
+                    who: who.0.clone(),
+                    partition: self.shown_partition(partition),
+                    objects: Vec::from_iter(object),
+                    ..Record::new(action)
+                };
+                self.record_result(
+                    Class::Use,
+                    description.map_or_else(brief, |(_, record)| record),
+                    by,
+                    &result,
+                );
+            }
+        } else if let Some((class, record)) = description {
             let position = self.record_result(class, record, by, &result);
             if class == Class::Change {
                 // The result is returned in any case, because the change has happened.
@@ -72,7 +102,7 @@ impl AuditLog {
         }
         let mut answer = result?;
         if let Some(values) = values {
-            self.release_values(who, values, by, &mut answer).await?;
+            self.release_values(who, partition, values, by, &mut answer).await?;
         }
         Ok(answer)
     }
@@ -81,12 +111,14 @@ impl AuditLog {
     async fn release_values(
         &self,
         who: &Principal,
+        partition: PartitionId,
         request: ValueRequest,
         by: MemberId,
         answer: &mut Answer,
     ) -> ApiResult<()> {
         let enqueue = |class: Class, keys: &[KeyRef], failure: Option<&ApiError>| {
             let mut record = Record { who: who.0.clone(), ..audit::describe_values(keys) };
+            record.partition = self.shown_partition(partition);
             if let Some(failure) = failure {
                 record.set_failure(failure);
             }
@@ -125,7 +157,8 @@ impl AuditLog {
         self.check_may_record().ok()?;
         let result = execute()?;
         if let Some((class, record)) = audit::describe_call(call, true) {
-            self.record_result(class, Record { who: call.who.0.clone(), ..record }, self.cx.me, &result);
+            let (who, partition) = (call.who.0.clone(), self.shown_partition(call.partition()));
+            self.record_result(class, Record { who, partition, ..record }, self.cx.me, &result);
         }
         Some(result)
     }
@@ -138,7 +171,7 @@ impl AuditLog {
         request: ClientRequest,
         execute: impl FnOnce(ClientRequest) -> F,
     ) -> ApiResult<Answer> {
-        let mut description = audit::describe_request(&request, false);
+        let mut description = self.describe(&request, false);
         if let (Some((_, record)), ClientRequest::Slot(call)) = (&mut description, &request) {
             record.add_detail(format!("for {}", call.who));
         }
@@ -151,7 +184,9 @@ impl AuditLog {
 
     /// Records a change that a user of the socket may not request. `status` tries reads that it can do without.
     pub fn record_forbidden_change(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
-        if let Some((_, record)) = audit::describe_request(request, false) {
+        if let Some((_, mut record)) = self.describe(request, false) {
+            // Any local user can send these, so they have to be small.
+            record.objects = record.objects.iter().copied().take(limits::OBJECTS_PER_REQUEST_MAX).collect();
             // Like a use, so that these records cannot displace those of real changes.
             self.record_result(
                 Class::Use,
@@ -165,7 +200,7 @@ impl AuditLog {
     /// Records a request that a certificate does not permit. No quota limits these requests, so repetitions
     /// are left out, or they could fill the log.
     pub fn record_forbidden(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
-        let description = audit::describe_request(request, true);
+        let description = self.describe(request, true);
         let record = description.map_or_else(|| Record::new("operator request"), |(_, record)| record);
         if self.forbidden.should_log((who.clone(), record.action.clone()), self.cx.clock.now()) {
             self.record_result(
@@ -187,7 +222,8 @@ impl AuditLog {
         {
             let record =
                 Record::new("login").with_detail(ticket.role).with_detail("by the connection's certificate");
-            self.enqueue_record(Class::Change, Record { who: call.who.0.clone(), ..record });
+            let partition = self.shown_partition(call.partition());
+            self.enqueue_record(Class::Change, Record { who: call.who.0.clone(), partition, ..record });
         }
     }
 
@@ -252,6 +288,25 @@ impl AuditLog {
         {
             error!(code = Event::AuditNotWritten.code(), dir = %self.dir.display(), "{finding}");
         }
+    }
+
+    /// Describes a request with the names that this member knows.
+    fn describe(&self, request: &ClientRequest, uses: bool) -> Option<(Class, Record)> {
+        let (class, mut record) = audit::describe_request(request, uses)?;
+        record.partition = record.partition.or_else(|| self.shown_partition(called_partition(request)));
+        if partition_change(request).is_some() {
+            let entries = record.objects.iter().filter_map(|object| self.index.entry(*object));
+            let mut labels: Vec<_> = entries.map(|entry| format!("'{}'", entry.label)).collect();
+            labels.dedup();
+            if labels.len() > 1 {
+                record.add_detail(format!("labels {}", labels.join(" ")));
+            }
+        }
+        Some((class, record))
+    }
+
+    fn shown_partition(&self, partition: PartitionId) -> Option<String> {
+        self.cx.state.read(|state| state.shown_partition(partition))
     }
 
     fn records_uses(&self) -> bool {

@@ -6,11 +6,14 @@
 use super::record::{Class, Outcome, Record};
 use crate::virtual_slot::key_owner;
 use data_encoding::HEXLOWER;
-use keyraft_core::domain::{AttributeType, AttributeValue, UseKind, pkcs11_names};
+use keyraft_core::domain::{
+    AttributeType, AttributeValue, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, UseKind,
+    pkcs11_names,
+};
 use keyraft_core::limits;
 use keyraft_protocol::{
     AdoptionOutcome, Answer, BackupAnswer, ClientRequest, CreateMethod, KeyAdoptionAnswer, KeyCopyAnswer,
-    KeyCopyRequest, KeyManagement, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest,
+    KeyCopyRequest, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::fmt::Display;
 
@@ -35,9 +38,48 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
             {
                 record.objects.extend(objects.iter().take(limits::OBJECTS_PER_REQUEST_MAX));
             }
+            let mut partition = None;
+            if let Some((name, change)) = partition_change(request) {
+                record.objects.extend(change.objects().iter().take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX));
+                partition = Some(name);
+            } else if let ClientRequest::SetPartitionPin { partition: name, .. } = request {
+                partition = Some(name);
+            }
+            record.partition =
+                partition.map(Name::to_string).filter(|name| name != PartitionId::DEFAULT_NAME);
             Some((Class::Change, record))
         }
     }
+}
+
+/// The change that a request makes to a partition.
+pub fn partition_change(request: &ClientRequest) -> Option<(&Name, &PartitionChange)> {
+    let ClientRequest::Management(request) = request else { return None };
+    let ManagementRequest::Change { change: ManagementChange::Partition(name, change), .. } = &**request
+    else {
+        return None;
+    };
+    Some((name, change))
+}
+
+/// The partition that a request names by its number.
+pub fn called_partition(request: &ClientRequest) -> PartitionId {
+    if let ClientRequest::Slot(call) = request {
+        call.partition()
+    } else if let ClientRequest::Operator(call) = request {
+        call.at.partition
+    } else {
+        PartitionId::DEFAULT
+    }
+}
+
+/// The action and the key that are recorded if the caller has no grant. A module asks for Info by itself.
+pub fn attempted_use(request: &ClientRequest) -> Option<(&'static str, Option<ObjectId>)> {
+    let ClientRequest::Slot(call) = request else { return None };
+    if let SlotRequest::Use { key, kind, .. } = &call.request {
+        return Some((use_name(kind), if let KeyRef::Object(object) = key { Some(*object) } else { None }));
+    }
+    (!matches!(call.request, SlotRequest::Info)).then_some(("access", None))
 }
 
 /// Describes an application's call to a slot.
@@ -148,10 +190,11 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             let (class, record) = with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])?;
             Some((class, record.with_detail("by force")))
         }
-        SlotRequest::Manage(KeyManagement::Restore(_, deleted)) => change(
-            "key restore",
-            format!("of {:?}", &deleted[..deleted.len().min(limits::OBJECTS_PER_REQUEST_MAX)]),
-        ),
+        SlotRequest::Manage(KeyManagement::Restore(_, deleted)) => {
+            let ids: Vec<_> =
+                deleted.iter().take(limits::OBJECTS_PER_REQUEST_MAX).map(ToString::to_string).collect();
+            change("key restore", format!("of the deleted {}", ids.join(" and ")))
+        }
         SlotRequest::Info
         | SlotRequest::Partitions
         | SlotRequest::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_))

@@ -2,6 +2,7 @@
 //! one. A member without a quorum checks a limited number of PINs by itself, so that applications at an
 //! isolated site can continue.
 
+mod maintenance; // encrypts hashes again after a rotation, and ends old PINs
 mod pins; // changes PINs
 
 use crate::blocking;
@@ -15,23 +16,23 @@ use crate::virtual_slot::pin::{CachedPin, PinKey, PinVerifier};
 use crate::virtual_slot::ticket::TicketError;
 use crate::virtual_slot::{pin, ticket};
 use cryptoki_sys::{CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN};
-use keyraft_core::domain::{IsolatedService, Principal, RequestId, Role};
+use keyraft_core::domain::{IsolatedService, PartitionId, Principal, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer,
     SlotCall, SlotReply, SlotRequest, Ticket,
 };
-use keyraft_state::{Command, CommandResult, Rejection};
+use keyraft_state::{Author, Command, CommandResult, Pin, PinChange, PinId, Rejection};
 use parking_lot::Mutex;
-use pins::refused;
+use pins::{pin_failure, refused};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tracing::warn;
 
-type Client = (Principal, Role);
+type Client = (Principal, PinId);
 
 /// The attempts of one client are checked one after another, because simultaneous correct ones must not lock
 /// it out. Contains the result of the last attempt, so that a waiting repetition of it does not have to be
@@ -47,15 +48,19 @@ struct PinResult {
 }
 
 /// A role's PIN with its hash decrypted.
-struct CurrentPin {
+struct ValidPin {
     version: u32,
     verifier: PinVerifier,
+    /// True if it was replaced, and is kept for a while.
+    is_old: bool,
 }
 
 /// An attempt to log in, with the time until which its caller waits.
 struct PinAttempt<'a> {
     pub who: &'a Principal,
-    pub role: Role,
+    pub id: PinId,
+    /// An old PIN logs in, but changes no PIN.
+    pub accepts_old: bool,
     pub pin: &'a SecretBytes,
     pub attempt: RequestId,
     pub until: Instant,
@@ -66,8 +71,8 @@ struct Attempts {
     locks: Mutex<BTreeMap<Client, LoginLock>>,
     /// Limits parallel hashing, which needs much memory.
     hashing: Semaphore,
-    /// The last correct PINs.
-    cached_pins: Mutex<BTreeMap<Role, CachedPin>>,
+    /// The last correct PINs. The flag marks old ones.
+    cached_pins: Mutex<BTreeMap<(PinId, bool), CachedPin>>,
     /// Clients whose last PIN differed from the cached one, and is not counted yet.
     uncounted: Mutex<BTreeSet<Client>>,
     /// Wrong PINs that this member checked without a quorum, until the client's next correct one.
@@ -96,14 +101,25 @@ impl Attempts {
         locks.entry(client.clone()).or_default().clone()
     }
 
-    /// The key of the last correct PIN. The speed of the answer shows whether it was found, and an attempt may
+    /// The key of a PIN that was correct before. The speed of the answer shows whether it was found, and an attempt may
     /// time out before it is counted. So after a miss, the client cannot use the cache until an attempt is.
-    fn cached_key(&self, client: &Client, verifier: &PinVerifier, pin: &SecretBytes) -> Option<PinKey> {
+    fn cached_key<'a>(
+        &self,
+        client: &Client,
+        valid: impl IntoIterator<Item = &'a ValidPin>,
+        pin: &SecretBytes,
+    ) -> Option<(&'a ValidPin, PinKey)> {
         let mut uncounted = self.uncounted.lock();
         if uncounted.contains(client) || uncounted.len() >= limits::PIN_CLIENTS_MAX {
             return None;
         }
-        let key = self.cached_pins.lock().get(&client.1)?.key(verifier, pin);
+        let cached = self.cached_pins.lock();
+        let mut known = valid
+            .into_iter()
+            .filter_map(|valid| Some((valid, cached.get(&(client.1, valid.is_old))?)))
+            .peekable();
+        known.peek()?;
+        let key = known.find_map(|(valid, cached)| Some((valid, cached.key(&valid.verifier, pin)?)));
         if key.is_none() {
             uncounted.insert(client.clone());
         }
@@ -192,7 +208,15 @@ impl Logins {
         pin: &'a SecretBytes,
         attempt: RequestId,
     ) -> PinAttempt<'a> {
-        PinAttempt { who: &call.who, role, pin, attempt, until: self.cx.clock.now() + call.time_left() }
+        let accepts_old = matches!(call.request, SlotRequest::Login { .. });
+        PinAttempt {
+            who: &call.who,
+            id: (call.partition(), role),
+            accepts_old,
+            pin,
+            attempt,
+            until: self.cx.clock.now() + call.time_left(),
+        }
     }
 
     /// The role in which the caller is logged in. Without a ticket None, except for operators.
@@ -202,10 +226,7 @@ impl Logins {
         if ticket.pin.is_none() && self.cx.logs_in_by_certificate(&call.who, ticket.role) {
             return Ok(Some(ticket.role));
         }
-        let checked = self.cx.state.read(|state| {
-            let (exposed, current) = (state.rotation().exposed, state.pins().pin(ticket.role));
-            ticket::check(&self.keys, exposed, self.cx.epoch, current, ticket, &call.who)
-        });
+        let checked = self.check_ticket(call, ticket, true);
         if let Err(error @ (TicketError::Forged | TicketError::UnknownPin | TicketError::PinRequired)) =
             checked
         {
@@ -219,6 +240,20 @@ impl Logins {
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
         checked.map(|()| Some(ticket.role)).map_err(not_logged_in)
+    }
+
+    fn check_ticket(&self, call: &SlotCall, ticket: &Ticket, accepts_old: bool) -> Result<(), TicketError> {
+        self.cx.state.read(|state| {
+            let (exposed, id) = (state.rotation().exposed, (call.partition(), ticket.role));
+            let check =
+                |pin| ticket::check(&self.keys, exposed, self.cx.epoch, (id.0, pin), ticket, &call.who);
+            match check(state.pin(id)) {
+                Err(TicketError::OldPin) if accepts_old => {
+                    check(state.old_pin(id).ok_or(TicketError::OldPin)?)
+                }
+                checked => checked,
+            }
+        })
     }
 
     /// True if a ticket may have been issued under a PIN or a login method that this member does not know yet.
@@ -235,9 +270,9 @@ impl Logins {
     }
 
     /// The state of the user's PIN and of the security officer's PIN for this client.
-    pub fn pin_states(&self, who: &Principal) -> (PinState, PinState) {
+    pub fn pin_states(&self, who: &Principal, partition: PartitionId) -> (PinState, PinState) {
         self.cx.state.read(|state| {
-            let pins = state.pins();
+            let pins = state.pins_in(partition);
             let of = |role| PinState {
                 set: pins.pin(role).hash.is_some(),
                 tries: pins.tries(who, role),
@@ -256,8 +291,11 @@ impl Logins {
         let _ = tokio::time::timeout(patience, self.quorum.wait_read_index_with_retry()).await;
         match (&call.ticket, self.ticket_role(call)?) {
             (Some(old), Some(role)) => {
-                let ticket =
-                    self.cx.state.read(|state| ticket::renew(&self.keys, state.pins().pin(role), old));
+                let partition = call.partition();
+                let ticket = self
+                    .cx
+                    .state
+                    .read(|state| ticket::renew(&self.keys, (partition, state.pin((partition, role))), old));
                 Ok(SlotAnswer::Ticket(ticket.map_err(not_logged_in)?))
             }
             _ => Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, "nobody is logged in: log in first")),
@@ -265,20 +303,44 @@ impl Logins {
     }
 
     /// Creates the ticket for an attempt whose PIN was correct.
-    fn ticket(&self, pin_attempt: &PinAttempt<'_>, current: &CurrentPin, key: &PinKey) -> ApiResult<Ticket> {
-        let PinAttempt { who, role, attempt, .. } = *pin_attempt;
+    fn ticket(&self, pin_attempt: &PinAttempt<'_>, valid: &ValidPin, key: &PinKey) -> ApiResult<Ticket> {
+        let PinAttempt { who, id: (partition, role), attempt, .. } = *pin_attempt;
         let ticket = Ticket { client: attempt.client, who: who.clone(), role, pin: None };
-        let mark = PinMark { epoch: self.cx.epoch, version: current.version };
-        ticket::with_proof(&self.keys, ticket, mark, &current.verifier, key).map_err(not_logged_in)
+        let mark = PinMark { epoch: self.cx.epoch, version: valid.version };
+        ticket::with_proof(&self.keys, partition, ticket, mark, &valid.verifier, key).map_err(not_logged_in)
     }
 
-    fn current_pin(&self, role: Role) -> ApiResult<CurrentPin> {
+    /// The current PIN, and the old one if there is one and the attempt may use it.
+    fn valid_pins(&self, id: PinId, accepts_old: bool) -> ApiResult<(ValidPin, Option<ValidPin>)> {
         self.cx.state.read(|state| {
-            let pin = state.pins().pin(role);
-            let hash = pin.hash.as_ref().ok_or_else(|| rejection_failure(&Rejection::PinNotSet(role)))?;
-            let verifier = PinVerifier::open(&self.keys, role, hash).map_err(refused)?;
-            Ok(CurrentPin { version: pin.version, verifier })
+            let open = |pin: &Pin, is_old| -> ApiResult<ValidPin> {
+                let hash =
+                    pin.hash.as_ref().ok_or_else(|| pin_failure(state, id.0, &Rejection::PinNotSet(id.1)))?;
+                let verifier = PinVerifier::open(&self.keys, id, hash).map_err(refused)?;
+                Ok(ValidPin { version: pin.version, verifier, is_old })
+            };
+            let old = state.old_pin(id).filter(|_| accepts_old);
+            Ok((open(state.pin(id), false)?, old.map(|old| open(old, true)).transpose()?))
         })
+    }
+
+    /// The PIN that was sent, with its key. `key` was derived for the current one.
+    async fn matching_pin(
+        &self,
+        (current, old): (ValidPin, Option<ValidPin>),
+        key: PinKey,
+        pin: &SecretBytes,
+    ) -> ApiResult<Option<(ValidPin, PinKey)>> {
+        if current.verifier.accepts(&key) {
+            return Ok(Some((current, key)));
+        }
+        let Some(old) = old else { return Ok(None) };
+        let key = self.derive_key(&old, pin).await?;
+        Ok(old.verifier.accepts(&key).then_some((old, key)))
+    }
+
+    fn pin_command(&self, who: &Principal, (partition, role): PinId, change: PinChange) -> Command {
+        Command::of_pin(self.cx.feature_level(), Author { who: who.clone(), partition }, role, change)
     }
 
     /// Counts an attempt, then checks the PIN. A correct one resets the counter. Returns the caller's
@@ -295,10 +357,12 @@ impl Logins {
         pin_attempt: &PinAttempt<'_>,
         check: impl Future<Output = ApiResult<Ticket>>,
     ) -> ApiResult<Ticket> {
-        let login_lock = self.attempts.login_lock(&(pin_attempt.who.clone(), pin_attempt.role));
+        let login_lock = self.attempts.login_lock(&(pin_attempt.who.clone(), pin_attempt.id));
         let mut last = login_lock.lock().await;
-        let tag =
-            self.keyring.envelope_key(self.keys.newest())?.mac(b"keyraft pin attempt", &[&pin_attempt.pin.0]);
+        let tag = self
+            .keyring
+            .envelope_key(self.keys.newest())?
+            .mac(b"keyraft pin attempt", &[&[u8::from(pin_attempt.accepts_old)], &pin_attempt.pin.0]);
         if let Some(result) =
             last.as_ref().filter(|last| last.attempt == pin_attempt.attempt && last.tag == tag)
         {
@@ -320,48 +384,52 @@ impl Logins {
     }
 
     async fn verify_pin(&self, pin_attempt: &PinAttempt<'_>) -> ApiResult<Ticket> {
-        let PinAttempt { who, role, pin, attempt, .. } = *pin_attempt;
-        let client = (who.clone(), role);
+        let PinAttempt { who, id: id @ (partition, role), accepts_old, pin, attempt, .. } = *pin_attempt;
+        let client = (who.clone(), id);
         let index = self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
         self.cx.wait_applied(index, limits::ATTEMPT).await?;
         // A locked client costs neither a hash nor a log entry.
-        if self.cx.state.read(|state| state.pins().is_locked(who, role, attempt)) {
-            return Err(rejection_failure(&Rejection::PinLocked));
+        if self.cx.state.read(|state| state.pins_in(partition).is_locked(who, role, attempt)) {
+            return Err(self.cx.state.read(|state| pin_failure(state, partition, &Rejection::PinLocked)));
         }
-        let current = self.current_pin(role)?;
+        let (current, old) = self.valid_pins(id, accepts_old)?;
         // A client with counted attempts needs the log to reset them.
-        if self.cx.state.read(|state| state.pins().tries(who, role)) == 0
-            && let Some(key) = self.attempts.cached_key(&client, &current.verifier, pin)
+        if self.cx.state.read(|state| state.pins_in(partition).tries(who, role)) == 0
+            && let Some((valid, key)) = self.attempts.cached_key(&client, old.iter().chain([&current]), pin)
         {
-            return self.ticket(pin_attempt, &current, &key);
+            return self.ticket(pin_attempt, valid, &key);
         }
         let key = self.derive_key(&current, pin).await?;
         let tag = key.attempt_tag(attempt);
-        let command = Command::CountPinAttempt { who: who.clone(), role, attempt, tag };
+        let command = self.pin_command(who, id, PinChange::CountAttempt(attempt, tag));
         let tries = match self.cx.propose(command).await? {
             CommandResult::PinAttempts(tries) => tries,
             CommandResult::Rejected(rejection) => return Err(rejection_failure(&rejection)),
             other => return Err(unexpected(&other)),
         };
         self.attempts.uncounted.lock().remove(&client);
-        if !current.verifier.accepts(&key) {
+        let Some((valid, key)) = self.matching_pin((current, old), key, pin).await? else {
             if tries >= limits::PIN_TRIES_MAX {
+                let partition = self.cx.state.read(|state| state.shown_partition(partition));
                 warn!(
-                    code = Event::LoginLocked.code(), client = %who, %role,
+                    code = Event::LoginLocked.code(), client = %who, %role, partition,
                     "too many wrong PINs: this client is locked out"
                 );
             }
             tokio::time::sleep(delay(tries)).await;
             return Err(wrong_pin());
-        }
-        self.cx.propose_simple(Command::ClearPin { who: who.clone(), role }).await?;
+        };
+        let change = if valid.is_old { PinChange::ForgetAttempt(attempt) } else { PinChange::ClearAttempts };
+        self.cx.propose_simple(self.pin_command(who, id, change)).await?;
         self.attempts.clear(&client);
-        self.attempts.cached_pins.lock().insert(role, CachedPin::new(&current.verifier, &key, pin));
-        self.ticket(pin_attempt, &current, &key)
+        let mut cached = self.attempts.cached_pins.lock();
+        self.cx.state.read(|state| cached.retain(|(id, _), _| state.pin(*id).hash.is_some()));
+        cached.insert((id, valid.is_old), CachedPin::new(&valid.verifier, &key, pin));
+        self.ticket(pin_attempt, &valid, &key)
     }
 
-    async fn derive_key(&self, current: &CurrentPin, pin: &SecretBytes) -> ApiResult<PinKey> {
-        let (verifier, pin) = (current.verifier.clone(), pin.clone());
+    async fn derive_key(&self, valid: &ValidPin, pin: &SecretBytes) -> ApiResult<PinKey> {
+        let (verifier, pin) = (valid.verifier.clone(), pin.clone());
         self.hashing(move || verifier.derive_key(&pin)).await
     }
 
@@ -399,7 +467,7 @@ impl Logins {
             Err(failure) if self.is_without_quorum(&failure) => failure,
             result => {
                 if result.is_ok() {
-                    self.attempts.clear(&(call.who.clone(), *role));
+                    self.attempts.clear(&(call.who.clone(), pin_attempt.id));
                 }
                 return result;
             }
@@ -443,9 +511,9 @@ impl Logins {
     /// Checks a PIN without a quorum. The replicated counter still applies, and this member allows only a
     /// limited number of further attempts.
     async fn verify_pin_isolated(&self, pin_attempt: &PinAttempt<'_>) -> ApiResult<Ticket> {
-        let PinAttempt { who, role, pin, attempt, .. } = *pin_attempt;
-        let client = (who.clone(), role);
-        let current = self.current_pin(role)?;
+        let PinAttempt { who, id: id @ (partition, role), accepts_old, pin, attempt, .. } = *pin_attempt;
+        let client = (who.clone(), id);
+        let (current, old) = self.valid_pins(id, accepts_old)?;
         let id = [attempt.client.nonce, attempt.sequence, current.version.into()].map(u64::to_be_bytes);
         let tag = self
             .keyring
@@ -454,7 +522,7 @@ impl Logins {
         if self.attempts.isolated_attempts.lock().get(&client).is_some_and(|wrong| wrong.contains(&tag)) {
             return Err(wrong_pin());
         }
-        let counted = self.cx.state.read(|state| state.pins().tries(who, role));
+        let counted = self.cx.state.read(|state| state.pins_in(partition).tries(who, role));
         let remaining = limits::PIN_TRIES_MAX.saturating_sub(counted);
         let budget = remaining.min(limits::PIN_TRIES_ISOLATED_MAX);
         let tries = self.attempts.count_attempt(&client, budget).ok_or_else(|| {
@@ -466,19 +534,25 @@ impl Logins {
             ApiError::pkcs11(CKR_PIN_LOCKED, text)
         })?;
         let key = self.derive_key(&current, pin).await?;
-        if !current.verifier.accepts(&key) {
+        let Some((valid, key)) = self.matching_pin((current, old), key, pin).await? else {
             self.attempts.isolated_attempts.lock().entry(client).or_default().push(tag);
             tokio::time::sleep(delay(counted.saturating_add(tries))).await;
             return Err(wrong_pin());
+        };
+        if valid.is_old {
+            self.attempts.isolated.lock().entry(client).and_modify(|tries| *tries = tries.saturating_sub(1));
+        } else {
+            self.attempts.clear(&client);
         }
-        self.attempts.clear(&client);
-        self.ticket(pin_attempt, &current, &key)
+        self.ticket(pin_attempt, &valid, &key)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const USER: PinId = (PartitionId::DEFAULT, Role::User);
 
     #[test]
     fn delay_after_wrong_pins_grows_up_to_a_limit() {
@@ -491,18 +565,18 @@ mod tests {
         let [right, wrong] = ["1234", "1235"].map(|text| SecretBytes(text.as_bytes().to_vec().into()));
         let (logins, verifier) = (Attempts::default(), PinVerifier::new(&right, [7; 16]).expect("hashes"));
         let key = verifier.derive_key(&right).expect("hashes");
-        logins.cached_pins.lock().insert(Role::User, CachedPin::new(&verifier, &key, &right));
+        logins.cached_pins.lock().insert((USER, false), CachedPin::new(&verifier, &key, &right));
+        let valid = ValidPin { version: 1, verifier, is_old: false };
         let attempts = [("a", &right), ("a", &wrong), ("a", &right), ("b", &right)];
-        let found = attempts.map(|(name, pin)| {
-            logins.cached_key(&(Principal(name.into()), Role::User), &verifier, pin).is_some()
-        });
+        let found = attempts
+            .map(|(name, pin)| logins.cached_key(&(Principal(name.into()), USER), [&valid], pin).is_some());
         assert_eq!(found, [true, false, false, true]);
     }
 
     #[test]
     fn isolated_member_allows_few_wrong_pins_per_client() {
         let logins = Attempts::default();
-        let client = |name: &str| (Principal(name.into()), Role::User);
+        let client = |name: &str| (Principal(name.into()), USER);
         for tries in 1..=limits::PIN_TRIES_ISOLATED_MAX {
             assert_eq!(logins.count_attempt(&client("uid:1"), limits::PIN_TRIES_ISOLATED_MAX), Some(tries));
         }

@@ -1,19 +1,15 @@
-//! C_SetPIN, C_InitPIN and C_InitToken, and the encryption of the hashes after a rotation.
+//! C_SetPIN, C_InitPIN, C_InitToken and `pin set`.
 
-use super::Logins;
-use crate::context::internal;
-use crate::telemetry::LogThrottle;
+use super::{Logins, not_logged_in};
+use crate::context::{internal, rejection_failure};
 use crate::transport::random_bytes;
 use crate::virtual_slot::pin;
 use crate::virtual_slot::pin::{PinError, PinVerifier};
 use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_USER_NOT_LOGGED_IN};
-use keyraft_core::domain::{Generation, RequestId, Role};
-use keyraft_core::events::Event;
+use keyraft_core::domain::{Generation, Name, PartitionId, Principal, RequestId, Role};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, Change, FailureKind, SecretBytes, SlotAnswer, SlotCall};
-use keyraft_state::{Command, PinHash};
-use std::sync::Arc;
-use tracing::warn;
+use keyraft_state::{PinChange, PinHash, PinId, Rejection, State};
 
 /// The error for a text that is not allowed as a PIN, or cannot be checked here.
 pub(super) fn refused(error: PinError) -> ApiError {
@@ -23,6 +19,15 @@ pub(super) fn refused(error: PinError) -> ApiError {
         PinError::NoKey(_) => ApiError::new(FailureKind::NotInSync, error),
         PinError::Hash => internal(error),
     }
+}
+
+/// The error for a rejection that advises `pin set`. Without the partition, that would end the logins of `default`.
+pub(super) fn pin_failure(state: &State, partition: PartitionId, rejection: &Rejection) -> ApiError {
+    let mut failure = rejection_failure(rejection);
+    if let Some(name) = state.shown_partition(partition) {
+        failure.message = failure.message.replace("pin set", &format!("pin set --partition {name}"));
+    }
+    failure
 }
 
 impl Logins {
@@ -36,12 +41,18 @@ impl Logins {
     ) -> ApiResult<SlotAnswer> {
         pin::check_new(new).map_err(refused)?;
         let role = call.ticket.as_ref().map_or(Role::User, |ticket| ticket.role);
-        if !self.was_set_by(role, change) {
+        let id = (call.partition(), role);
+        if !self.was_set_by(id, change) {
             self.ticket_role(call)?;
-            let version = self.cx.state.read(|state| state.pins().pin(role).version);
+            let follows = self.cx.state.read(|state| state.pin(id).version);
             self.authenticate(self.pin_attempt(call, role, old, change.request)).await?;
-            let hash = self.hash_pin(role, new).await?;
-            self.put_pin(role, Some(hash), version, Some(change.request)).await?;
+            let hash = self.hash_pin(id, new).await?;
+            self.put_pin(
+                &call.who,
+                id,
+                PinChange::Set { hash: Some(hash), follows, by: Some(change.request) },
+            )
+            .await?;
         }
         if call.ticket.as_ref().is_none_or(|ticket| ticket.pin.is_none()) {
             return Ok(SlotAnswer::Done);
@@ -53,8 +64,8 @@ impl Logins {
     }
 
     /// True if this change was already made.
-    fn was_set_by(&self, role: Role, change: Change) -> bool {
-        self.cx.state.read(|state| state.pins().pin(role).by == Some(change.request))
+    fn was_set_by(&self, id: PinId, change: Change) -> bool {
+        self.cx.state.read(|state| state.pin(id).by == Some(change.request))
     }
 
     /// C_InitPIN: the security officer sets the user's PIN, which resets all counters of wrong PINs.
@@ -68,59 +79,90 @@ impl Logins {
             let text = "only the security officer sets the user's PIN: log in as CKU_SO first";
             return Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text));
         }
-        if !self.was_set_by(Role::User, change) {
-            let version = self.cx.state.read(|state| state.pins().pin(Role::User).version);
+        let id = (call.partition(), Role::User);
+        if !self.was_set_by(id, change) {
+            let follows = self.cx.state.read(|state| state.pin(id).version);
+            // A login with an old PIN sets no PIN.
+            call.ticket
+                .iter()
+                .try_for_each(|ticket| self.check_ticket(call, ticket, false))
+                .map_err(not_logged_in)?;
             let until = self.cx.clock.now() + call.time_left();
-            let hash = self.cx.run_until(until, Box::pin(self.hash_pin(Role::User, new))).await?;
-            self.put_pin(Role::User, Some(hash), version, Some(change.request)).await?;
+            let hash = self.cx.run_until(until, Box::pin(self.hash_pin(id, new))).await?;
+            self.put_pin(
+                &call.who,
+                id,
+                PinChange::Set { hash: Some(hash), follows, by: Some(change.request) },
+            )
+            .await?;
         }
         Ok(SlotAnswer::Done)
     }
 
-    async fn reencrypt_pin(&self, role: Role) -> ApiResult<()> {
-        let (pin, target) = self.cx.state.read(|state| {
-            // A member without the new envelope key could not check any login.
-            let target = state.writable_generation().filter(|_| state.is_generation_distributed());
-            (state.pins().pin(role).clone(), target)
-        });
-        let (Some(old), Some(target)) = (pin.hash, target) else { return Ok(()) };
-        if old.generation == target {
-            return Ok(());
-        }
-        let verifier = PinVerifier::open(&self.keys, role, &old).map_err(refused)?;
-        let hash = self.seal_pin(role, &verifier, target)?;
-        self.cx.propose_simple(Command::ReencryptPin { role, version: pin.version, hash }).await.map(|_| ())
-    }
-
-    async fn hash_pin(&self, role: Role, pin: &SecretBytes) -> ApiResult<PinHash> {
+    async fn hash_pin(&self, id: PinId, pin: &SecretBytes) -> ApiResult<PinHash> {
         let salt = random_bytes().map_err(internal)?;
         let pin = pin.clone();
         let verifier = self.hashing(move || PinVerifier::new(&pin, salt)).await?;
-        self.seal_pin(role, &verifier, self.keyring.writable_generation().await?)
+        self.seal_pin(id, &verifier, self.keyring.writable_generation().await?)
     }
 
-    fn seal_pin(&self, role: Role, verifier: &PinVerifier, generation: Generation) -> ApiResult<PinHash> {
+    pub(super) fn seal_pin(
+        &self,
+        id: PinId,
+        verifier: &PinVerifier,
+        generation: Generation,
+    ) -> ApiResult<PinHash> {
         let key = self.keyring.envelope_key(generation)?;
         let nonce = random_bytes().map_err(internal)?;
-        verifier.seal((generation, &key), role, nonce).map_err(refused)
+        verifier.seal((generation, &key), id, nonce).map_err(refused)
     }
 
-    async fn put_pin(
-        &self,
-        role: Role,
-        hash: Option<PinHash>,
-        follows: u32,
-        by: Option<RequestId>,
-    ) -> ApiResult<()> {
-        self.cx.propose_simple(Command::SetPin { role, hash, follows, by }).await.map(|_| ())
+    pub(super) async fn put_pin(&self, who: &Principal, id: PinId, change: PinChange) -> ApiResult<Answer> {
+        self.cx.propose_simple(self.pin_command(who, id, change)).await
     }
 
     /// An operator sets a PIN. Runs at the primary.
-    pub async fn set_pin(&self, role: Role, new: &SecretBytes) -> ApiResult<Answer> {
-        let version = self.cx.state.read(|state| state.pins().pin(role).version);
-        let hash = self.hash_pin(role, new).await?;
-        self.put_pin(role, Some(hash), version, None).await?;
-        Ok(Answer::Done)
+    pub async fn set_pin(&self, id: PinId, new: &SecretBytes) -> ApiResult<Answer> {
+        let follows = self.cx.state.read(|state| state.pin(id).version);
+        let hash = Some(self.hash_pin(id, new).await?);
+        self.put_pin(&Principal::operator(), id, PinChange::Set { hash, follows, by: None }).await
+    }
+
+    /// The same in a named partition. The old PIN stays valid for `seconds`.
+    pub async fn set_partition_pin(
+        &self,
+        name: &Name,
+        role: Role,
+        new: &SecretBytes,
+        seconds: u64,
+    ) -> ApiResult<Answer> {
+        pin::check_new(new).map_err(refused)?;
+        if seconds > limits::KEEP_OLD_PIN_MAX_SECONDS {
+            let text = "an old PIN is kept for at most a year: use a shorter --keep-old";
+            return Err(ApiError::new(FailureKind::BadRequest, text));
+        }
+        self.quorum.wait_read_index_with_retry().await?;
+        let found =
+            self.cx.state.read(|state| state.partition_named(name).map(|(partition, _)| (partition, role)));
+        let id = found.map_err(|missing| rejection_failure(&missing.into()))?;
+        if seconds == 0 || self.cx.state.read(|state| state.pin(id).hash.is_none()) {
+            return self.set_pin(id, new).await;
+        }
+        let (current, old) = self.valid_pins(id, true)?;
+        // A repeated request must not make the new PIN the old one.
+        let hash = if current.verifier.accepts(&self.derive_key(&current, new).await?) {
+            None
+        } else if old.is_some() {
+            let text = format!(
+                "the partition '{name}' still keeps an old {role} PIN, and cannot keep two. Nothing was changed. To \
+                 end the old one, set the current PIN again with --keep-old 1s. To end both, omit --keep-old"
+            );
+            return Err(ApiError::new(FailureKind::BadRequest, text));
+        } else {
+            Some(self.hash_pin(id, new).await?)
+        };
+        let change = PinChange::SetKeepingOld { hash, follows: current.version, seconds };
+        self.put_pin(&Principal::operator(), id, change).await
     }
 
     /// C_InitToken: deletes all objects and the user's PIN.
@@ -132,34 +174,18 @@ impl Logins {
         delete_objects: impl Future<Output = ApiResult<()>>,
     ) -> ApiResult<SlotAnswer> {
         if !self.cx.state.read(|state| state.options().allow_init_token) {
-            let text = "C_InitToken deletes every key of the group, which the option allow_init_token \
+            let text = "C_InitToken deletes every key of the token, which the option allow_init_token \
                         forbids: an operator allows it with 'keyraft option set allow_init_token true'";
             return Err(ApiError::pkcs11(CKR_FUNCTION_REJECTED, text));
         }
         self.authenticate(self.pin_attempt(call, Role::SecurityOfficer, so_pin, change.request)).await?;
-        if !self.was_set_by(Role::User, change) {
+        let id = (call.partition(), Role::User);
+        if !self.was_set_by(id, change) {
             delete_objects.await?;
-            let version = self.cx.state.read(|state| state.pins().pin(Role::User).version);
-            self.put_pin(Role::User, None, version, Some(change.request)).await?;
+            let follows = self.cx.state.read(|state| state.pin(id).version);
+            self.put_pin(&call.who, id, PinChange::Set { hash: None, follows, by: Some(change.request) })
+                .await?;
         }
         Ok(SlotAnswer::Done)
-    }
-
-    /// While this member is the primary, moves the hashes of the PINs to the current generation.
-    pub async fn reencrypt_pins_loop(self: Arc<Self>) {
-        let warnings = LogThrottle::default();
-        loop {
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
-            for role in [Role::User, Role::SecurityOfficer] {
-                // Other errors come from elections and concurrent changes, and end by themselves.
-                if self.cx.leads()
-                    && let Err(error @ ApiError { kind: FailureKind::Internal, .. }) =
-                        self.reencrypt_pin(role).await
-                    && warnings.should_log(role, self.cx.clock.now())
-                {
-                    warn!(code = Event::PinNotReencrypted.code(), %role, %error, "a PIN delays the rotation");
-                }
-            }
-        }
     }
 }

@@ -189,6 +189,7 @@ pub(super) fn assemble(
     tasks.spawn(processes.clone().update_peer_rosters());
     tasks.spawn(access.clone().certificate_loop());
     tasks.spawn(logins.clone().reencrypt_pins_loop());
+    tasks.spawn(logins.clone().expire_old_pins_loop());
     tasks.spawn(distributor.clone().maintain_process_tables());
     tasks.spawn(diagnostics.clone().monitor_leader());
     primary.spawn_tasks(tasks);

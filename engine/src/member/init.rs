@@ -9,7 +9,8 @@ use crate::transport::pki;
 use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{
-    ClusterEpoch, Generation, GroupId, MemberId, Options, RecoveryCopy, Release, Replication, Role,
+    ClusterEpoch, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release, Replication,
+    Role,
 };
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
@@ -74,8 +75,11 @@ fn pin_commands(group: &InitGroup, key: &EnvelopeKey) -> Result<Vec<Command>, St
     let configured = pins.into_iter().filter_map(|(role, pin)| Some((role, pin.as_ref()?)));
     configured
         .map(|(role, pin)| {
-            let hash =
-                Some(PinVerifier::new(pin, random()?)?.seal((FIRST_GENERATION, key), role, random()?)?);
+            let hash = Some(PinVerifier::new(pin, random()?)?.seal(
+                (FIRST_GENERATION, key),
+                (PartitionId::DEFAULT, role),
+                random()?,
+            )?);
             Ok(Command::SetPin { role, hash, follows: 0, by: None })
         })
         .collect()

@@ -25,7 +25,7 @@ fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
 
 impl Objects {
     pub fn slot_info(&self, call: &SlotCall) -> ApiResult<Box<SlotInfo>> {
-        let (user_pin, so_pin) = self.logins.pin_states(&call.who);
+        let (user_pin, so_pin) = self.logins.pin_states(&call.who, call.partition());
         let info = self.cx.state.read(|state| {
             let group = state.group()?;
             let shared = mechanisms::of_group(state);

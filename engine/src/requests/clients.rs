@@ -133,9 +133,11 @@ impl Dispatcher {
             ClientRequest::Check => self.diagnostics.check().await,
             ClientRequest::Slot(call) => self.objects.slot_here(&call).await,
             ClientRequest::Operator(call) => Box::pin(self.operator_call_here(*call)).await,
-            ClientRequest::SetPin { role, pin } => self.logins.set_pin(role, &pin).await,
-            ClientRequest::SetPartitionPin { .. } => {
-                Err(ApiError::new(FailureKind::Unsupported, "all partitions use the PINs of 'default'"))
+            ClientRequest::SetPin { role, pin } => {
+                self.logins.set_pin((PartitionId::DEFAULT, role), &pin).await
+            }
+            ClientRequest::SetPartitionPin { partition, role, pin, keep_old_seconds } => {
+                Box::pin(self.logins.set_partition_pin(&partition, role, &pin, keep_old_seconds)).await
             }
             ClientRequest::AddClient { name, signing_request, host_config } => {
                 self.access.add_client(name, &signing_request, host_config).await

@@ -6,10 +6,10 @@ use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes, seal_bytes};
 use argon2::{Algorithm, Argon2, Params, Version};
 use hmac::{Hmac, KeyInit, Mac};
 use keyraft_core::codec;
-use keyraft_core::domain::{Generation, RequestId, Role};
+use keyraft_core::domain::{Generation, PartitionId, RequestId, Role};
 use keyraft_core::limits::{PIN_MAX_BYTES, PIN_MIN_BYTES, TEXT_MAX_BYTES};
 use keyraft_protocol::SecretBytes;
-use keyraft_state::{AttemptTag, PinHash};
+use keyraft_state::{AttemptTag, PinHash, PinId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -96,18 +96,18 @@ impl PinVerifier {
     pub fn seal(
         &self,
         (generation, key): (Generation, &EnvelopeKey),
-        role: Role,
+        id: PinId,
         nonce: [u8; 12],
     ) -> Result<PinHash, PinError> {
         let clear = codec::encode_secret(self).map_err(|_| PinError::Hash)?;
-        let envelope = seal_bytes(key, envelope_context(role), &clear, nonce).map_err(|_| PinError::Hash)?;
+        let envelope = seal_bytes(key, &envelope_context(id), &clear, nonce).map_err(|_| PinError::Hash)?;
         Ok(PinHash { generation, envelope })
     }
 
     /// Decrypts the hash of a role's PIN.
-    pub fn open(keys: &EnvelopeKeys, role: Role, hash: &PinHash) -> Result<Self, PinError> {
+    pub fn open(keys: &EnvelopeKeys, id: PinId, hash: &PinHash) -> Result<Self, PinError> {
         let key = keys.get(hash.generation).ok_or(PinError::NoKey(hash.generation))?;
-        let clear = open_bytes(&key, envelope_context(role), &hash.envelope).map_err(|_| PinError::Hash)?;
+        let clear = open_bytes(&key, &envelope_context(id), &hash.envelope).map_err(|_| PinError::Hash)?;
         Self::decode(&clear).ok_or(PinError::Hash)
     }
 
@@ -166,12 +166,21 @@ impl CachedPin {
     }
 }
 
-/// Binds a hash to its role, so that the user's hash cannot replace the security officer's.
-fn envelope_context(role: Role) -> &'static [u8] {
-    match role {
+/// Binds a hash to its role and partition, so that it cannot replace another one.
+fn envelope_context((partition, role): PinId) -> Vec<u8> {
+    let label: &[u8] = match role {
         Role::User => b"keyraft user pin",
         Role::SecurityOfficer => b"keyraft so pin",
+    };
+    with_partition(label.to_vec(), partition)
+}
+
+/// Appends a partition's number. Hashes and tickets of `default` have none, so that older releases accept them.
+pub(super) fn with_partition(mut context: Vec<u8>, partition: PartitionId) -> Vec<u8> {
+    if !partition.is_default() {
+        context.extend(partition.0.to_be_bytes());
     }
+    context
 }
 
 fn hmac(key: &[u8; HASH_BYTES], parts: &[&[u8]]) -> Zeroizing<[u8; HASH_BYTES]> {
@@ -184,6 +193,8 @@ fn hmac(key: &[u8; HASH_BYTES], parts: &[&[u8]]) -> Zeroizing<[u8; HASH_BYTES]> 
 mod tests {
     use super::*;
     use keyraft_core::domain::{ClientId, LogIndex};
+
+    const USER: PinId = (PartitionId::DEFAULT, Role::User);
 
     fn pin(text: &[u8]) -> SecretBytes {
         SecretBytes(Zeroizing::new(text.to_vec()))
@@ -213,19 +224,21 @@ mod tests {
     #[test]
     fn pin_hash_needs_its_envelope_key_its_role_and_bounded_parameters() {
         let good = verifier(7);
-        let open = |verifier: &PinVerifier, key: u8, role| {
-            let hash = verifier.seal((Generation(1), &EnvelopeKey::from_bytes([1; 32])), Role::User, [0; 12]);
+        let open = |verifier: &PinVerifier, key: u8, id| {
+            let hash = verifier.seal((Generation(1), &EnvelopeKey::from_bytes([1; 32])), USER, [0; 12]);
             let keys = EnvelopeKeys::default();
             keys.insert(Generation(1), EnvelopeKey::from_bytes([key; 32]));
-            PinVerifier::open(&keys, role, &hash.expect("encrypts")).map(|opened| opened.salt)
+            PinVerifier::open(&keys, id, &hash.expect("encrypts")).map(|opened| opened.salt)
         };
-        assert_eq!(open(&good, 1, Role::User), Ok(good.salt));
-        assert_eq!(open(&good, 2, Role::User), Err(PinError::Hash));
-        assert_eq!(open(&good, 1, Role::SecurityOfficer), Err(PinError::Hash));
+        assert_eq!(open(&good, 1, USER), Ok(good.salt));
+        assert_eq!(open(&good, 2, USER), Err(PinError::Hash));
+        assert_eq!(open(&good, 1, (PartitionId::DEFAULT, Role::SecurityOfficer)), Err(PinError::Hash));
+        assert_eq!(open(&good, 1, (PartitionId(1), Role::User)), Err(PinError::Hash));
+        assert_eq!(envelope_context(USER), b"keyraft user pin");
         for costly in
             [PinVerifier { passes: 2000, ..good.clone() }, PinVerifier { memory_kib: u32::MAX, ..good }]
         {
-            assert_eq!(open(&costly, 1, Role::User), Err(PinError::Hash));
+            assert_eq!(open(&costly, 1, USER), Err(PinError::Hash));
         }
     }
 

@@ -6,10 +6,10 @@
 //! from what a member stores. Only a member that has missed a change of the PIN relies on the ticket's MAC, and
 //! only with the ticket key of its latest generation.
 
-use super::pin::{PinError, PinKey, PinVerifier};
+use super::pin::{PinError, PinKey, PinVerifier, with_partition};
 use crate::envelope::EnvelopeKeys;
 use keyraft_core::codec;
-use keyraft_core::domain::{ClusterEpoch, Generation, Principal};
+use keyraft_core::domain::{ClusterEpoch, Generation, PartitionId, Principal};
 use keyraft_protocol::{PinMark, PinProof, Ticket};
 use keyraft_state::Pin;
 use subtle::ConstantTimeEq;
@@ -45,12 +45,13 @@ pub enum TicketError {
 /// Adds the proof of a PIN to a ticket.
 pub fn with_proof(
     keys: &EnvelopeKeys,
+    partition: PartitionId,
     ticket: Ticket,
     mark: PinMark,
     verifier: &PinVerifier,
     key: &PinKey,
 ) -> Result<Ticket, TicketError> {
-    let fields = encode_fields(&ticket, mark)?;
+    let fields = encode_fields(partition, &ticket, mark)?;
     let masked_key = verifier.mask(key, &[TICKET_INFO, &fields]);
     let (_, mac) = mac(keys, &fields, &masked_key)?;
     Ok(Ticket { pin: Some(PinProof { mark, masked_key, mac }), ..ticket })
@@ -63,7 +64,7 @@ pub fn check(
     keys: &EnvelopeKeys,
     exposed: Option<Generation>,
     epoch: ClusterEpoch,
-    current: &Pin,
+    (partition, current): (PartitionId, &Pin),
     ticket: &Ticket,
     who: &Principal,
 ) -> Result<(), TicketError> {
@@ -71,13 +72,14 @@ pub fn check(
         return Err(TicketError::OtherClient);
     }
     let proof = ticket.pin.as_ref().ok_or(TicketError::PinRequired)?;
-    let fields = encode_fields(ticket, proof.mark)?;
+    let fields = encode_fields(partition, ticket, proof.mark)?;
     if proof.mark.epoch == epoch && proof.mark.version > current.version {
         let (generation, expected) = mac(keys, &fields, &proof.masked_key)?;
         let is_issued = Some(generation) > exposed && bool::from(expected.ct_eq(&proof.mac));
         return is_issued.then_some(()).ok_or(TicketError::UnknownPin);
     }
-    let verifier = PinVerifier::open(keys, ticket.role, current.hash.as_ref().ok_or(TicketError::OldPin)?)?;
+    let verifier =
+        PinVerifier::open(keys, (partition, ticket.role), current.hash.as_ref().ok_or(TicketError::OldPin)?)?;
     match verifier.unmask(&proof.masked_key, &[TICKET_INFO, &fields]) {
         Some(_) => Ok(()),
         None if proof.mark == (PinMark { epoch, version: current.version }) => Err(TicketError::Forged),
@@ -87,17 +89,23 @@ pub fn check(
 
 /// Moves an accepted ticket to the latest ticket key. One whose PIN this member could not check stays as it is,
 /// so that a forged ticket cannot outlast a rotation.
-pub fn renew(keys: &EnvelopeKeys, current: &Pin, ticket: &Ticket) -> Result<Ticket, TicketError> {
+pub fn renew(
+    keys: &EnvelopeKeys,
+    (partition, current): (PartitionId, &Pin),
+    ticket: &Ticket,
+) -> Result<Ticket, TicketError> {
     let mut renewed = ticket.clone();
     if let Some(proof) = renewed.pin.as_mut().filter(|proof| proof.mark.version <= current.version) {
-        let fields = encode_fields(ticket, proof.mark)?;
+        let fields = encode_fields(partition, ticket, proof.mark)?;
         (_, proof.mac) = mac(keys, &fields, &proof.masked_key)?;
     }
     Ok(renewed)
 }
 
-fn encode_fields(ticket: &Ticket, mark: PinMark) -> Result<Vec<u8>, TicketError> {
-    codec::encode(&(ticket.client, &ticket.who, ticket.role, mark)).map_err(|_| TicketError::NoKey)
+fn encode_fields(partition: PartitionId, ticket: &Ticket, mark: PinMark) -> Result<Vec<u8>, TicketError> {
+    let fields =
+        codec::encode(&(ticket.client, &ticket.who, ticket.role, mark)).map_err(|_| TicketError::NoKey)?;
+    Ok(with_partition(fields, partition))
 }
 
 /// The MAC with the latest ticket key, and its generation.
@@ -124,31 +132,43 @@ mod tests {
     struct Member {
         keys: EnvelopeKeys,
         epoch: ClusterEpoch,
+        partition: PartitionId,
         pin: Pin,
         verifier: PinVerifier,
     }
 
     impl Member {
         fn new(generation: u8, version: u32, pin: &str) -> Self {
+            Self::new_in(PartitionId::DEFAULT, generation, version, pin)
+        }
+
+        fn new_in(partition: PartitionId, generation: u8, version: u32, pin: &str) -> Self {
             let (key, generation) =
                 (EnvelopeKey::from_bytes([generation; 32]), Generation(generation.into()));
             let verifier = PinVerifier::new(&secret(pin), [7; 16]).expect("hashes");
-            let hash = verifier.seal((generation, &key), Role::User, [0; 12]).expect("encrypts");
+            let hash = verifier.seal((generation, &key), (partition, Role::User), [0; 12]).expect("encrypts");
             let keys = EnvelopeKeys::default();
             keys.insert(generation, key);
-            Self { keys, epoch: EPOCH, pin: Pin { hash: Some(hash), version, by: None }, verifier }
+            Self { keys, epoch: EPOCH, partition, pin: Pin { hash: Some(hash), version, by: None }, verifier }
         }
 
         fn issue(&self, version: u32, pin: &str) -> Ticket {
             let client = ClientId { born: LogIndex(3), nonce: 4 };
             let ticket = Ticket { client, who: Principal("uid:5".into()), role: Role::User, pin: None };
             let key = self.verifier.derive_key(&secret(pin)).expect("hashes");
-            with_proof(&self.keys, ticket, PinMark { epoch: EPOCH, version }, &self.verifier, &key)
-                .expect("is issued")
+            with_proof(
+                &self.keys,
+                self.partition,
+                ticket,
+                PinMark { epoch: EPOCH, version },
+                &self.verifier,
+                &key,
+            )
+            .expect("is issued")
         }
 
         fn check(&self, ticket: &Ticket) -> Result<(), TicketError> {
-            check(&self.keys, None, self.epoch, &self.pin, ticket, &ticket.who)
+            check(&self.keys, None, self.epoch, (self.partition, &self.pin), ticket, &ticket.who)
         }
     }
 
@@ -160,7 +180,7 @@ mod tests {
         assert_eq!(format!("{good:?}"), format!("Ticket {{ who: {:?}, role: User, .. }}", good.who));
         let other = Principal("uid:6".into());
         assert_eq!(
-            check(&member.keys, None, EPOCH, &member.pin, &good, &other),
+            check(&member.keys, None, EPOCH, (member.partition, &member.pin), &good, &other),
             Err(TicketError::OtherClient)
         );
         let changes: [fn(&mut Ticket); 7] = [
@@ -176,6 +196,22 @@ mod tests {
             let mut bad = good.clone();
             change(&mut bad);
             assert!(member.check(&bad).is_err());
+        }
+    }
+
+    #[test]
+    fn ticket_is_worthless_in_another_partition_even_with_the_same_pin_and_salt() {
+        let members = [0, 1, 2].map(|id| Member::new_in(PartitionId(id), 1, 1, "1234"));
+        for issuer in &members {
+            for (version, refusal) in [(1, TicketError::Forged), (2, TicketError::UnknownPin)] {
+                let ticket = issuer.issue(version, "1234");
+                for member in &members {
+                    assert_eq!(
+                        member.check(&ticket).err(),
+                        (member.partition != issuer.partition).then_some(refusal)
+                    );
+                }
+            }
         }
     }
 
@@ -197,7 +233,7 @@ mod tests {
         assert_eq!(Member::new(2, 1, "older").check(&ticket), Ok(()), "it has missed the new PIN");
         assert_eq!(Member::new(1, 1, "older").check(&ticket), Err(TicketError::UnknownPin));
         assert_eq!(Member::new(2, 3, "newer").check(&ticket), Err(TicketError::OldPin));
-        assert_eq!(renew(&later.keys, &later.pin, &ticket), Ok(later.issue(2, "1234")));
+        assert_eq!(renew(&later.keys, (later.partition, &later.pin), &ticket), Ok(later.issue(2, "1234")));
     }
 
     #[test]
@@ -205,11 +241,17 @@ mod tests {
         let member = Member::new(1, 1, "1234");
         let (current, future) = (member.issue(1, "a guess"), member.issue(2, "a guess"));
         assert_eq!(member.check(&current), Err(TicketError::Forged));
-        let after_removal =
-            check(&member.keys, Some(Generation(1)), EPOCH, &member.pin, &future, &future.who);
+        let after_removal = check(
+            &member.keys,
+            Some(Generation(1)),
+            EPOCH,
+            (member.partition, &member.pin),
+            &future,
+            &future.who,
+        );
         assert_eq!(after_removal, Err(TicketError::UnknownPin));
         member.keys.insert(Generation(2), EnvelopeKey::from_bytes([2; 32]));
-        let renewed = renew(&member.keys, &member.pin, &future).expect("has a key");
+        let renewed = renew(&member.keys, (member.partition, &member.pin), &future).expect("has a key");
         assert_eq!(member.check(&renewed), Err(TicketError::UnknownPin));
     }
 }

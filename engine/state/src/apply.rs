@@ -1,6 +1,8 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
-use super::{Author, Command, CommandResult, Effects, LeaveReason, ObjectChange, Refusal, Rejection, State};
+use super::{
+    Author, Command, CommandResult, Effects, LeaveReason, ObjectChange, PinChange, Refusal, Rejection, State,
+};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, PartitionId};
 use keyraft_core::limits::TEXT_MAX_BYTES;
@@ -81,9 +83,20 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::AgeKept { since, elapsed_ms } => Ok(state.age_kept(since, elapsed_ms)),
         Command::SetOption(option) => state.set_option(index, option),
-        Command::SetPin { role, hash, follows, by } => {
-            hash.iter().try_for_each(|hash| state.check_writable(hash.generation))?;
-            state.pins.set(role, hash, follows, by)
+        Command::SetPin { role, hash, follows, by } => state.change_pin(
+            index,
+            in_default().who,
+            (PartitionId::DEFAULT, role),
+            PinChange::Set { hash, follows, by },
+        ),
+        Command::ChangePin { author, role, change } => {
+            let sets = matches!(change, PinChange::Set { .. } | PinChange::SetKeepingOld { .. });
+            state.check_role(
+                &author.who,
+                author.partition,
+                if sets { ClientRole::Officer } else { ClientRole::User },
+            )?;
+            state.change_pin(index, author.who, (author.partition, role), change)
         }
         Command::ReencryptPin { role, version, hash } => {
             state.check_writable(hash.generation)?;

@@ -1,7 +1,7 @@
 //! The commands in the log, and their results. The order of the variants is the log format: add new ones at
 //! the end, never behind a cfg. tests/scripts/format shows the bytes.
 
-use super::pins::{AttemptTag, PinHash};
+use super::pins::{AttemptTag, PinChange, PinHash};
 use super::rejection::Rejection;
 use super::rotation_change::{RotationChange, Smk};
 use keyraft_core::clock::UnixMillis;
@@ -284,9 +284,18 @@ pub enum Command {
         /// The time since then, by a monotonic clock.
         elapsed_ms: u64,
     },
+    /// From feature level 4, it takes the place of SetPin, ReencryptPin, CountPinAttempt and ClearPin.
+    ChangePin {
+        /// Who makes the change or the attempt, and where.
+        author: Author,
+        /// Whose PIN it is.
+        role: Role,
+        /// The change.
+        change: PinChange,
+    },
 }
 
-/// Who changes objects, and in which partition. Its role is checked when the change is applied.
+/// Who changes objects or PINs, and in which partition. Its role is checked when the change is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
     /// The client, or an operator.
@@ -388,6 +397,9 @@ impl fmt::Display for Command {
                 write!(f, "CountPinAttempt {who} {role} {attempt}")
             }
             Self::ReencryptPin { role, hash, .. } => write!(f, "ReencryptPin {role} {}", hash.generation),
+            Self::ChangePin { author, role, .. } => {
+                write!(f, "ChangePin {role} in {} by {}", author.partition, author.who)
+            }
             Self::ClearPin { who, role } => write!(f, "ClearPin {who} {role}"),
             Self::Replace { request, object }
             | Self::ChangeObjects { request, change: ObjectChange::Replace(object), .. } => {

@@ -1,8 +1,8 @@
 //! The group's feature level: which commands its members may use.
 
 use super::apply::Applied;
-use super::{Author, Command, Effects, ObjectChange, Rejection, RequestContext, State};
-use keyraft_core::domain::{FeatureLevel, ManagementChange, Release};
+use super::{Author, Command, Effects, ObjectChange, PinChange, Rejection, RequestContext, State};
+use keyraft_core::domain::{FeatureLevel, ManagementChange, Release, Role};
 
 impl State {
     /// The group's feature level.
@@ -54,6 +54,20 @@ impl Command {
         }
     }
 
+    /// The command for a change to a PIN in a group at this level.
+    pub fn of_pin(level: FeatureLevel, author: Author, role: Role, change: PinChange) -> Self {
+        let is_older = level < FeatureLevel::PARTITIONS && author.partition.is_default();
+        match change {
+            PinChange::Set { hash, follows, by } if is_older => Self::SetPin { role, hash, follows, by },
+            PinChange::Reencrypt(version, hash) if is_older => Self::ReencryptPin { role, version, hash },
+            PinChange::CountAttempt(attempt, tag) if is_older => {
+                Self::CountPinAttempt { who: author.who, role, attempt, tag }
+            }
+            PinChange::ClearAttempts if is_older => Self::ClearPin { who: author.who, role },
+            change => Self::ChangePin { author, role, change },
+        }
+    }
+
     /// The level that the group needs before this command is proposed. Members below it cannot decode the
     /// command. A new variant, also of a type within a command, gets the level of the next release.
     pub fn feature_level(&self) -> FeatureLevel {
@@ -68,8 +82,9 @@ impl Command {
             Self::Manage { change, .. } if matches!(**change, ManagementChange::Partition(..)) => {
                 FeatureLevel::PARTITIONS
             }
-            Self::ChangeObjects { .. } => FeatureLevel::PARTITIONS,
-            Self::AgeKept { .. } => FeatureLevel::PARTITIONS,
+            Self::AgeKept { .. } | Self::ChangePin { .. } | Self::ChangeObjects { .. } => {
+                FeatureLevel::PARTITIONS
+            }
             Self::Bootstrap(_)
             | Self::Invite { .. }
             | Self::RemoveMember { .. }

@@ -30,6 +30,7 @@ mod management; // host configurations, bindings and operators
 mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
 mod objects; // objects
+mod partition_pins; // the PINs of all partitions, and old PINs
 mod partition_rejection; // why a change in a partition is rejected
 mod partitions; // partitions and their objects
 pub mod pins; // PINs, and counters of wrong ones
@@ -59,9 +60,10 @@ pub use fencing::Fence;
 pub use grants::Grants;
 pub use kept::KeptObject;
 pub use management_rejection::ManagementRejection;
+pub use partition_pins::{OldPin, PinId};
 pub use partition_rejection::PartitionRejection;
 pub use partitions::{Partition, Placement};
-pub use pins::{AttemptTag, Pin, PinHash, Pins};
+pub use pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
 pub use quotas::{QuotaExceeded, Quotas};
 pub use rejection::Rejection;
 pub use requests::RequestTable;

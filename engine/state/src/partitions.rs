@@ -4,6 +4,7 @@
 //! `placed` is the sum of its placements.
 
 use super::apply::malformed;
+use super::partition_pins::PartitionPins;
 use super::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{
@@ -63,6 +64,7 @@ pub struct Placement {
 pub(super) struct Partitions {
     #[serde(deserialize_with = "shared::map")]
     pub(super) all: OrdMap<PartitionId, Partition>,
+    pub(super) pins: PartitionPins,
     last: PartitionId,
     #[serde(deserialize_with = "shared::map")]
     placements: OrdMap<ObjectId, Placement>,
@@ -77,6 +79,7 @@ impl Default for Partitions {
         let default = Partition::new(PartitionId::DEFAULT_NAME.parse().expect("is a valid name"));
         Self {
             all: OrdMap::unit(PartitionId::DEFAULT, default),
+            pins: PartitionPins::default(),
             last: PartitionId::DEFAULT,
             placements: OrdMap::new(),
             grants: Grants::default(),
@@ -103,6 +106,12 @@ impl State {
     pub fn partition_named(&self, name: &Name) -> Result<(PartitionId, &Partition), PartitionRejection> {
         let found = self.partitions().find(|(_, partition)| partition.name == *name);
         found.ok_or_else(|| PartitionRejection::NoSuchPartition(name.clone()))
+    }
+
+    /// A partition in logs: its name, or its number if it does not exist. None for `default`.
+    pub fn shown_partition(&self, id: PartitionId) -> Option<String> {
+        (!id.is_default())
+            .then(|| self.partition(id).map_or_else(|| format!("#{id}"), |found| found.name.to_string()))
     }
 
     /// The label of a partition's token.
@@ -354,6 +363,7 @@ impl State {
             return Err(PartitionRejection::KeepsDeleted(name, kept).into());
         }
         self.partitions.all.remove(&id);
+        self.partitions.pins.forget_partition(id);
         self.partitions.grants.forget_partition(id);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The virtual token's PINs, and the counters of wrong PINs. An attempt is counted before the PIN is checked,
+//! A partition's PINs, and the counters of wrong PINs. An attempt is counted before the PIN is checked,
 //! so that neither a crash nor a change of the primary loses it. Each client has its own counter, so that
 //! no client can lock out another one.
 
@@ -21,7 +21,7 @@ pub struct PinHash {
 }
 
 impl PinHash {
-    fn check(&self) -> Result<(), Rejection> {
+    pub(super) fn check(&self) -> Result<(), Rejection> {
         if self.envelope.sealed.is_empty() || self.envelope.sealed.len() > TEXT_MAX_BYTES {
             return Err(malformed("the PIN's hash is empty or too long"));
         }
@@ -48,6 +48,39 @@ pub struct Pin {
     pub version: u32,
     /// The application's request that set it.
     pub by: Option<RequestId>,
+}
+
+/// A change to one PIN of a partition, or to its counters. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PinChange {
+    /// Sets or removes it, and ends an old PIN.
+    Set {
+        /// The new hash.
+        hash: Option<PinHash>,
+        /// The version that it replaces.
+        follows: u32,
+        /// The application's request.
+        by: Option<RequestId>,
+    },
+    /// Sets it, and keeps the one that it replaces as the old PIN.
+    SetKeepingOld {
+        /// The new hash. None if the PIN is the current one: an old PIN then stays, for the new time.
+        hash: Option<PinHash>,
+        /// The version that it replaces.
+        follows: u32,
+        /// How long the old PIN stays valid.
+        seconds: u64,
+    },
+    /// Subtracts the seconds that have passed since an entry from the old PIN's time, and ends it if none is left.
+    CountDown(LogIndex, u64),
+    /// Stores the hash of the current or old PIN with this version under another generation.
+    Reencrypt(u32, PinHash),
+    /// Counts an attempt of the author.
+    CountAttempt(RequestId, AttemptTag),
+    /// The author has sent the current PIN, which resets its counter.
+    ClearAttempts,
+    /// The author has sent the old PIN. If that reset its counter, it could guess the new one without a limit.
+    ForgetAttempt(RequestId),
 }
 
 /// A client's wrong PINs since its last successful login: at most [`PIN_TRIES_MAX`].
@@ -124,9 +157,13 @@ impl Pins {
         let next = pin.version.checked_add(1).filter(|_| pin.version == follows);
         let version = next.ok_or(Rejection::PinChanged(role))?;
         *pin = Pin { hash, version, by };
+        self.unlock_all(role);
+        Ok(Effects::default())
+    }
+
+    pub(super) fn unlock_all(&mut self, role: Role) {
         let other_roles = self.tries.iter().filter(|((_, other), _)| *other != role);
         self.tries = other_roles.map(|(key, row)| (key.clone(), row.clone())).collect();
-        Ok(Effects::default())
     }
 
     pub(super) fn count_attempt(
@@ -161,6 +198,15 @@ impl Pins {
     pub(super) fn clear(&mut self, who: Principal, role: Role) -> Effects {
         self.tries.remove(&(who, role));
         Effects::default()
+    }
+
+    pub(super) fn forget_attempt(&mut self, who: Principal, role: Role, attempt: RequestId) {
+        let key = (who, role);
+        let Some(mut row) = self.tries.remove(&key) else { return };
+        row.attempts.retain(|(counted, _)| *counted != attempt);
+        if !row.attempts.is_empty() {
+            self.tries.insert(key, row);
+        }
     }
 
     fn pin_mut(&mut self, role: Role) -> &mut Pin {

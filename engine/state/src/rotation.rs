@@ -93,6 +93,7 @@ impl State {
     /// True if anything in the state is encrypted under a generation. Reads all objects.
     pub fn uses_generation(&self, generation: Generation) -> bool {
         self.authority().is_some_and(|authority| authority.generation == generation)
+            || self.partitions.pins.uses_generation(generation)
             || self.pins.uses_generation(generation)
             || self.contents().any(|content| content.generation == generation)
     }

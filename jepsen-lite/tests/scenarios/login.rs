@@ -6,13 +6,16 @@ use cryptoki_sys::{
     CKR_FUNCTION_REJECTED, CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN,
     CKR_USER_PIN_NOT_INITIALIZED,
 };
-use keyraft_core::domain::GroupOption;
+use keyraft_core::domain::{
+    ClientRole, GroupOption, ManagementChange, PartitionChange, PartitionId, PartitionSettings,
+};
 use keyraft_core::limits::*;
 use keyraft_engine::member::InitGroup;
 use keyraft_jepsen_lite::sim::parts::PIN;
 use keyraft_protocol::{
-    ClientRequest, FailureKind, Principal, Role, SlotAnswer, SlotCall, SlotRequest, Ticket,
+    ClientRequest, FailureKind, ManagementRequest, Principal, Role, SlotAnswer, SlotCall, SlotRequest, Ticket,
 };
+use std::time::Duration;
 
 fn login(group: &mut Group, at: usize, pin: &'static str, attempt: u32) -> Result<Ticket, u64> {
     group.run(group.socket(at).login(Role::User, pin, attempt.into()))
@@ -133,5 +136,91 @@ fn pins_are_changed_and_the_token_is_reinitialized() {
         group.assert_keys(&[]);
         let after = group.status(0);
         assert_eq!((after.user_pin, after.so_pin), (false, true));
+    });
+}
+
+fn set_pin(partition: &str, role: Role, pin: &str, keep_old_seconds: u64) -> ClientRequest {
+    let partition = partition.parse().expect("is a name");
+    ClientRequest::SetPartitionPin { partition, role, pin: secret(pin), keep_old_seconds }
+}
+
+fn retire_generation(group: &mut Group) {
+    let after = group.status(0).smk.current;
+    group.call(0, ClientRequest::RotateSmk { after }).expect("rotates");
+    group.wait_until(|group| group.status(0).smk.generations.iter().all(|row| row.generation > after));
+}
+
+#[test]
+fn each_partition_has_its_own_pins_counters_and_logins() {
+    scenario(3, |group| {
+        let grant = PartitionChange::Grant(Principal::of_user(0), ClientRole::Officer);
+        for (sequence, change) in [(1, PartitionChange::Create(PartitionSettings::default())), (2, grant)] {
+            let change = ManagementChange::Partition("ca".parse().expect("is a name"), change);
+            let request = ManagementRequest::Change { id: change_id(sequence), change };
+            group.call(0, ClientRequest::Management(Box::new(request))).expect("is changed");
+        }
+        let in_ca = |group: &mut Group, call| {
+            group.slot(0, SlotCall { slot: PartitionId(1).into(), ..call }).map_err(|failure| failure.ckr())
+        };
+        let renew = |ticket| first_attempt(Some(ticket), SlotRequest::Renew);
+        let of_default = login(group, 0, PIN, 3).expect("logs in");
+        assert_eq!(in_ca(group, login_call(PIN, 4)).err(), Some(CKR_USER_PIN_NOT_INITIALIZED));
+        group.change(set_pin("ca", Role::User, PIN, 0));
+        let Ok(SlotAnswer::Ticket(of_ca)) = in_ca(group, login_call(PIN, 5)) else { panic!("no login") };
+        assert_eq!(in_ca(group, renew(&of_default)).err(), Some(CKR_USER_NOT_LOGGED_IN));
+        assert_eq!(send(group, Some(&of_ca), SlotRequest::Renew), Err(CKR_USER_NOT_LOGGED_IN));
+
+        assert_eq!(in_ca(group, login_call("wrong", 6)).err(), Some(CKR_PIN_INCORRECT));
+        let Ok(SlotAnswer::Info(info)) = in_ca(group, first_attempt(None, SlotRequest::Info)) else {
+            panic!("no info")
+        };
+        assert_eq!((info.user_pin.tries, wrong_pins(group)), (1, 0));
+
+        group.change(set_pin("ca", Role::User, "second", KEEP_OLD_PIN_MAX_SECONDS));
+        retire_generation(group);
+        in_ca(group, renew(&of_ca)).expect("the old hash has survived");
+        let change =
+            SlotRequest::SetPin { change: change_id(7), old: secret("second"), new: secret("third") };
+        in_ca(group, first_attempt(None, change)).expect("is set");
+        assert_eq!(in_ca(group, renew(&of_ca)).err(), Some(CKR_USER_NOT_LOGGED_IN));
+        assert_eq!(send(group, Some(&of_default), SlotRequest::Renew), Ok(()));
+    });
+}
+
+#[test]
+fn old_pin_logs_in_until_its_time_ends_and_sets_no_pin() {
+    scenario(3, |group| {
+        let before = login(group, 0, PIN, 1).expect("logs in");
+        group.change(set_pin("default", Role::SecurityOfficer, "officer", 0));
+        group.change(set_pin("default", Role::SecurityOfficer, "successor", 40));
+        (0..2).for_each(|_| group.change(set_pin("default", Role::User, "second", 40)));
+        let end = group.now() + Duration::from_secs(40);
+        let third = group.call(0, set_pin("default", Role::User, "third", 40));
+        assert_eq!(third.expect_err("would end the first").kind, FailureKind::BadRequest);
+
+        let change = SlotRequest::SetPin { change: change_id(2), old: secret(PIN), new: secret("third") };
+        assert_eq!(send(group, Some(&before), change), Err(CKR_PIN_INCORRECT));
+        assert_eq!(login(group, 1, "wrong", 3), Err(CKR_PIN_INCORRECT));
+        let during = login(group, 1, PIN, 4).expect("logs in");
+        assert_eq!(wrong_pins(group), 2, "each counts once, and the old PIN resets nothing");
+        let new = login(group, 1, "second", 5).expect("logs in");
+
+        let officer = group.run(group.socket(1).login(Role::SecurityOfficer, "officer", 6)).expect("logs in");
+        let init = SlotRequest::InitPin { change: change_id(7), pin: secret("third") };
+        assert_eq!(send(group, Some(&officer), init), Err(CKR_USER_NOT_LOGGED_IN));
+        assert_eq!(send(group, Some(&officer), SlotRequest::Renew), Ok(()));
+        group.change(ClientRequest::SetPin { role: Role::SecurityOfficer, pin: secret("last") });
+        assert_eq!(send(group, Some(&officer), SlotRequest::Renew), Err(CKR_USER_NOT_LOGGED_IN));
+
+        group.advance(Duration::from_secs(10));
+        group.kill(0);
+        let renewals = |group: &mut Group| {
+            [&before, &during, &new].map(|ticket| send(group, Some(ticket), SlotRequest::Renew).err())
+        };
+        group.advance(end.saturating_sub(group.now() + Duration::from_secs(2)));
+        assert_eq!(renewals(group), [None; 3]);
+        group.advance(Duration::from_secs(4));
+        assert_eq!(renewals(group), [Some(CKR_USER_NOT_LOGGED_IN), Some(CKR_USER_NOT_LOGGED_IN), None]);
+        assert_eq!(login(group, 1, PIN, 8), Err(CKR_PIN_INCORRECT));
     });
 }

@@ -4,6 +4,7 @@ use super::quotas::QuotaCommand;
 use clap::{Args, Subcommand, ValueEnum};
 use keyraft_core::domain::{ApplicationName, LoginMethod, Name};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The PINs that applications use to log in to the group. Members store only hashes of them.
 #[derive(Debug, Args)]
@@ -31,7 +32,7 @@ pub struct GroupPins {
 /// Commands for the group's PINs.
 #[derive(Debug, Subcommand)]
 pub enum PinCommand {
-    /// Set a PIN. All logins with the old PIN end, and all clients are unlocked
+    /// Set a PIN. All clients are unlocked. Without --keep-old, all logins with the old PIN end
     Set(PinSet),
 }
 
@@ -42,6 +43,12 @@ pub struct PinSet {
     /// Role
     #[arg(long, value_enum)]
     pub role: PinRole,
+    /// Partition, if not 'default'
+    #[arg(long, value_name = "NAME")]
+    pub partition: Option<Name>,
+    /// Keep the old PIN and its logins valid for this time, such as 24h
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    pub keep_old: Option<Duration>,
     /// File (mode 600) with the new PIN
     #[arg(long, value_name = "FILE", group = "pin")]
     pub pin_file: Option<PathBuf>,

@@ -10,9 +10,11 @@ use crate::member_client::Requests;
 use crate::option_warning::option_warning;
 use crate::output::{self, CommandOutput, DependencyView, Risks};
 use crate::secret;
-use keyraft_core::clock::Clock;
+use crate::time_format::format_utc;
+use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{
-    DirectChanges, GroupOption, OPTIONS, ObjectId, PartialKeys, Role, ServiceMode, ServingRole, WeakKeys,
+    DirectChanges, GroupOption, Name, OPTIONS, ObjectId, PartialKeys, PartitionId, Role, ServiceMode,
+    ServingRole, WeakKeys,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
@@ -240,8 +242,32 @@ pub(super) async fn pin(client: Requests<'_>, command: &PinCommand) -> Result<Co
             CommandError::usage("no PIN was specified", "use --pin-file, --pin-env or --pin-credential")
         })?;
     let pin = crate::engine::group_pin(&source, secret::SecretPurpose::NewPin)?;
-    client.change(ClientRequest::SetPin { role, pin }).await?;
-    Ok(CommandOutput::done(format!("the {name} PIN was set")))
+    let default: Name = PartitionId::DEFAULT_NAME.parse().expect("is a valid name");
+    let other = options.partition.clone().filter(|partition| *partition != default);
+    let place =
+        other.as_ref().map(|partition| format!(" of the partition '{partition}'")).unwrap_or_default();
+    let has_space = pin.0.starts_with(b" ") || pin.0.ends_with(b" ");
+    let note = if has_space { ", including the space at its beginning or end" } else { "" };
+    let done = format!("the {name} PIN{place} was set{note}");
+    let keep_old_seconds =
+        u64::try_from(options.keep_old.unwrap_or_default().as_millis().div_ceil(1000)).unwrap_or(u64::MAX);
+    // Groups below feature level 4 know only the first request.
+    let request = if other.is_none() && keep_old_seconds == 0 {
+        ClientRequest::SetPin { role, pin }
+    } else {
+        ClientRequest::SetPartitionPin { partition: other.unwrap_or(default), role, pin, keep_old_seconds }
+    };
+    client.change(request).await?;
+    if keep_old_seconds == 0 {
+        return Ok(CommandOutput::done(done));
+    }
+    let until = format_utc(UnixMillis(Clock.unix().0.saturating_add(keep_old_seconds.saturating_mul(1000))));
+    let mut output = CommandOutput::done(format!(
+        "{done}. An old PIN and its logins stay valid until about {until}: before then, give all applications the new \
+         PIN, and restart them"
+    ));
+    output.json["old_pin_until"] = json!(until);
+    Ok(output)
 }
 
 /// The consequence of an option that its name does not reveal.

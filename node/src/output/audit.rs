@@ -51,6 +51,7 @@ pub fn cef_line(record: &Record) -> String {
         ("cs3", "mechanism", record.mechanism.clone()),
         ("cs4", "executed_by", record.executed_by.clone()),
         ("cs5", "prev", Some(record.prev.clone())),
+        ("cs6", "partition", record.partition.clone()),
     ];
     let field = |key: &str, value: Option<String>| Some(format!("{key}={}", escape(&value?, '=')));
     let standard = standard.map(|(key, value)| field(key, value));

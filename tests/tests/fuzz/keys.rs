@@ -10,7 +10,8 @@ use cryptoki_sys::{CKK_ML_KEM, CKP_ML_KEM_512};
 use keyraft_core::codec;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ClonedKey, CloningKey,
-    EnvelopeContent, GroupId, KeyAlgorithm, Mechanism, ObjectClass, ParameterSet, SessionObjectId,
+    EnvelopeContent, GroupId, KeyAlgorithm, Mechanism, ObjectClass, ParameterSet, PartitionId,
+    SessionObjectId,
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use keyraft_core::limits::FRAME_MAX_BYTES;
@@ -193,14 +194,21 @@ fn login_tickets() {
     let verifier = pin::PinVerifier::new(&secret(b"1234"), [7; 16]).expect("hashes");
     let key = verifier.derive_key(&secret(b"1234")).expect("hashes");
     let mark = ticket().pin.expect("has a proof").mark;
-    let valid = tickets::with_proof(&keys, ticket(), mark, &verifier, &key).expect("creates");
-    let hash = verifier.seal((GENERATION, &keys.get(GENERATION).expect("a key")), Role::User, [1; 12]);
+    let valid =
+        tickets::with_proof(&keys, PartitionId::DEFAULT, ticket(), mark, &verifier, &key).expect("creates");
+    let hash = verifier.seal(
+        (GENERATION, &keys.get(GENERATION).expect("a key")),
+        (PartitionId::DEFAULT, Role::User),
+        [1; 12],
+    );
     let current = Pin { hash: Some(hash.expect("encrypts")), version: mark.version, by: None };
     let without_mac =
         |t: &Ticket| (t.client, t.who.clone(), t.role, t.pin.map(|pin| (pin.mark, pin.masked_key)));
     fuzz(vec![bytes(&valid)], |bytes| {
         let Ok(ticket) = codec::decode::<Ticket>(bytes, FRAME_MAX_BYTES) else { return false };
-        let accepts = |pin: &Pin| tickets::check(&keys, None, mark.epoch, pin, &ticket, &ticket.who).is_ok();
+        let accepts = |pin: &Pin| {
+            tickets::check(&keys, None, mark.epoch, (PartitionId::DEFAULT, pin), &ticket, &ticket.who).is_ok()
+        };
         assert_eq!(accepts(&current), without_mac(&ticket) == without_mac(&valid), "by its proof");
         assert_eq!(accepts(&Pin::default()), ticket == valid, "by its MAC");
         reads::<Ticket>(bytes)

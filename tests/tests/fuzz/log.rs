@@ -3,12 +3,12 @@
 use crate::run::fuzz;
 use crate::samples::{bytes, envelope, golden, reads};
 use keyraft_core::codec;
-use keyraft_core::domain::{ContentKey, Generation, LogIndex, ObjectId, Version};
+use keyraft_core::domain::{ContentKey, Generation, LogIndex, ObjectId, PartitionId, Role, Version};
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_engine::fuzz_api;
 use keyraft_state::raft::{Entry, LogId, Vote};
 use keyraft_state::store::Checkpoint;
-use keyraft_state::{Author, Command, CommandResult, ObjectChange, State};
+use keyraft_state::{Author, Command, CommandResult, ObjectChange, PinChange, State};
 
 /// An encoded entry: term 5, this index, and a command.
 pub fn entry(index: u64, command: &[u8]) -> Vec<u8> {
@@ -58,7 +58,18 @@ pub fn checkpoint() -> Vec<u8> {
 #[test]
 fn commands_and_their_effects() {
     let before = state();
-    fuzz([golden("commands.txt"), commands_of_kept_objects()].concat(), |bytes| {
+    let pin_changes = [
+        PinChange::SetKeepingOld { hash: None, follows: 1, seconds: 60 },
+        PinChange::CountDown(LogIndex(9), 60),
+    ];
+    let of_pins = pin_changes.map(|change| {
+        bytes(&Command::ChangePin {
+            author: Author::operator(PartitionId::DEFAULT),
+            role: Role::User,
+            change,
+        })
+    });
+    fuzz([golden("commands.txt"), commands_of_kept_objects(), of_pins.into()].concat(), |bytes| {
         let Ok(command) = codec::decode::<Command>(bytes, FRAME_MAX_BYTES) else { return false };
         for mut state in [State::default(), before.clone()] {
             let next = LogIndex(state.applied().0 + 1);

@@ -181,6 +181,12 @@ pub fn client_requests() -> Vec<ClientRequest> {
         ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(FOREIGN)),
         key_export(),
         ClientRequest::Coverage { after: None },
+        ClientRequest::SetPartitionPin {
+            partition: "ca".parse().expect("is a name"),
+            role: keyraft_protocol::Role::User,
+            pin: secret(b"1234"),
+            keep_old_seconds: 86_400,
+        },
         ClientRequest::Callers,
         ClientRequest::FixedMember,
         ClientRequest::DependentApplications,

@@ -1,14 +1,16 @@
 //! The audit log: what it records, changes to its files, crashes, and a full disk.
 
 use data_encoding::HEXLOWER;
-use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId};
+use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::audit::{self, Outcome, Record};
 use keyraft_node::exit::Exit;
-use keyraft_protocol::{FailureKind, Role};
+use keyraft_node::member_client::MemberClient;
+use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::PIN;
+use keyraft_tests::commands::run_json;
 use keyraft_tests::disk::TestDisk;
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
@@ -76,6 +78,45 @@ async fn requests_are_recorded_and_changes_to_the_files_are_found() {
     logins_changes_and_uses_are_recorded(&group).await;
     idle_group_writes_nothing(&group).await;
     cut_reordered_and_edited_files_are_found(&mut group).await;
+}
+
+#[tokio::test]
+async fn records_name_their_partition_and_refused_calls_are_recorded_once() {
+    let group = Group::form(&[Embedded]).await;
+    let (socket, who) = (&group.members[0].socket, format!("uid:{}", rustix::process::geteuid().as_raw()));
+    let key = create_at(socket, "root", P256).await.expect("creates");
+    write_private(&group.path("ca-pin"), PIN);
+    run_json(&group, "partition create ca --pin-file ca-pin --so-pin-file ca-pin").await;
+    let set = run_json(&group, "pin set --partition ca --role user --pin-file ca-pin --keep-old 1h").await;
+    assert!(set["old_pin_until"].is_string(), "{set}");
+    run_json(&group, "key move root --to ca").await;
+    for number in 1..=5 {
+        let call = SlotCall {
+            slot: PartitionId(number).into(),
+            ..SlotCall::new(SlotRequest::Read(key.token_object()))
+        };
+        socket.call(ClientRequest::Slot(Box::new(call)), STEP_LIMIT).await.expect_err("has no grant");
+    }
+    run_json(&group, &format!("client grant {who} --partition ca --role user")).await;
+    assert_eq!(wait_for_record(&group, &who, "access", Outcome::Refused).await, 1);
+
+    let all = records(&group, 0).await;
+    assert_eq!(find(&all, "access", Outcome::Refused).partition.as_deref(), Some("ca"));
+    for action in ["partition create", "pin set", "client grant"] {
+        assert!(
+            all.iter().any(|record| record.action == action && record.partition.as_deref() == Some("ca"))
+        );
+    }
+    assert_eq!(find(&all, "client grant", Outcome::Ok).detail, Some(format!("{who} as user")));
+    let moved = find(&all, "key move", Outcome::Ok);
+    assert_eq!(
+        [&moved.partition, &moved.label, &moved.detail].map(Option::as_deref),
+        [None, Some("root"), Some("to ca")]
+    );
+    assert!(moved.objects.contains(&key.token_object()));
+    assert!(export(&group, 0, &["--format", "syslog"]).await.contains("cs6Label=partition cs6=ca"));
+    run_json(&group, "audit verify").await;
+    assert!(run_json(&group, "explain").await.to_string().contains("read in ca"));
 }
 
 async fn logins_changes_and_uses_are_recorded(group: &Group) {

@@ -9,7 +9,8 @@ use keyraft_client::{CallError, Connection, Credentials};
 use keyraft_core::clock::Clock;
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ClientId, ClusterEpoch, LogIndex, ObjectId, Principal, RequestId,
+    AttributeType as A, AttributeValue as V, ClientId, ClusterEpoch, LogIndex, ObjectId, PartitionId,
+    Principal, RequestId,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::{CONNECTIONS_EACH_APPLICATION_MAX, PIN_TRIES_MAX};
@@ -324,7 +325,7 @@ async fn steal_pin_hash(member: &Member) -> (EnvelopeKeys, PinVerifier) {
     let store: Arc<dyn Store> = store;
     let state = read_surviving_log(&mut log, &store).await.expect("is read").state;
     let hash = state.pins().pin(Role::User).hash.as_ref().expect("is set");
-    let verifier = PinVerifier::open(&keys, Role::User, hash).expect("is decrypted");
+    let verifier = PinVerifier::open(&keys, (PartitionId::DEFAULT, Role::User), hash).expect("is decrypted");
     (keys, verifier)
 }
 
@@ -356,7 +357,10 @@ async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() 
         let ticket = Ticket { client: change().request.client, who, role: Role::User, pin: None };
         let (mark, key) =
             (PinMark { epoch: ClusterEpoch(1), version }, verifier.derive_key(&secret(pin)).expect("hashes"));
-        Some(with_proof(&keys, ticket, mark, &verifier, &key).expect("has the old ticket key"))
+        Some(
+            with_proof(&keys, PartitionId::DEFAULT, ticket, mark, &verifier, &key)
+                .expect("has the old ticket key"),
+        )
     };
 
     run_json(&group, "member remove m3").await;

@@ -92,6 +92,24 @@ impl PartitionChange {
         }
     }
 
+    /// Its parameters other than objects, for audit records.
+    pub fn detail(&self) -> String {
+        match self {
+            Self::Create(settings) | Self::Set(settings) => {
+                let keep = settings.keep_deleted_seconds.map(|seconds| format!("keep-deleted {seconds} s"));
+                let quotas = settings.quotas.iter().map(|(resource, quota)| match *quota {
+                    super::UNLIMITED => format!("{resource} unlimited"),
+                    quota => format!("{resource} {quota}"),
+                });
+                keep.into_iter().chain(quotas).collect::<Vec<_>>().join(", ")
+            }
+            Self::Grant(client, role) => format!("{client} as {role}"),
+            Self::Revoke(client) => client.to_string(),
+            Self::Move(_, to) => format!("to {to}"),
+            Self::Delete | Self::Protect(_) | Self::Unprotect(_) | Self::Purge(_) => String::new(),
+        }
+    }
+
     /// The objects that it names.
     pub fn objects(&self) -> &[ObjectId] {
         match self {

@@ -9,6 +9,10 @@ pub const PARTITIONS_MAX: usize = 2048;
 pub const PARTITION_ID_MAX: u32 = 0xff_ffff;
 /// A partition's name, which is also its token's label in CK_TOKEN_INFO.
 pub const PARTITION_NAME_MAX_BYTES: usize = 32;
+/// The longest time for which a replaced PIN stays valid, seconds: a year.
+pub const KEEP_OLD_PIN_MAX_SECONDS: u64 = 366 * 86_400;
+/// How often the rest of that time is written to the log, seconds. A restart of the primary can add this much.
+pub const OLD_PIN_COUNTDOWN_SECONDS: u64 = 600;
 /// Grants of all clients together.
 pub const GRANTS_MAX: usize = 32_768;
 /// Users of sockets whose grants were changed.

@@ -10,7 +10,7 @@ use crate::telemetry::{
 };
 use dependent_applications::DependentConnections;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{MemberId, ObjectId, Principal, UseKind};
+use keyraft_core::domain::{MemberId, ObjectId, PartitionId, Principal, UseKind};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -34,6 +34,7 @@ pub(crate) struct OperationInfo {
     mechanism: Option<u64>,
     object: Option<ObjectId>,
     tries: u8,
+    partition: PartitionId,
 }
 
 /// A recorded operation.
@@ -56,11 +57,19 @@ pub(crate) struct RunningOperation<'a> {
 
 /// The recorded properties of a request. None for requests that only read the status.
 pub(crate) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
-    let info =
-        |kind: Kind, object| OperationInfo { kind, name: kind.label(), mechanism: None, object, tries: 1 };
+    let info = |kind: Kind, object| OperationInfo {
+        kind,
+        name: kind.label(),
+        mechanism: None,
+        object,
+        tries: 1,
+        partition: PartitionId::DEFAULT,
+    };
     Some(match request {
         ClientRequest::Slot(call) => slot_call_info(call),
-        ClientRequest::Operator(call) => slot_request_info(&call.request),
+        ClientRequest::Operator(call) => {
+            OperationInfo { partition: call.at.partition, ..slot_request_info(&call.request) }
+        }
         ClientRequest::SetPin { .. } | ClientRequest::SetPartitionPin { .. } => info(Kind::Pin, None),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
         _ => OperationInfo { name: request.info().command?, ..info(Kind::Admin, None) },
@@ -69,7 +78,11 @@ pub(crate) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
 
 /// The recorded properties of a call to the virtual slot by an application.
 pub(crate) fn slot_call_info(call: &SlotCall) -> OperationInfo {
-    OperationInfo { tries: call.tries.max(1), ..slot_request_info(&call.request) }
+    OperationInfo {
+        tries: call.tries.max(1),
+        partition: call.partition(),
+        ..slot_request_info(&call.request)
+    }
 }
 
 fn slot_request_info(request: &SlotRequest) -> OperationInfo {
@@ -110,7 +123,14 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         }
         _ => kind.label(),
     };
-    OperationInfo { kind, name, mechanism: request.mechanism(), object, tries: 1 }
+    OperationInfo {
+        kind,
+        name,
+        mechanism: request.mechanism(),
+        object,
+        tries: 1,
+        partition: PartitionId::DEFAULT,
+    }
 }
 
 fn creation_kind(by: &CreateMethod) -> Kind {
@@ -240,7 +260,7 @@ impl OperationLog {
         let operation = LoggedOperation { at, client, info, by, duration, failure };
         // It is normal that a standby member sends a client to another member.
         let is_error = result.as_ref().is_err_and(|failure| failure.kind != FailureKind::Standby);
-        let error = is_error.then(|| operation.clone().into_row(self.cx.me));
+        let error = is_error.then(|| operation.clone().into_row(&self.cx));
         self.clients.lock().record(&operation.client.0, at, error);
         self.recent_operations.push(operation);
     }
@@ -251,7 +271,7 @@ impl OperationLog {
         let is_selected =
             |operation: &LoggedOperation| client.is_none_or(|name| is_called(&operation.client, name));
         let rows = self.recent_operations.last(last, is_selected).into_iter();
-        rows.map(|operation| operation.into_row(self.cx.me)).collect()
+        rows.map(|operation| operation.into_row(&self.cx)).collect()
     }
 
     /// This member's recent activity.
@@ -289,15 +309,17 @@ impl OperationLog {
 }
 
 impl LoggedOperation {
-    fn into_row(self, received_by: MemberId) -> Operation {
+    fn into_row(self, cx: &Context) -> Operation {
+        let (name, partition) =
+            (self.info.name, cx.state.read(|state| state.shown_partition(self.info.partition)));
         let (code, reason) = self.failure.unwrap_or_default();
         Operation {
             at: self.at,
             client: self.client.0,
-            kind: self.info.name.to_string(),
+            kind: partition.map_or_else(|| name.into(), |partition| format!("{name} in {partition}")),
             mechanism: self.info.mechanism,
             object: self.info.object,
-            received_by,
+            received_by: cx.me,
             by: self.by,
             tries: self.info.tries,
             micros: u64::try_from(self.duration.as_micros()).unwrap_or(u64::MAX),
