@@ -33,6 +33,8 @@ pub struct RequestInfo {
     pub command: Option<&'static str>,
     /// The action and the detail of its audit record. The member describes calls about objects itself.
     pub audit: Option<(&'static str, String)>,
+    /// The partition of that record, if the request names it by its number.
+    pub partition: PartitionId,
 }
 
 /// The kinds of clients. What one may do within a partition depends on its grant.
@@ -170,7 +172,7 @@ impl ClientRequest {
             Self::KeyRestore(step) => match &**step {
                 KeyRestoreRequest::Prepare(_) => row(Primary, Nothing),
                 KeyRestoreRequest::Create { partition, .. } => {
-                    change().audited("backup restore", format!("into partition {partition}"))
+                    change().audited("backup restore", "").in_partition(*partition)
                 }
             }
             .since(FeatureLevel::PARTITIONS),
@@ -234,6 +236,7 @@ fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
         level: FeatureLevel::FIRST,
         command: None,
         audit: None,
+        partition: PartitionId::DEFAULT,
     }
 }
 
@@ -311,9 +314,7 @@ impl RequestInfo {
     }
 
     fn in_partition(self, partition: PartitionId) -> Self {
-        let audit =
-            self.audit.map(|(action, detail)| (action, format!("{detail} into partition {partition}")));
-        Self { audit, level: FeatureLevel::PARTITIONS, ..self }
+        Self { partition, ..self.since(FeatureLevel::PARTITIONS) }
     }
 
     fn since(self, level: FeatureLevel) -> Self {

@@ -293,7 +293,13 @@ impl AuditLog {
     /// Describes a request with the names that this member knows.
     fn describe(&self, request: &ClientRequest, uses: bool) -> Option<(Class, Record)> {
         let (class, mut record) = audit::describe_request(request, uses)?;
-        record.partition = record.partition.or_else(|| self.shown_partition(called_partition(request)));
+        let partition = match (request, record.objects.first()) {
+            (ClientRequest::KeyCopy(_), Some(exported)) => {
+                self.cx.state.read(|state| state.placement(*exported).partition)
+            }
+            _ => called_partition(request),
+        };
+        record.partition = record.partition.or_else(|| self.shown_partition(partition));
         if partition_change(request).is_some() {
             let entries = record.objects.iter().filter_map(|object| self.index.entry(*object));
             let mut labels: Vec<_> = entries.map(|entry| format!("'{}'", entry.label)).collect();

@@ -69,7 +69,7 @@ pub fn called_partition(request: &ClientRequest) -> PartitionId {
     } else if let ClientRequest::Operator(call) = request {
         call.at.partition
     } else {
-        PartitionId::DEFAULT
+        request.info().partition
     }
 }
 
