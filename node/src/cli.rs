@@ -14,6 +14,7 @@ mod member_roles; // roles and recovery of members
 mod migrate; // `migrate`
 mod names; // names in place of ids
 mod operators; // `operator` and `settings`
+mod partitions; // `partition`
 mod pins; // applications and their PINs
 mod quotas; // quotas of clients
 mod setup; // `setup`
@@ -38,6 +39,7 @@ pub use keys::{
 pub use migrate::Migrate;
 pub use names::MemberName;
 pub use operators::{OperatorCommand, SettingsCommand};
+pub use partitions::{PartitionCommand, PartitionOptions};
 pub use pins::{ClientCommand, GroupPins, PinCommand, PinRole, PinSet};
 pub use quotas::{QuotaCommand, QuotaTarget};
 pub use setup::Setup;
@@ -168,12 +170,15 @@ fn host_and_port(text: &str) -> Result<String, &'static str> {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make this machine a member of a new or an existing group: write its configuration and secrets, start it,
-    /// and configure the machine's applications. Asks on a terminal without --new-group and --join
+    /// Make this machine a member of a new, an existing or a restored group: write its configuration and secrets, start it,
+    /// and configure the machine's applications. Asks on a terminal without --new-group, --join and --restore
     Setup(Box<Setup>),
     /// Create the configured token for 'setup', with the security officer's PIN from standard input
     #[command(hide = true)]
     SetupToken,
+    /// Restore the backup on standard input for 'setup', with the secrets from the environment
+    #[command(hide = true)]
+    SetupRestore,
     /// Create a group with this machine's token as its first member
     Init(Init),
     /// Print an invitation for one new member
@@ -203,6 +208,9 @@ pub enum Command {
     /// Set the PINs that applications use to log in to the group
     #[command(subcommand)]
     Pin(PinCommand),
+    /// Manage partitions, which separate the keys of applications
+    #[command(subcommand)]
+    Partition(PartitionCommand),
     /// Manage applications
     #[command(subcommand)]
     Client(ClientCommand),

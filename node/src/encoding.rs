@@ -141,6 +141,14 @@ pub fn from_pem(text: &[u8]) -> Option<(String, Vec<u8>)> {
     Some((block.type_label().to_string(), der))
 }
 
+/// Percent-encodes a part of a URI.
+pub(crate) fn percent_encode(text: &str, kept: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c) || kept.contains(c);
+    text.bytes()
+        .map(|byte| if is_plain(byte.into()) { char::from(byte).into() } else { format!("%{byte:02X}") })
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

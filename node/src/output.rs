@@ -10,6 +10,7 @@ mod key_adoption; // `key adopt`
 mod key_lists; // lists of existing and deleted objects
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
+mod partitions; // partitions, clients and their grants
 mod quotas; // quotas of clients
 mod smk; // `smk status`
 mod status; // `status`
@@ -28,6 +29,7 @@ pub use key_lists::{
 };
 pub use member_state::{recovery_json, recovery_text, synchronized, with_refused_keys};
 pub use operations::operations;
+pub use partitions::{changed_grants, clients, created_partition, partition, partitions, token_uri};
 pub use quotas::quotas;
 pub use smk::smk;
 pub use status::{Risks, SingleMember, status, status_exit, status_with_risks};
@@ -38,7 +40,7 @@ use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, Fingerprint, KeyAlgorithm, Name, OPTIONS, ObjectClass,
     OptionValue,
 };
-use keyraft_protocol::{ClientRow, CoverageRow, CoverageState, GroupStatus, ObjectRow};
+use keyraft_protocol::{CoverageRow, CoverageState, GroupStatus, ObjectRow};
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 use table::{name_value_table, table};
@@ -100,31 +102,6 @@ pub fn client_config(sockets: &[PathBuf]) -> CommandOutput {
     let text = ClientFile::of_sockets(sockets).to_toml().trim_end().to_string();
     let names: Vec<String> = sockets.iter().map(|path| path.display().to_string()).collect();
     CommandOutput { text, json: json!({"group": [{"sockets": names}]}) }
-}
-
-/// `client list`.
-pub fn clients(clients: &[ClientRow]) -> CommandOutput {
-    let rows = clients.iter().map(|row| {
-        vec![
-            row.name.to_string(),
-            row.host_config.clone().map_or("-".into(), String::from),
-            row.login.to_string(),
-            hex(&row.tls.0),
-        ]
-    });
-    let json: Vec<Value> = clients
-        .iter()
-        .map(|row| {
-            let (login, key) = (row.login.to_string(), hex(&row.tls.0));
-            json!({"client": row.name, "host_config": row.host_config, "login": login, "key": key})
-        })
-        .collect();
-    let text = if clients.is_empty() {
-        "no client has a certificate: 'keyraft client add' creates one".into()
-    } else {
-        table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY SHA-256"], rows)
-    };
-    CommandOutput { text, json: json!({"clients": json}) }
 }
 
 /// `operator list`.

@@ -101,6 +101,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Dashboard(options) => runtime(false)?
             .block_on(async { crate::dashboard::run(connect(cli).await?, options, cli.global.json).await }),
         Command::SetupToken => engine::create_first_token(&prepare_offline_command(cli)?),
+        Command::SetupRestore => setup::restore_member(&prepare_offline_command(cli)?, &runtime(true)?),
         Command::Setup(options) => setup::run(cli, options, runtime(false)?),
         Command::Invite { life, with_secrets: true } => invite_with_secrets(cli, *life),
         Command::Manuals { dir } => manuals::write(dir),
@@ -172,6 +173,7 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             | Command::Join(_)
             | Command::Setup(_)
             | Command::SetupToken
+            | Command::SetupRestore
             | Command::Invite { with_secrets: true, .. }
             | Command::ForceQuorum(_)
             | Command::Migrate(_)
@@ -458,7 +460,8 @@ fn run_join<T>(
 fn restore_backup(cli: &Cli, options: &BackupRestore) -> Result<(), CommandError> {
     let config = prepare_offline_command(cli)?;
     let so_pin = new_token_so_pin(&options.token)?;
-    let restore = command::backup::restore(&config, options, so_pin.as_ref().map(|pin| pin.as_str()));
+    let verify = || command::backup::verify(&options.file, &options.recovery_key);
+    let restore = command::backup::restore(&config, verify, so_pin.as_ref().map(|pin| pin.as_str()));
     print(cli, &runtime(true)?.block_on(restore)?)
 }
 

@@ -33,6 +33,8 @@ pub enum SecretPurpose {
     GroupSoPin,
     /// The new PIN for `pin set`.
     NewPin,
+    /// The security officer's PIN for `partition create`.
+    PartitionSoPin,
     /// The private recovery key, for `recover`.
     RecoveryKey,
     /// The user PIN of an existing token, for `setup`.
@@ -55,7 +57,7 @@ impl SecretPurpose {
             Self::DevicePin => "pin-source of token.pin_key".into(),
             Self::DomainSecret => format!("domain.secret_{kind}"),
             Self::AddedDomainSecret => format!("--secret-{kind}"),
-            Self::NewTokenSoPin => format!("--so-pin-{kind}"),
+            Self::NewTokenSoPin | Self::PartitionSoPin => format!("--so-pin-{kind}"),
             Self::GroupPin => format!("--group-pin-{kind}"),
             Self::GroupSoPin => format!("--group-so-pin-{kind}"),
             Self::NewPin => format!("--pin-{kind}"),

@@ -12,6 +12,8 @@ mod ports;
 mod post_quantum;
 #[path = "../../tests/src/root.rs"]
 mod root;
+#[path = "commands/setup.rs"]
+mod setup;
 #[path = "commands/two_members.rs"]
 mod two_members;
 
@@ -112,8 +114,12 @@ impl Member {
 
     /// Starts the member, and waits until a change is possible and `check` finds nothing.
     fn serve(&mut self) {
+        self.serve_with(self.command("serve"));
+    }
+
+    fn serve_with(&mut self, mut command: Command) {
         let log = fs::File::create(self.path("log")).expect("creates a log");
-        let child = self.command("serve").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
         self.child = Some(child.expect("starts"));
         let start = now();
         while !self.is_ready() {

@@ -3,8 +3,8 @@
 use super::failure::{ApiError, FailureKind};
 use super::slot::Change;
 use keyraft_core::domain::{
-    ApplicationName, Fingerprint, GroupId, HostConfig, LoginMethod, ManagementChange, MemberId, Name,
-    Options, Principal, QuotaUsage, Resource, Server,
+    ApplicationName, Certification, Fingerprint, GroupId, HostConfig, LoginMethod, ManagementChange,
+    MemberId, Name, Options, Principal, QuotaUsage, Resource, Server,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -45,6 +45,17 @@ pub enum ManagementRequest {
     },
     /// Like Operators, but only the read-only ones. Needs feature level 4.
     ReadOnlyOperators,
+    /// Signs a certificate, and lists its key with [`ManagementChange::Certify`]. Needs feature level 4.
+    Certify {
+        /// Repeating the request with the same id executes it once.
+        id: Change,
+        /// The client or operator.
+        name: Name,
+        /// A certificate request with its new TLS key (PKCS#10 DER), without a subject.
+        signing_request: Vec<u8>,
+        /// What the key is for.
+        purpose: Certification,
+    },
 }
 
 /// An application in `client list`.

@@ -131,6 +131,15 @@ impl ClientRequest {
                         .since(FeatureLevel::PARTITIONS)
                 }
                 ManagementRequest::Partitions => diagnostic().since(FeatureLevel::PARTITIONS),
+                ManagementRequest::Certify { name, purpose, .. } => change()
+                    .audited(purpose.label(), format!("{name}: {purpose:?}"))
+                    .since(FeatureLevel::PARTITIONS),
+                ManagementRequest::Change {
+                    change: change @ (ManagementChange::Certify(..) | ManagementChange::RevokeOldKeys(_)),
+                    ..
+                } => row(Primary, Modification)
+                    .audited(change.label(), format!("{change:?}"))
+                    .since(FeatureLevel::PARTITIONS),
                 ManagementRequest::Change { change, .. } => row(Primary, Modification)
                     .audited(change.label(), format!("{change:?}"))
                     .shown_as(command_of(change)),

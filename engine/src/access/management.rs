@@ -5,7 +5,9 @@ use super::partitions::partition_rows;
 use crate::context::{rejection_failure, unexpected};
 use crate::transport::pki;
 use crate::transport::pki::{OperatorSubject, PkiError};
-use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, ManagementChange, Name, Principal};
+use keyraft_core::domain::{
+    ApplicationName, Certification, Fingerprint, GroupId, ManagementChange, Name, Principal,
+};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -38,6 +40,19 @@ impl Access {
     pub async fn execute_management(&self, request: ManagementRequest) -> ApiResult<Answer> {
         match request {
             ManagementRequest::Change { id, change } => self.propose_management_change(id, change).await,
+            ManagementRequest::Certify { id, name, signing_request, purpose } => {
+                let (sign, holder): (Sign, _) = match purpose {
+                    Certification::AddClient { .. } | Certification::ReplaceClient { .. } => {
+                        (pki::sign_application, "a client")
+                    }
+                    Certification::ReplaceOperator => (pki::sign_operator, "an operator"),
+                };
+                let (tls, certified) = self.certify_caller(sign, &name, &signing_request)?;
+                self.propose_management_change(id, ManagementChange::Certify(name.clone(), tls, purpose))
+                    .await?;
+                info!(code = Event::ClientCertified.code(), %name, "{holder} has a certificate");
+                Ok(certified)
+            }
             ManagementRequest::Settings => {
                 self.quorum.wait_read_index_with_retry().await?;
                 Ok(Answer::Settings(Box::new(self.cx.state.read(|state| settings(self.cx.group, state)))))
@@ -107,8 +122,13 @@ impl Access {
 
     async fn propose_management_change(&self, id: Change, change: ManagementChange) -> ApiResult<Answer> {
         let request = self.keyring.request_context(id.request, id.watermark, &change)?;
-        // A revoked grant, a move and a protection hold at every member that serves, once they are answered.
-        let waits = matches!(change, ManagementChange::Partition(..));
+        // A revoked grant or key, a move and a protection hold at every member that serves, once they are answered.
+        let waits = matches!(
+            change,
+            ManagementChange::Partition(..)
+                | ManagementChange::Certify(..)
+                | ManagementChange::RevokeOldKeys(_)
+        );
         let command = Command::Manage { request, change: Box::new(change) };
         match self.cx.propose(command).await? {
             CommandResult::Request(RequestState::Applied) if waits => {

@@ -88,10 +88,10 @@ impl Context {
         self.state.read(roster_of)
     }
 
-    /// The key of a client's certificate. None for users of the socket and for operators.
+    /// The key of a client's first certificate, which identifies an owner. None for users of the socket and for operators.
     pub fn certificate_of(&self, who: &Principal) -> Option<Fingerprint> {
         let name = who.application()?;
-        self.state.read(|state| state.applications().key_of(&name))
+        self.state.read(|state| state.first_key_of(&name))
     }
 
     /// True if the client's connection is sufficient for this role.

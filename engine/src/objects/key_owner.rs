@@ -23,7 +23,9 @@ impl Objects {
     ) -> ApiResult<ObjectSource> {
         key_owner::check_feature_level(self.cx.feature_level())?;
         let owner = self.cx.state.read(|state| {
-            let (name, tls) = state.applications().all().find(|(_, tls)| Some(*tls) == caller.certificate)?;
+            let tls = caller.certificate?;
+            let (name, _) =
+                state.applications().all().find(|(name, _)| state.first_key_of(name) == Some(tls))?;
             Some(key_owner::value(name, tls))
         });
         let mut template = template.clone();
@@ -90,11 +92,10 @@ impl Objects {
         client: &ApplicationName,
     ) -> ApiResult<EnvelopeContent> {
         key_owner::check_feature_level(self.cx.feature_level())?;
-        let certificate =
-            self.cx.state.read(|state| state.applications().key_of(client)).ok_or_else(|| {
-                let text = format!("there is no client '{client}': see 'keyraft client list'");
-                ApiError::new(FailureKind::Refused, text)
-            })?;
+        let certificate = self.cx.state.read(|state| state.first_key_of(client)).ok_or_else(|| {
+            let text = format!("there is no client '{client}': see 'keyraft client list'");
+            ApiError::new(FailureKind::Refused, text)
+        })?;
         let mut record = key_owner::release(name.object, &old.record, key_owner::value(client, certificate))?;
         let Some(key) = old.wrapped.as_ref().filter(|_| !record.flag(A::SENSITIVE)) else {
             return Ok(EnvelopeContent { record, wrapped: old.wrapped });

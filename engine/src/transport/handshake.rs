@@ -88,13 +88,13 @@ pub(super) fn removed(subject: &CertSubject) -> ApiError {
         ),
         CertSubject::Operator(identity) => format!(
             "the operator '{}' with this certificate is not one that this member knows: if it was removed, \
-             it needs a new certificate from 'keyraft operator add'",
+             it needs a new certificate from 'keyraft operator add', with --replace if the name is still listed",
             identity.name
         ),
         CertSubject::Application(identity) => format!(
             "the client '{}' with this certificate is not one that this member knows: if it was removed, \
-             let an operator add it again with 'keyraft client add'; if it has just been added, this member \
-             will learn of it",
+             let an operator add it again with 'keyraft client add', with --replace if the name is still listed; \
+             if it has just been added, this member will learn of it",
             identity.name
         ),
     })

@@ -1,5 +1,5 @@
 //! The owner of a registered key: the only client that gets its value, in clear or wrapped. It is identified by the key
-//! of its certificate, because a name can be given to another client.
+//! of its first certificate, because a name can be given to another client.
 
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID,

@@ -12,6 +12,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applications(#[serde(deserialize_with = "shared::map")] OrdMap<ApplicationName, Fingerprint>);
 
+/// The earlier TLS keys of an application that has got a new one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OldKeys {
+    /// The one with which it was added.
+    pub first: Fingerprint,
+    /// Those that are still accepted, the oldest first.
+    pub valid: Vec<Fingerprint>,
+}
+
 impl Applications {
     /// True if the application is listed with this TLS key.
     pub fn has(&self, name: &ApplicationName, tls: Fingerprint) -> bool {

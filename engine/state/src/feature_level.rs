@@ -79,7 +79,14 @@ impl Command {
             Self::Manage { change, .. } if matches!(**change, ManagementChange::ForgetMember(_)) => {
                 FeatureLevel::THIRD
             }
-            Self::Manage { change, .. } if matches!(**change, ManagementChange::Partition(..)) => {
+            Self::Manage { change, .. }
+                if matches!(
+                    **change,
+                    ManagementChange::Partition(..)
+                        | ManagementChange::Certify(..)
+                        | ManagementChange::RevokeOldKeys(_)
+                ) =>
+            {
                 FeatureLevel::PARTITIONS
             }
             Self::AgeKept { .. } | Self::ChangePin { .. } | Self::ChangeObjects { .. } => {

@@ -13,6 +13,7 @@ mod apply; // applies a command
 mod authority; // rotation of the CA
 mod backups; // the last backup
 mod carry_over; // a state from another format
+mod certification; // new TLS keys of clients and operators
 mod cloning; // groups without an SMK
 pub mod command; // commands and their results
 mod deleted; // restores, purges and expires deleted objects

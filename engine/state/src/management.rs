@@ -51,6 +51,7 @@ impl State {
         self.access.certificate_logins.remove(&client);
         self.quotas.reset(Some(&client));
         self.partitions.grants.forget_client(&client);
+        self.partitions.old_client_keys.remove(&name);
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
@@ -91,6 +92,8 @@ impl State {
             ManagementChange::PutHostConfig { name, config } => self.put_host_config(name, config),
             ManagementChange::EditHostConfig { name, edit } => self.edit_host_config(name, edit),
             ManagementChange::Partition(name, change) => self.change_partition(index, name, change),
+            ManagementChange::Certify(name, tls, purpose) => self.certify(index, name, tls, purpose),
+            ManagementChange::RevokeOldKeys(name) => self.revoke_old_keys(name),
             ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
             ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
             ManagementChange::SetLogin { client, method } => self.set_login_method(client, method),

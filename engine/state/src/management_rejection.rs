@@ -33,7 +33,8 @@ pub enum ManagementRejection {
     NoSuchOperator(Name),
     /// The name is in use with another key.
     #[error(
-        "an operator '{0}' already exists: use another name, or remove it with 'keyraft operator remove {0}'"
+        "an operator '{0}' already exists: use another name, or give it a new folder with 'keyraft operator add {0} \
+         --replace --out FOLDER'"
     )]
     OperatorExists(Name),
     /// There are too many operators.

@@ -3,6 +3,7 @@
 //! Invariants: `default` always exists. Every placement and every grant names an existing partition. A partition's
 //! `placed` is the sum of its placements.
 
+use super::applications::OldKeys;
 use super::apply::malformed;
 use super::partition_pins::PartitionPins;
 use super::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State, shared};
@@ -72,6 +73,8 @@ pub(super) struct Partitions {
     /// The operators that only list what the partitions hold. All others are officers of each.
     #[serde(deserialize_with = "shared::set")]
     pub(super) read_only_operators: imbl::OrdSet<Name>,
+    #[serde(deserialize_with = "shared::map")]
+    pub(super) old_client_keys: OrdMap<Name, OldKeys>,
 }
 
 impl Default for Partitions {
@@ -84,6 +87,7 @@ impl Default for Partitions {
             placements: OrdMap::new(),
             grants: Grants::default(),
             read_only_operators: imbl::OrdSet::new(),
+            old_client_keys: OrdMap::new(),
         }
     }
 }

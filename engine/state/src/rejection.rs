@@ -88,7 +88,9 @@ pub enum Rejection {
     #[error("the object was changed in the meantime, to version {0}")]
     Superseded(Version),
     /// The name is in use with another key, or the key with another name.
-    #[error("a client '{0}' already exists: use another name, or remove it with 'keyraft client remove {0}'")]
+    #[error(
+        "a client '{0}' already exists: use another name, or give it a new folder with 'keyraft client add {0} --replace --out DIR'"
+    )]
     ClientExists(ApplicationName),
     /// There is no such client.
     #[error("there is no client '{0}': see 'keyraft client list'")]

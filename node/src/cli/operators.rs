@@ -17,6 +17,9 @@ pub enum OperatorCommand {
         /// Permit only the status, the dashboard and lists: no change, no use of a key, no secret value
         #[arg(long)]
         read_only: bool,
+        /// Give an existing operator a new key with the same permissions. Its old folder and open invitations end
+        #[arg(long, conflicts_with = "read_only")]
+        replace: bool,
     },
     /// Update the members in the folder of --operator. Run it after the address of a member has changed
     Refresh,

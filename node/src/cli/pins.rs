@@ -1,8 +1,9 @@
 //! Command line for applications and their PINs.
 
+use super::partitions::parse_role;
 use super::quotas::QuotaCommand;
 use clap::{Args, Subcommand, ValueEnum};
-use keyraft_core::domain::{ApplicationName, LoginMethod, Name};
+use keyraft_core::domain::{ApplicationName, ClientRole, LoginMethod, Name, Principal};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -88,6 +89,36 @@ pub enum ClientCommand {
         /// Bind the application to this host configuration
         #[arg(long, value_name = "NAME")]
         host_config: Option<Name>,
+        /// Give it this partition only. Otherwise it is an officer of 'default'
+        #[arg(long, value_name = "NAME")]
+        partition: Option<Name>,
+        /// Its role in that partition. By default user
+        #[arg(long, value_name = "user|officer", requires = "partition", value_parser = parse_role)]
+        role: Option<ClientRole>,
+        /// Give an existing application a new key. Its old folder stops working, and everything else stays
+        #[arg(long, conflicts_with_all = ["host_config", "partition", "role"])]
+        replace: bool,
+    },
+    /// Give a client a role in a partition, or change that role. It keeps its other partitions
+    Grant {
+        /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
+        #[arg(value_parser = super::names::client)]
+        client: Principal,
+        /// Name of the partition
+        #[arg(long, value_name = "NAME")]
+        partition: Name,
+        /// A user uses keys. An officer also creates, changes and deletes them
+        #[arg(long, value_name = "user|officer", value_parser = parse_role)]
+        role: ClientRole,
+    },
+    /// End a client's role in a partition, also for its open sessions
+    Revoke {
+        /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
+        #[arg(value_parser = super::names::client)]
+        client: Principal,
+        /// Name of the partition
+        #[arg(long, value_name = "NAME")]
+        partition: Name,
     },
     /// Change an application's host configuration, or how it logs in. Its processes need no restart
     #[command(group = clap::ArgGroup::new("binding").required(true))]
@@ -103,13 +134,16 @@ pub enum ClientCommand {
         /// With 'certificate' it logs in as the user without a PIN. 'pin' ends these logins
         #[arg(long, value_name = "METHOD", group = "binding", value_parser = parse_login)]
         login: Option<LoginMethod>,
+        /// Accept only its newest folder, and no longer those from before 'keyraft setup --restore'
+        #[arg(long, group = "binding")]
+        revoke_old_keys: bool,
     },
     /// Print the current authority.pem, for applications that cannot store what they learn from the members
     Authority,
     /// Limit the objects, bytes, connections and calls of clients
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// List applications with a certificate
+    /// List applications with a certificate, and the grants of all clients
     List,
     /// Revoke the access of an application, and close its connections
     Remove {

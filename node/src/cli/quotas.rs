@@ -47,7 +47,7 @@ pub struct QuotaTarget {
     pub default: bool,
 }
 
-fn parse_quota(resource: Resource, text: &str) -> Result<u64, String> {
+pub(super) fn parse_quota(resource: Resource, text: &str) -> Result<u64, String> {
     let valid = resource.valid_quotas();
     let quota = if text == "unlimited" { Some(UNLIMITED) } else { text.parse().ok() };
     quota.filter(|quota| valid.contains(quota)).ok_or_else(|| match valid.into_inner() {

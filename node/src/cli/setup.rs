@@ -15,6 +15,10 @@ pub struct Setup {
     /// environment variable KEYRAFT_INVITATION can hold that output instead
     #[arg(long, env = "KEYRAFT_JOIN", value_name = "FILE")]
     pub join: Option<PathBuf>,
+    /// Restore a group from this backup, with this machine as its first member. Needs --recovery-key. Stop all old
+    /// members first
+    #[arg(long, env = "KEYRAFT_RESTORE", value_name = "FILE")]
+    pub restore: Option<PathBuf>,
     /// Name of this member. By default the host name
     #[arg(long, env = "KEYRAFT_NAME")]
     pub name: Option<String>,
@@ -37,7 +41,8 @@ pub struct Setup {
     /// Label of a new group's virtual token. By default keyraft
     #[arg(long, env = "KEYRAFT_LABEL", value_parser = super::label)]
     pub label: Option<String>,
-    /// PEM file with the public recovery key of a new group. By default setup creates a key pair
+    /// PEM file with the public recovery key of a new group. By default setup creates a key pair. With --restore, the
+    /// private key (mode 600)
     #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
     /// Create a group without a recovery key. It cannot be backed up, and its keys are lost with its tokens

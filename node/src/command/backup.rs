@@ -1,8 +1,7 @@
 //! `backup create` and `backup restore`.
 
-use crate::cli::BackupRestore;
 use crate::config::Config;
-use crate::engine::{self, NewMember};
+use crate::engine::{self, NewMember, RecoveryKey};
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
 use crate::member_client::Requests;
@@ -85,14 +84,14 @@ async fn copy_pages(
 /// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.
 pub async fn restore(
     config: &Config,
-    options: &BackupRestore,
+    verify: impl FnOnce() -> Result<VerifiedBackup, CommandError>,
     so_pin: Option<&str>,
 ) -> Result<CommandOutput, CommandError> {
     let mut inputs = Inputs::default();
     let member = NewMember::read(config, so_pin, &mut inputs);
     inputs.check()?;
     let member = member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))?;
-    let report = member.restore(verify(&options.file, &options.recovery_key)?).await?;
+    let report = member.restore(verify()?).await?;
     engine::clear_attempt(config)?;
     if let Some((object, reason)) = report.unsupported.first_key_value() {
         eprintln!(
@@ -115,7 +114,10 @@ pub async fn restore(
 }
 
 pub(crate) fn verify(file: &Path, recovery_key: &Path) -> Result<VerifiedBackup, CommandError> {
-    let key = super::restore::read_recovery_key(recovery_key)?;
+    verify_with(file, super::restore::read_recovery_key(recovery_key)?)
+}
+
+pub(crate) fn verify_with(file: &Path, key: RecoveryKey) -> Result<VerifiedBackup, CommandError> {
     let path = file.display();
     let file = File::open(file).map_err(|error| {
         CommandError::usage(format!("cannot read {path}: {error}"), "use a file from 'keyraft backup create'")
@@ -126,7 +128,7 @@ pub(crate) fn verify(file: &Path, recovery_key: &Path) -> Result<VerifiedBackup,
     })
 }
 
-pub(super) fn describe(backup: &BackupSummary) -> String {
+pub(crate) fn describe(backup: &BackupSummary) -> String {
     format!("{} objects of group {} as of {}", backup.objects, backup.group, format_utc(backup.created))
 }
 

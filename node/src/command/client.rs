@@ -1,6 +1,7 @@
 //! Commands for applications with a certificate.
 
 use super::credentials::NewCredentials;
+use super::partition;
 use crate::cli::ClientCommand;
 use crate::client_folder::{CONFIG, committed_topology};
 use crate::encoding::authority_pem;
@@ -9,8 +10,8 @@ use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::KEY;
-use keyraft_core::domain::{ApplicationName, ManagementChange, Name};
-use keyraft_protocol::{ClientRequest, typed};
+use keyraft_core::domain::{ApplicationName, Certification, ClientRole, ManagementChange, Name, Principal};
+use keyraft_protocol::{ApiError, ClientRequest, typed};
 use serde_json::json;
 use std::path::Path;
 
@@ -19,8 +20,33 @@ pub(super) async fn run(
     command: &ClientCommand,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        ClientCommand::Add { name, out, host_config } => add(client, name, out, host_config.clone()).await,
+        ClientCommand::Add { name, out, replace: true, .. } => {
+            certify(client, name, out, &Certification::ReplaceClient { keep_old: false }).await
+        }
+        ClientCommand::Add { name, out, host_config, partition: Some(partition), role, .. } => {
+            let (partition, role) = (partition.clone(), role.unwrap_or(ClientRole::User));
+            certify(
+                client,
+                name,
+                out,
+                &Certification::AddClient { partition, role, host_config: host_config.clone() },
+            )
+            .await
+        }
+        ClientCommand::Add { name, out, host_config, .. } => {
+            add(client, name, out, host_config.clone()).await
+        }
         ClientCommand::Quota(command) => super::quotas::run(client, command).await,
+        ClientCommand::Grant { client: who, partition, role } => {
+            partition::set_role(client, who, partition, Some(*role)).await
+        }
+        ClientCommand::Revoke { client: who, partition } => {
+            partition::set_role(client, who, partition, None).await
+        }
+        ClientCommand::Set { name, revoke_old_keys: true, .. } => {
+            client.objects()?.manage(ManagementChange::RevokeOldKeys(name.clone())).await?;
+            Ok(CommandOutput::done(format!("members accept only the newest folder of the client {name}")))
+        }
         ClientCommand::Set { name, login: Some(method), .. } => {
             let change = ManagementChange::SetLogin { client: name.clone(), method: *method };
             client.objects()?.manage(change).await?;
@@ -36,7 +62,11 @@ pub(super) async fn run(
             }))
         }
         ClientCommand::Authority => authority(client).await,
-        ClientCommand::List => Ok(output::clients(&client.request(typed::clients()).await?)),
+        ClientCommand::List => {
+            let clients = client.request(typed::clients()).await?;
+            let partitions = client.request_if_allowed(&client.status().await?, typed::partitions()).await?;
+            Ok(output::clients(&clients, partitions.as_deref()))
+        }
         ClientCommand::Remove { name } => {
             client.change(ClientRequest::RemoveClient(name.clone())).await?;
             Ok(CommandOutput::done(format!("the client {name} was removed: members refuse it from now on")))
@@ -51,22 +81,60 @@ async fn authority(client: Requests<'_>) -> Result<CommandOutput, CommandError> 
     Ok(CommandOutput::line(pem.trim_end(), json!({"authority": pem})))
 }
 
-/// `client add`.
+/// `client add` for an officer of `default`, which works at every feature level.
 pub(crate) async fn add(
     client: Requests<'_>,
     name: &ApplicationName,
     out: &Path,
     host_config: Option<Name>,
 ) -> Result<CommandOutput, CommandError> {
+    let add = async |request| client.request(typed::add_client(name.clone(), request, host_config)).await;
+    write_folder(client, name, out, "was added", &[], add).await
+}
+
+/// `client add` with `--partition` or `--replace`.
+pub(crate) async fn certify(
+    client: Requests<'_>,
+    name: &ApplicationName,
+    out: &Path,
+    purpose: &Certification,
+) -> Result<CommandOutput, CommandError> {
+    let (done, partitions) = if let Certification::AddClient { partition, role, .. } = purpose {
+        (
+            format!("was added as {role} of the partition {partition}"),
+            vec![partition::find(client, partition).await?],
+        )
+    } else {
+        let (who, mut rows) = (Principal::of_application(name), client.request(typed::partitions()).await?);
+        rows.retain(|row| row.grants.iter().any(|(granted, _)| *granted == who));
+        ("has a new key in place of its old one".into(), rows)
+    };
+    let (objects, tokens) = (client.objects()?, partitions.iter().map(output::token_uri).collect::<Vec<_>>());
+    let certify = async |request: Vec<u8>| objects.certify(name, &request, purpose).await;
+    let mut output = write_folder(client, name, out, &done, &tokens, certify).await?;
+    output.text.extend(tokens.iter().map(|uri| format!("\nIt finds a key as {uri};object=LABEL")));
+    output.json["uris"] = json!(tokens);
+    Ok(output)
+}
+
+async fn write_folder(
+    client: Requests<'_>,
+    name: &ApplicationName,
+    out: &Path,
+    done: &str,
+    token_uris: &[String],
+    certify: impl AsyncFnOnce(Vec<u8>) -> Result<typed::Certified, ApiError>,
+) -> Result<CommandOutput, CommandError> {
     let members = client.objects()?.settings().await?.members;
     let addresses: Vec<String> = members.into_values().map(|member| member.address).collect();
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
-    let add = typed::add_client(name.clone(), new.signing_request()?, host_config);
     // Its paths are relative, because the folder is copied to another machine.
-    let config = ClientFile::of_folder(Path::new(""), &addresses, None).to_toml();
-    new.finish(client.request(add).await, &config)?;
+    let mut config = ClientFile::of_folder(Path::new(""), &addresses, None).to_toml();
+    config.extend(token_uris.iter().map(|uri| format!("# Token of this client: {uri}\n")));
+    let answer = certify(new.signing_request()?).await;
+    new.finish(answer, &config)?;
     let text = format!(
-        "the client {name} was added. Copy {} to its machine in a way that keeps {KEY} secret, and set \
+        "the client {name} {done}. Copy {} to its machine in a way that keeps {KEY} secret, and set \
          KEYRAFT_CONFIG to the path of {CONFIG} there",
         out.display()
     );

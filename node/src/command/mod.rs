@@ -26,6 +26,7 @@ mod key_selection; // which objects belong to one key (pure)
 mod member_lookup; // finds a member by id or name
 mod member_roles; // invitations, `recovery-mode` and `synchronize`
 mod operator; // operators with a certificate
+mod partition; // `partition`, `client grant` and `client revoke`
 mod places; // `member remove` and `member forget`
 mod quotas; // quotas of clients
 pub(crate) mod restore; // `recover --recovery-key`
@@ -34,8 +35,9 @@ mod smk; // `smk`
 pub(crate) mod status; // `status`
 mod streams; // reads and writes files
 
-pub(crate) use client::add as add_client;
+pub(crate) use client::{add as add_client, certify as certify_client};
 pub(crate) use key_lookup::with_label;
+pub(crate) use operator::replace as replace_operator;
 
 use crate::cli::{AuditCommand, BackupCommand, Cli, Command};
 use crate::exit::{CommandError, Exit};
@@ -54,6 +56,7 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         Command::Smk(command) => smk::run(client, command).await.map(Some),
         Command::Member(command) => group::member(client, command).await.map(Some),
         Command::Client(command) => client::run(client, command).await.map(Some),
+        Command::Partition(command) => partition::run(client, command).await.map(Some),
         Command::HostConfig(command) => host_config::run(client, command).await.map(Some),
         Command::Operator(command) => {
             operator::run(client, command, cli.global.operator.as_deref()).await.map(Some)

@@ -7,7 +7,7 @@ use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
-use keyraft_core::domain::ManagementChange;
+use keyraft_core::domain::{Certification, ManagementChange, Name};
 use keyraft_protocol::typed;
 use serde_json::json;
 use std::path::Path;
@@ -18,7 +18,8 @@ pub(super) async fn run(
     own_folder: Option<&Path>,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        OperatorCommand::Add { name, out, read_only } => {
+        OperatorCommand::Add { name, out, replace: true, .. } => replace(client, name, out).await,
+        OperatorCommand::Add { name, out, read_only, .. } => {
             let members = format_members(&client.objects()?.settings().await?);
             let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
             let add = if *read_only { typed::add_read_only_operator } else { typed::add_operator };
@@ -52,4 +53,23 @@ pub(super) async fn run(
             )))
         }
     }
+}
+
+/// `operator add --replace`.
+pub(crate) async fn replace(
+    client: Requests<'_>,
+    name: &Name,
+    out: &Path,
+) -> Result<CommandOutput, CommandError> {
+    let objects = client.objects()?;
+    let members = format_members(&objects.settings().await?);
+    let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
+    let answer = objects.certify(name, &new.signing_request()?, &Certification::ReplaceOperator).await;
+    new.finish(answer, &members)?;
+    let folder = out.display().to_string();
+    let text = format!(
+        "the operator {name} has a new key in place of its old one, and open invitations were revoked. Copy {folder} \
+         to its machine in a way that keeps {KEY} secret"
+    );
+    Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder})))
 }

@@ -43,7 +43,7 @@ pub(super) fn read_recovery_key(path: &Path) -> Result<RecoveryKey, CommandError
     private_key(&SecretSource::File(path.to_path_buf()).read(SecretPurpose::RecoveryKey)?, path)
 }
 
-fn private_key(pem: &str, path: &Path) -> Result<RecoveryKey, CommandError> {
+pub(crate) fn private_key(pem: &str, path: &Path) -> Result<RecoveryKey, CommandError> {
     let shown = path.display();
     let key_error =
         |why: &str, remedy: &str| CommandError::usage(format!("--recovery-key {shown}: {why}"), remedy);

@@ -32,6 +32,8 @@ const SO_PIN: &str = "so-pin";
 pub(super) const RECOVERY_KEY: &str = "recovery.key";
 pub(super) const RECOVERY_PUBLIC_KEY: &str = "recovery.pem";
 pub(super) const CLIENT_FOLDER: &str = "client";
+/// The new folders for the clients and operators of a backup.
+pub(super) const RESTORED_FOLDERS: &str = "restored";
 /// The files that belong to a group, and not to the token.
 const OF_GROUP: [&str; 5] = [DOMAIN_SECRET, USER_PIN, SO_PIN, RECOVERY_KEY, RECOVERY_PUBLIC_KEY];
 /// The directory that marks a setup as unfinished, and the file in it with the mode.
@@ -108,7 +110,9 @@ impl Installation {
     /// What earlier runs have left. An error if there are files that a new member would replace or take over.
     pub fn progress(&self) -> Result<Progress, CommandError> {
         let mode = match fs::read_to_string(self.path(MODE)) {
-            Ok(flag) => [Mode::NewGroup, Mode::Join].into_iter().find(|mode| mode.flag() == flag),
+            Ok(flag) => {
+                [Mode::NewGroup, Mode::Join, Mode::Restore].into_iter().find(|mode| mode.flag() == flag)
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(file_error("reading", &self.path(MODE), &error)),
         };
@@ -122,8 +126,13 @@ impl Installation {
             let help = "restore its configuration, or move the directory away";
             return Err(CommandError::new(Exit::Refused, what, help));
         }
-        let names =
-            OF_GROUP.into_iter().chain([TOKEN_PIN, TOKEN_SO_PIN, CLIENT_FOLDER, client_folder::CONFIG]);
+        let names = OF_GROUP.into_iter().chain([
+            TOKEN_PIN,
+            TOKEN_SO_PIN,
+            CLIENT_FOLDER,
+            RESTORED_FOLDERS,
+            client_folder::CONFIG,
+        ]);
         let mut paths = [self.config.clone()].into_iter().chain(names.map(|name| self.path(name)));
         match paths.find(|path| mode.is_none() && path.symlink_metadata().is_ok()) {
             Some(path) => Err(CommandError::new(
@@ -199,6 +208,9 @@ impl Installation {
             (self.path(RECOVERY_KEY), fs::read_to_string(self.path(RECOVERY_PUBLIC_KEY)).ok());
         let is_used = match &plan.group {
             Group::New { recovery_key: Some(key), .. } => public.as_deref() == Some(key.public.as_str()),
+            Group::Restored { recovery_key, .. } => {
+                self.read(RECOVERY_KEY).is_ok_and(|pem| pem.trim() == recovery_key.trim())
+            }
             Group::New { .. } | Group::Existing(_) => false,
         };
         if is_used || !path.exists() {

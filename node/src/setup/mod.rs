@@ -1,6 +1,6 @@
 //! `keyraft setup`: from an installed package to a running member that the applications of its machine can use.
 //!
-//! It writes the configuration and the secrets, runs `init` or `join` as the member's user, starts the member,
+//! It writes the configuration and the secrets, runs `init`, `join` or a restore as the member's user, starts the member,
 //! and adds a client. A directory next to the configuration marks a setup as unfinished. While it exists, the
 //! command can be repeated. Without it, no existing file is changed.
 
@@ -12,10 +12,12 @@ mod permissions; // what a token may need beyond the sandbox
 mod plan; // what will be set up
 mod processes; // creates and starts the member as its own user
 mod questions; // asks on a terminal
+mod restore; // verifies a backup, and writes new folders for its clients and operators
 mod sandbox; // tries the token in the unit, and writes its drop-in
 
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
+pub(crate) use restore::restore_member;
 
 use crate::cli::{Cli, Setup};
 use crate::config::Config;
@@ -25,7 +27,7 @@ use crate::output::CommandOutput;
 use crate::{client_folder, command, member_client, process};
 use files::{Installation, Progress};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{ApplicationName, MemberId};
+use keyraft_core::domain::{ApplicationName, MemberId, PartitionChange, PartitionId, PartitionSettings};
 use keyraft_core::limits;
 use keyraft_protocol::GroupStatus;
 use plan::Mode;
@@ -37,6 +39,9 @@ use tokio::runtime::Runtime;
 
 /// How long a new member may take to get in sync.
 const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(180);
+/// How long the deleted keys of a new group can be restored.
+const KEEP_DELETED_DAYS: u64 = 7;
+const KEEP_DELETED_SECONDS: u64 = KEEP_DELETED_DAYS * 86_400;
 
 /// Executes `setup`.
 pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), CommandError> {
@@ -46,7 +51,7 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
     }
     process::harden_process()?;
     let installation = Installation::open(&cli.global.config, options)?;
-    match installation.progress()? {
+    let mode = match installation.progress()? {
         Progress::Finished if options.serve => return Err(processes::serve(&installation)),
         Progress::Finished => {
             let what =
@@ -60,6 +65,7 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
                 return Err(CommandError::new(Exit::Refused, what, "run 'keyraft setup' to finish it"));
             }
             eprintln!("continuing with the member in {}", installation.config.display());
+            earlier
         }
         Progress::Vacant => {
             let plan = options::read_plan(options, &installation)?;
@@ -68,39 +74,56 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
                 sandbox::prepare(&installation, &plan, options.module.is_some())?;
             }
             processes::create_member(&installation, &plan)?;
+            plan.mode()
         }
-    }
+    };
     let config = Config::load(&installation.config)?;
     let mut member = StartedMember::start(&installation, &config.socket)?;
-    let status = runtime.block_on(add_client(&installation, &config, &mut member, cli.global.deadline()));
+    let status =
+        runtime.block_on(configure_group(&installation, &config, mode, &mut member, cli.global.deadline()));
     let stopped = member.stop_if_temporary();
     let status = status?;
     stopped?;
     installation.finish()?;
-    command::print(&summary(&installation, &config, &status, options.serve), cli.global.json)?;
+    command::print(&summary(&installation, &config, &status, mode, options.serve), cli.global.json)?;
     if options.serve { Err(processes::serve(&installation)) } else { Ok(()) }
 }
 
-/// Gives the applications of this machine a certificate and a configuration, when the member is in sync.
-async fn add_client(
+/// Finishes what needs a member in sync, and gives the applications of this machine a certificate and a configuration.
+async fn configure_group(
     installation: &Installation,
     config: &Config,
+    mode: Mode,
     member: &mut StartedMember,
     limit: Duration,
 ) -> Result<GroupStatus, CommandError> {
     let client = SocketClient::new(config.socket.clone());
     let status = wait_until_in_sync(&client, &config.socket, member).await?;
     let client = member_client::Requests::new(&client, limit);
-    let staged = installation.staged_client();
+    let (staged, name) = (installation.staged_client(), client_name(&config.name, status.answered_by)?);
+    let again = |problem| CommandError {
+        help: "check 'keyraft status', then run 'keyraft setup' again".into(),
+        ..problem
+    };
+    match mode {
+        Mode::NewGroup => keep_deleted_keys(client).await.map_err(again)?,
+        Mode::Restore => restore::write_folders(client, installation, &name).await.map_err(again)?,
+        Mode::Join => {}
+    }
     if !staged.join(keyraft_client::operator_folder::KEY).exists() {
-        let name = client_name(&config.name, status.answered_by)?;
-        command::add_client(client, &name, &staged, None).await.map_err(|problem| CommandError {
-            help: "check 'keyraft status', then run 'keyraft setup' again".into(),
-            ..problem
-        })?;
+        command::add_client(client, &name, &staged, None).await.map_err(again)?;
     }
     installation.install_client(&client_folder::committed_topology(client).await?)?;
     Ok(status)
+}
+
+async fn keep_deleted_keys(client: member_client::Requests<'_>) -> Result<(), CommandError> {
+    let default = PartitionId::DEFAULT_NAME.parse().map_err(CommandError::unexpected)?;
+    let settings = PartitionSettings {
+        keep_deleted_seconds: Some(KEEP_DELETED_SECONDS),
+        ..PartitionSettings::default()
+    };
+    Ok(client.objects()?.change_partition(&default, PartitionChange::Set(settings)).await?)
 }
 
 async fn wait_until_in_sync(
@@ -143,16 +166,24 @@ fn summary(
     installation: &Installation,
     config: &Config,
     status: &GroupStatus,
+    mode: Mode,
     serves: bool,
 ) -> CommandOutput {
     let (member, count) = (status.answered_by, status.members.len());
     let mut text = format!(
-        "'{}' is set up as {member} of group '{}' at {}. The group has {count} member{}.\n\nNext steps:",
+        "'{}' is set up as {member} of group '{}' at {}. The group has {count} member{}.",
         config.name,
         status.label,
         config.advertise,
         if count == 1 { "" } else { "s" }
     );
+    if mode == Mode::NewGroup {
+        text.push_str(&format!(
+            "\nDeleted keys can be restored for {KEEP_DELETED_DAYS} days. To change that, run 'keyraft partition set \
+             default --keep-deleted TIME'."
+        ));
+    }
+    text.push_str("\n\nNext steps:");
     let mut step = |what: &str, command: &str| text.push_str(&format!("\n- {what}:\n    {command}"));
     if !installation.uses_systemd && !serves {
         let command = format!("keyraft --config {} setup --serve", installation.config.display());
@@ -163,11 +194,18 @@ fn summary(
         let what = "Move the recovery key to a safe place off this machine. It decrypts all keys";
         step(what, &path.display().to_string());
     }
+    if mode == Mode::Restore {
+        restore::next_steps(installation, &mut step);
+    }
     if count < 3 {
         let command = "keyraft invite --with-secrets | ssh root@HOST keyraft setup --join -";
         step("Add members. A group of three survives the loss of one", command);
     }
-    step("Create a key", "keyraft key create ec:p256 --label web");
+    if mode == Mode::Restore {
+        step("Create a new backup", "keyraft backup create FILE");
+    } else {
+        step("Create a key", "keyraft key create ec:p256 --label web");
+    }
     if installation.has_own_user() {
         let command = format!("usermod -aG {} USER", files::APPLICATIONS_GROUP);
         step("Let the user of an application use the group", &command);
@@ -179,6 +217,8 @@ fn summary(
         "address": config.advertise,
         "config": installation.config,
         "recovery_key": recovery_key,
+        "keep_deleted_seconds": (mode == Mode::NewGroup).then_some(KEEP_DELETED_SECONDS),
+        "restored_folders": Some(installation.path(files::RESTORED_FOLDERS)).filter(|path| path.exists()),
     });
     CommandOutput::line(text, json)
 }

@@ -6,7 +6,7 @@ use super::plan::{
     DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, RecoveryKey, host_name, invitation_variable,
     random_hex, random_pin,
 };
-use super::{address, questions};
+use super::{address, questions, restore};
 use crate::cli::Setup;
 use crate::config::Config;
 use crate::encoding::to_pem;
@@ -32,7 +32,7 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
         (None, ..) if std::io::stdin().is_terminal() => questions::ask_all(&mut options)?,
         (None, ..) => {
             let help = format!(
-                "use --new-group or --join FILE, or set KEYRAFT_NEW_GROUP=true or {INVITATION_VARIABLE}"
+                "use --new-group, --join FILE or --restore FILE, or set KEYRAFT_NEW_GROUP=true or {INVITATION_VARIABLE}"
             );
             return Err(CommandError::usage("setup has to create a group or join one", help));
         }
@@ -49,7 +49,13 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
     let domain_secret = read(&options.domain_secret_file, SecretPurpose::SetupDomainSecret)?;
     let user_pin = read(&options.group_pin_file, SecretPurpose::GroupPin)?;
     let Some(invitation) = invitation else {
-        let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
+        let (group, user_pin) = if let Some(backup) = &options.restore {
+            (restore::verify(&options, backup)?, user_pin)
+        } else {
+            let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
+            let group = Group::New { label, so_pin: random_pin()?, recovery_key: recovery_key(&options)? };
+            (group, Some(user_pin.map_or_else(random_pin, Ok)?))
+        };
         let generate =
             || installation.read(files::GENERATED_SECRET).or_else(|_| random_hex(DOMAIN_SECRET_BYTES));
         return Ok(Plan {
@@ -57,8 +63,8 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             token_pin,
             is_secret_generated: domain_secret.is_none(),
             domain_secret: domain_secret.map_or_else(generate, Ok)?,
-            user_pin: Some(user_pin.map_or_else(random_pin, Ok)?),
-            group: Group::New { label, so_pin: random_pin()?, recovery_key: recovery_key(&options)? },
+            user_pin,
+            group,
         });
     };
     if options.label.is_some() || options.recovery_key.is_some() || options.no_recovery_key {

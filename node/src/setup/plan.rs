@@ -4,10 +4,14 @@ use crate::cli::Setup;
 use crate::encoding::hex;
 use crate::engine::Invitation;
 use crate::exit::{CommandError, Exit};
+use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 /// The environment variable with an invitation. It has no option, because it is a secret.
 pub(super) const INVITATION_VARIABLE: &str = "KEYRAFT_INVITATION";
+/// The variables with the secrets for the process that creates the member.
+pub(super) const TOKEN_SO_PIN_VARIABLE: &str = "KEYRAFT_SETUP_TOKEN_SO_PIN";
+pub(super) const RECOVERY_KEY_VARIABLE: &str = "KEYRAFT_SETUP_RECOVERY_KEY";
 /// The default of the token's label, and of the cloning domain's name.
 pub(super) const DEFAULT_NAME: &str = "keyraft";
 /// Random bytes in a PIN, which has twice as many digits. OpenSSL's engine (libp11) reads at most 31 from a file.
@@ -18,17 +22,24 @@ const PIN_BYTES: usize = 12;
 pub(super) enum Mode {
     NewGroup,
     Join,
+    Restore,
 }
 
 impl Mode {
     /// The mode that the options and the environment ask for, if any.
     pub fn requested(options: &Setup) -> Result<Option<Self>, CommandError> {
-        match (options.new_group, options.join.is_some(), invitation_variable().is_some()) {
-            (false, false, false) => Ok(None),
-            (true, false, false) => Ok(Some(Self::NewGroup)),
-            (false, true, false) | (false, false, true) => Ok(Some(Self::Join)),
+        match (
+            options.new_group,
+            options.restore.is_some(),
+            options.join.is_some(),
+            invitation_variable().is_some(),
+        ) {
+            (false, false, false, false) => Ok(None),
+            (true, false, false, false) => Ok(Some(Self::NewGroup)),
+            (false, true, false, false) => Ok(Some(Self::Restore)),
+            (false, false, true, false) | (false, false, false, true) => Ok(Some(Self::Join)),
             _ => Err(CommandError::usage(
-                format!("--new-group, --join and {INVITATION_VARIABLE} exclude each other"),
+                format!("--new-group, --restore, --join and {INVITATION_VARIABLE} exclude each other"),
                 "use one of them",
             )),
         }
@@ -39,6 +50,7 @@ impl Mode {
         match self {
             Self::NewGroup => "--new-group",
             Self::Join => "--join",
+            Self::Restore => "--restore",
         }
     }
 }
@@ -51,7 +63,7 @@ pub(super) struct Plan {
     pub token_pin: Option<Zeroizing<String>>,
     pub domain_secret: Zeroizing<String>,
     pub is_secret_generated: bool,
-    /// None if a joining machine was not told the group's user PIN.
+    /// None if a joining or restored machine was not told the group's user PIN.
     pub user_pin: Option<Zeroizing<String>>,
     pub group: Group,
 }
@@ -60,6 +72,7 @@ pub(super) struct Plan {
 pub(super) enum Group {
     New { label: String, so_pin: Zeroizing<String>, recovery_key: Option<RecoveryKey> },
     Existing(Invitation),
+    Restored { backup: PathBuf, recovery_key: Zeroizing<String> },
 }
 
 /// A recovery key in PEM.
@@ -75,6 +88,7 @@ impl Plan {
         match self.group {
             Group::New { .. } => Mode::NewGroup,
             Group::Existing(_) => Mode::Join,
+            Group::Restored { .. } => Mode::Restore,
         }
     }
 }

@@ -2,11 +2,12 @@
 //! Secrets reach them in the environment or on standard input.
 
 use super::files::{self, Installation};
-use super::plan::{Group, INVITATION_VARIABLE, Plan};
+use super::plan::{Group, INVITATION_VARIABLE, Plan, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
 use crate::exit::{CommandError, Exit};
 use crate::restart_note::RestartNote;
 use keyraft_core::limits;
 use rustix::process::{Pid, Signal, kill_process};
+use std::fs::File;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -37,10 +38,10 @@ pub(super) fn start_error(command: &Command, error: &std::io::Error) -> CommandE
     CommandError::io(format_args!("running {}", command.get_program().display()), error)
 }
 
-/// Runs `init` or `join`.
+/// Runs `init`, `join` or `setup-restore`.
 pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<(), CommandError> {
     let mut command = keyraft(installation)?;
-    let mut input = None;
+    command.stdin(Stdio::null());
     match &plan.group {
         Group::New { label, so_pin, recovery_key } => {
             eprintln!("creating the group");
@@ -56,19 +57,26 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
         Group::Existing(invitation) => {
             eprintln!("joining the group");
             command.args(["join", "-"]);
-            input = Some(invitation.to_text().map_err(|error| CommandError::usage(error, ""))?);
+            let text = invitation.to_text().map_err(|error| CommandError::usage(error, ""))?;
+            // An invitation fits into the buffer of a pipe, so it can be written before there is a reader.
+            let pipe = std::io::pipe()
+                .and_then(|(reader, mut writer)| writer.write_all(text.as_bytes()).map(|()| reader));
+            command.stdin(pipe.map_err(|e| CommandError::io("creating a pipe", &e))?);
+        }
+        Group::Restored { backup, recovery_key } => {
+            eprintln!("restoring the group");
+            // The member's user cannot open the operator's files, and the recovery key must not be copied to a disk.
+            command.arg("setup-restore").env(RECOVERY_KEY_VARIABLE, recovery_key.as_str());
+            command.stdin(File::open(backup).map_err(|e| files::file_error("opening", backup, &e))?);
         }
     }
     if plan.token_pin.is_none() {
-        command.args(["--create-token", "--so-pin-env", "TOKEN_SO_PIN"]);
-        command.env("TOKEN_SO_PIN", installation.read(files::TOKEN_SO_PIN)?.as_str());
+        if !matches!(plan.group, Group::Restored { .. }) {
+            command.args(["--create-token", "--so-pin-env", TOKEN_SO_PIN_VARIABLE]);
+        }
+        command.env(TOKEN_SO_PIN_VARIABLE, installation.read(files::TOKEN_SO_PIN)?.as_str());
     }
-    // An invitation fits into the buffer of a pipe, so it can be written before there is a reader.
-    let pipe = std::io::pipe().and_then(|(reader, mut writer)| {
-        writer.write_all(input.as_ref().map_or(&[][..], |text| text.as_bytes())).map(|()| reader)
-    });
-    let output = command.stdin(pipe.map_err(|e| CommandError::io("creating a pipe", &e))?).output();
-    let output = output.map_err(|e| start_error(&command, &e))?;
+    let output = command.output().map_err(|e| start_error(&command, &e))?;
     let messages = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         eprint!("{messages}");

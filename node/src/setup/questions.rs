@@ -9,7 +9,18 @@ use zeroize::Zeroizing;
 
 /// Completes the options, and returns the invitation if the machine joins a group.
 pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, CommandError> {
-    let invitation = if choose("Create a new group, or join one?", ["new", "join"], "")? == "join" {
+    let mode = choose(
+        "Create a new group, join one, or restore one from a backup?",
+        &["new", "join", "restore"],
+        "",
+    )?;
+    if mode == "restore" {
+        eprintln!("Stop all old members of the group first.");
+        options.restore = Some(ask("File of 'keyraft backup create'", "")?.as_str().into());
+        let given = options.recovery_key.clone().unwrap_or_default().display().to_string();
+        options.recovery_key = Some(ask("File with the private recovery key", &given)?.as_str().into());
+    }
+    let invitation = if mode == "join" {
         let answer = ask("Output of 'keyraft invite --with-secrets' on a member, or a file with it", "")?;
         Some(match SetupInvitation::has_prefix(&answer) {
             true => SetupInvitation::parse(&answer)?,
@@ -25,26 +36,22 @@ pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, Co
     let address =
         address::advertised(options.advertise.as_deref(), options.listen, &peers).unwrap_or_default();
     options.advertise = Some(ask("Address at which the other members reach it", &address)?.to_string());
-    if invitation.is_none() {
+    if mode == "new" {
         let label = options.label.as_deref().unwrap_or(plan::DEFAULT_NAME);
         options.label = Some(ask("Label of the token that applications see", label)?.to_string());
         if options.recovery_key.is_none() && !options.no_recovery_key {
             let question = "Create a recovery key? Backups need it, and it cannot be added later";
-            options.no_recovery_key = choose(question, ["yes", "no"], "yes")? == "no";
+            options.no_recovery_key = choose(question, &["yes", "no"], "yes")? == "no";
         }
     }
     Ok(invitation)
 }
 
 /// Asks until the answer is one of the choices, or its beginning.
-fn choose(
-    question: &str,
-    choices: [&'static str; 2],
-    suggestion: &str,
-) -> Result<&'static str, CommandError> {
+fn choose(question: &str, choices: &[&'static str], suggestion: &str) -> Result<&'static str, CommandError> {
     loop {
         let answer = ask(&format!("{question} ({})", choices.join("/")), suggestion)?.to_lowercase();
-        if let Some(choice) = choices.into_iter().find(|choice| choice.starts_with(&answer)) {
+        if let Some(choice) = choices.iter().copied().find(|choice| choice.starts_with(&answer)) {
             return Ok(choice);
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::cli::TokenCheck;
 use crate::config::{Config, TokenSection};
+use crate::encoding::percent_encode;
 use crate::exit::CommandError;
 use crate::secret::SecretSource;
 use keyraft_token::rehearsal::{Suitability, TokenRole};
@@ -92,16 +93,21 @@ pub(super) fn recommend(mut section: Table, checked: &TokenSection, found: &Suit
         TokenRole::Sealing => {
             let pin = match &checked.pin {
                 Some(SecretSource::File(path)) => {
-                    format!("&pin-source=file:{}", escape(&path.to_string_lossy(), "/"))
+                    format!("&pin-source=file:{}", percent_encode(&path.to_string_lossy(), "/"))
                 }
-                Some(SecretSource::Environment(name)) => format!("&pin-source=env:{}", escape(name, "")),
+                Some(SecretSource::Environment(name)) => {
+                    format!("&pin-source=env:{}", percent_encode(name, ""))
+                }
                 Some(SecretSource::Credential(name)) => {
-                    format!("&pin-source=credential:{}", escape(name, ""))
+                    format!("&pin-source=credential:{}", percent_encode(name, ""))
                 }
                 _ => String::new(),
             };
-            let module = escape(&checked.module.as_ref()?.to_string_lossy(), "/");
-            let uri = format!("pkcs11:token={};object=keyraft?module-path={module}{pin}", escape(label, ""));
+            let module = percent_encode(&checked.module.as_ref()?.to_string_lossy(), "/");
+            let uri = format!(
+                "pkcs11:token={};object=keyraft?module-path={module}{pin}",
+                percent_encode(label, "")
+            );
             section.retain(|key, _| key == "environment");
             section.extend([("module".into(), "embedded".into()), ("pin_key".into(), uri.into())]);
         }
@@ -126,14 +132,6 @@ pub(super) fn redact(mut section: Table) -> Table {
 
 pub(super) fn to_text(section: Table) -> String {
     Table::from_iter([("token".to_string(), section.into())]).to_string()
-}
-
-/// Percent-encodes a part of a URI.
-fn escape(text: &str, kept: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c) || kept.contains(c);
-    text.bytes()
-        .map(|byte| if is_plain(byte.into()) { char::from(byte).into() } else { format!("%{byte:02X}") })
-        .collect()
 }
 
 #[cfg(test)]

@@ -202,12 +202,29 @@ pub fn client_requests() -> Vec<ClientRequest> {
     ];
     requests.extend(keys_into_a_partition());
     requests.extend(slot_calls().into_iter().map(|call| ClientRequest::Slot(Box::new(call))));
+    requests.extend(certification_requests());
     requests
 }
 
 fn copy_target() -> CopyTarget {
     let (change, token) = (Change { request: request(), watermark: 1 }, CloningKey([[4; 32]; 2]));
     CopyTarget { group: GroupId([1; 8]), change, token, proofs: vec![[5; 32]] }
+}
+
+fn certification_requests() -> impl Iterator<Item = ClientRequest> {
+    use keyraft_core::domain::{Certification, ClientRole};
+    let (id, name) = (Change { request: request(), watermark: 1 }, || host_config().0);
+    let add =
+        Certification::AddClient { partition: name(), role: ClientRole::User, host_config: Some(name()) };
+    let requests = [add, Certification::ReplaceClient { keep_old: true }, Certification::ReplaceOperator]
+        .map(|purpose| ManagementRequest::Certify {
+            id,
+            name: name(),
+            signing_request: vec![0x30; 30],
+            purpose,
+        });
+    let revoke = ManagementRequest::Change { id, change: ManagementChange::RevokeOldKeys(name()) };
+    requests.into_iter().chain([revoke]).map(|request| ClientRequest::Management(request.into()))
 }
 
 fn key_export() -> ClientRequest {

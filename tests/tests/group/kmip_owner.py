@@ -165,6 +165,11 @@ def fetch():
 
 
 def same_name():
+    for folder in ["second-web", "third-web"]:
+        keyraft("client", "add", "web", "--replace", "--out", f"{CLIENTS}/{folder}")
+        with connect(folder) as web:
+            register(web, folder)
+            assert all(web.get(named(web, name)).value == VALUE for name in ["KMIP_1_0", "second-web"])
     keyraft("client", "remove", "web")
     keyraft("client", "add", "web", "--out", f"{CLIENTS}/new-web")
     with connect("new-web") as web:

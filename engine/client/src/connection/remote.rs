@@ -88,7 +88,9 @@ fn check_member(trust: &Trust, session: &ClientConnection) -> io::Result<()> {
     Err(io::Error::other(
         "its key is not in the list of members that this application has. If all members were replaced since its \
          last call, replace authority.pem with the output of 'keyraft client authority', and restart the \
-         application. Operators run 'keyraft operator refresh'",
+         application. Operators run 'keyraft operator refresh' while a member that they know is left. After a restore, \
+         use the folder that 'keyraft setup --restore' wrote, or get one on a member with 'keyraft client add NAME \
+         --replace' or 'keyraft operator add NAME --replace'",
     ))
 }
 

@@ -1,7 +1,8 @@
 //! Reads and changes the host configurations of a group. Only operators may do that.
 
 use super::{ObjectClient, SendRequest};
-use keyraft_core::domain::ManagementChange;
+use keyraft_core::domain::{Certification, ManagementChange, Name};
+use keyraft_protocol::typed::Certified;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupSettings, ManagementRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -13,6 +14,26 @@ impl<R: SendRequest> ObjectClient<R> {
         let send = |id| self.send_management(ManagementRequest::Change { id, change: change.clone() });
         match self.with_change_id(send).await? {
             Answer::Done => Ok(()),
+            _ => Err(ApiError::unexpected_answer()),
+        }
+    }
+
+    /// Gets a certificate for the new key of a client or an operator.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn certify(
+        &self,
+        name: &Name,
+        signing_request: &[u8],
+        purpose: &Certification,
+    ) -> Result<Certified, ApiError> {
+        let send = |id| {
+            let (name, signing_request, purpose) = (name.clone(), signing_request.to_vec(), purpose.clone());
+            self.send_management(ManagementRequest::Certify { id, name, signing_request, purpose })
+        };
+        match self.with_change_id(send).await? {
+            Answer::Certified { certificate, topology } => Ok((certificate, topology)),
             _ => Err(ApiError::unexpected_answer()),
         }
     }

@@ -1,12 +1,12 @@
 //! Changes to host configurations, to the applications that use them, and to the list of operators.
 
-use super::PartitionChange;
 use super::host_config::HostConfig;
 use super::host_config_edit::HostConfigEdit;
 use super::ids::MemberId;
 use super::login::{LoginMethod, Principal};
 use super::name::{ApplicationName, Name};
 use super::quota::Resource;
+use super::{ClientRole, Fingerprint, PartitionChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -65,6 +65,41 @@ pub enum ManagementChange {
     ForgetMember(MemberId),
     /// Changes the named partition. Needs feature level 4.
     Partition(Name, PartitionChange),
+    /// Lists a TLS key for the named client or operator. Needs feature level 4.
+    Certify(Name, Fingerprint, Certification),
+    /// Ends the keys that a client has kept beside its newest one. Needs feature level 4.
+    RevokeOldKeys(ApplicationName),
+}
+
+/// What a new TLS key is for. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Certification {
+    /// A new client, which has one partition only.
+    AddClient {
+        /// Its partition.
+        partition: Name,
+        /// Its role there.
+        role: ClientRole,
+        /// The host configuration that it is bound to.
+        host_config: Option<Name>,
+    },
+    /// An existing client, which keeps its settings and the keys that it owns.
+    ReplaceClient {
+        /// True if its earlier TLS keys stay valid.
+        keep_old: bool,
+    },
+    /// An existing operator, whose earlier key ends.
+    ReplaceOperator,
+}
+
+impl Certification {
+    /// The command that asks for it, for logs and audit records.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::AddClient { .. } | Self::ReplaceClient { .. } => "client add",
+            Self::ReplaceOperator => "operator add",
+        }
+    }
 }
 
 impl ManagementChange {
@@ -82,6 +117,8 @@ impl ManagementChange {
             Self::ResetQuotas(_) => "client quota reset",
             Self::ForgetMember(_) => "member forget",
             Self::Partition(_, change) => change.label(),
+            Self::Certify(_, _, purpose) => purpose.label(),
+            Self::RevokeOldKeys(_) => "client set --revoke-old-keys",
         }
     }
 }

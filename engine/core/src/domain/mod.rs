@@ -59,7 +59,7 @@ pub use key_types::{
     WEAK_RSA_BITS,
 };
 pub use login::{LoginForChanges, LoginMethod, Principal, Role};
-pub use management::ManagementChange;
+pub use management::{Certification, ManagementChange};
 pub use mechanism::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MechanismInfo, Parameters};
 pub use mechanism_table::{
     FUNCTIONS, MechanismError, ParameterShape, SupportedMechanism, can_have_usage, has_usage,

@@ -1,0 +1,187 @@
+//! Partitions, clients and their grants.
+
+use super::{CommandOutput, name_value_table, printable, table};
+use crate::encoding::{hex, percent_encode};
+use keyraft_core::domain::{ClientRole, Name, PartitionId, Principal, Resource};
+use keyraft_core::limits::PARTITION_NAME_MAX_BYTES;
+use keyraft_protocol::{ClientRow, PartitionRow};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const DAY_SECONDS: u64 = 86_400;
+
+/// The roles of one client by partition, or those in one partition by client.
+type Roles = Vec<(String, ClientRole)>;
+
+/// `partition list`.
+pub fn partitions(rows: &[PartitionRow]) -> CommandOutput {
+    let lines = rows.iter().map(|row| {
+        vec![
+            row.name.to_string(),
+            slot(row).map_or("-".into(), |slot| slot.to_string()),
+            row.usage.objects.to_string(),
+            row.deleted.to_string(),
+            keep_deleted(row),
+            row.grants.len().to_string(),
+        ]
+    });
+    let text = table(&["PARTITION", "SLOT", "OBJECTS", "DELETED", "KEEP DELETED", "CLIENTS"], lines);
+    CommandOutput { text, json: json!({"partitions": rows.iter().map(row_json).collect::<Value>()}) }
+}
+
+/// `partition show`.
+pub fn partition(row: &PartitionRow) -> CommandOutput {
+    let quota = |resource| row.quotas.get(&resource).map_or("unlimited".into(), u64::to_string);
+    let pin = |is_set| if is_set { "set" } else { "not set" }.to_string();
+    let mut lines = vec![
+        ("partition", row.name.to_string()),
+        ("slot", slot(row).map_or("the group's slot in client.toml".into(), |slot| slot.to_string())),
+        ("label", printable(&row.label)),
+        ("serial", row.serial.clone()),
+        ("URI", token_uri(row)),
+        ("user PIN", pin(row.user_pin)),
+        ("SO PIN", pin(row.so_pin)),
+        ("objects", format!("{} of {}", row.usage.objects, quota(Resource::Objects))),
+        ("bytes", format!("{} of {}", row.usage.bytes, quota(Resource::Bytes))),
+        ("calls/s", quota(Resource::Calls)),
+        ("keep deleted", keep_deleted(row)),
+        ("deleted", row.deleted.to_string()),
+        ("clients", roles_text(&roles_in(row))),
+    ];
+    if row.id.is_default() {
+        lines.push(("socket users", "officers, unless their grants were changed".into()));
+    }
+    let text = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
+    CommandOutput { text, json: row_json(row) }
+}
+
+/// `partition create`.
+pub fn created_partition(row: &PartitionRow) -> CommandOutput {
+    let (name, shown) = (&row.name, partition(row));
+    let steps = [
+        ("Set the PIN with which applications log in", "pin set --role user --pin-file FILE"),
+        ("Create a key", "key create ec:p256 --label LABEL"),
+        ("Add an application", "client add NAME --out DIR"),
+        ("Or admit an existing one", "client grant NAME --role user"),
+    ];
+    let mut text = format!("the partition {name} was created\n\n{}\n\nNext steps:", shown.text);
+    let steps = steps.iter().skip(row.user_pin.into());
+    text.extend(
+        steps.map(|(what, command)| format!("\n- {what}:\n    keyraft {command} --partition {name}")),
+    );
+    CommandOutput { text, ..shown }
+}
+
+/// What a client has after `client grant` or `client revoke` in the partition `changed`.
+pub fn changed_grants(client: &Principal, changed: &Name, rows: &[PartitionRow]) -> CommandOutput {
+    let roles = roles_by_client(rows).remove(client).unwrap_or_default();
+    let mut text = format!("the partitions of {client} are now: {}", roles_text(&roles));
+    if changed.to_string() != PartitionId::DEFAULT_NAME && roles.contains(&initial_role()) {
+        text.push_str(&format!(
+            "\nnote: it is still an officer of 'default', and can use and delete the keys there. To end that, run \
+             'keyraft client revoke {client} --partition default'"
+        ));
+    }
+    CommandOutput { text, json: json!({"client": client.to_string(), "grants": roles_json(&roles)}) }
+}
+
+/// `client list`. A group below feature level 4 has no `partitions`.
+pub fn clients(clients: &[ClientRow], partitions: Option<&[PartitionRow]>) -> CommandOutput {
+    let mut grants = roles_by_client(partitions.unwrap_or_default());
+    let (mut rows, mut json) = (Vec::new(), Vec::new());
+    for row in clients {
+        let roles = match partitions {
+            Some(_) => grants.remove(&Principal::of_application(&row.name)).unwrap_or_default(),
+            None => vec![initial_role()],
+        };
+        let (login, key) = (row.login.to_string(), hex(&row.tls.0));
+        json.push(json!({
+            "client": row.name,
+            "host_config": row.host_config,
+            "login": login,
+            "key": key,
+            "grants": roles_json(&roles),
+        }));
+        let host_config = row.host_config.clone().map_or("-".into(), String::from);
+        rows.push(vec![row.name.to_string(), host_config, login, key, roles_text(&roles)]);
+    }
+    let mut users = Vec::new();
+    for (user, roles) in grants.iter().filter(|(client, _)| client.application_name().is_none()) {
+        users.push(json!({"client": user.to_string(), "grants": roles_json(roles)}));
+        rows.push(vec![user.to_string(), "-".into(), "pin".into(), String::new(), roles_text(roles)]);
+    }
+    let text = if rows.is_empty() {
+        "no client has a certificate: 'keyraft client add' creates one".into()
+    } else {
+        table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY SHA-256", "PARTITIONS"], rows)
+    };
+    CommandOutput { text, json: json!({"clients": json, "socket_users": users}) }
+}
+
+/// The PKCS#11 URI of a partition's token (RFC 7512). A group's label can be longer than a token's.
+pub fn token_uri(row: &PartitionRow) -> String {
+    let label = &row.label[..row.label.floor_char_boundary(PARTITION_NAME_MAX_BYTES)];
+    format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' '), ""))
+}
+
+fn row_json(row: &PartitionRow) -> Value {
+    let quotas = [Resource::Objects, Resource::Bytes, Resource::Calls]
+        .map(|resource| (resource.to_string(), row.quotas.get(&resource)));
+    json!({
+        "partition": row.name,
+        "id": row.id.0,
+        "slot": slot(row),
+        "label": row.label,
+        "serial": row.serial,
+        "uri": token_uri(row),
+        "has_user_pin": row.user_pin,
+        "has_so_pin": row.so_pin,
+        "used": row.usage,
+        "quotas": BTreeMap::from(quotas),
+        "keep_deleted_seconds": row.keep_deleted_seconds,
+        "deleted": row.deleted,
+        "grants": roles_json(&roles_in(row)),
+    })
+}
+
+/// The slot of `default` depends on each client's configuration.
+fn slot(row: &PartitionRow) -> Option<u64> {
+    (!row.id.is_default()).then(|| row.id.slot_id())
+}
+
+fn keep_deleted(row: &PartitionRow) -> String {
+    match row.keep_deleted_seconds {
+        0 => "off".into(),
+        // humantime would write 90 days as months, days, hours and minutes.
+        seconds if seconds.is_multiple_of(DAY_SECONDS) => format!("{}d", seconds / DAY_SECONDS),
+        seconds => humantime::format_duration(Duration::from_secs(seconds)).to_string(),
+    }
+}
+
+fn initial_role() -> (String, ClientRole) {
+    (PartitionId::DEFAULT_NAME.into(), ClientRole::Officer)
+}
+
+fn roles_in(row: &PartitionRow) -> Roles {
+    row.grants.iter().map(|(client, role)| (client.to_string(), *role)).collect()
+}
+
+fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Roles> {
+    let mut all = BTreeMap::<_, Roles>::new();
+    for row in rows {
+        for (client, role) in &row.grants {
+            all.entry(client.clone()).or_default().push((row.name.to_string(), *role));
+        }
+    }
+    all
+}
+
+fn roles_text(roles: &Roles) -> String {
+    let parts: Vec<_> = roles.iter().map(|(name, role)| format!("{name} ({role})")).collect();
+    if parts.is_empty() { "none".into() } else { parts.join(", ") }
+}
+
+fn roles_json(roles: &Roles) -> Value {
+    roles.iter().map(|(name, role)| (name.clone(), role.to_string())).collect()
+}

@@ -1,0 +1,150 @@
+//! The steps that only `setup --restore` has.
+//!
+//! An operator's old folder never works again, because it trusts only the keys of the old members. A client's old folder
+//! works if it reaches the new member and knows the backup's CA. Setup cannot tell that, so clients keep their old keys
+//! beside the new ones.
+
+use super::files::{self, Installation};
+use super::plan::{Group, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
+use crate::cli::Setup;
+use crate::client_folder::committed_topology;
+use crate::command::restore::private_key;
+use crate::command::{self, backup};
+use crate::config::Config;
+use crate::exit::{CommandError, Exit};
+use crate::member_client::Requests;
+use crate::secret::{SecretPurpose, SecretSource, shell_quote};
+use crate::text_file::Access;
+use keyraft_client::operator_folder::KEY;
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{ApplicationName, Certification, FeatureLevel, Name};
+use keyraft_core::limits;
+use keyraft_engine::member::VerifiedBackup;
+use keyraft_protocol::typed;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+/// How long setup waits for the restored group to raise its feature level and to replace its CA.
+const NEW_AUTHORITY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Reads the whole backup with the recovery key. Changes nothing.
+pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group, CommandError> {
+    if options.label.is_some() || options.no_recovery_key {
+        let what = "a restored group keeps its label and its recovery key";
+        return Err(CommandError::usage(what, "omit --label and --no-recovery-key"));
+    }
+    let path = options.recovery_key.as_ref().ok_or_else(|| {
+        CommandError::usage("only the private recovery key decrypts a backup", "add --recovery-key FILE")
+    })?;
+    let recovery_key = SecretSource::File(path.clone()).read(SecretPurpose::RecoveryKey)?;
+    let verified = backup::verify_with(file, private_key(&recovery_key, path)?)?;
+    eprintln!("the backup is intact: {}", backup::describe(&verified.summary()));
+    Ok(Group::Restored { backup: file.into(), recovery_key })
+}
+
+/// `setup-restore`, which runs as the member's user.
+pub(crate) fn restore_member(config: &Config, runtime: &Runtime) -> Result<(), CommandError> {
+    let read = |name: &str, purpose| SecretSource::Environment(name.into()).read(purpose);
+    let key = private_key(
+        &read(RECOVERY_KEY_VARIABLE, SecretPurpose::RecoveryKey)?,
+        Path::new(RECOVERY_KEY_VARIABLE),
+    )?;
+    // It is not set if the token exists.
+    let so_pin = read(TOKEN_SO_PIN_VARIABLE, SecretPurpose::NewTokenSoPin).ok();
+    let file = std::io::stdin()
+        .as_fd()
+        .try_clone_to_owned()
+        .map_err(|e| CommandError::io("reading the backup", &e))?;
+    let verify = || {
+        VerifiedBackup::open(file.into(), key).map_err(|error| CommandError::new(Exit::Refused, error, ""))
+    };
+    runtime.block_on(backup::restore(config, verify, so_pin.as_ref().map(|pin| pin.as_str()))).map(drop)
+}
+
+/// Writes a folder for each client and operator that has none from an earlier attempt. That of the client `own` is for
+/// the applications of this machine.
+pub(super) async fn write_folders(
+    client: Requests<'_>,
+    installation: &Installation,
+    own: &ApplicationName,
+) -> Result<(), CommandError> {
+    wait_for_new_authority(client).await?;
+    let folder = |kind: &str, name: &Name| {
+        let all = installation.path(files::RESTORED_FOLDERS);
+        files::create_dir(&all, Access { mode: 0o700, ..Access::PUBLIC })
+            .map(|()| all.join(format!("{kind}-{name}")))
+    };
+    for row in client.request(typed::clients()).await? {
+        let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };
+        if !out.join(KEY).exists() {
+            command::certify_client(
+                client,
+                &row.name,
+                &out,
+                &Certification::ReplaceClient { keep_old: true },
+            )
+            .await?;
+        }
+    }
+    for (name, _) in client.request(typed::operators()).await? {
+        let out = folder("operator", &name)?;
+        if !out.join(KEY).exists() {
+            command::replace_operator(client, &name, &out).await?;
+        }
+    }
+    Ok(())
+}
+
+/// KMIP clients do not learn of a new CA by themselves. All others do, so a late rotation does not fail the restore.
+async fn wait_for_new_authority(client: Requests<'_>) -> Result<(), CommandError> {
+    let end = Clock.now() + NEW_AUTHORITY_TIMEOUT;
+    while committed_topology(client).await?.is_authority_exposed
+        || client.status().await?.feature_level < FeatureLevel::PARTITIONS
+    {
+        if Clock.now() >= end {
+            eprintln!(
+                "warning: the group has no new CA yet. KMIP clients will need 'keyraft client authority' later"
+            );
+            break;
+        }
+        tokio::time::sleep(limits::RECONNECT_MIN).await;
+    }
+    Ok(())
+}
+
+/// What the operator has to do before other machines join, each with its command or path.
+pub(super) fn next_steps(installation: &Installation, mut step: impl FnMut(&str, &str)) {
+    step(
+        "Remove the recovery key from this machine. Repeat what was deleted, revoked or changed after the backup",
+        "keyraft key list; keyraft client list; keyraft operator list",
+    );
+    let pin = installation.path(files::USER_PIN);
+    if !pin.exists() {
+        let group = if installation.has_own_user() {
+            format!(" -g {}", files::APPLICATIONS_GROUP)
+        } else {
+            String::new()
+        };
+        step(
+            "The PINs are those of the backup. Store the user PIN, without a line break, for applications and new members",
+            &format!("install -m 640{group} FILE {}", shell_quote(&pin)),
+        );
+    }
+    let folders = installation.path(files::RESTORED_FOLDERS);
+    if folders.exists() {
+        step(
+            "Move the new folders to all operators, and to the applications that cannot connect. Delete the rest",
+            &folders.display().to_string(),
+        );
+        step(
+            "End the old key of each application that uses its new folder",
+            "keyraft client set NAME --revoke-old-keys",
+        );
+    }
+    step(
+        "On each old member that will join again, stop it and move its files away",
+        "systemctl stop keyraft; mv /etc/keyraft /etc/keyraft.old; mv /var/lib/keyraft /var/lib/keyraft.old",
+    );
+}

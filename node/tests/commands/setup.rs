@@ -1,0 +1,163 @@
+//! `setup` without systemd: a new group gets partitions and clients, and is restored on a bare machine.
+
+use super::{Member, ports, private};
+use serde_json::json;
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+/// As root, setup needs the accounts of the package.
+const NOBODY: u32 = 65_534;
+const RESTORE: &str = "--restore in/keys.backup --recovery-key in/recovery.key";
+const WEEK: u64 = 7 * 86_400;
+
+fn succeed(command: &mut Command) {
+    assert!(command.status().expect("runs").success(), "{command:?}");
+}
+
+impl Member {
+    /// A machine with an empty directory `in`, and with the program where every user can run it.
+    fn bare() -> Self {
+        let machine = Self { dir: tempfile::tempdir().expect("creates a directory"), child: None };
+        fs::create_dir(machine.path("in")).expect("creates a directory");
+        succeed(Command::new("cp").arg(env!("CARGO_BIN_EXE_keyraft")).arg(machine.path("keyraft")));
+        machine
+    }
+
+    fn setup_command(&self, options: &str) -> Command {
+        let mut command = Command::new(self.path("keyraft"));
+        command.args(format!("--config keyraft.toml setup --name a --data data {options}").split(' '));
+        command.current_dir(self.dir.path()).env_remove("KEYRAFT_SOCKET").env_remove("NOTIFY_SOCKET");
+        if rustix::process::geteuid().is_root() {
+            succeed(Command::new("chown").args(["-R", &NOBODY.to_string()]).arg(self.dir.path()));
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command
+    }
+
+    /// Expects this exit code and text. Starts the member after a success.
+    fn set_up(&mut self, port: u16, options: &str, code: i32, expected: &str) {
+        let options = format!("--listen 127.0.0.1:{port} --advertise 127.0.0.1:{port} {options}");
+        let output = self.setup_command(&options).output().expect("runs");
+        let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{}: {text}", output.status);
+        if code == 0 {
+            self.serve_with(self.setup_command("--serve"));
+        } else {
+            assert!(
+                ["keyraft.toml", "data", "setup-unfinished"].iter().all(|name| !self.path(name).exists())
+            );
+        }
+    }
+
+    fn expect_text(&self, line: &str, expected: &str) {
+        let text = String::from_utf8(self.run_ok(line, b"")).expect("prints text");
+        assert!(text.contains(expected), "keyraft {line}: {text}");
+    }
+
+    /// Signs as the client in a folder.
+    fn sign_as(&self, folder: &str, pin: &str) -> Result<(), keyraft::Error> {
+        let options = keyraft::ConnectOptions::from_file(self.path(folder).join("client.toml"))?;
+        tokio::runtime::Runtime::new().expect("starts").block_on(async {
+            let group = keyraft::Group::connect_with(options.pin(pin))?;
+            group.find("kept").await?.sign("message").await.map(drop)
+        })
+    }
+}
+
+#[test]
+fn setup_restores_partitions_and_clients_on_a_bare_machine() {
+    let (mut old, mut new, port) = (Member::bare(), Member::bare(), ports::free_port());
+    old.set_up(port, "--new-group --label a;b", 0, "can be restored for 7 days");
+    let pin = fs::read_to_string(old.path("user-pin")).expect("was written");
+    check_partitions(&old);
+    check_grants(&old);
+    old.json("key create ec:p256 --label kept");
+    old.json("operator add ann --out ann");
+    old.json("backup create keys.backup");
+    let ca = old.json("partition show ca");
+    assert_eq!(old.stop(), Some(0));
+
+    let backup = fs::read(old.path("keys.backup")).expect("reads");
+    fs::copy(old.path("recovery.key"), new.path("in/recovery.key")).expect("copies");
+    fs::write(new.path("in/keys.backup"), &backup[..backup.len() - 1]).expect("writes");
+    new.set_up(port, RESTORE, 4, "keys.backup");
+    fs::write(new.path("in/keys.backup"), backup).expect("writes");
+    new.set_up(port, "--restore in/keys.backup", 2, "--recovery-key");
+    new.set_up(port, &format!("{RESTORE} --new-group"), 2, "exclude each other");
+    new.set_up(port, RESTORE, 0, "setup --join");
+    assert_eq!(new.json("partition show ca"), ca);
+    assert!(!new.path("recovery.key").exists() && !new.path("restored/client-a-m1").exists());
+    new.sign_as("client", &pin).expect("the machine's applications sign");
+    new.sign_as("restored/client-web", &pin).expect("the new folder works");
+    old.sign_as("web", &pin).expect("the old folder still works");
+    new.json("client set web --revoke-old-keys");
+    old.sign_as("web", &pin).expect_err("the old key has ended");
+
+    new.expect_error("client add web --out web", 4, "--replace");
+    new.expect_error("client add wbe --replace --out web", 5, "wbe");
+    new.json("--operator restored/operator-ann client add web --replace --out web");
+    new.sign_as("web", &pin).expect("the newest folder works");
+    new.sign_as("restored/client-web", &pin).expect_err("was replaced");
+    new.expect_error("operator add ann --out ann", 4, "--replace");
+    new.json("operator add ann --replace --out ann");
+    assert_eq!(new.json("--operator ann partition show ca"), ca);
+    for folder in [old.path("ann"), new.path("restored/operator-ann")] {
+        let refused = new.run(&format!("--deadline 2 --operator {} key list", folder.display()), b"");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("--replace"), "{refused:?}");
+    }
+}
+
+fn check_partitions(member: &Member) {
+    assert_eq!(member.json("partition show default")["uri"], "pkcs11:token=a%3Bb");
+    private(&member.path("short"), "123");
+    member.expect_error("partition create ca --pin-file so-pin --so-pin-file short", 2, "4 to 255");
+    for time in ["30", "1ms", "11years"] {
+        member.expect_error(&format!("partition create ca --keep-deleted {time}"), 2, "'off'");
+    }
+    member.expect_error("partition show ca", 5, "partition list");
+    let ca = member.json("partition create ca --pin-file so-pin --objects 9");
+    assert!(ca["has_user_pin"] == true && ca["has_so_pin"] == false && ca["slot"].is_u64(), "{ca}");
+    assert_eq!(ca["keep_deleted_seconds"], WEEK);
+    member.expect_error("partition create ca", 4, "already exists");
+    member.expect_error("partition set ca", 2, "--keep-deleted");
+    let changed = member.json("partition set ca --keep-deleted 90d --calls 500");
+    assert_eq!(changed["quotas"], json!({"objects": 9, "bytes": null, "calls": 500}));
+    member.expect_text("partition list", "90d");
+    member.expect_text("partition create brief --keep-deleted off", "keyraft pin set");
+    assert_eq!(member.json("partition list")["partitions"][2]["keep_deleted_seconds"], 0);
+    member.json("partition delete brief");
+    member.expect_error("client add signer --out signer --partition brief", 5, "no partition 'brief'");
+}
+
+fn check_grants(member: &Member) {
+    member.expect_text("client add signer --out signer --partition ca", "pkcs11:token=ca;");
+    member.json("client add web --out web");
+    member.expect_text("client grant web --partition ca --role officer", "still an officer of 'default'");
+    member.json("client grant uid:33 --partition ca --role user");
+    assert_eq!(member.json("client revoke uid:33 --partition default")["grants"], json!({"ca": "user"}));
+    let list = member.json("client list");
+    assert_eq!(list["clients"][1]["grants"], json!({"ca": "user"}));
+    assert_eq!(list["clients"][2]["grants"], json!({"ca": "officer", "default": "officer"}));
+    assert_eq!(list["socket_users"], json!([{"client": "uid:33", "grants": {"ca": "user"}}]));
+}
+
+#[test]
+fn setup_restores_the_backups_of_all_releases() {
+    let releases =
+        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/releases")).expect("lists");
+    let archives = releases.map(|release| release.expect("lists").path().join("backup.tar.gz"));
+    let archives: Vec<_> = archives.filter(|path| path.exists()).collect();
+    assert!(!archives.is_empty(), "no backup is recorded");
+    archives.iter().for_each(|archive| check_released_backup(archive));
+}
+
+fn check_released_backup(archive: &Path) {
+    let mut machine = Member::bare();
+    succeed(Command::new("tar").arg("-xf").arg(archive).current_dir(machine.path("in")));
+    machine.set_up(ports::free_port(), RESTORE, 0, "the backup is intact");
+    machine.json("client set web --login certificate");
+    machine.sign_as("restored/client-web", "").expect("the new folder works");
+    assert_eq!(machine.json("partition show default")["keep_deleted_seconds"], 0);
+}
