@@ -196,8 +196,13 @@ impl SecretSource {
         };
         let secret = text.strip_suffix('\n').map_or(text.as_str(), |t| t.strip_suffix('\r').unwrap_or(t));
         // Nobody can type an editor's byte order mark. Existing tokens and domains may have it in their secret.
-        let is_new_pin =
-            matches!(purpose, SecretPurpose::NewPin | SecretPurpose::GroupPin | SecretPurpose::GroupSoPin);
+        let is_new_pin = matches!(
+            purpose,
+            SecretPurpose::NewPin
+                | SecretPurpose::GroupPin
+                | SecretPurpose::GroupSoPin
+                | SecretPurpose::PartitionSoPin
+        );
         let secret = secret.strip_prefix('\u{feff}').filter(|_| is_new_pin).unwrap_or(secret);
         if secret.is_empty() {
             return Err(secret_error(format!("{option}: {self} is empty"), "write the secret to it"));
