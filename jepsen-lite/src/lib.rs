@@ -17,5 +17,6 @@ pub mod observations; // observation of members
 pub mod report; // results, timeline and plots
 pub mod rng; // random numbers from a seed
 pub mod sim; // simulated members, one process per seed
+pub mod tenants; // the workload for keyraft's partitions
 pub mod wgl; // search for a linearization
 pub mod workload; // operations of clients

@@ -9,6 +9,7 @@ use keyraft_jepsen_lite::report;
 use keyraft_jepsen_lite::sim::{
     BY_VALUE, FAULTS, Options, Plan, SeedResult, SeedTotals, simulate_and_check, simulate_seeds,
 };
+use keyraft_jepsen_lite::tenants::required_calls;
 use keyraft_jepsen_lite::workload::Workload;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -146,7 +147,9 @@ fn missing_coverage(totals: &SeedTotals, faults: &[Fault], workload: Workload) -
     let faults_missed = faults.iter().filter(|fault| none(&totals.counts.commits, fault.name()));
     let functions = workload.functions();
     let calls = functions.iter().map(|function| function.name()).chain([BY_VALUE]);
-    let calls_missed = calls.filter(|name| none(&totals.counts.calls, name));
+    let in_tenants = required_calls(true).filter(|_| workload.has_tenants());
+    let calls_missed =
+        calls.map(str::to_string).chain(in_tenants).filter(|name| none(&totals.counts.calls, name));
     let mut missing: Vec<String> =
         faults_missed.map(|fault| format!("nothing was changed under {}", fault.name())).collect();
     missing.extend(calls_missed.map(|name| format!("no '{name}' was answered")));

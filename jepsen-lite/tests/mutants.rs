@@ -16,6 +16,7 @@ struct MutantTest {
     mutant: Mutant,
     mode: &'static str,
     access: &'static str,
+    workload: &'static str,
     nemesis: &'static str,
     /// Seconds of simulated time.
     time: &'static str,
@@ -31,7 +32,11 @@ const fn mutant_test(
     seeds: u64,
     checker: &'static str,
 ) -> MutantTest {
-    MutantTest { mutant, mode, access: "list", nemesis, time, seeds, checker }
+    MutantTest { mutant, mode, access: "list", workload: "lives", nemesis, time, seeds, checker }
+}
+
+const fn tenant_test(mutant: Mutant, checker: &'static str) -> MutantTest {
+    MutantTest { workload: "tenants", ..mutant_test(mutant, ("fence", "kill", "8"), 8, checker) }
 }
 
 const MUTANT_TESTS: &[MutantTest] = &[
@@ -67,6 +72,9 @@ const MUTANT_TESTS: &[MutantTest] = &[
     // Several members must be killed at the same time, and another than the last primary must start the
     // election first, which happens in about one seed of ten.
     mutant_test(Mutant::ForgetTheVote, ("serve", "kill", "12"), 48, "one primary per term"),
+    tenant_test(Mutant::ShowForeignKeys, "tenants are separate"),
+    tenant_test(Mutant::IgnoreRevocation, "tenants are separate"),
+    tenant_test(Mutant::ReviveKeptKey, "only restores revive"),
     MutantTest {
         access: "address",
         ..mutant_test(Mutant::GrantAddressEarly, ("serve", "pause", "10"), 6, "one holder per address")
@@ -81,7 +89,7 @@ fn run_seed(test: &MutantTest, seed: u64, has_defect: bool, out: &Path) -> SeedT
     let mutant = has_defect.then(|| test.mutant.name());
     let mut arguments = vec![
         ["--rung", "sim"],
-        ["--workload", "lives"],
+        ["--workload", test.workload],
         ["--mode", test.mode],
         ["--access", test.access],
         ["--nemesis", test.nemesis],

@@ -59,6 +59,10 @@ mutants! {
     ResumeNothing = "resume-nothing";
     /// A virtual address is granted before the previous lease has ended: two members answer for it.
     GrantAddressEarly = "grant-address-early";
+    /// The keys of a partition other than `default` also exist in all other such partitions.
+    ShowForeignKeys = "show-foreign-keys";
+    /// A revocation is acknowledged, and the client keeps its role.
+    IgnoreRevocation = "ignore-revocation";
     /// A vote counts for a second candidate of the same term: the term has two primaries.
     VoteTwice = "vote-twice";
     /// A refusal is final although an earlier attempt has no answer: a refused change is executed later.

@@ -13,6 +13,7 @@ use keyraft_core::domain::{
     PartitionSettings, Principal, QuotaUsage, Resource, UNLIMITED,
 };
 use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -175,7 +176,10 @@ impl State {
 
     /// True if the object exists, in any phase, in another partition than this one.
     pub fn is_foreign(&self, partition: PartitionId, object: ObjectId) -> bool {
-        self.placement(object).partition != partition && self.objects.contains_key(&object)
+        let home = self.placement(object).partition;
+        home != partition
+            && self.objects.contains_key(&object)
+            && (home.is_default() || partition.is_default() || !mutant::is_on(Mutant::ShowForeignKeys))
     }
 
     /// The envelope name of a finalized object of a partition. Objects of other partitions do not exist.
@@ -304,6 +308,7 @@ impl State {
                 self.check_client(Some(&client))?;
                 self.partitions.grants.set(index, client, id, Some(role))
             }
+            PartitionChange::Revoke(_) if mutant::is_on(Mutant::IgnoreRevocation) => Ok(()),
             PartitionChange::Revoke(client) => {
                 self.check_client(Some(&client))?;
                 if self.role_in(&client, id).is_none() {

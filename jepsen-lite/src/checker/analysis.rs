@@ -4,6 +4,7 @@ use crate::edn::Value;
 use crate::history::{Event, Function, History, HistoryError, Operation, OperationOutcome, operations};
 use crate::isolation::IsolationPeriods;
 use crate::model::infer_created_ids;
+use crate::tenants::{Action, RecordedCall, recorded_calls};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The creation of a key.
@@ -35,6 +36,8 @@ pub struct Analysis<'a> {
     pub history: &'a History,
     /// The operations of the clients.
     pub operations: Vec<Operation>,
+    /// The calls in tenants.
+    pub tenant_calls: Vec<RecordedCall>,
     /// The periods with weaker guarantees for reads.
     pub isolation: IsolationPeriods,
     /// Keys by id: those whose creation was acknowledged, and those that were seen and belong to a creation
@@ -55,6 +58,7 @@ impl<'a> Analysis<'a> {
         let operations = operations(history)?;
         let mut analysis = Self {
             history,
+            tenant_calls: recorded_calls(history)?,
             isolation: IsolationPeriods::of(history),
             created: key_creations(&operations),
             deletions: BTreeMap::new(),
@@ -115,6 +119,40 @@ impl<'a> Analysis<'a> {
         let functions =
             self.requirements().and_then(|requirements| requirements.get("functions")).and_then(Value::list);
         functions.is_none_or(|all| all.contains(&Value::keyword(function.name())))
+    }
+
+    /// True if the run's workload has tenants.
+    pub fn has_tenants(&self) -> bool {
+        self.requirements().and_then(|requirements| requirements.get("tenants")) == Some(&Value::Bool(true))
+    }
+
+    /// The keys of tenants, each with its acknowledged creation or restore.
+    pub fn tenant_keys(&self) -> impl Iterator<Item = (i64, &RecordedCall)> {
+        let creations =
+            self.tenant_calls.iter().filter(|call| matches!(call.action, Action::Create | Action::Restore));
+        creations.filter_map(|call| Some((*call.ending.keys().first()?, call)))
+    }
+
+    /// The successful observations of a member's tenants at the end.
+    pub fn final_tenant_calls(&self, member: i64, action: Action) -> impl Iterator<Item = &RecordedCall> {
+        let observations = self.tenant_calls.iter().filter(|call| call.is_final && call.ending.is_ok());
+        observations.filter(move |call| call.member as i64 == member && call.action == action)
+    }
+
+    /// The earliest event whose state may have decided a call. Any member may pass a read to an isolated one.
+    pub fn oldest_state_for(&self, call: &RecordedCall) -> usize {
+        let may_be_stale =
+            !call.action.changes() && self.isolation.may_serve_isolated(None, call.called, call.answered);
+        if may_be_stale { 0 } else { call.called }
+    }
+
+    /// A successful call, for messages.
+    pub fn describe_success(&self, call: &RecordedCall) -> String {
+        let position = self.describe_position(call.answered);
+        format!(
+            "{:?} in tenant {} succeeded at member {} ({position})",
+            call.action, call.tenant, call.member
+        )
     }
 
     /// The position of an event, for messages.

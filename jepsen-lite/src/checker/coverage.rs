@@ -4,6 +4,7 @@
 use super::{Analysis, Finding};
 use crate::edn::Value;
 use crate::history::{Function, Operation, OperationOutcome};
+use crate::tenants::{RecordedCall, required_calls};
 use std::collections::BTreeSet;
 
 pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
@@ -56,6 +57,7 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
             complaints.push(format!("no '{name}' was answered"));
         }
     }
+    complaints.extend(missing_tenant_calls(analysis));
     let mut commits = 0;
     for fault in group.get("faults").and_then(Value::list).unwrap_or_default().iter().filter_map(Value::text)
     {
@@ -77,6 +79,18 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
         ("commits-under-faults", commits),
     ];
     finding
+}
+
+fn missing_tenant_calls(analysis: &Analysis<'_>) -> Vec<String> {
+    if !analysis.has_tenants() || !analysis.requires_every_call() {
+        return Vec::new();
+    }
+    let answered: BTreeSet<String> =
+        analysis.tenant_calls.iter().filter_map(RecordedCall::coverage_name).collect();
+    required_calls(false)
+        .filter(|name| !answered.contains(name))
+        .map(|name| format!("no '{name}' was answered"))
+        .collect()
 }
 
 /// The number of changes that were requested and acknowledged during a fault with this name that left a
@@ -146,11 +160,12 @@ mod tests {
         let functions = Value::List(vec![Value::keyword("create"), Value::keyword("cas")]);
         let mut history = HistoryBuilder::with_requirements(
             "serve",
-            &[("functions", functions), ("each-call", Value::Bool(true))],
+            &[("functions", functions), ("each-call", Value::Bool(true)), ("tenants", Value::Bool(true))],
         );
         history.create(1);
         let finding = history.check_with(check);
         assert_complaint(&finding, "no 'cas' was answered");
+        assert_complaint(&finding, "no 'tenant Restore' was answered");
         assert!(!finding.complaints.iter().any(|one| one.contains("'create'")), "{finding:?}");
     }
 

@@ -3,6 +3,7 @@
 use super::{Analysis, Finding};
 use crate::edn::Value;
 use crate::history::{ABSENT, Event, EventKind, Function, History, Process};
+use crate::tenants::{Action, Ending, TenantCall, tenant_event};
 
 /// A sequence of events.
 pub struct HistoryBuilder {
@@ -74,6 +75,19 @@ impl HistoryBuilder {
     /// Adds an event of the nemesis.
     pub fn nemesis(&mut self, function: Function, value: Value) {
         self.events.push(Event::nemesis(function, value));
+    }
+
+    /// Adds a call in a tenant with its ending.
+    pub fn tenant_call(&mut self, call: TenantCall, ending: &Ending) {
+        self.events.extend([
+            tenant_event(Function::TenantCall, 0, &call),
+            tenant_event(Function::TenantEnding, 0, ending),
+        ]);
+    }
+
+    /// Adds an operator's successful call in a tenant.
+    pub fn in_tenant(&mut self, action: Action, tenant: u32, key: Option<i64>, keys: &[i64]) {
+        self.tenant_call(TenantCall::new(action, tenant, key), &Ending::Keys(keys.into()));
     }
 
     /// Sets the label or register of the following events.

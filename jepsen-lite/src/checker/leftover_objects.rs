@@ -3,6 +3,7 @@
 
 use super::{Analysis, Finding};
 use crate::history::Function;
+use crate::tenants::Action;
 use std::collections::BTreeSet;
 
 /// None if this type of run cannot inspect tokens.
@@ -28,7 +29,9 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {
                  group: session objects whose session is closed, or objects of incomplete creations"
             ));
         }
-        let listed: BTreeSet<i64> = rows.iter().map(|row| row.id).collect();
+        let of_tenants =
+            analysis.final_tenant_calls(member, Action::Find).flat_map(|call| call.ending.keys());
+        let listed: BTreeSet<i64> = rows.iter().map(|row| row.id).chain(of_tenants.copied()).collect();
         for id in ids.into_iter().filter(|id| !listed.contains(id)) {
             let deleted = analysis
                 .first_delete_answer(id)

@@ -17,9 +17,11 @@ mod phantom; // no key is found that was never created
 mod plaintext_keys; // no plaintext keys on disks or in the traffic
 mod premature_deletes; // tokens delete keys only after a request
 mod recovery; // the group recovers in time
+mod restores; // only a restore brings a deleted key back
 mod sessions; // session keys exist as long as their session
 mod set_full; // searches return all keys
 mod stale_read; // attributes are up to date
+mod tenant_access; // nothing crosses from one tenant to another
 mod undone_delete; // deleted keys stay deleted
 mod unexpected_exits; // processes exit only if their disk or token fails
 mod unique_ids; // no id is used twice
@@ -150,6 +152,9 @@ pub fn check_all(history: &History, budget: u64) -> Result<Findings, HistoryErro
     all.extend(plaintext_keys::check(&analysis));
     all.extend(one_holder::check(&analysis));
     all.extend(host_configs::check(&analysis));
+    if analysis.has_tenants() {
+        all.extend([tenant_access::check(&analysis), restores::check(&analysis)]);
+    }
     all.push(coverage::check(&analysis));
     Ok(Findings { linearizability, all })
 }

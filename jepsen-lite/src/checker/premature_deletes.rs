@@ -4,6 +4,7 @@
 
 use super::{Analysis, Finding};
 use crate::history::Function;
+use crate::tenants::Action;
 
 /// None if this type of run cannot see it.
 pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {
@@ -19,8 +20,14 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {
             .created
             .get(&id)
             .and_then(|creation| creation.answered)
-            .is_some_and(|created| created < *at);
-        let was_deleted = analysis.first_delete_call(id).is_some_and(|called| called < *at);
+            .is_some_and(|created| created < *at)
+            || analysis.tenant_keys().any(|(key, creation)| key == id && creation.answered < *at);
+        let was_deleted = analysis.first_delete_call(id).is_some_and(|called| called < *at)
+            || analysis.tenant_calls.iter().any(|call| {
+                (call.action, call.key) == (Action::Delete, Some(id))
+                    && call.called < *at
+                    && call.may_have_happened()
+            });
         if was_created && !was_deleted {
             let position = analysis.describe_position(*at);
             complaints.push(format!(

@@ -147,6 +147,10 @@ functions! {
     HostConfigChanged = "host-config-changed",
     /// Nemesis: the revision that a client follows.
     HostConfigFollowed = "host-config-followed",
+    /// Nemesis: a call in a tenant begins: [worker call]. It is not part of any key's order.
+    TenantCall = "tenant-call",
+    /// Nemesis: it ends: [worker ending].
+    TenantEnding = "tenant-ending",
     /// Nemesis, at the end: where plaintext keys were found, and how much was searched.
     InClear = "in-clear",
 }

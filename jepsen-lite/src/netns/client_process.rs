@@ -7,8 +7,10 @@
 use super::cluster::{LABEL, PIN};
 use super::recorder::now;
 use super::register::RegisterClient;
+use super::tenant_sockets::TenantSockets;
 use crate::history::{Event, History, write_jsonl};
 use crate::sim::parts::lock;
+use crate::tenants::{TenantWorker, WORKERS};
 use crate::workload::{Call, CallResult, Client, KnownKeys, Outcome, WorkloadConfig, join_id, value_of};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::{Error, RvError};
@@ -17,6 +19,7 @@ use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHan
 use cryptoki::session::{Session, UserType};
 use cryptoki::slot::Slot;
 use cryptoki::types::AuthPin;
+use futures::executor::block_on;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::PathBuf;
@@ -93,6 +96,7 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
         next_session_key: AtomicI64::new(FIRST_SESSION_KEY),
         stop: AtomicBool::new(false),
     };
+    let tenant_keys = Mutex::default();
     let all_joined = std::thread::scope(|scope| {
         let mut all = Vec::new();
         for index in 0..job.config.clients {
@@ -113,6 +117,11 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
                 run_client(client, &mut state);
                 state
             }));
+        }
+        for index in (0..WORKERS).filter(|_| job.config.workload.has_tenants()) {
+            let sockets = TenantSockets::new(&job.sockets, |event| shared.write_event(event));
+            let worker = TenantWorker::new(sockets, &job.config, index);
+            scope.spawn(|| block_on(worker.run(&tenant_keys, || !shared.stop.load(Ordering::Relaxed))));
         }
         let mut bytes = [0; 64];
         while std::io::stdin().read(&mut bytes).is_ok_and(|count| count > 0) {}

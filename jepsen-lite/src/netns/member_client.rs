@@ -36,6 +36,14 @@ impl MemberClient {
         answer
     }
 
+    /// The same, with a missing answer as a missed deadline.
+    pub fn request(&mut self, request: &ClientRequest, limit: Duration) -> Result<Answer, ApiError> {
+        self.call(request, limit).map_err(|error| match error {
+            CallError::Failed(failure) => failure,
+            error => ApiError::new(FailureKind::Deadline, error),
+        })
+    }
+
     /// The status of the group, according to this member.
     pub fn status(&mut self, limit: Duration) -> Result<GroupStatus, String> {
         let status = typed::status();
@@ -66,9 +74,6 @@ struct Blocking<'a> {
 impl SendRequest for Blocking<'_> {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
         let mut member = self.member.lock().unwrap_or_else(PoisonError::into_inner);
-        member.call(&request, self.limit).map_err(|error| match error {
-            CallError::Failed(failure) => failure,
-            error => ApiError::new(FailureKind::Deadline, error),
-        })
+        member.request(&request, self.limit)
     }
 }

@@ -20,6 +20,7 @@ mod recorder; // records the history
 mod register; // the register workload over the members' sockets
 mod run; // combines everything
 mod switch; // the switch between the members
+mod tenant_sockets; // connects the workers in tenants
 mod tun; // creates network devices
 
 use crate::leaks;

@@ -6,13 +6,16 @@ use super::leaks::search_files;
 use super::nemesis::Nemesis;
 use super::probes::GroupObserver;
 use super::recorder::Recorder;
+use super::tenant_sockets::TenantSockets;
 use crate::edn::Value;
 use crate::history::{Event, Function, History, parse};
 use crate::isolation::Mode;
 use crate::nemesis::Fault;
 use crate::observations::{self, KeyEvent};
+use crate::tenants::{TenantWorker, WORKERS};
 use crate::workload::{WorkloadConfig, mark};
 use crate::{limits, report};
+use futures::executor::block_on;
 use keyraft_core::clock::Clock;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -79,6 +82,10 @@ pub fn run(
     if options.mode == Mode::Fence {
         cluster.run_keyraft(0, &["option", "set", "isolated_service", "fence"], stop)?;
     }
+    if options.config.workload.has_tenants() {
+        block_on(tenant_worker(options, &cluster, drop).create_tenants())
+            .inspect_err(|_| cluster.keep_logs(&options.out))?;
+    }
     let observer = GroupObserver::new(&cluster)?;
     let recorder = Recorder::new();
     recorder.record(Event::nemesis(Function::Group, describe_group(options)));
@@ -111,6 +118,15 @@ pub fn run(
     Ok(recorder.history())
 }
 
+fn tenant_worker<R: Fn(Event)>(
+    options: &Options,
+    cluster: &Cluster,
+    record: R,
+) -> TenantWorker<TenantSockets<R>> {
+    let sockets: Vec<PathBuf> = (0..cluster.count()).map(|index| cluster.socket(index)).collect();
+    TenantWorker::new(TenantSockets::new(&sockets, record), &options.config, WORKERS)
+}
+
 /// The observations after the clients have ended.
 fn record_final_state(
     options: &Options,
@@ -122,6 +138,11 @@ fn record_final_state(
 ) -> Result<(), String> {
     report_progress("every member lists its keys and proves that it can use them");
     observer.record_final_state(cluster, recorder, stop);
+    if options.config.workload.has_tenants() {
+        let worker = tenant_worker(options, cluster, |event| recorder.record(event));
+        let end = Clock.now() + limits::FINAL_OBSERVATION_TIMEOUT;
+        block_on(worker.record_final_state(|| Clock.now() < end && !stop.load(Ordering::Relaxed)));
+    }
     // There was no fault since all members were last in sync.
     for (member, why) in cluster.take_exit_reasons() {
         recorder.record(observations::exit_event(member, why, false));
@@ -165,6 +186,7 @@ fn describe_group(options: &Options) -> Value {
         // Traffic can only be searched with network namespaces.
         ("in-clear", Value::Bool(options.networks)),
         ("each-call", Value::Bool(true)),
+        ("tenants", Value::Bool(options.config.workload.has_tenants())),
         ("functions", Value::List(functions.iter().map(|one| Value::keyword(one.name())).collect())),
     ]);
     Value::map([

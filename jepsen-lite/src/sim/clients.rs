@@ -4,10 +4,13 @@
 use super::access::ClientConfig;
 use super::application::{Application, SessionObjects};
 use super::host_configs;
+use super::network::Network;
 use super::recorder::Recorder;
 use super::shared::lock;
+use super::tenant_sockets::TenantSockets;
 use crate::limits;
 use crate::observations::KeyEvent;
+use crate::tenants::{TenantKeys, TenantWorker, WORKERS};
 use crate::workload::{Call, Client, KnownKeys, WorkloadConfig};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -31,6 +34,8 @@ pub struct Clients {
     #[new(default)]
     known_keys: Mutex<KnownKeys>,
     #[new(default)]
+    tenant_keys: Mutex<TenantKeys>,
+    #[new(default)]
     objects: SessionObjects,
     /// Receivers of events about keys, by member.
     key_events: Vec<mpsc::UnboundedSender<KeyEvent>>,
@@ -53,7 +58,19 @@ impl Clients {
 
     /// True once all clients have received their last answer.
     pub fn have_ended(&self) -> bool {
-        self.ended.load(Ordering::Relaxed) == self.config.clients
+        self.ended.load(Ordering::Relaxed) == self.config.clients + self.tenant_workers()
+    }
+
+    /// The number of workers in tenants.
+    pub fn tenant_workers(&self) -> usize {
+        if self.config.workload.has_tenants() { WORKERS } else { 0 }
+    }
+
+    /// The task of one of them.
+    pub async fn run_tenant_worker(self: Arc<Self>, network: Network, index: usize) {
+        let sockets = TenantSockets(network, |event| self.recorder.record(event));
+        TenantWorker::new(sockets, &self.config, index).run(&self.tenant_keys, || self.are_running()).await;
+        self.ended.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The task of one client.

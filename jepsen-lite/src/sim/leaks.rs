@@ -103,8 +103,12 @@ fn is_key_import(request: &[u8]) -> bool {
         ) => *request,
         _ => return false,
     };
-    let ClientRequest::Slot(call) = request else { return false };
-    matches!(&call.request, SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Create { .. }))
+    let request = match request {
+        ClientRequest::Slot(call) => call.request,
+        ClientRequest::Operator(call) => call.request,
+        _ => return false,
+    };
+    matches!(&request, SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Create { .. }))
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ mod run; // one seed
 mod seeds; // many seeds
 mod shared; // what all parts use
 mod simulation; // all machines and their time
+mod tenant_sockets; // connects the workers in tenants
 mod tokens; // inspects the members' tokens
 mod year; // the availability during a year
 

@@ -5,11 +5,14 @@ use super::network::Network;
 use super::recorder::Recorder;
 use super::shared::lock;
 use super::simulation::{Simulation, send_operator_request};
+use super::tenant_sockets::TenantSockets;
 use super::tokens;
 use crate::history::{Event, Function};
 use crate::limits;
 use crate::nemesis::events;
 use crate::observations::{self, KeyEvent, KeyUseResult, ProbeQueue, RecoveryCriteria, objects_at};
+use crate::tenants::{TenantWorker, WORKERS};
+use crate::workload::WorkloadConfig;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{Attributes, LogIndex};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupStatus, ObjectRow, typed};
@@ -180,7 +183,11 @@ fn check_equal_index(simulation: &mut Simulation) -> Result<Result<LogIndex, Str
 ///
 /// # Errors
 /// Like [`Simulation::step`].
-pub fn record_final_state(simulation: &mut Simulation, recorder: &Recorder) -> Result<(), String> {
+pub fn record_final_state(
+    simulation: &mut Simulation,
+    recorder: &Recorder,
+    tenants: Option<WorkloadConfig>,
+) -> Result<(), String> {
     let began = simulation.now();
     loop {
         let is_last = simulation.now() >= began + limits::QUIESCENCE_TIMEOUT;
@@ -193,6 +200,12 @@ pub fn record_final_state(simulation: &mut Simulation, recorder: &Recorder) -> R
         let task = list_and_use_keys(simulation.network.clone(), simulation.machines.len(), events.clone());
         // The checkers report what is missing after the timeout.
         simulation.run_task(task, limits::FINAL_OBSERVATION_TIMEOUT * 10)?;
+        if let Some(config) = &tenants {
+            let events = events.clone();
+            let sockets = TenantSockets(simulation.network.clone(), move |event| lock(&events).push(event));
+            let task = TenantWorker::new(sockets, config, WORKERS).record_final_state(|| true);
+            simulation.run_task(task, limits::FINAL_OBSERVATION_TIMEOUT * 10)?;
+        }
         let token_events = tokens::token_keys(&simulation.machines);
         let change = observations::change_between(before, check_equal_index(simulation)?);
         if change.is_some() && !is_last {

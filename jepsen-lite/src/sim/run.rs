@@ -9,6 +9,7 @@ use super::leaks::PlaintextSearch;
 use super::probes::{self, GroupObserver};
 use super::recorder::Recorder;
 use super::simulation::Simulation;
+use super::tenant_sockets::TenantSockets;
 use super::{entropy, fault_schedule, host_configs};
 use crate::checker::Analysis;
 use crate::checker::coverage::commits_under;
@@ -17,7 +18,9 @@ use crate::history::{Event, Function, History, OperationOutcome};
 use crate::isolation::Mode;
 use crate::limits;
 use crate::nemesis::Fault;
+use crate::observations::KeyEvent;
 use crate::rng::Rng;
+use crate::tenants::{RecordedCall, TenantWorker, WORKERS};
 use crate::workload::{WorkloadConfig, is_imported, mark};
 use keyraft_core::domain::{
     Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode,
@@ -93,29 +96,23 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     let mut simulation = Simulation::new(options.config.members, dir, &mut rng, &search)?;
     form(&mut simulation, group_options(options))?;
     let client_config = ClientConfig::set_up(&mut simulation, options.access)?;
+    let tenants = Some(options.config).filter(|config| config.workload.has_tenants());
+    if let Some(config) = &tenants {
+        let worker = TenantWorker::new(TenantSockets(simulation.network.clone(), drop), config, WORKERS);
+        simulation.complete("preparing the workload", worker.create_tenants())?;
+    }
     let faults = fault_schedule::select_faults(&options.faults, &mut rng);
     let recorder = Arc::new(Recorder::new());
     recorder.record(Event::nemesis(Function::Group, describe_group(options, &faults)));
     simulation.recorder = Some(recorder.clone());
     let observer = Arc::new(GroupObserver::default());
-    let mut key_events = Vec::new();
-    for index in 0..options.config.members {
-        let (send, receive) = mpsc::unbounded_channel();
-        key_events.push(send);
-        let (network, disk) = (simulation.network.clone(), simulation.machines[index].disk.clone());
-        let before = disk.checkpoints();
-        let snapshots = Box::new(move || disk.checkpoints() > before);
-        simulation.client_host.spawn(observer.clone().watch(
-            network.clone(),
-            recorder.clone(),
-            index,
-            snapshots,
-        ));
-        simulation.client_host.spawn(GroupObserver::probe_keys(network, recorder.clone(), index, receive));
-    }
+    let key_events = observe_members(&mut simulation, &observer, &recorder);
     let clients = Arc::new(Clients::new(options.config, client_config, recorder.clone(), key_events));
     for index in 0..options.config.clients {
         simulation.client_host.spawn(clients.clone().run_client(index));
+    }
+    for index in 0..clients.tenant_workers() {
+        simulation.client_host.spawn(clients.clone().run_tenant_worker(simulation.network.clone(), index));
     }
     if options.access == Access::HostConfig {
         let operator =
@@ -146,11 +143,35 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
             let balanced = ClientRequest::SetOption(GroupOption::ServiceMode(ServiceMode::Balanced));
             injector.simulation.command("letting all members serve", typed::change(balanced))?;
         }
-        probes::record_final_state(injector.simulation, &recorder)?;
+        probes::record_final_state(injector.simulation, &recorder, tenants)?;
     }
     let elapsed = simulation.now();
     recorder.record(search.finish(dir)?);
     Ok((recorder.history(), elapsed))
+}
+
+/// Starts the observation of all members. Returns where each expects the events about keys.
+fn observe_members(
+    simulation: &mut Simulation,
+    observer: &Arc<GroupObserver>,
+    recorder: &Arc<Recorder>,
+) -> Vec<mpsc::UnboundedSender<KeyEvent>> {
+    let mut key_events = Vec::new();
+    for index in 0..simulation.machines.len() {
+        let (send, receive) = mpsc::unbounded_channel();
+        key_events.push(send);
+        let (network, disk) = (simulation.network.clone(), simulation.machines[index].disk.clone());
+        let before = disk.checkpoints();
+        let snapshots = Box::new(move || disk.checkpoints() > before);
+        simulation.client_host.spawn(observer.clone().watch(
+            network.clone(),
+            recorder.clone(),
+            index,
+            snapshots,
+        ));
+        simulation.client_host.spawn(GroupObserver::probe_keys(network, recorder.clone(), index, receive));
+    }
+    key_events
 }
 
 /// The seed selects among the options that only concern the service mode `distributed`.
@@ -240,6 +261,7 @@ fn describe_group(options: &Options, faults: &[Fault]) -> Value {
         ("addresses", number(options.access.addresses().into())),
         ("host-config", Value::Bool(options.access == Access::HostConfig)),
         ("in-clear", Value::Bool(true)),
+        ("tenants", Value::Bool(options.config.workload.has_tenants())),
         ("functions", Value::List(functions.iter().map(|one| Value::keyword(one.name())).collect())),
     ]);
     Value::map([
@@ -284,6 +306,9 @@ pub fn answered_calls(history: &History) -> Result<BTreeMap<String, u64>, String
         if operation.function == Function::Create && operation.arguments.text().is_some_and(is_imported) {
             *calls.entry(BY_VALUE.to_string()).or_default() += 1;
         }
+    }
+    for name in analysis.tenant_calls.iter().filter_map(RecordedCall::coverage_name) {
+        *calls.entry(name).or_default() += 1;
     }
     Ok(calls)
 }

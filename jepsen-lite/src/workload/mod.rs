@@ -33,13 +33,16 @@ pub enum Workload {
     /// Session objects are created, used also by other clients, and deleted with their session. A third of
     /// the operations are those of `Lives`.
     Sessions,
+    /// `Lives`, and beside it the calls of [`crate::tenants`].
+    Tenants,
     /// All of them.
     Mix,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Self; 5] = [Self::Lives, Self::Register, Self::Set, Self::Sessions, Self::Mix];
+    pub const ALL: [Self; 6] =
+        [Self::Lives, Self::Register, Self::Set, Self::Sessions, Self::Tenants, Self::Mix];
 
     /// Its name in `--workload` and in histories.
     pub fn name(self) -> &'static str {
@@ -48,8 +51,14 @@ impl Workload {
             Self::Register => "register",
             Self::Set => "set",
             Self::Sessions => "sessions",
+            Self::Tenants => "tenants",
             Self::Mix => "mix",
         }
+    }
+
+    /// True if it includes the calls of [`crate::tenants`].
+    pub fn has_tenants(self) -> bool {
+        matches!(self, Self::Tenants | Self::Mix)
     }
 
     /// The functions that a run must have executed.
@@ -65,7 +74,7 @@ impl Workload {
         let register = [Function::Create, Function::Read, Function::Write, Function::Cas];
         let sessions = [Function::SessionCreate, Function::SessionUse, Function::SessionEnd];
         match self {
-            Self::Lives => lives.into(),
+            Self::Lives | Self::Tenants => lives.into(),
             Self::Register => register.into(),
             Self::Set => vec![Function::Create, Function::Find],
             Self::Sessions => lives.into_iter().chain(sessions).collect(),

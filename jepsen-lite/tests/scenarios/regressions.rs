@@ -109,7 +109,7 @@ fn simulator_compares_keys_only_while_nothing_changes() {
         (0..20).for_each(|_| _ = group.create(0, "early"));
         let observe = |group: &mut Group| {
             let recorder = Recorder::new();
-            record_final_state(&mut group.simulation, &recorder).expect("is observed");
+            record_final_state(&mut group.simulation, &recorder, None).expect("is observed");
             let history = recorder.history();
             let lists = history.nemesis_events(&Function::KeyList);
             Vec::from_iter(lists.filter_map(|(_, list)| Some(list.value.get("objects")?.list()?.len())))
