@@ -67,7 +67,7 @@ impl Objects {
             let mut default =
                 *self.slot_info(&SlotCall { who: who.clone(), ..SlotCall::new(SlotRequest::Info) })?;
             for GrantedPartition { id, name, token, .. } in &mut partitions {
-                let (user_pin, so_pin) = self.logins.pin_states(who);
+                let (user_pin, so_pin) = self.logins.pin_states(who, *id);
                 let label = if id.is_default() { default.label.clone() } else { name.to_string() };
                 let mechanisms = std::mem::take(&mut default.mechanisms);
                 *token = Some(SlotInfo { label, mechanisms, user_pin, so_pin, member: None, ..default });
