@@ -33,6 +33,7 @@ mod migrate; // data directories of commit b75852a
 mod mixed; // different tokens in one group
 mod moves; // new addresses, and copies of members
 mod on_demand; // small tokens
+mod partition_table; // every request against every role
 mod pin_key; // a PIN that a device seals
 mod post_quantum; // ML-DSA, ML-KEM and SLH-DSA
 mod recovery; // the offline recovery key

@@ -1,0 +1,209 @@
+//! The table of all requests. The calls to a slot have their own.
+
+use super::rows::Expected::{self, Code, Forbidden, Invalid, Yes};
+use super::rows::{rows, within};
+use super::setup::{CA, Setup, UNUSED_HANDLE, name, secret};
+use cryptoki_sys::*;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{ManagementChange as C, PartitionChange as P, *};
+use keyraft_protocol::{
+    Adoption, BackupId, BackupRequest as B, ClientRequest as R, CompareAndSet, CopyTarget, DomainChange,
+    JoinRequest, KeyAdoptionRequest, KeyCopyRequest, KeyRestoreRequest, ManagementRequest as M,
+    MemberRequest, OperatorCall, ProcessRequest, Request, SlotCall, SlotRequest,
+};
+
+/// An application with any role or none, a user of the socket, a read-only operator, an operator, and root.
+type Row = [Expected; 5];
+
+const NOBODY: Row = [Forbidden; 5];
+const CERTIFICATES: Row = [Yes, Forbidden, Yes, Yes, Yes];
+const LISTS: Row = [Forbidden, Forbidden, Yes, Yes, Yes];
+const MANAGES: Row = operators(Yes);
+const TRIES: Row = operators(Invalid);
+const ROOT_TRIES: Row = [Forbidden, Forbidden, Forbidden, Forbidden, Invalid];
+
+const fn operators(result: Expected) -> Row {
+    [Forbidden, Forbidden, Forbidden, result, result]
+}
+
+fn envelope() -> Envelope {
+    Envelope { nonce: [0; 12], sealed: vec![0; 32] }
+}
+
+pub fn requests(setup: &Setup) -> Vec<(Request, Row)> {
+    rows! { Request:
+        Request::Client(_) => within(client_requests(setup), Request::Client);
+        Request::Member(_) => [
+            (Request::Member(MemberRequest::Forward(R::Status.into())), NOBODY),
+            (Request::Member(MemberRequest::Relay(SlotCall::new(SlotRequest::Info).into())), NOBODY),
+        ];
+        Request::Process(_) => [(Request::Process(ProcessRequest::Identify), NOBODY)];
+        Request::Join(_) => [(Request::Join(JoinRequest::Prove { proof: vec![0; 32] }), NOBODY)];
+    }
+}
+
+fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
+    let (member, object, role, none) = (MemberId(99), UNUSED_HANDLE, Role::User, || name("none"));
+    let content = ContentKey { object, version: Version(1), generation: setup.status.smk.current };
+    let adoption = || Box::new(Adoption { request: setup.change().request, content, envelope: envelope() });
+    let compare = CompareAndSet {
+        request: setup.change().request,
+        watermark: 1,
+        object,
+        attribute: AttributeType::ID,
+        expected: None,
+        value: AttributeValue::Bytes(vec![1]),
+        time_left_ms: 0,
+    };
+    let call =
+        OperatorCall { at: None.into(), seen: LogIndex(0), request: SlotRequest::Info, time_left_ms: 0 };
+    let point = keyraft_state::State::default().backup_point(UnixMillis(5));
+    rows! { R:
+        R::Slot(_) => [(R::Slot(SlotCall::new(SlotRequest::Partitions).into()), [Yes, Yes, Forbidden, Yes, Yes])];
+        R::Operator(_) => [(R::Operator(call.into()), LISTS)];
+        R::Status => [(R::Status, [Yes; 5])];
+        R::Topology { .. } => [(R::Topology { application: None, host_config: None, renew: None }, CERTIFICATES)];
+        R::FixedMember => [(R::FixedMember, CERTIFICATES)];
+        R::StatusAtReadIndex => [(R::StatusAtReadIndex, LISTS)];
+        R::Coverage { .. } => [(R::Coverage { after: None }, LISTS)];
+        R::CoverageGaps => [(R::CoverageGaps, LISTS)];
+        R::Check => [(R::Check, LISTS)];
+        R::Clients => [(R::Clients, LISTS)];
+        R::HealthReports => [(R::HealthReports, LISTS)];
+        R::Explain { .. } => [(R::Explain { client: None, last: 1 }, LISTS)];
+        R::Callers => [(R::Callers, LISTS)];
+        R::Addresses => [(R::Addresses, LISTS)];
+        R::AuditHeads(_) => [(R::AuditHeads(setup.status.answered_by), LISTS)];
+        R::Activity => [(R::Activity, LISTS)];
+        R::Copies => [(R::Copies, LISTS)];
+        R::DependentApplications => [(R::DependentApplications, LISTS)];
+        R::Synchronize => [(R::Synchronize, MANAGES)];
+        R::Recover => [(R::Recover, MANAGES)];
+        R::Invite { .. } => [(R::Invite { life_seconds: 60 }, MANAGES)];
+        R::InviteStandby { .. } => [(R::InviteStandby { life_seconds: 60 }, MANAGES)];
+        R::SetOption(_) => [(R::SetOption(GroupOption::AuditUses(false)), MANAGES)];
+        R::RotateSmk { .. } => [(R::RotateSmk { after: Generation(0) }, MANAGES)];
+        R::RemoveMember(_) => [(R::RemoveMember(member), TRIES)];
+        R::RecoverMember(_) => [(R::RecoverMember(member), TRIES)];
+        R::StepDown { .. } => [(R::StepDown { to: Some(member) }, TRIES)];
+        R::SetServingRole { .. } => [(R::SetServingRole { member, serving_role: ServingRole::Active }, TRIES)];
+        R::SetPriority { .. } => [(R::SetPriority { member, priority: 1 }, TRIES)];
+        R::SetWeight { .. } => [(R::SetWeight { member, weight: 1 }, TRIES)];
+        R::SetMemberAddress { .. } => [(R::SetMemberAddress { member, address: String::new() }, TRIES)];
+        R::ChangeAddress(_) => [(R::ChangeAddress(AddressChange::Remove([127, 0, 0, 9].into())), TRIES)];
+        R::SetPin { .. } => [(R::SetPin { role, pin: secret(keyraft_tests::clients::PIN) }, MANAGES)];
+        R::SetPartitionPin { .. } =>
+            [(R::SetPartitionPin { partition: none(), role, pin: secret("another-pin"), keep_old_seconds: 0 }, TRIES)];
+        R::AddClient { .. } => [(R::AddClient { name: none(), signing_request: vec![], host_config: None }, TRIES)];
+        R::RemoveClient(_) => [(R::RemoveClient(none()), TRIES)];
+        R::CompareAndSet(_) => [(R::CompareAndSet(compare.into()), operators(Code(CKR_OBJECT_HANDLE_INVALID)))];
+        R::Adopt(_) => [(R::Adopt(adoption()), TRIES)];
+        R::AdoptInto(..) => [(R::AdoptInto(adoption(), CA), TRIES)];
+        R::RecordBackup(_) => [(R::RecordBackup(point), MANAGES)];
+        R::ChangeDomain(DomainChange::Add { .. }) =>
+            [(R::ChangeDomain(DomainChange::Add { name: String::new(), secret: secret("") }), ROOT_TRIES)];
+        R::ChangeDomain(DomainChange::Remove(_)) => [(R::ChangeDomain(DomainChange::Remove("none".into())), ROOT_TRIES)];
+        R::Management(_) => within(management(setup), |request| R::Management(request.into()));
+        R::Backup(_) => within(backups(setup), R::Backup);
+        R::KeyRestore(_) => within(key_restores(setup), |step| R::KeyRestore(step.into()));
+        R::KeyCopy(_) => within(key_copies(setup), |step| R::KeyCopy(step.into()));
+        R::KeyAdoption(_) => within(key_adoptions(), R::KeyAdoption);
+    }
+}
+
+fn management(setup: &Setup) -> Vec<(M, Row)> {
+    let purpose = Certification::ReplaceOperator;
+    rows! { M:
+        M::Certify { .. } =>
+            [(M::Certify { id: setup.change(), name: name("none"), signing_request: vec![], purpose }, TRIES)];
+        M::Settings => [(M::Settings, LISTS)];
+        M::Operators => [(M::Operators, LISTS)];
+        M::ReadOnlyOperators => [(M::ReadOnlyOperators, LISTS)];
+        M::Quotas => [(M::Quotas, LISTS)];
+        M::Places => [(M::Places, LISTS)];
+        M::Partitions => [(M::Partitions, LISTS)];
+        M::AddOperator { .. } => [(M::AddOperator { name: name("none"), signing_request: vec![] }, TRIES)];
+        M::AddReadOnlyOperator { .. } => [(M::AddReadOnlyOperator { name: name("none"), signing_request: vec![] }, TRIES)];
+        M::Change { .. } => within(changes(), |change| M::Change { id: setup.change(), change });
+    }
+}
+
+fn changes() -> Vec<(C, Row)> {
+    let (new, none, config) = (|| name("new"), || name("none"), HostConfig::default);
+    let (client, objects) = (|| Principal::of_application(&name("web")), || vec![UNUSED_HANDLE]);
+    let of_partition = rows! { P:
+        P::Create(_) => [(P::Create(PartitionSettings::default()), MANAGES)];
+        P::Set(_) => [(P::Set(PartitionSettings::default()), MANAGES)];
+        P::Grant(..) => [(P::Grant(client(), ClientRole::Officer), MANAGES)];
+        P::Revoke(_) => [(P::Revoke(client()), MANAGES)];
+        P::Move(..) => [(P::Move(objects(), name("web")), TRIES)];
+        P::Protect(_) => [(P::Protect(objects()), TRIES)];
+        P::Unprotect(_) => [(P::Unprotect(objects()), TRIES)];
+        P::Purge(_) => [(P::Purge(objects()), TRIES)];
+        P::Delete => [(P::Delete, MANAGES)];
+    };
+    rows! { C:
+        C::CreateHostConfig { .. } => [(C::CreateHostConfig { name: new(), config: config() }, MANAGES)];
+        C::PutHostConfig { .. } => [(C::PutHostConfig { name: new(), config: config() }, MANAGES)];
+        C::EditHostConfig { .. } => [(C::EditHostConfig { name: new(), edit: HostConfigEdit::RemoveServers }, MANAGES)];
+        C::DeleteHostConfig(_) => [(C::DeleteHostConfig(new()), MANAGES)];
+        C::BindClient { .. } => [(C::BindClient { client: none(), host_config: None }, TRIES)];
+        C::RemoveOperator(_) => [(C::RemoveOperator(none()), TRIES)];
+        C::SetLogin { .. } => [(C::SetLogin { client: none(), method: LoginMethod::Certificate }, TRIES)];
+        C::SetQuotas { .. } =>
+            [(C::SetQuotas { client: Some(client()), quotas: [(Resource::Objects, 99)].into() }, MANAGES)];
+        C::ResetQuotas(_) => [(C::ResetQuotas(Some(client())), MANAGES)];
+        C::Certify(..) => [(C::Certify(none(), Fingerprint([0; 32]), Certification::ReplaceOperator), TRIES)];
+        C::RevokeOldKeys(_) => [(C::RevokeOldKeys(none()), TRIES)];
+        C::ForgetMember(_) => [(C::ForgetMember(MemberId(99)), TRIES)];
+        C::Partition(..) => within(of_partition, |change| C::Partition(new(), change));
+    }
+}
+
+fn backups(setup: &Setup) -> Vec<(B, Row)> {
+    let id = BackupId { member: setup.status.answered_by, nonce: 1 };
+    rows! { B:
+        B::Status => [(B::Status, LISTS)];
+        B::Begin => [(B::Begin, MANAGES)];
+        B::Open { .. } => [(B::Open { prefer_quorum: false }, MANAGES)];
+        B::Page { .. } => [(B::Page { id, from: 0 }, TRIES)];
+        B::End(_) => [(B::End(id), MANAGES)];
+        B::LeftOut => [(B::LeftOut, MANAGES)];
+    }
+}
+
+fn key_restores(setup: &Setup) -> Vec<(KeyRestoreRequest, Row)> {
+    use KeyRestoreRequest as K;
+    let (change, generation) = (setup.change(), setup.status.smk.current);
+    rows! { K:
+        K::Prepare(_) => [(K::Prepare(vec![UNUSED_HANDLE]), MANAGES)];
+        K::Create { .. } => [(K::Create { change, partition: CA, generation, objects: envelope() }, TRIES)];
+    }
+}
+
+fn key_copies(setup: &Setup) -> Vec<(KeyCopyRequest, Row)> {
+    use KeyCopyRequest as K;
+    let target = || CopyTarget {
+        group: GroupId([1; 8]),
+        change: setup.change(),
+        token: CloningKey([[4; 32]; 2]),
+        proofs: Vec::new(),
+    };
+    rows! { K:
+        K::Prepare(_) => [(K::Prepare(setup.change()), MANAGES)];
+        K::Export { .. } => [(K::Export { target: target(), objects: vec![UNUSED_HANDLE] }, TRIES)];
+        K::Import { .. } => [(K::Import { target: target(), objects: envelope() }, TRIES)];
+        K::ImportInto { .. } =>
+            [(K::ImportInto { target: target(), objects: envelope(), partition: CA, protected: false }, TRIES)];
+    }
+}
+
+fn key_adoptions() -> Vec<(KeyAdoptionRequest, Row)> {
+    use KeyAdoptionRequest as K;
+    let object = || ForeignObject { handle: UNUSED_HANDLE.0, name: Fingerprint([0; 32]) };
+    rows! { K:
+        K::List { .. } => [(K::List { label: None }, MANAGES)];
+        K::Adopt(_) => [(K::Adopt(object()), TRIES)];
+        K::AdoptInto(..) => [(K::AdoptInto(object(), CA), TRIES)];
+    }
+}
