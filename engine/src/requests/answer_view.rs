@@ -71,8 +71,7 @@ fn restrict_to_grants(state: &State, who: &Principal, status: &mut GroupStatus) 
     }
     let mut grants = state.grants().of(who);
     grants.retain(|(id, _)| state.role_in(who, *id).is_some());
-    let has_pin =
-        |role| grants.first().is_some_and(|(id, _)| id.is_default() && state.pins().pin(role).hash.is_some());
+    let has_pin = |role| grants.first().is_some_and(|(id, _)| state.pins_in(*id).pin(role).hash.is_some());
     (status.user_pin, status.so_pin) = (has_pin(Role::User), has_pin(Role::SecurityOfficer));
 
     let granted: BTreeSet<PartitionId> = grants.iter().map(|(id, _)| *id).collect();
