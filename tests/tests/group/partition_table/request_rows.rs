@@ -102,7 +102,8 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::RecordBackup(_) => [(R::RecordBackup(point), MANAGES)];
         R::ChangeDomain(DomainChange::Add { .. }) =>
             [(R::ChangeDomain(DomainChange::Add { name: String::new(), secret: secret("") }), ROOT_TRIES)];
-        R::ChangeDomain(DomainChange::Remove(_)) => [(R::ChangeDomain(DomainChange::Remove("none".into())), ROOT_TRIES)];
+        R::ChangeDomain(DomainChange::Remove(_)) =>
+            [(R::ChangeDomain(DomainChange::Remove("none".into())), ROOT_TRIES)];
         R::Management(_) => within(management(setup), |request| R::Management(request.into()));
         R::Backup(_) => within(backups(setup), R::Backup);
         R::KeyRestore(_) => within(key_restores(setup), |step| R::KeyRestore(step.into()));
@@ -123,7 +124,8 @@ fn management(setup: &Setup) -> Vec<(M, Row)> {
         M::Places => [(M::Places, LISTS)];
         M::Partitions => [(M::Partitions, LISTS)];
         M::AddOperator { .. } => [(M::AddOperator { name: name("none"), signing_request: vec![] }, TRIES)];
-        M::AddReadOnlyOperator { .. } => [(M::AddReadOnlyOperator { name: name("none"), signing_request: vec![] }, TRIES)];
+        M::AddReadOnlyOperator { .. } =>
+            [(M::AddReadOnlyOperator { name: name("none"), signing_request: vec![] }, TRIES)];
         M::Change { .. } => within(changes(), |change| M::Change { id: setup.change(), change });
     }
 }
