@@ -34,12 +34,16 @@ async fn every_request_has_the_listed_result_for_every_role_and_partition() {
     let mut setup = Setup::new().await;
     let keys = Keys::create(&setup);
     let at_first = objects_of_ca(&setup);
+    // First, while all PINs have the same version, so that only their partitions tell tickets apart.
+    for at in 0..setup.group.members.len() {
+        setup.at = at;
+        check_own_objects_with_foreign_ones(&setup, &keys);
+    }
     for at in 0..setup.group.members.len() {
         setup.at = at;
         let before = objects_of_ca(&setup);
         check_requests(&setup);
         check_clients_that_may_not_change(&setup, &keys);
-        check_own_objects_with_foreign_ones(&setup, &keys);
         check_operator_calls(&setup, "auditor", Column::ReadOnlyOperator, &keys);
         setup.check(objects_of_ca(&setup) == before, "expected no change in ca", &setup.handles_of_ca());
 
