@@ -17,6 +17,8 @@ pub enum KeyManagement {
     /// Creates new objects from one or two deleted ones, which are then no longer kept. The answer is Created, in the
     /// same order.
     Restore(Change, Vec<ObjectId>),
+    /// Deletes an object, which is then kept for the whole time, as after ForceDestroy. The answer is Done.
+    Destroy(Change, ObjectId),
 }
 
 /// A deleted object that can be restored.

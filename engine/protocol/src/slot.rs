@@ -318,7 +318,9 @@ impl SlotRequest {
             | Self::InitToken { .. } => InDoubt::Creation,
             Self::SetAttributes { key: KeyRef::Object(_), .. }
             | Self::Destroy { .. }
-            | Self::Manage(KeyManagement::ForceDestroy(..)) => InDoubt::Modification,
+            | Self::Manage(KeyManagement::ForceDestroy(..) | KeyManagement::Destroy(..)) => {
+                InDoubt::Modification
+            }
             Self::Info
             | Self::Login { .. }
             | Self::Renew

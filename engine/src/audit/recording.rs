@@ -256,6 +256,17 @@ impl AuditLog {
         self.record_own(Record::new(action).with_detail(detail));
     }
 
+    /// Records that the time of deleted objects has ended.
+    pub fn audit_expiry(&self, mut expired: Vec<(PartitionId, ObjectId)>) {
+        expired.sort_unstable();
+        let partitions = expired.chunk_by(|a, b| a.0 == b.0);
+        for part in partitions.flat_map(|all| all.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)) {
+            let (partition, objects) =
+                (self.shown_partition(part[0].0), part.iter().map(|(_, id)| *id).collect());
+            self.record_own(Record { partition, objects, ..Record::new("key expire") });
+        }
+    }
+
     pub(super) fn record_own(&self, record: Record) {
         self.enqueue_record(Class::Change, Record { who: member_principal(self.cx.me), ..record });
         self.awaited.notify_one();

@@ -178,7 +178,7 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             let texts: Vec<_> = shown.map(|(attribute, value)| attribute_text(*attribute, value)).collect();
             Some((class, record.with_detail(texts.join(", "))))
         }
-        SlotRequest::Destroy { object, .. } => {
+        SlotRequest::Destroy { object, .. } | SlotRequest::Manage(KeyManagement::Destroy(_, object)) => {
             with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])
         }
         SlotRequest::Use { key, kind, .. } => with_keys(Class::Use, use_name(kind), &[key]),

@@ -3,6 +3,7 @@
 use super::Diagnostics;
 use crate::blocking::spawn_blocking;
 use crate::context::internal;
+use crate::keyring::check_rewrappable;
 use crate::reconciler::open_stored;
 use crate::transport::find_inaccessible_directory;
 use crate::virtual_slot::certificate;
@@ -60,8 +61,24 @@ impl Diagnostics {
         for (id, failure) in self.unexpected_failures() {
             findings.push(format!("object {id}: {} (tried {} times)", failure.reason, failure.tries));
         }
+        findings.extend(self.kept_keys_finding().await?);
         findings.extend(self.certificate_findings().await?);
         Ok(Answer::Findings(findings))
+    }
+
+    /// The deleted keys that hold up a rotation.
+    async fn kept_keys_finding(&self) -> ApiResult<Option<String>> {
+        let (pinned, keyring) = (self.cx.consensus.pin_applied(), self.keyring.clone());
+        let search = spawn_blocking(move || {
+            let state = &pinned.state;
+            let tokens = Vec::from_iter(state.members().map(|(_, row)| &row.info.profile));
+            let old = state.kept_after(None).filter(|row| Some(row.content.generation) < state.generation());
+            match keyring.kept_keys(old) {
+                Ok(keys) => check_rewrappable(&tokens, &keys).err(),
+                Err(failure) => Some(format!("a deleted key that is kept cannot be read: {failure}")),
+            }
+        });
+        search.await.map_err(internal)
     }
 
     /// The certificate objects that are no certificates. The reconciler reports those that cannot be read.

@@ -12,6 +12,7 @@ use crate::audit::AuditLog;
 use crate::context::Context;
 use crate::discovery::Processes;
 use crate::envelope::EnvelopeKeys;
+use crate::keyring::Keyring;
 use crate::local_changes::LocalChanges;
 use crate::primary::Primary;
 use crate::quorum::Quorum;
@@ -51,6 +52,7 @@ pub(crate) struct Diagnostics {
     quorum: Arc<Quorum>,
     processes: Arc<Processes>,
     audit: Arc<AuditLog>,
+    keyring: Arc<Keyring>,
     primary: Arc<Primary>,
     serving: Arc<Serving>,
     addresses: Arc<Addresses>,

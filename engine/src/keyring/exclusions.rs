@@ -86,7 +86,7 @@ pub(crate) fn excluded_members(
     Ok(excluded)
 }
 
-/// Checks a joining token against the existing `keys` that it would have to hold. `needs_option` is true if
+/// Checks a joining token against the existing and kept `keys` that it may have to hold. `needs_option` is true if
 /// post-quantum keys were replicated by value only because all tokens are embedded.
 pub(crate) fn check_joining_token(
     name: &str,
@@ -115,18 +115,41 @@ pub(crate) fn check_joining_token(
     let text = match first.zip(remedy) {
         Some(((object, entry, algorithm, why), remedy)) => format!(
             "'{name}' does not support keys of type {algorithm}, such as {} (object {object}): {}. It cannot hold \
-             {count} of the group's keys, so it was not admitted. Choose another token, delete such keys, or {remedy}",
+             {count} of the group's keys, so it was not admitted. Choose another token, delete and purge such keys \
+             (those in 'keyraft key list --deleted' count too), or {remedy}",
             quoted_label(&entry.label),
             why.for_existing_key()
         ),
         // A member decrypts the envelopes of all keys, also of those that its token cannot hold.
         _ if needs_option && has_post_quantum && !token.is_embedded() => format!(
             "'{name}' does not have the embedded token, and the group's post-quantum keys would pass through its \
-             memory. Allow that with 'keyraft option set allow_inmemory_import true', and try again"
+             memory. Allow that with 'keyraft option set allow_inmemory_import true', or delete and purge them, \
+             and try again"
         ),
         _ => return Ok(()),
     };
     Err(ApiError::new(FailureKind::Refused, text))
+}
+
+/// Checks that one of the `tokens` can rewrap each of the kept `keys`. The error is a finding of `check`.
+pub(crate) fn check_rewrappable(
+    tokens: &[&TokenCapabilities],
+    keys: &[(ObjectId, Arc<Entry>)],
+) -> Result<(), String> {
+    let mut stuck = keys.iter().filter(|(_, entry)| {
+        let can_rewrap = |token: &&TokenCapabilities| {
+            entry.unsupported_by(token).is_none()
+                && entry.algorithm.is_some_and(|key| token.generates(key.representative()))
+        };
+        entry.is_wrapped && !tokens.iter().any(can_rewrap)
+    });
+    let Some((object, entry)) = stuck.next() else { return Ok(()) };
+    Err(format!(
+        "the rotation cannot finish, because no member can wrap {} of the deleted keys that are kept, such as {} \
+         (object {object}). Add a member that can, or drop such keys with 'keyraft key purge'",
+        stuck.count() + 1,
+        quoted_label(&entry.label)
+    ))
 }
 
 #[cfg(test)]
@@ -197,6 +220,13 @@ pub(super) mod tests {
         }
         let older = TokenCapabilities { mechanisms: Vec::new(), ..token() };
         assert!(refusal(&older, key("ed25519", Rfc5649), PartialKeys::Allow, false).contains("upgrade it"));
+    }
+
+    #[test]
+    fn kept_key_holds_up_a_rotation_only_if_a_token_has_to_wrap_it() {
+        let check = |form| check_rewrappable(&[&token()], &[(ObjectId(7), key("ed25519", form))]);
+        assert_eq!(check(InEnvelope), Ok(()));
+        assert!(check(Cloned).is_err_and(|text| text.contains("(object 7)") && text.contains("key purge")));
     }
 
     #[test]

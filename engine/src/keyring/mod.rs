@@ -6,7 +6,7 @@ mod generations; // the generations that requests use
 
 pub use dependencies::{Dependencies, Dependency, DependencyKind};
 pub(crate) use exclusions::passes_by_value_implicitly;
-pub(crate) use exclusions::{check_joining_token, excluded_members, may_pass_by_value};
+pub(crate) use exclusions::{check_joining_token, check_rewrappable, excluded_members, may_pass_by_value};
 pub(crate) use generations::smk_status;
 
 use crate::context::{Context, internal};
@@ -14,13 +14,16 @@ use crate::envelope;
 use crate::envelope::EnvelopeKeys;
 use crate::telemetry::LogThrottle;
 use crate::transport::random_bytes;
-use crate::virtual_slot::{key_owner, sealed};
+use crate::virtual_slot::index::EntryHasher;
+use crate::virtual_slot::{Entry, key_owner, sealed};
 use exclusions::check_feature_level;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, ContentKey, Envelope, EnvelopeContent, Generation, SessionObjectId,
+    AttributeRecord, AttributeType, ContentKey, Envelope, EnvelopeContent, Generation, ObjectId,
+    SessionObjectId,
 };
 use keyraft_core::events::Event;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Sealed};
+use keyraft_state::KeptObject;
 use keyraft_state::command::RequestContext;
 use std::sync::Arc;
 
@@ -53,6 +56,18 @@ impl Keyring {
     /// Decrypts an object's record.
     pub fn record(&self, name: ContentKey) -> ApiResult<AttributeRecord> {
         Ok(self.content(name)?.record)
+    }
+
+    /// The secret and private keys among these kept objects. No index has them, so this reads the store.
+    pub fn kept_keys<'a>(
+        &self,
+        rows: impl Iterator<Item = &'a KeptObject>,
+    ) -> ApiResult<Vec<(ObjectId, Arc<Entry>)>> {
+        let hasher = EntryHasher::default();
+        let read = |name: ContentKey| {
+            Ok((name.object, Arc::new(hasher.entry_of_content(name.version, &self.content(name)?))))
+        };
+        rows.filter(|row| row.class.is_resident()).map(|row| read(row.content)).collect()
     }
 
     /// Decrypts an object's content.

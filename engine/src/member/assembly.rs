@@ -114,6 +114,7 @@ pub(super) fn assemble(
         quorum,
         processes,
         audit,
+        keyring,
         primary,
         serving,
         addresses,

@@ -169,12 +169,12 @@ async fn unsupported_keys(
     let (keys, in_log) =
         (keys?, log.contents.iter().map(|(name, sealed)| (*name, sealed)).collect::<BTreeMap<_, _>>());
     let needed = state.objects().filter(|(_, row)| row.phase == Phase::Active && row.is_held_by(me));
-    let unsupported = needed.filter_map(|(id, row)| {
-        let name = row.content;
+    let kept = state.kept_after(None).map(|row| (row.content, " (deleted: see 'keyraft key purge')"));
+    let unsupported = needed.map(|(_, row)| (row.content, "")).chain(kept).filter_map(|(name, note)| {
         let sealed = in_log.get(&name).copied().cloned().or_else(|| store.content(name).ok()?)?;
         let content = envelope::open(&keys.get(name.generation)?, identity.group, name, &sealed).ok()?;
         let by_value = content.wrapped.as_ref()?.algorithm == WrapAlgorithm::InEnvelope;
-        own.supports(content.record.algorithm?, by_value).is_err().then(|| id.to_string())
+        own.supports(content.record.algorithm?, by_value).is_err().then(|| format!("{}{note}", name.object))
     });
     Ok(unsupported_warning(me, &unsupported.collect::<Vec<_>>()))
 }

@@ -32,6 +32,8 @@ pub struct RestoreReport {
     pub epoch: ClusterEpoch,
     /// The keys that the new token does not support, with the reason. The group keeps them for other members.
     pub unsupported: BTreeMap<ObjectId, String>,
+    /// The kept deleted keys that the token does not support.
+    pub unsupported_kept: Vec<ObjectId>,
 }
 
 impl VerifiedBackup {
@@ -74,7 +76,10 @@ impl VerifiedBackup {
         let epoch = ClusterEpoch(identity.epoch.0 + 1);
         identity.epoch = epoch;
         identity.roster = Roster(vec![RosterRow { member, address: info.address.clone(), tls: info.tls }]);
-        let unsupported = self.store_objects(&*store, &info)?;
+        let mut unsupported = self.store_objects(&*store, &info)?;
+        let state = &self.reader.checkpoint().state;
+        let unsupported_kept = unsupported.keys().copied().filter(|id| state.kept(*id).is_some()).collect();
+        unsupported.retain(|id, _| state.kept(*id).is_none());
         let mut surviving_log = SurvivingLog::of_checkpoint(self.reader.checkpoint().clone());
         surviving_log.state.count_as_backed_up(backup.created);
         surviving_log.state.reset_exclusions(member, &unsupported);
@@ -82,7 +87,7 @@ impl VerifiedBackup {
         let notice = format!("'keyraft backup restore', with a backup of log index {}", backup.index);
         data_dir::save_force_notice(&config.dir, &notice)?;
         data_dir::save(&config.dir, &identity)?;
-        Ok(RestoreReport { backup, epoch, unsupported })
+        Ok(RestoreReport { backup, epoch, unsupported, unsupported_kept })
     }
 
     async fn new_identity(&self, config: &MemberConfig) -> Result<(Identity, MemberInfo), StartError> {
@@ -123,8 +128,6 @@ impl VerifiedBackup {
             }
             Ok(store.put_contents(&[(name, envelope)]).map_err(ConsensusError::from)?)
         })?;
-        // No token holds the deleted objects that are kept.
-        unsupported.retain(|id, _| self.reader.checkpoint().state.kept(*id).is_none());
         Ok(unsupported)
     }
 }

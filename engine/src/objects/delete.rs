@@ -10,24 +10,24 @@ use futures::{StreamExt, stream};
 use keyraft_core::domain::{AttributeType as A, ClientId, ObjectId, RequestId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, Change, FailureKind, SlotAnswer};
-use keyraft_state::{Author, CommandResult, ObjectChange, Rejection, RequestState, State};
+use keyraft_state::{Author, CommandResult, DeletionKind, ObjectChange, Rejection, RequestState, State};
 use std::time::Instant;
 
 impl Objects {
-    /// Deletes an object, with `force` also a protected one. Runs at the primary.
+    /// Deletes an object. Runs at the primary.
     pub(super) async fn delete(
         &self,
         change: Change,
         object: ObjectId,
         author: &Author,
-        force: bool,
+        kind: DeletionKind,
     ) -> SlotResult {
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
         let remove = self.cx.object_command(
             request,
             author,
-            ObjectChange::Remove { objects, at: self.cx.clock.unix(), force },
+            ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
         );
         failpoints::point("delete.checked").await;
         let state = match self.cx.repeated(&request)? {
@@ -74,7 +74,8 @@ impl Objects {
             // `buffered` yields the results in order, so when a deletion starts, the one that lies a full
             // window before it is complete.
             let watermark = sequence.saturating_sub(limits::CLEARING_DELETIONS_MAX as u64);
-            self.delete(Change { request: RequestId { client, sequence }, watermark }, object, author, false)
+            let change = Change { request: RequestId { client, sequence }, watermark };
+            self.delete(change, object, author, DeletionKind::Ordinary)
         });
         let mut ends = stream::iter(deletions).buffered(limits::CLEARING_DELETIONS_MAX);
         while let Some(end) = ends.next().await {
@@ -93,6 +94,7 @@ impl Objects {
         object: ObjectId,
         caller: CallerContext,
         author: &Author,
+        kind: DeletionKind,
         until: Instant,
     ) -> SlotResult {
         if self.cx.state.read(|state| state.request(change.request)).is_none() {
@@ -102,6 +104,6 @@ impl Objects {
             let (traits, _) = self.known_key(object, name)?;
             may_touch(&traits, A::DESTROYABLE, caller.role)?;
         }
-        self.delete(change, object, author, false).await
+        self.delete(change, object, author, kind).await
     }
 }

@@ -11,7 +11,7 @@ use keyraft_core::{codec, limits};
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreatedObject, DeletedObject, FailureKind, KeyRef, SlotAnswer,
 };
-use keyraft_state::{Command, State};
+use keyraft_state::{Command, KeptMarks, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -106,30 +106,36 @@ impl Objects {
                 let elapsed = self.cx.clock.now().saturating_duration_since(start);
                 if self.cx.leads() && self.cx.state.read(State::next_aging).is_some_and(|due| due <= elapsed)
                 {
-                    let step = Command::AgeKept { since, elapsed_ms: elapsed.as_millis() as u64 };
-                    if let Ok(Err(failure)) = timeout(limits::OVERALL, self.cx.propose(step)).await {
-                        debug!(%failure, "the expiry of deleted objects is repeated");
-                    }
+                    self.step_timer(since, elapsed.as_millis() as u64).await;
                 }
             }
         }
     }
 
+    async fn step_timer(&self, since: LogIndex, elapsed_ms: u64) {
+        let mut due = self.cx.state.read(|state| {
+            Vec::from_iter(state.expiring(elapsed_ms).map(|row| (row.partition, row.content.object)))
+        });
+        let step = Command::AgeKept { since, elapsed_ms };
+        if let Ok(Err(failure)) = timeout(limits::OVERALL, self.cx.propose(step)).await {
+            debug!(%failure, "the expiry of deleted objects is repeated");
+        }
+        self.cx.state.read(|state| due.retain(|(_, id)| state.kept(*id).is_none()));
+        self.audit.audit_expiry(due);
+    }
+
     /// Begins anew after a start, because the last process may have been interrupted.
     async fn erase_purged_objects(self: Arc<Self>) {
-        let (mut erased, mut next_for_expired) = (LogIndex(0), self.cx.clock.now());
+        let mut schedule = ErasureSchedule::default();
         loop {
             let marks = self.cx.state.read(State::kept_marks);
             // Meanwhile the other members receive these entries, so that they need no snapshot.
             sleep(limits::KEPT_CHECK_INTERVAL).await;
-            let index = marks.purged.max(marks.expired);
-            if index <= erased || (marks.purged <= erased && self.cx.clock.now() < next_for_expired) {
+            if !schedule.is_due(marks, self.cx.clock.now()) {
                 continue;
             }
-            match self.cx.consensus.erase_up_to(index).await {
-                Ok(true) => {
-                    (erased, next_for_expired) = (index, self.cx.clock.now() + limits::ERASE_EXPIRED_INTERVAL)
-                }
+            match self.cx.consensus.erase_up_to(marks.purged.max(marks.expired)).await {
+                Ok(true) => schedule.record(marks, self.cx.clock.now()),
                 Err(error @ ConsensusError::Store(_)) => {
                     error!(code = Event::ContentsNotDeleted.code(), %error, "purged objects could not be erased");
                     sleep(limits::KEPT_AGING_INTERVAL).await;
@@ -140,9 +146,57 @@ impl Objects {
     }
 }
 
+/// Spaces erasures, because each drops the log and rewrites files.
+#[derive(Default)]
+struct ErasureSchedule {
+    erased: LogIndex,
+    next_for_purged: Option<Instant>,
+    next_for_expired: Option<Instant>,
+}
+
+impl ErasureSchedule {
+    fn is_due(&self, marks: KeptMarks, now: Instant) -> bool {
+        let is_due = |mark, next| mark > self.erased && next <= Some(now);
+        is_due(marks.purged, self.next_for_purged) || is_due(marks.expired, self.next_for_expired)
+    }
+
+    fn record(&mut self, marks: KeptMarks, now: Instant) {
+        if marks.purged > self.erased {
+            self.next_for_purged = Some(now + limits::ERASE_PURGED_INTERVAL);
+        }
+        self.next_for_expired = Some(now + limits::ERASE_EXPIRED_INTERVAL);
+        self.erased = marks.purged.max(marks.expired);
+    }
+}
+
 fn not_a_pair() -> ApiError {
     ApiError::new(
         FailureKind::BadRequest,
         "a restore names one deleted object or a key pair: restore others separately",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::clock::Clock;
+
+    #[test]
+    fn first_purge_is_erased_at_once_and_the_next_after_an_interval() {
+        let marks = |purged, expired| KeptMarks {
+            purged: LogIndex(purged),
+            expired: LogIndex(expired),
+            aged: LogIndex(0),
+        };
+        let (mut schedule, now) = (ErasureSchedule::default(), Clock.now());
+        for first in [marks(0, 1), marks(2, 1)] {
+            assert!(schedule.is_due(first, now));
+            schedule.record(first, now);
+        }
+        let times = [now, now + limits::ERASE_PURGED_INTERVAL, now + limits::ERASE_EXPIRED_INTERVAL];
+        let due = |marks| times.map(|at| schedule.is_due(marks, at));
+        assert_eq!(due(marks(2, 1)), [false; 3]);
+        assert_eq!(due(marks(3, 1)), [false, true, true]);
+        assert_eq!(due(marks(2, 3)), [false, false, true]);
+    }
 }

@@ -49,7 +49,7 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyManagement, KeyRef, Sealed, SlotAnswer, SlotCall,
     SlotReply, SlotRequest,
 };
-use keyraft_state::Author;
+use keyraft_state::{Author, DeletionKind};
 use keyraft_token::{Token, TokenTimeouts};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -197,14 +197,19 @@ impl Objects {
                 to_slot_result(self.set_session_attributes(key, attributes, caller).await)
             }
             SlotRequest::Destroy { change, object } => {
-                self.slot_destroy(*change, *object, caller, &author_of(call), until).await
+                self.slot_destroy(*change, *object, caller, &author_of(call), DeletionKind::Ordinary, until)
+                    .await
             }
             SlotRequest::Manage(request) => match request {
+                KeyManagement::Destroy(change, object) => {
+                    let (author, kind) = (author_of(call), DeletionKind::Manual);
+                    Box::pin(self.slot_destroy(*change, *object, caller, &author, kind, until)).await
+                }
                 KeyManagement::ListProtected(after) => {
                     Ok(Box::pin(self.list_protected(caller.partition, *after)).await)
                 }
                 KeyManagement::ForceDestroy(change, object) => {
-                    Box::pin(self.delete(*change, *object, &author_of(call), true)).await
+                    Box::pin(self.delete(*change, *object, &author_of(call), DeletionKind::Forced)).await
                 }
                 KeyManagement::ListDeleted(after) => {
                     Box::pin(self.list_deleted(caller.partition, *after)).await

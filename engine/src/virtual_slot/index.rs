@@ -30,7 +30,7 @@ pub struct Entry {
     /// The length of its attribute values.
     bytes: u32,
     /// True if tokens have to unwrap it. A rotation does not change that.
-    is_wrapped: bool,
+    pub is_wrapped: bool,
 }
 
 impl Entry {

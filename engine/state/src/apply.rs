@@ -1,7 +1,8 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{
-    Author, Command, CommandResult, Effects, LeaveReason, ObjectChange, PinChange, Refusal, Rejection, State,
+    Author, Command, CommandResult, DeletionKind, Effects, LeaveReason, ObjectChange, PinChange, Refusal,
+    Rejection, State,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, PartitionId};
@@ -69,8 +70,8 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
                     state.create_objects(index, &request, &author, objects, protected)
                 }
                 ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
-                ObjectChange::Remove { objects, force, at } => {
-                    state.delete_objects(index, &request, &author, objects, force, at)
+                ObjectChange::Remove { objects, kind, at } => {
+                    state.delete_objects(index, &request, &author, objects, kind, at)
                 }
                 ObjectChange::Restore { deleted, objects } => {
                     state.restore_objects(&request, &author, &deleted, objects)
@@ -78,9 +79,14 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
             }
         }
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
-        Command::Remove { request, objects } => {
-            state.delete_objects(index, &request, &in_default(), objects, false, UnixMillis(0))
-        }
+        Command::Remove { request, objects } => state.delete_objects(
+            index,
+            &request,
+            &in_default(),
+            objects,
+            DeletionKind::Ordinary,
+            UnixMillis(0),
+        ),
         Command::AgeKept { since, elapsed_ms } => Ok(state.age_kept(since, elapsed_ms)),
         Command::SetOption(option) => state.set_option(index, option),
         Command::SetPin { role, hash, follows, by } => state.change_pin(

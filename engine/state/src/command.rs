@@ -334,8 +334,8 @@ pub enum ObjectChange {
         objects: Vec<ObjectId>,
         /// When the primary proposed it.
         at: UnixMillis,
-        /// True if protected objects are deleted too.
-        force: bool,
+        /// How it was requested.
+        kind: DeletionKind,
     },
     /// Like Create, from deleted objects. They are kept until it is finalized.
     Restore {
@@ -344,6 +344,17 @@ pub enum ObjectChange {
         /// The new ones, in the same order.
         objects: Vec<NewObject>,
     },
+}
+
+/// How a deletion was requested. The order of the variants is the log format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeletionKind {
+    /// By a program. The kept object may be evicted for its later deletions.
+    Ordinary,
+    /// Like Manual, and protected objects are deleted too.
+    Forced,
+    /// By `key delete`. The kept object is never evicted.
+    Manual,
 }
 
 impl Command {

@@ -6,8 +6,8 @@
 use super::apply::{Applied, malformed};
 use super::kept::{KeptObject, KeptTable, Scope};
 use super::{
-    Author, CommandResult, Effects, NewObject, Object, PartitionRejection, Phase, Placement, Rejection,
-    RequestContext, State,
+    Author, CommandResult, DeletionKind, Effects, NewObject, Object, PartitionRejection, Phase, Placement,
+    Rejection, RequestContext, State,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ContentKey, LogIndex, ObjectId, PartitionId, QuotaUsage, RequestId};
@@ -33,7 +33,7 @@ pub struct KeptMarks {
     pub aged: LogIndex,
     /// The last purge, or a later entry that may contain a purged object.
     pub purged: LogIndex,
-    /// The last expiry.
+    /// The last expiry or eviction.
     pub expired: LogIndex,
 }
 
@@ -74,6 +74,12 @@ impl State {
         Some(Duration::from_millis(left).min(limits::KEPT_AGING_INTERVAL))
     }
 
+    /// The kept objects that a step of the timer by this time may drop.
+    pub fn expiring(&self, elapsed_ms: u64) -> impl Iterator<Item = &KeptObject> {
+        let due = self.deleted.kept.due(self.deleted.timer_ms.saturating_add(elapsed_ms));
+        due.filter_map(|(expires, id)| expires.and(self.kept(id)))
+    }
+
     /// Like [`State::contents`], but only those of objects with an id above `last`.
     pub fn contents_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = ContentKey> {
         let mut existing = self.objects_after(last).map(|(_, row)| row.content).peekable();
@@ -97,7 +103,7 @@ impl State {
     /// # Errors
     /// [`PartitionRejection::KeptFull`].
     pub fn check_room_to_keep(&self, author: &Author, ids: &[ObjectId]) -> Result<(), Rejection> {
-        self.clone().keep_objects(author, ids, UnixMillis(0))
+        self.clone().keep_objects(author, ids, DeletionKind::Ordinary, UnixMillis(0))
     }
 
     /// Keeps all of these objects if their partition wants that, or changes nothing.
@@ -105,13 +111,14 @@ impl State {
         &mut self,
         author: &Author,
         ids: &[ObjectId],
+        kind: DeletionKind,
         at: UnixMillis,
     ) -> Result<(), Rejection> {
         let Some(partition) = self.partition(author.partition).filter(|row| row.keep_deleted_seconds > 0)
         else {
             return Ok(());
         };
-        let mut table = self.deleted.kept.clone();
+        let (mut table, is_manual) = (self.deleted.kept.clone(), kind != DeletionKind::Ordinary);
         for (id, object) in ids.iter().filter_map(|id| Some((*id, self.object(*id)?))) {
             let Placement { protected, bytes, creator_owns, .. } = self.placement(id);
             let is_own = creator_owns && self.quotas.owner_of(id) == author.owner();
@@ -125,18 +132,23 @@ impl State {
                 keep_ms: partition.keep_deleted_seconds.saturating_mul(1000),
                 bytes,
                 origin: self.origin(id),
-                evictable: is_own.then_some(self.applied),
+                is_manual,
+                evictable: (is_own && !is_manual).then_some(self.applied),
                 expires_ms: None,
                 restoring: None,
             });
             admitted.map_err(|scope| {
                 let whose = match scope {
                     Scope::Client(_, who) => who.to_string(),
+                    Scope::Manual(_) => "'keyraft key delete'".into(),
                     Scope::Partition(_) => "the partition".into(),
                     Scope::Group => "the group".into(),
                 };
                 PartitionRejection::KeptFull(id, partition.name.clone(), whose)
             })?;
+        }
+        if table.rows.len() < self.deleted.kept.rows.len() + ids.len() {
+            self.deleted.marks.expired = self.applied;
         }
         self.deleted.kept = table;
         Ok(())
@@ -245,8 +257,7 @@ impl State {
         }
         let now = self.deleted.timer_ms.saturating_add(elapsed_ms);
         (self.deleted.timer_ms, self.deleted.marks.aged) = (now, self.applied);
-        let due = self.deleted.kept.by_expiry.iter().take_while(|(expires, _)| *expires <= Some(now));
-        for (expires, id) in Vec::from_iter(due.take(limits::KEPT_AGED_PER_ENTRY_MAX).copied()) {
+        for (expires, id) in Vec::from_iter(self.deleted.kept.due(now)) {
             if expires.is_none() {
                 self.deleted.kept.update(id, |row| row.expires_ms = Some(now.saturating_add(row.keep_ms)));
                 if mutant::is_on(Mutant::ReviveKeptKey) && !self.is_unsettled(id) {

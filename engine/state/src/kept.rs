@@ -31,6 +31,8 @@ pub struct KeptObject {
     /// See [`State::origin`](crate::State::origin).
     pub(super) origin: ObjectId,
     pub(super) bytes: u32,
+    /// True if `key delete` has deleted it.
+    pub(super) is_manual: bool,
     /// The entry that deleted it, if it may be evicted.
     pub(super) evictable: Option<LogIndex>,
     /// The value of the timer at which it expires. None until the timer's next step, which began before the deletion.
@@ -43,13 +45,19 @@ pub struct KeptObject {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
     Client(PartitionId, Principal),
+    /// Apart from the operators' programs, whose share would otherwise fill up with objects that are never evicted.
+    Manual(PartitionId),
     Partition(PartitionId),
     Group,
 }
 
 impl KeptObject {
     fn scopes(&self) -> [Scope; 3] {
-        [Scope::Client(self.partition, self.by.clone()), Scope::Partition(self.partition), Scope::Group]
+        let share = match self.is_manual {
+            true => Scope::Manual(self.partition),
+            false => Scope::Client(self.partition, self.by.clone()),
+        };
+        [share, Scope::Partition(self.partition), Scope::Group]
     }
 
     fn eviction_key(&self) -> Option<(PartitionId, Principal, LogIndex, ObjectId)> {
@@ -73,9 +81,15 @@ impl KeptTable {
         self.usage.get(scope).copied().unwrap_or_default()
     }
 
+    /// The objects whose time begins or ends when the timer steps to `now`.
+    pub fn due(&self, now: u64) -> impl Iterator<Item = (Option<u64>, ObjectId)> {
+        let due = self.by_expiry.iter().take_while(move |(expires, _)| *expires <= Some(now));
+        due.take(limits::KEPT_AGED_PER_ENTRY_MAX).copied()
+    }
+
     /// Adds an object, and evicts others if that is necessary. After an error, the table has to be discarded.
     pub fn admit(&mut self, new: KeptObject) -> Result<(), Scope> {
-        let (scopes, id) = (new.scopes(), new.content.object);
+        let (scopes, id, is_manual) = (new.scopes(), new.content.object, new.is_manual);
         let first = (new.partition, new.by.clone(), LogIndex(0), ObjectId(0));
         let before = self.usage(&scopes[0]);
         self.insert(new);
@@ -87,12 +101,17 @@ impl KeptTable {
                 (group, limits::KEPT_MAX),
             ];
             let full = bounds.iter().position(|(used, max)| exceeds(*used, *max));
+            if is_manual && full == Some(0) {
+                return Err(scopes[0].clone());
+            }
             // Large shares stop growing at half of a common bound, which leaves room for the deletions of others.
             let is_crowded = bounds[1..].iter().any(|(used, max)| {
                 exceeds(*used, QuotaUsage { objects: max.objects / 2, bytes: max.bytes / 2 })
             });
-            let takes_too_much =
-                is_crowded && exceeds(own, before) && exceeds(own, limits::KEPT_EACH_CLIENT_MIN);
+            let takes_too_much = !is_manual
+                && is_crowded
+                && exceeds(own, before)
+                && exceeds(own, limits::KEPT_EACH_CLIENT_MIN);
             if full.is_none() && !takes_too_much {
                 return Ok(());
             }

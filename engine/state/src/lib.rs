@@ -53,8 +53,8 @@ mod weights; // the weights of members
 pub use access::Access;
 pub use applications::Applications;
 pub use command::{
-    Author, Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject,
-    ObjectChange, Refusal, RequestContext, RequestState,
+    Author, Authority, Bootstrap, Command, CommandResult, DeletionKind, Finalization, FinalizationResult,
+    NewObject, ObjectChange, Refusal, RequestContext, RequestState,
 };
 pub use deleted::KeptMarks;
 pub use fencing::Fence;

@@ -3,8 +3,8 @@
 use super::apply::{Applied, malformed, truncate_refusal};
 use super::command::FIRST_VERSION;
 use super::{
-    Author, CommandResult, Effects, Finalization, FinalizationResult, NewObject, Object, Phase, Placement,
-    Refusal, Rejection, RequestContext, RequestState, State,
+    Author, CommandResult, DeletionKind, Effects, Finalization, FinalizationResult, NewObject, Object, Phase,
+    Placement, Refusal, Rejection, RequestContext, RequestState, State,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Envelope, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version};
@@ -128,7 +128,7 @@ impl State {
         request: &RequestContext,
         author: &Author,
         ids: Vec<ObjectId>,
-        force: bool,
+        kind: DeletionKind,
         at: UnixMillis,
     ) -> Applied {
         check_ids(request, ids.iter().copied())?;
@@ -136,10 +136,10 @@ impl State {
             let state = RequestState::Rejected(Rejection::NoSuchObject(*missing));
             return Ok(self.record_result(index, request, state));
         }
-        if !force {
+        if kind != DeletionKind::Forced {
             ids.iter().try_for_each(|id| self.check_unprotected(author.partition, *id))?;
         }
-        self.keep_objects(author, &ids, at)?;
+        self.keep_objects(author, &ids, kind, at)?;
         for id in &ids {
             if let Some(object) = self.objects.get_mut(id) {
                 object.phase = Phase::Deleting(request.id);

@@ -22,6 +22,7 @@ pub(super) async fn create(
     client: Requests<'_>,
     path: &Path,
     is_remote: bool,
+    json: bool,
 ) -> Result<CommandOutput, CommandError> {
     if path.exists() {
         let what = format!("{} exists, and a backup never replaces a file", path.display());
@@ -46,7 +47,15 @@ pub(super) async fn create(
         Some(point) => client.change(ClientRequest::RecordBackup(point)).await.map_err(|error| error.message),
         None => Err("not all members are upgraded".into()),
     };
-    Ok(output::backup_created(CommandOutput::line(text, summary_json(&summary)), &opened, recorded))
+    let mut view = CommandOutput::line(text, summary_json(&summary));
+    let warnings = output::backup_created(&mut view, &opened, recorded);
+    // Scripts compare the line on standard output.
+    if !json {
+        for warning in warnings {
+            eprintln!("warning: {}", output::printable(&warning));
+        }
+    }
+    Ok(view)
 }
 
 async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup, CommandError> {
@@ -98,6 +107,13 @@ pub async fn restore(
             "warning: this token does not support {} of the keys (object {object}: {reason}). They can be used \
              when a member joins whose token does. 'keyraft coverage' lists them",
             report.unsupported.len()
+        );
+    }
+    if let Some(object) = report.unsupported_kept.first() {
+        eprintln!(
+            "warning: this token does not support {} of the deleted keys that are kept, such as object {object}. \
+             They can hold up rotations and new members: 'keyraft key purge' drops them",
+            report.unsupported_kept.len()
         );
     }
     let text = format!(

@@ -1,6 +1,7 @@
 //! `backup verify`, `backup list` and `backup restore --key`. The recovery key stays in this process.
 
 use super::backup::{describe, summary_json, verify};
+use super::key_selection::is_one_key;
 use crate::cli::{BackupFile, BackupRestore};
 use crate::encoding::hex;
 use crate::exit::{CommandError, Exit};
@@ -12,7 +13,7 @@ use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Name, ObjectClass, ObjectId, PartitionId,
 };
 use keyraft_engine::member::{BackupObject, VerifiedBackup};
-use keyraft_protocol::{GrantedPartition, typed};
+use keyraft_protocol::{GrantedPartition, ObjectRow, typed};
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -109,8 +110,8 @@ impl<'a> KeyRestore<'a> {
         partition: Option<&Name>,
     ) -> Result<(), CommandError> {
         for key in keys {
-            // The objects of one creation have the same protection.
-            for part in key.chunk_by(|a, b| a.protected == b.protected) {
+            // One creation is a single object, or a pair with the same protection.
+            for part in key.chunk_by(|a, b| a.protected == b.protected && !is_certificate(b)) {
                 self.restore(part, partition.unwrap_or(&part[0].partition)).await?;
             }
         }
@@ -222,8 +223,37 @@ fn find_keys(backup: &mut VerifiedBackup, names: &[String]) -> Result<Vec<Vec<Ba
         }
     };
     backup.for_each_object(visit).map_err(refused)?;
-    names.iter().zip(&found).try_for_each(|(name, found)| check_unique(name, found))?;
-    Ok(found)
+    names.iter().zip(&found).map(|(name, found)| select_key(name, found)).collect()
+}
+
+/// The objects that a name means, with certificates last. A label prefers those that were not deleted.
+fn select_key(name: &str, found: &[BackupObject]) -> Result<Vec<BackupObject>, CommandError> {
+    let live = found.iter().filter(|object| !object.deleted && has_label(object, name));
+    let mut classes = Vec::from_iter(live.map(|object| object.content.record.class));
+    classes.dedup();
+    // A certificate or public key that was left behind does not replace its private key.
+    let is_replaced = |old: &BackupObject| {
+        old.deleted && classes.iter().any(|class| class.is_resident() || *class == old.content.record.class)
+    };
+    let mut key =
+        Vec::from_iter(found.iter().filter(|object| has_id(object, name) || !is_replaced(object)).cloned());
+    key.sort_by_key(is_certificate);
+    check_unique(name, &key).map(|()| key)
+}
+
+fn is_certificate(object: &BackupObject) -> bool {
+    object.content.record.class == ObjectClass::Certificate
+}
+
+fn row_of(object: &BackupObject) -> ObjectRow {
+    let record = &object.content.record;
+    ObjectRow {
+        object: object.name.object,
+        class: record.class,
+        algorithm: record.algorithm,
+        attributes: [(A::PUBLIC_KEY_INFO, V::Bytes(record.bytes(A::PUBLIC_KEY_INFO).to_vec()))].into(),
+        warnings: Vec::new(),
+    }
 }
 
 fn has_id(object: &BackupObject, name: &str) -> bool {
@@ -235,14 +265,9 @@ fn has_label(object: &BackupObject, name: &str) -> bool {
     !is_id && object.content.record.bytes(A::LABEL) == name.strip_prefix("label:").unwrap_or(name).as_bytes()
 }
 
-/// A name means one object, or both keys of a pair.
+/// A name means one object, or the keys of a pair with their certificates.
 fn check_unique(name: &str, found: &[BackupObject]) -> Result<(), CommandError> {
-    let is_pair = |a: &BackupObject, b: &BackupObject| {
-        let (private, public) = (&a.content.record, &b.content.record);
-        (private.class, public.class) == (ObjectClass::PrivateKey, ObjectClass::PublicKey)
-            && private.algorithm == public.algorithm
-            && a.partition == b.partition
-    };
+    let is_in_one_partition = found.iter().all(|object| object.partition == found[0].partition);
     match found {
         [] => Err(CommandError::new(
             Exit::NotFound,
@@ -254,7 +279,7 @@ fn check_unique(name: &str, found: &[BackupObject]) -> Result<(), CommandError> 
             format!("in the backup, '{name}' is the id of one object and the label of another"),
             format!("write id:{name} or label:{name}"),
         )),
-        [a, b] if is_pair(a, b) || is_pair(b, a) => Ok(()),
+        _ if is_in_one_partition && is_one_key(&Vec::from_iter(found.iter().map(row_of))) => Ok(()),
         _ => {
             let shown = found.iter().take(CANDIDATES_SHOWN).map(|object| {
                 let deleted = if object.deleted { ", deleted" } else { "" };
@@ -279,4 +304,44 @@ fn named(object: &BackupObject) -> String {
 
 fn refused(error: impl Display) -> CommandError {
     CommandError::new(Exit::Refused, error.to_string(), "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ObjectClass::{Certificate, PrivateKey, PublicKey};
+    use keyraft_core::domain::{AttributeRecord, ContentKey, EnvelopeContent, Generation, Version};
+
+    /// The positions of the selected objects. Each has a class and a public key, and may be deleted.
+    fn select(objects: &[(ObjectClass, u8, bool)]) -> Option<Vec<u64>> {
+        let found = objects.iter().zip(0..).map(|(&(class, key, deleted), id)| {
+            let attributes =
+                [(A::LABEL, V::Bytes(vec![b'x'])), (A::PUBLIC_KEY_INFO, V::Bytes(vec![key]))].into();
+            BackupObject {
+                name: ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) },
+                origin: ObjectId(id),
+                partition: "ca".parse().expect("is a name"),
+                protected: false,
+                deleted,
+                content: EnvelopeContent {
+                    record: AttributeRecord { class, algorithm: None, attributes },
+                    wrapped: None,
+                },
+            }
+        });
+        Some(select_key("x", &Vec::from_iter(found)).ok()?.iter().map(|object| object.origin.0).collect())
+    }
+
+    #[test]
+    fn label_means_the_live_key_with_its_certificate() {
+        let [certificate, private, public] =
+            [Certificate, PrivateKey, PublicKey].map(|class| (class, 1, false));
+        assert_eq!(select(&[certificate, private, public]), Some(vec![1, 2, 0]));
+        assert_eq!(
+            select(&[(PrivateKey, 2, true), (Certificate, 2, true), private, public]),
+            Some(vec![2, 3])
+        );
+        assert_eq!(select(&[(PrivateKey, 1, true), certificate]), Some(vec![0, 1]));
+        assert_eq!(select(&[private, (PublicKey, 2, false)]), None);
+    }
 }

@@ -12,7 +12,7 @@ use crate::process;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, ObjectClass};
-use keyraft_protocol::{Answer, ClientRequest, GroupStatus, ObjectRow, typed};
+use keyraft_protocol::{Answer, ClientRequest, FailureKind, GroupStatus, ObjectRow, typed};
 use load::{Load, LoadStats};
 use report::DrillReport;
 use std::io::IsTerminal;
@@ -75,13 +75,18 @@ fn check_healthy(status: &GroupStatus) -> Result<(), CommandError> {
     Err(CommandError::new(Exit::Refused, what, "see 'keyraft status', or use --force"))
 }
 
-/// Deletes objects with the label of the test. Returns how many were left in addition to its signing key.
+/// Deletes and purges objects with the label of the test. Returns how many were left beside its signing key.
 async fn delete_test_keys(objects: &Objects<'_>, label: &str) -> Result<usize, CommandError> {
     let (rows, _) = objects.list(&with_label(label), usize::MAX).await?;
     for row in &rows {
         objects.delete(row.object).await?;
-        objects.purge_if_kept(row.object).await?;
     }
+    let kept = match objects.deleted().await {
+        Err(failure) if failure.kind == FailureKind::Unsupported => Vec::new(),
+        kept => kept?,
+    };
+    let ids = Vec::from_iter(kept.iter().filter(|row| row.record.label() == label).map(|row| row.object));
+    objects.purge(&ids).await?;
     Ok(rows.iter().filter(|row| row.class == ObjectClass::SecretKey).count())
 }
 

@@ -61,7 +61,7 @@ pub(super) async fn run(
         Key::Restore { keys, allow_duplicate } => {
             key_deletion::restore(&objects, keys, *allow_duplicate).await?
         }
-        Key::Purge(options) => key_deletion::purge(&objects, partition, options).await?,
+        Key::Purge(options) => key_deletion::purge(&objects, partition, options, json).await?,
         Key::Protect { key } => set_protection(&objects, partition, key, true).await?,
         Key::Unprotect { key } => set_protection(&objects, partition, key, false).await?,
         Key::Move { key, to, allow_duplicate } => {

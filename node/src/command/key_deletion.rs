@@ -33,7 +33,7 @@ pub(super) async fn delete(
     }
     let mut view = output::objects_with_protection(&rows, false, |object| protected.contains(&object));
     view.json["dry_run"] = json!(options.dry_run);
-    if options.dry_run || should_ask(options.yes) {
+    if options.dry_run || should_ask(options.yes, json) {
         let plan = describe_deletion(objects, partition, &rows).await?;
         if options.dry_run {
             view.json["deleted"] = json!([]);
@@ -93,6 +93,7 @@ pub(super) async fn purge(
     objects: &Objects<'_>,
     partition: &Name,
     options: &KeyPurge,
+    is_json: bool,
 ) -> Result<CommandOutput, CommandError> {
     let rows = match options.all {
         true => objects.deleted().await?.iter().map(output::deleted_row).collect(),
@@ -103,7 +104,7 @@ pub(super) async fn purge(
     if ids.is_empty() {
         return Ok(CommandOutput::line(format!("the partition '{partition}' has no deleted keys"), json));
     }
-    if should_ask(options.yes) {
+    if should_ask(options.yes, is_json) {
         confirm(&format!(
             "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
         ))
@@ -118,7 +119,7 @@ pub(super) async fn purge(
 /// Each object needs a request of its own, so an error says whether the other key of a pair is gone.
 async fn delete_together(objects: &Objects<'_>, rows: &[ObjectRow], force: bool) -> Result<(), CommandError> {
     let results = join_all(rows.iter().map(|row| async move {
-        if force { objects.force_delete(row.object).await } else { objects.delete(row.object).await }
+        if force { objects.force_delete(row.object).await } else { objects.delete_manually(row.object).await }
     }))
     .await;
     let Some(mut failure) = results.iter().find_map(|result| result.clone().err()) else { return Ok(()) };
@@ -167,8 +168,8 @@ async fn find_deleted_keys(
 }
 
 /// A question that nobody sees would make a script hang.
-fn should_ask(yes: bool) -> bool {
-    !yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+fn should_ask(yes: bool, json: bool) -> bool {
+    !yes && !json && io::stdout().is_terminal() && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 async fn confirm(plan: &str) -> Result<(), CommandError> {

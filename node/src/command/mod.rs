@@ -63,7 +63,7 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         }
         Command::Settings(command) => settings::run(client, command).await.map(Some),
         Command::Backup(BackupCommand::Create { file }) => {
-            backup::create(client, file, cli.global.operator.is_some()).await.map(Some)
+            backup::create(client, file, cli.global.operator.is_some(), cli.global.json).await.map(Some)
         }
         Command::Backup(BackupCommand::Restore { options, keys: Some(keys), partition }) => {
             backup_objects::restore(client, options, keys, partition.as_ref()).await.map(Some)

@@ -31,7 +31,8 @@ async fn rotate(client: Requests<'_>, wait: bool) -> Result<SmkStatus, CommandEr
             return Err(CommandError::new(
                 Exit::CheckFailed,
                 what,
-                "the rotation continues: see 'keyraft smk status'",
+                "the rotation continues: see 'keyraft smk status'. 'keyraft check' names deleted keys that \
+                 hold it up until 'keyraft key purge'",
             ));
         }
         tokio::time::sleep(limits::ROTATION_TASK_PAUSE).await;

@@ -5,17 +5,18 @@ use super::{CommandOutput, printable};
 use crate::encoding::hex;
 use crate::time_format::{format_duration, format_utc};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::AttributeType;
+use keyraft_core::domain::{AttributeType, FeatureLevel};
 use keyraft_engine::member::BackupObject;
 use keyraft_protocol::{BackupStatus, OpenedBackup};
 use serde_json::{Value, json};
 
-/// Adds what a new backup lacks. `recorded` has the reason if the group has not learnt of it.
+/// Adds what a new backup lacks to the JSON, and returns it as warnings. `recorded` has the reason if the group has not
+/// learnt of it.
 pub fn backup_created(
-    mut view: CommandOutput,
+    view: &mut CommandOutput,
     opened: &OpenedBackup,
     recorded: Result<(), String>,
-) -> CommandOutput {
+) -> Vec<String> {
     let (mut warnings, mut left_out, mut not_asked) = (Vec::new(), Vec::new(), Vec::new());
     if !opened.has_quorum {
         warnings.push(format!(
@@ -38,7 +39,12 @@ pub fn backup_created(
             }));
         }
     }
-    if !not_asked.is_empty() {
+    if opened.point.is_none() {
+        warnings.push(format!(
+            "keys that exist only at one member are left out, and a group below feature level {} cannot name them",
+            FeatureLevel::PARTITIONS
+        ));
+    } else if !not_asked.is_empty() {
         warnings.push(format!(
             "{} could not be asked: keys that exist only there are left out",
             not_asked.join(", ")
@@ -49,7 +55,10 @@ pub fn backup_created(
     view.json["left_out"] = left_out.into();
     view.json["not_asked"] = not_asked.into();
     warnings.extend(recorded.err().map(|why| format!("'keyraft status' does not count this backup: {why}")));
-    view.with_warnings(&warnings)
+    if !warnings.is_empty() {
+        view.json["warnings"] = json!(warnings);
+    }
+    warnings
 }
 
 /// An object in `backup list`, without any value.

@@ -53,7 +53,7 @@ impl<'a> DependencyView<'a> {
             let (what, names) = (counted_noun(row), examples(row.names.iter(), row.count));
             let rotation = if is_rotating { "the rotation cannot finish, because " } else { "" };
             Some(format!(
-                "{rotation}no member can {verb} {what}: {names}. Add a member that can, or delete such keys"
+                "{rotation}no member can {verb} {what}: {names}. Add a member that can, or delete and purge such keys"
             ))
         };
         self.rows

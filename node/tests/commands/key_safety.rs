@@ -77,6 +77,14 @@ fn check_ambiguous_names(member: &Member) {
     assert_eq!(on_terminal(member, &format!("key delete label:{id}"), "\n"), (Some(4), true));
     assert_eq!(on_terminal(member, &format!("key delete label:{id}"), "y\n"), (Some(0), true));
     assert_eq!(on_terminal(member, &format!("key delete id:{id} --yes"), ""), (Some(0), false));
+    for script in ["--json", "> out"] {
+        for line in ["create aes:128 --label", "delete", "purge"] {
+            assert_eq!(
+                on_terminal(member, &format!("key {line} x --partition ca {script}"), ""),
+                (Some(0), false)
+            );
+        }
+    }
     assert_eq!(texts(member, "key list"), ["OBJECT  CLASS  KIND  LABEL  ID\n", ""]);
 }
 

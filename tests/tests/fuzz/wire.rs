@@ -96,6 +96,7 @@ fn slot_calls() -> Vec<SlotCall> {
         SlotRequest::Find { template: template(), after: Some(OBJECT) },
         SlotRequest::SetAttributes { change, key: key.clone(), attributes: template() },
         SlotRequest::Destroy { change, object: OBJECT },
+        SlotRequest::Manage(keyraft_protocol::KeyManagement::Destroy(change, OBJECT)),
         SlotRequest::Wrap { mechanism: mechanisms().swap_remove(3), wrapping: session(), key: key.clone() },
         SlotRequest::Random { bytes: 70_000 },
         SlotRequest::Reseal { name: SessionObjectId([6; 16]), sealed: Box::new(sealed()) },

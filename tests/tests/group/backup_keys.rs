@@ -99,7 +99,9 @@ async fn backup_without_a_quorum_says_so() {
     group.wait_applied().await;
     let lost = group.primary(0).await;
     group.kill(lost);
-    let text = run(&group, 1 - lost, "backup create local.backup", Exit::Done).await;
+    let output = group.run(1 - lost, &["backup", "create", "local.backup"]).await;
+    assert_eq!((output.code, output.stdout.lines().count()), (0, 1), "{}", output.text());
+    let text = output.stderr;
     assert!(text.contains("has no quorum") && text.contains("could not be asked"), "{text}");
     let created = run_json(&group, "--operator ops backup create keys.backup").await;
     assert_eq!(json!([created["quorum"], created["recorded"]]), json!([false, false]));

@@ -2,9 +2,12 @@
 
 use keyraft_core::domain::{KeyAlgorithm, PartitionChange, PartitionSettings};
 use keyraft_state::store::Store;
-use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key, restore};
+use keyraft_tests::commands::run_json;
 use keyraft_tests::keys::{CreatedKey, create_at, delete, objects, show};
+use keyraft_tests::replication::with_cloning;
+use keyraft_tests::rotation::wait_for_rotation;
 use keyraft_tests::stores::{open_store, write_checkpoints};
 use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use std::fs;
@@ -82,4 +85,50 @@ async fn purged_key_leaves_all_data_directories_and_a_kept_one_survives_a_backup
     let restored = client.restore(&kept.ids()).await.expect("is restored");
     let restored = CreatedKey { rows: vec![show(socket, restored[0]).await], ..kept };
     assert_eq!(encrypted(&new, &restored).await, ciphertext);
+}
+
+#[test]
+fn kept_keys_count_for_a_join_and_survive_it_and_a_rotation_in_a_cloning_group() {
+    with_cloning(join_with_kept_keys);
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn join_with_kept_keys() {
+    let mut group = Group::prepare(&[Embedded, SoftHsm]);
+    let spare = group.members.pop().expect("is prepared");
+    group.create_group().await;
+    let lines = "partition set default --keep-deleted 1s
+        key create aes:256 --label brief
+        key delete brief
+        partition set default --keep-deleted 1d
+        key create ec:p256 --label root
+        key sign root --in domain-secret --out old.sig
+        key delete root
+        key create ml-dsa:65 --label by-value
+        key delete by-value
+        smk rotate --wait";
+    for line in lines.lines() {
+        run_json(&group, line.trim()).await;
+    }
+    group.members.push(spare);
+    let so_pin = group.path("so-pin").display().to_string();
+    let create_token = ["--create-token", "--so-pin-file", &so_pin];
+    let refused = group.join(1, 0, &create_token).await;
+    assert!(refused.code != 0 && refused.stderr.contains("delete and purge"), "{}", refused.text());
+    run_json(&group, "key purge by-value").await;
+    group.json(1, &[&["join", "invitation"][..], &create_token].concat()).await;
+    group.start(1).await;
+    group.wait_in_sync().await;
+    wait_for_rotation(&group, 0).await;
+    run_json(&group, "key restore root").await;
+    run_json(&group, "key sign root --in domain-secret --out new.sig --at m2").await;
+    for file in ["old.sig", "new.sig"] {
+        run_json(&group, &format!("key verify root --in domain-secret --signature {file}")).await;
+    }
+    eventually(async || {
+        let mut files =
+            group.members.iter().flat_map(|member| files_with(&member.data().join("audit"), b"key expire"));
+        files.next().ok_or("no expiry is recorded".to_string())
+    })
+    .await;
 }

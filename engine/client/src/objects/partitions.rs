@@ -95,6 +95,18 @@ impl<R: SendRequest> ObjectClient<R> {
         }
     }
 
+    /// Deletes an object. If it is kept, later deletions never evict it.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::delete`], or this client is no operator.
+    pub async fn delete_manually(&self, object: ObjectId) -> Result<(), ApiError> {
+        match self.change(|change| Ok(SlotRequest::Manage(KeyManagement::Destroy(change, object)))).await {
+            // A group of an older feature level keeps nothing.
+            Err(failure) if failure.kind == FailureKind::Unsupported => self.delete(object).await,
+            reply => reply.map(drop),
+        }
+    }
+
     /// Deletes an object even if it is protected, or has CKA_DESTROYABLE = false.
     ///
     /// # Errors
@@ -144,11 +156,23 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The group does not answer in time.
     pub async fn purge_if_kept(&self, object: ObjectId) -> Result<(), ApiError> {
-        if self.is_operator
-            && self.find_deleted(object).await?.is_some()
+        if self.is_operator && self.find_deleted(object).await?.is_some() {
+            self.purge(&[object]).await?;
+        }
+        Ok(())
+    }
+
+    /// Purges deleted objects.
+    ///
+    /// # Errors
+    /// One is not kept, this client is no operator, or the group does not answer in time.
+    pub async fn purge(&self, objects: &[ObjectId]) -> Result<(), ApiError> {
+        if !objects.is_empty()
             && let Some(own) = self.partitions().await?.into_iter().find(|row| row.id == self.partition)
         {
-            self.change_partition(&own.name, PartitionChange::Purge(vec![object])).await?;
+            for part in objects.chunks(keyraft_core::limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+                self.change_partition(&own.name, PartitionChange::Purge(part.to_vec())).await?;
+            }
         }
         Ok(())
     }

@@ -40,5 +40,7 @@ pub const KEPT_AGED_PER_ENTRY_MAX: usize = 8192;
 pub const KEPT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the primary records the time for which objects were kept. A restart of all members loses at most this.
 pub const KEPT_AGING_INTERVAL: Duration = Duration::from_secs(60);
-/// How often a member rewrites its files for expired objects.
+/// How often a member rewrites its files for expired and evicted objects.
 pub const ERASE_EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
+/// The shortest time between two such rewrites for purged objects. Each also drops the log.
+pub const ERASE_PURGED_INTERVAL: Duration = Duration::from_secs(60);

@@ -95,7 +95,9 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         SlotRequest::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_)) => {
             (Kind::Find, None)
         }
-        SlotRequest::Manage(KeyManagement::ForceDestroy(_, object)) => (Kind::Delete, Some(*object)),
+        SlotRequest::Manage(KeyManagement::ForceDestroy(_, object) | KeyManagement::Destroy(_, object)) => {
+            (Kind::Delete, Some(*object))
+        }
         SlotRequest::Manage(KeyManagement::Restore(..)) => (Kind::Import, None),
         SlotRequest::Login { .. } => (Kind::Login, None),
         SlotRequest::Renew

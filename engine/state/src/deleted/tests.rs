@@ -78,7 +78,8 @@ fn create(state: &mut State, user: u32, bytes: usize) -> ObjectId {
 }
 
 fn delete(state: &mut State, user: u32, id: ObjectId) -> Outcome {
-    change(state, user, ObjectChange::Remove { objects: vec![id], at: UnixMillis(1), force: true })
+    let kind = if state.placement(id).protected { DeletionKind::Forced } else { DeletionKind::Ordinary };
+    change(state, user, ObjectChange::Remove { objects: vec![id], at: UnixMillis(1), kind })
 }
 
 fn churn(state: &mut State, user: u32, bytes: usize) -> ObjectId {
@@ -139,6 +140,7 @@ fn only_time_after_the_deletion_counts_and_only_once() {
     apply(state, step.clone());
     apply(state, step);
     assert_eq!(state.next_aging().map(|due| due.as_millis()), Some(1));
+    assert_eq!([0, 1].map(|elapsed_ms| state.expiring(elapsed_ms).count()), [0, 1]);
     age(state, 1);
     assert_eq!(
         (state.kept(id), state.next_aging(), state.kept_marks().expired),
@@ -160,6 +162,23 @@ fn deletions_push_out_only_what_the_deleter_has_created_and_nobody_has_protected
     let junk = Vec::from_iter((0..2 * SHARE).map(|_| churn(state, 1, LARGE)));
     safe.extend(&junk[SHARE as usize + 1..]);
     assert_eq!(Vec::from_iter(state.contents().map(|content| content.object)), safe);
+}
+
+#[test]
+fn programs_of_operators_evict_no_manual_deletion_and_what_they_evict_is_erased() {
+    let state = &mut group();
+    let all = Vec::from_iter((0..=SHARE).map(|_| create(state, OPERATOR, LARGE)));
+    for (id, before) in all.iter().zip(0..) {
+        let remove =
+            ObjectChange::Remove { objects: vec![*id], at: UnixMillis(1), kind: DeletionKind::Manual };
+        assert_eq!(change(state, OPERATOR, remove).is_ok(), before < SHARE);
+    }
+    let junk = Vec::from_iter((0..SHARE).map(|_| churn(state, OPERATOR, LARGE)));
+    assert_eq!(state.kept_marks().expired, LogIndex(0));
+    let before = state.applied();
+    churn(state, OPERATOR, LARGE);
+    assert!(state.kept(junk[0]).is_none() && state.kept_marks().expired > before);
+    assert!(all[..SHARE as usize].iter().all(|id| state.kept(*id).is_some()));
 }
 
 #[test]

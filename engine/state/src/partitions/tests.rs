@@ -49,7 +49,8 @@ fn create(id: u64) -> ObjectChange {
 }
 
 fn remove(id: u64, force: bool) -> ObjectChange {
-    ObjectChange::Remove { objects: vec![ObjectId(id)], at: UnixMillis(1), force }
+    let kind = if force { DeletionKind::Forced } else { DeletionKind::Ordinary };
+    ObjectChange::Remove { objects: vec![ObjectId(id)], at: UnixMillis(1), kind }
 }
 
 /// A group with object 1 and the client `web` from before the upgrade, and the partition `ca`.

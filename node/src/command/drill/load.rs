@@ -145,10 +145,6 @@ impl<'a> Load<'a> {
                 let started = Clock.now();
                 let deleted = objects.delete(row.object).await;
                 stats.record(started, Clock.now(), deleted.map_err(|failure| failure.message));
-                // At once, because these keys would take the room of deleted keys that matter.
-                if let Err(failure) = objects.purge_if_kept(row.object).await {
-                    stats.record(started, Clock.now(), Err(failure.message));
-                }
             }
             self.changed.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(PAUSE).await;

@@ -60,7 +60,7 @@ pub struct Keys {
     pub session: KeyRef,
     protected: ObjectId,
     /// The samples change and delete these.
-    spare: [ObjectId; 2],
+    spare: [ObjectId; 3],
     wrapped: Vec<u8>,
     point: Vec<u8>,
 }
@@ -113,7 +113,7 @@ impl Keys {
             kem: [0, 1].map(|half| kem[half].key.clone()),
             session: one(Session, &usages),
             protected: handle(&one(Protected, &[])),
-            spare: [handle(&aes), handle(&wrapping)],
+            spare: [handle(&aes), handle(&wrapping), handle(&aes)],
             wrapped: wrapped.0.to_vec(),
             aes,
             wrapping,
@@ -123,7 +123,7 @@ impl Keys {
     /// For a caller whose deletions succeed.
     pub fn with_new_spares(&self, setup: &Setup) -> Self {
         Self {
-            spare: [(); 2].map(|()| handle(&setup.create(Replicated, aes(Replicated, &[]))[0].key)),
+            spare: [(); 3].map(|()| handle(&setup.create(Replicated, aes(Replicated, &[]))[0].key)),
             ..self.clone()
         }
     }
@@ -142,7 +142,7 @@ impl Keys {
             kem: [key(), key()],
             session,
             protected: UNUSED_HANDLE,
-            spare: [UNUSED_HANDLE; 2],
+            spare: [UNUSED_HANDLE; 3],
             ..self.clone()
         }
     }
@@ -150,7 +150,7 @@ impl Keys {
 
 pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
     let change = || setup.change();
-    let (object, [spare, other_spare]) = (handle(&keys.aes), keys.spare);
+    let (object, [spare, other_spare, third_spare]) = (handle(&keys.aes), keys.spare);
     let KeyRef::Session { name, sealed: Some(sealed) } = keys.session.clone() else { panic!("is sealed") };
     let rename = |key| S::SetAttributes {
         change: change(),
@@ -166,6 +166,7 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
     let management = rows! { K:
         K::ListProtected(_) => [(K::ListProtected(None), OPERATORS_LIST)];
         K::ForceDestroy(..) => [(K::ForceDestroy(change(), other_spare), OPERATORS_CHANGE)];
+        K::Destroy(..) => [(K::Destroy(change(), third_spare), OPERATORS_CHANGE)];
         K::ListDeleted(_) => [(K::ListDeleted(None), OPERATORS_LIST)];
         K::Restore(..) => [(K::Restore(change(), vec![other_spare]), OPERATORS_CHANGE)];
     };
