@@ -8,7 +8,7 @@ use keyraft_client::domain::{LogIndex, PartitionId};
 use keyraft_client::limits;
 use keyraft_client::protocol::SlotAnswer;
 use keyraft_client::session::Reply;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +19,8 @@ const RANGE_LENGTH: u64 = limits::PARTITION_ID_MAX as u64 + 1;
 const RANGES: u64 = 64;
 /// The longest time for which the tokens' information in a list is reused.
 const LIST_REUSE_MAX: Duration = Duration::from_secs(5);
+/// How long C_GetSlotList waits for a group of which it has a list, or after other groups have used up its time.
+pub(crate) const LIST_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The slots of a group.
 pub(crate) struct GroupSlots {
@@ -37,6 +39,10 @@ struct State {
     granted: Option<(LogIndex, Vec<PartitionId>)>,
     /// What C_GetSlotList shows. It must not change between the call for the count and that for the list.
     listed: Option<Vec<PartitionId>>,
+    /// False if `listed` is from an outage.
+    is_confirmed: bool,
+    /// True if the last C_GetSlotList asked for the count.
+    was_counted: bool,
 }
 
 impl GroupSlots {
@@ -53,13 +59,16 @@ impl GroupSlots {
     }
 
     /// The slots for C_GetSlotList. Until a member has answered, they are those of a group without partitions.
-    pub fn list(&self, refresh: bool) -> Vec<Arc<Slot>> {
-        let refresh = refresh || self.state.lock().listed.is_none();
-        if refresh {
-            self.request_list();
-        }
+    /// Only the first list is awaited until `deadline`.
+    pub fn list(&self, is_count: bool, deadline: Instant) -> Vec<Arc<Slot>> {
         let mut state = self.state.lock();
-        if refresh {
+        let follows_count = std::mem::replace(&mut state.was_counted, is_count);
+        if is_count || state.listed.is_none() || !(state.is_confirmed || follows_count) {
+            let limit = match (&state.listed, &state.granted) {
+                (None, None) => deadline.saturating_duration_since(Clock.now()).max(LIST_REFRESH_TIMEOUT),
+                _ => LIST_REFRESH_TIMEOUT,
+            };
+            state.is_confirmed = MutexGuard::unlocked(&mut state, || self.request_list(limit));
             state.listed =
                 Some(state.granted.clone().map_or_else(|| vec![PartitionId::DEFAULT], |list| list.1));
         }
@@ -78,7 +87,7 @@ impl GroupSlots {
         if let Some(slot) = self.state.lock().partitions.get(&partition) {
             return Some(slot.clone());
         }
-        let is_certain = self.request_list();
+        let is_certain = self.request_list(Duration::MAX);
         let mut state = self.state.lock();
         if is_certain || state.partitions.len() >= limits::PARTITIONS_MAX {
             return state.partitions.get(&partition).cloned();
@@ -120,9 +129,9 @@ impl GroupSlots {
     }
 
     /// Asks for this client's partitions. False if it may have others than those that are known now.
-    fn request_list(&self) -> bool {
+    fn request_list(&self, limit: Duration) -> bool {
         let (requested, is_known) = (Clock.now(), self.state.lock().granted.is_some());
-        match self.default.request_partitions(is_known) {
+        match self.default.request_partitions(is_known, limit) {
             Ok(reply) => {
                 self.record_list(&reply, requested);
                 !reply.body.may_be_stale

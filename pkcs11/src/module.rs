@@ -58,9 +58,11 @@ impl Module {
         self.groups.iter().for_each(GroupSlots::release_inherited);
     }
 
-    /// The ids of all slots, or only of those with a present token. `refresh` looks for changed grants.
-    pub fn slots(&self, with_token: bool, refresh: bool) -> Vec<u64> {
-        let mut slots: Vec<_> = self.groups.iter().flat_map(|group| group.list(refresh)).collect();
+    /// The ids of all slots, or only of those with a present token. A call for their count looks for changed grants.
+    pub fn slots(&self, with_token: bool, is_count: bool) -> Vec<u64> {
+        // Without threads the groups are asked in turn, so they share one timeout.
+        let deadline = keyraft_client::clock::Clock.now() + crate::slot::FIRST_INFO_TIMEOUT;
+        let mut slots: Vec<_> = self.groups.iter().flat_map(|group| group.list(is_count, deadline)).collect();
         // Some programs select by position, which a new partition must not change for the configured slots.
         slots.sort_by_key(|slot| (!slot.name.partition().is_default(), slot.member_slot.is_some()));
         slots.iter().filter(|slot| !with_token || slot.is_present()).map(|slot| slot.id).collect()

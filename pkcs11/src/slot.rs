@@ -4,7 +4,7 @@ mod key_refs; // how calls refer to session objects
 
 use crate::attribute_cache::AttributeCache;
 use crate::config::{GroupConfig, MemberConfig};
-use crate::group_client::BlockingGroupClient;
+use crate::group_client::{BlockingGroupClient, GroupCallError};
 use crate::mechanism;
 use crate::member_slot::{self, MemberSlot};
 use crate::object::{Object, SessionObjects};
@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 const INFO_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Timeout for the first information about the group. Without it, a program does not find the token and fails. So
 /// there must be time for another connection after one has timed out, as happens behind a load balancer.
-const FIRST_INFO_TIMEOUT: Duration = limits::CONNECT.saturating_mul(3);
+pub(crate) const FIRST_INFO_TIMEOUT: Duration = limits::CONNECT.saturating_mul(3);
 /// Timeout for requests for information about the group whose answer is not essential.
 pub(crate) const QUICK_INFO_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -49,6 +49,8 @@ pub(crate) struct Slot {
     group: Arc<BlockingGroupClient>,
     /// When the last request for information timed out. Shared too, so that a program does not wait for each slot.
     last_info_timeout: Arc<Mutex<Option<Instant>>>,
+    /// How much of the next such timeout lists of slots have used up, and when. Shared too.
+    info_waited: Arc<Mutex<Option<(Duration, Instant)>>>,
     /// True if the last answer of a member was that this client has no grant.
     is_refused: AtomicBool,
     /// The request ids and the login, which all PKCS#11 sessions of the slot share.
@@ -137,7 +139,12 @@ impl Slot {
     /// The slot of another partition of the same group.
     pub fn of_partition(&self, id: u64, partition: PartitionId) -> Self {
         let slot = Self::build(id, self.generate_ivs, self.group.clone());
-        Self { name: partition.into(), last_info_timeout: self.last_info_timeout.clone(), ..slot }
+        Self {
+            name: partition.into(),
+            last_info_timeout: self.last_info_timeout.clone(),
+            info_waited: self.info_waited.clone(),
+            ..slot
+        }
     }
 
     fn build(id: u64, generate_ivs: bool, group: Arc<BlockingGroupClient>) -> Self {
@@ -149,6 +156,7 @@ impl Slot {
             member_slot: None,
             group,
             last_info_timeout: Arc::default(),
+            info_waited: Arc::default(),
             is_refused: AtomicBool::new(false),
             client: Session::default(),
             state: Mutex::default(),
@@ -266,7 +274,7 @@ impl Slot {
     /// Precedes answers that need no member. After a refusal it asks one, because the grant may be back.
     pub fn check_granted(&self) -> Result<()> {
         if self.is_refused.load(Ordering::Relaxed) {
-            self.ask_briefly(true, |limit| self.request_group_info(limit))
+            self.ask_briefly(true, Duration::MAX, |limit| self.request_group_info(limit))
                 .map_err(|_| Rv(CKR_TOKEN_NOT_PRESENT))?;
         }
         Ok(())
@@ -317,18 +325,18 @@ impl Slot {
         if let Some(info) = info.clone().filter(|_| self.timed_out_recently()) {
             return Ok(info);
         }
-        match self.ask_briefly(info.is_some(), |limit| self.request_group_info(limit)) {
+        match self.ask_briefly(info.is_some(), Duration::MAX, |limit| self.request_group_info(limit)) {
             Err(error) if error.is_temporary() => info.ok_or_else(|| error.into()),
             result => Ok(result?),
         }
     }
 
     /// Requests the partitions of this client. `is_known` is true if there is an earlier list.
-    pub fn request_partitions(&self, is_known: bool) -> CallResult {
+    pub fn request_partitions(&self, is_known: bool, limit: Duration) -> CallResult {
         let is_known = is_known || self.state.lock().info.is_some();
         let call = self.client.slot_call(None, SlotRequest::Partitions);
-        let reply =
-            self.ask_briefly(is_known, |limit| self.group.call_within(limit, call, CallClass::Search))?;
+        let reply = self
+            .ask_briefly(is_known, limit, |limit| self.group.call_within(limit, call, CallClass::Search))?;
         *self.last_info_timeout.lock() = None;
         Ok(self.record_reply(reply))
     }
@@ -340,15 +348,29 @@ impl Slot {
     }
 
     /// Gives a request for information its timeout, which is shorter if there is an earlier answer.
-    fn ask_briefly<T>(&self, is_known: bool, ask: impl FnOnce(Duration) -> CallResult<T>) -> CallResult<T> {
+    /// If `limit` ends it early, the next request waits only for the rest.
+    fn ask_briefly<T>(
+        &self,
+        is_known: bool,
+        limit: Duration,
+        ask: impl FnOnce(Duration) -> CallResult<T>,
+    ) -> CallResult<T> {
         if self.timed_out_recently() {
             return ask(QUICK_INFO_TIMEOUT);
         }
-        ask(if is_known { limits::TOKEN_INFO } else { FIRST_INFO_TIMEOUT }).inspect_err(|error| {
-            if error.is_temporary() {
+        let recent = self.info_waited.lock().take().filter(|(_, at)| Clock.now() < *at + limits::OVERALL);
+        let waited = recent.map_or(Duration::ZERO, |(waited, _)| waited);
+        let timeout = if is_known { limits::TOKEN_INFO } else { FIRST_INFO_TIMEOUT };
+        let limit = limit.min(timeout.saturating_sub(waited)).max(QUICK_INFO_TIMEOUT);
+        let result = ask(limit);
+        if result.as_ref().is_err_and(GroupCallError::is_temporary) {
+            if waited + limit + QUICK_INFO_TIMEOUT < timeout {
+                *self.info_waited.lock() = Some((waited + limit, Clock.now()));
+            } else {
                 *self.last_info_timeout.lock() = Some(Clock.now());
             }
-        })
+        }
+        result
     }
 
     /// For tests: moves the time at which the information about the group expires.

@@ -3,8 +3,10 @@
 use super::start::{answer, granted};
 use super::*;
 use crate::config::Config;
+use crate::group_slots::{GroupSlots, LIST_REFRESH_TIMEOUT};
 use crate::info;
 use crate::module::{Module, random};
+use crate::slot::FIRST_INFO_TIMEOUT;
 use cryptoki_sys::{CKF_SERIAL_SESSION, CKM_ECDSA, CKR_SLOT_ID_INVALID, CKR_TOKEN_NOT_PRESENT, CKU_USER};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::PartitionId;
@@ -62,7 +64,7 @@ fn a_login_to_a_partition_waits_for_a_member_and_for_its_grant() {
     session.slot.read(ObjectId(1)).expect("is answered");
     assert!(session.slot.client.ticket().is_some());
     assert_eq!(module.slots(true, false), [0], "the count that the program has is still right");
-    assert_eq!(module.slots(true, true).len(), 1000);
+    assert_eq!(module.slots(true, false).len(), 1000, "a list from an outage does not last");
 }
 
 #[test]
@@ -71,4 +73,19 @@ fn a_group_of_an_older_release_has_one_slot() {
     let module = module(&members);
     assert_eq!(module.slots(true, true), [0]);
     assert_eq!(module.slot(PartitionId(1).slot_id()).err(), Some(Rv(CKR_SLOT_ID_INVALID)));
+}
+
+#[test]
+fn late_and_repeated_lists_wait_briefly_and_shorten_the_wait_for_the_token() {
+    let members = [SimulatedMember::new(Behaviour::Fails(&FailureKind::NoQuorum))];
+    let slots =
+        GroupSlots::of_config(&Config { groups: vec![group(&members)], ..Config::default() }).remove(0);
+    let longest_timeout = || members[0].calls.lock().drain(..).max().expect("was asked");
+    for time_left in [Duration::ZERO, FIRST_INFO_TIMEOUT] {
+        assert_eq!(slots.list(true, Clock.now() + time_left).len(), 1);
+    }
+    assert!(longest_timeout() <= LIST_REFRESH_TIMEOUT);
+    members[0].set_behaviour(Behaviour::Answers(answer));
+    assert!(slots.default.refresh_group_info().is_ok());
+    assert!(longest_timeout() + LIST_REFRESH_TIMEOUT * 2 <= FIRST_INFO_TIMEOUT);
 }
