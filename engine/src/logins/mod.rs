@@ -393,6 +393,7 @@ impl Logins {
             return Err(self.cx.state.read(|state| pin_failure(state, partition, &Rejection::PinLocked)));
         }
         let (current, old) = self.valid_pins(id, accepts_old)?;
+        let has_uncounted_guess = self.attempts.uncounted.lock().contains(&client);
         // A client with counted attempts needs the log to reset them.
         if self.cx.state.read(|state| state.pins_in(partition).tries(who, role)) == 0
             && let Some((valid, key)) = self.attempts.cached_key(&client, old.iter().chain([&current]), pin)
@@ -407,8 +408,12 @@ impl Logins {
             CommandResult::Rejected(rejection) => return Err(rejection_failure(&rejection)),
             other => return Err(unexpected(&other)),
         };
-        self.attempts.uncounted.lock().remove(&client);
-        let Some((valid, key)) = self.matching_pin((current, old), key, pin).await? else {
+        let matching = self.matching_pin((current, old), key, pin).await?;
+        // An attempt with the old PIN is forgotten below, so it cannot stand for an earlier guess.
+        if !(has_uncounted_guess && matching.as_ref().is_some_and(|(valid, _)| valid.is_old)) {
+            self.attempts.uncounted.lock().remove(&client);
+        }
+        let Some((valid, key)) = matching else {
             if tries >= limits::PIN_TRIES_MAX {
                 let partition = self.cx.state.read(|state| state.shown_partition(partition));
                 warn!(
@@ -421,7 +426,9 @@ impl Logins {
         };
         let change = if valid.is_old { PinChange::ForgetAttempt(attempt) } else { PinChange::ClearAttempts };
         self.cx.propose_simple(self.pin_command(who, id, change)).await?;
-        self.attempts.clear(&client);
+        if !valid.is_old {
+            self.attempts.clear(&client);
+        }
         let mut cached = self.attempts.cached_pins.lock();
         self.cx.state.read(|state| cached.retain(|(id, _), _| state.pin(*id).hash.is_some()));
         cached.insert((id, valid.is_old), CachedPin::new(&valid.verifier, &key, pin));
@@ -466,7 +473,7 @@ impl Logins {
             // Another primary that is only slow or busy will count the attempt itself.
             Err(failure) if self.is_without_quorum(&failure) => failure,
             result => {
-                if result.is_ok() {
+                if result.as_ref().is_ok_and(|answer| !self.is_by_old_pin(pin_attempt.id, answer)) {
                     self.attempts.clear(&(call.who.clone(), pin_attempt.id));
                 }
                 return result;
@@ -480,6 +487,13 @@ impl Logins {
         let ticket = checked.map_err(|refusal| self.unconfirmed_refusal(call, refusal))?;
         let index = self.cx.state.read(|state| state.applied());
         Ok(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Ticket(ticket)))))
+    }
+
+    /// Such a login resets no counter, or its client could guess the new PIN without a limit.
+    fn is_by_old_pin(&self, id: PinId, answer: &Answer) -> bool {
+        let Answer::Slot(reply) = answer else { return false };
+        let SlotAnswer::Ticket(Ticket { pin: Some(proof), .. }) = &reply.answer else { return false };
+        self.cx.state.read(|state| proof.mark.version < state.pin(id).version)
     }
 
     /// A member without a quorum may have missed a new PIN. Its refusal is temporary until the caller has had an
@@ -549,43 +563,4 @@ impl Logins {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const USER: PinId = (PartitionId::DEFAULT, Role::User);
-
-    #[test]
-    fn delay_after_wrong_pins_grows_up_to_a_limit() {
-        let delays: Vec<u128> = [1, 2, 3, 6, 10, 40].map(|tries| delay(tries).as_millis()).into();
-        assert_eq!(delays, [100, 200, 400, 3000, 3000, 3000]);
-    }
-
-    #[test]
-    fn cache_answers_one_guess_until_an_attempt_is_counted() {
-        let [right, wrong] = ["1234", "1235"].map(|text| SecretBytes(text.as_bytes().to_vec().into()));
-        let (logins, verifier) = (Attempts::default(), PinVerifier::new(&right, [7; 16]).expect("hashes"));
-        let key = verifier.derive_key(&right).expect("hashes");
-        logins.cached_pins.lock().insert((USER, false), CachedPin::new(&verifier, &key, &right));
-        let valid = ValidPin { version: 1, verifier, is_old: false };
-        let attempts = [("a", &right), ("a", &wrong), ("a", &right), ("b", &right)];
-        let found = attempts
-            .map(|(name, pin)| logins.cached_key(&(Principal(name.into()), USER), [&valid], pin).is_some());
-        assert_eq!(found, [true, false, false, true]);
-    }
-
-    #[test]
-    fn isolated_member_allows_few_wrong_pins_per_client() {
-        let logins = Attempts::default();
-        let client = |name: &str| (Principal(name.into()), USER);
-        for tries in 1..=limits::PIN_TRIES_ISOLATED_MAX {
-            assert_eq!(logins.count_attempt(&client("uid:1"), limits::PIN_TRIES_ISOLATED_MAX), Some(tries));
-        }
-        for _ in 0..3 {
-            assert_eq!(logins.count_attempt(&client("uid:1"), limits::PIN_TRIES_ISOLATED_MAX), None);
-        }
-        assert_eq!(logins.count_attempt(&client("uid:2"), limits::PIN_TRIES_ISOLATED_MAX), Some(1));
-        assert_eq!(logins.count_attempt(&client("uid:3"), 0), None, "the replicated count is used up");
-        logins.clear(&client("uid:1"));
-        assert_eq!(logins.count_attempt(&client("uid:1"), limits::PIN_TRIES_ISOLATED_MAX), Some(1));
-    }
-}
+mod tests;

@@ -224,3 +224,22 @@ fn old_pin_logs_in_until_its_time_ends_and_sets_no_pin() {
         assert_eq!(login(group, 1, PIN, 8), Err(CKR_PIN_INCORRECT));
     });
 }
+
+#[test]
+fn old_pin_gives_no_further_attempts_without_a_quorum() {
+    scenario(3, |group| {
+        group.change(set_pin("default", Role::User, "second", 3600));
+        group.isolate(0);
+        for attempt in 1..=PIN_TRIES_ISOLATED_MAX {
+            assert_eq!(login(group, 0, "wrong", attempt), Err(CKR_PIN_INCORRECT));
+        }
+        for (pin, attempt, refusal) in [(PIN, 10, CKR_PIN_LOCKED), ("second", 20, CKR_PIN_INCORRECT)] {
+            group.heal();
+            group.advance(Duration::from_secs(10));
+            group.wait_in_sync();
+            login(group, 0, pin, attempt).expect("logs in");
+            group.isolate(0);
+            assert_eq!(login(group, 0, "wrong", attempt + 1), Err(refusal));
+        }
+    });
+}
