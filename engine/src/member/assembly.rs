@@ -191,6 +191,7 @@ pub(super) fn assemble(
     tasks.spawn(access.clone().certificate_loop());
     tasks.spawn(logins.clone().reencrypt_pins_loop());
     tasks.spawn(logins.clone().expire_old_pins_loop());
+    tasks.spawn(own_slot.clone().undo_overruled_deletions_loop());
     tasks.spawn(distributor.clone().maintain_process_tables());
     tasks.spawn(diagnostics.clone().monitor_leader());
     primary.spawn_tasks(tasks);

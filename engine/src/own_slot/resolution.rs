@@ -94,6 +94,29 @@ impl OwnSlot {
         }
     }
 
+    /// Undoes the deletion of keys that have since been protected or moved, which this slot may not delete.
+    pub async fn undo_overruled_deletions_loop(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            let is_overruled = |object: &ObjectId| {
+                let at = self.cx.state.read(|state| state.placement(*object));
+                at.protected || !at.partition.is_default()
+            };
+            let overruled: Vec<ObjectId> = self.local_changes.list().deleted().filter(is_overruled).collect();
+            if overruled.is_empty() {
+                continue;
+            }
+            let _turn = self.local_changes.lock().await;
+            let before = self.local_changes.list();
+            let mut list = LocalChangeList::clone(&before);
+            overruled.into_iter().for_each(|object| list.restore(object));
+            // After an error the next round tries again, and `check` still shows the deletion.
+            if self.local_changes.replace(&before, list).await.is_ok() {
+                self.compare_soon();
+            }
+        }
+    }
+
     /// True if the token should have an object but does not.
     fn is_missing(&self, object: ObjectId) -> bool {
         let is_expected =

@@ -2,11 +2,14 @@
 
 use crate::harness::*;
 use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT};
-use keyraft_core::domain::PartitionChange::{self, Create, Grant, Move, Protect, Revoke};
+use keyraft_core::domain::PartitionChange::{self, Create, Grant, Move, Protect, Revoke, Unprotect};
 use keyraft_core::domain::{
-    ClientRole, GroupOption, IsolatedService, PartitionId, PartitionSettings, Principal, Resource,
+    ClientRole, DirectChanges, GroupOption, IsolatedService, PartitionId, PartitionSettings, Principal,
+    Resource,
 };
-use keyraft_protocol::{FailureKind, SlotCall, SlotRequest};
+use keyraft_core::limits::MEMBER_HEARTBEAT;
+use keyraft_jepsen_lite::sim::parts::PIN;
+use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotName, SlotRequest};
 use std::time::Duration;
 
 const REFUSED: Result<(), FailureKind> = Err(FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
@@ -77,5 +80,30 @@ fn quota_of_calls_slows_only_its_partition() {
         });
         assert_within(limited, Duration::from_secs(3)..);
         assert_within(other, ..=21 * ROUND_TRIP);
+    });
+}
+
+#[test]
+fn protection_and_moves_undo_a_deletion_in_a_members_own_slot() {
+    scenario(3, |group| {
+        group.set(GroupOption::DirectChanges(DirectChanges::Adopt));
+        let keys = ["protected", "moved"].map(|label| group.create(0, label));
+        let ticket = group.run(group.socket(1).login(Role::User, PIN, 1)).expect("logs in");
+        change(group, "ca", Create(PartitionSettings::default()));
+        for (sequence, object) in (2..).zip(keys) {
+            let destroy =
+                first_attempt(Some(&ticket), SlotRequest::Destroy { change: change_id(sequence), object });
+            group.slot(1, SlotCall { slot: SlotName::Member, ..destroy }).expect("is deleted there");
+            group.use_at(1, object).expect_err("is missing there");
+        }
+        let move_to = |name: &str| Move(vec![keys[1]], name.parse().expect("is a name"));
+        change(group, "default", Protect(vec![keys[0]]));
+        change(group, "default", move_to("ca"));
+        group.advance(2 * MEMBER_HEARTBEAT);
+        change(group, "default", Unprotect(vec![keys[0]]));
+        change(group, "ca", move_to("default"));
+        group.assert_usable(&keys);
+        group.call(0, ClientRequest::Synchronize).expect("synchronizes");
+        group.assert_usable(&keys);
     });
 }
