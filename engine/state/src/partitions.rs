@@ -57,7 +57,7 @@ pub struct Placement {
     pub protected: bool,
     /// The size of its envelope.
     pub bytes: u32,
-    /// True if it counts against the quotas of its creator, and was never protected or restored.
+    /// True if it counts against the quotas of its creator, and was never protected, moved or restored.
     pub creator_owns: bool,
 }
 
@@ -318,14 +318,19 @@ impl State {
             }
             PartitionChange::Move(objects, to) => {
                 let (partition, _) = self.partition_named(&to)?;
-                if partition != id {
-                    let bytes = objects.iter().map(|object| u64::from(self.placement(*object).bytes)).sum();
-                    self.check_partition_growth(
-                        partition,
-                        QuotaUsage { objects: objects.len() as u64, bytes },
-                    )?;
+                if partition == id {
+                    return self.change_placements(id, objects, |at| at);
                 }
-                self.change_placements(id, objects, |at| Placement { partition, ..at })
+                let bytes = objects.iter().map(|object| u64::from(self.placement(*object).bytes)).sum();
+                self.check_partition_growth(partition, QuotaUsage { objects: objects.len() as u64, bytes })?;
+                self.change_placements(id, objects.clone(), |at| Placement {
+                    partition,
+                    creator_owns: false,
+                    ..at
+                })?;
+                // Their creator may no longer be able to delete them.
+                objects.into_iter().for_each(|object| drop(self.quotas.release_object(object)));
+                Ok(())
             }
             PartitionChange::Protect(objects) => self.change_placements(id, objects, |at| Placement {
                 protected: true,

@@ -151,3 +151,14 @@ fn invalid_changes_of_partitions_change_nothing() {
         assert_eq!(state.partitions, before);
     }
 }
+
+#[test]
+fn a_moved_object_no_longer_counts_against_its_creator() {
+    let state = &mut upgraded_group();
+    let objects = vec![NewObject { owner: Some(web()), ..version(2, 1) }];
+    by_web(state, DEFAULT, ObjectChange::Create { objects, protected: false }).expect("is created");
+    for (to, owned) in [("default", (1, true)), ("ca", (0, false))] {
+        manage(state, "default", Move(vec![ObjectId(2)], name(to))).expect("is moved");
+        assert_eq!((state.quotas.usage(&web()).objects, state.placement(ObjectId(2)).creator_owns), owned);
+    }
+}
