@@ -41,9 +41,8 @@ impl PartitionClient {
         let mut objects = self.new_client()?;
         if self.name.is_some() || self.pin.is_some() {
             // The oldest grant is the first, so a later one changes nothing, also after a restart.
-            let granted = run_blocking(objects.partitions())?;
-            let chosen = granted.iter().find(|row| self.name.as_ref().is_none_or(|name| row.name == *name));
-            objects = objects.in_partition(chosen.ok_or_else(|| self.not_granted())?.id);
+            let chosen = run_blocking(objects.find_partition(self.name.as_ref()))?;
+            objects = objects.in_partition(chosen.ok_or_else(|| self.not_granted())?);
         }
         Ok(self.objects.get_or_init(|| objects))
     }

@@ -19,8 +19,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// This client has no such partition, or the group does not answer in time.
     pub async fn in_partition_named(self, name: &Name) -> Result<Self, ApiError> {
-        let found = self.partitions().await?.into_iter().find(|partition| partition.name == *name);
-        let Some(partition) = found else {
+        let Some(partition) = self.find_partition(Some(name)).await? else {
             let text = if self.is_operator {
                 format!("there is no partition '{name}': see 'keyraft partition list'")
             } else {
@@ -30,7 +29,24 @@ impl<R: SendRequest> ObjectClient<R> {
             };
             return Err(ApiError::new(FailureKind::NotFound, text));
         };
-        Ok(self.in_partition(partition.id))
+        Ok(self.in_partition(partition))
+    }
+
+    /// This client's partition with a name, or without one that of its oldest grant. A member without a quorum may name
+    /// a grant that has just ended, as it would have a moment earlier: isolated sites have to keep working.
+    ///
+    /// # Errors
+    /// The group does not answer in time, or no quorum confirms that there is none.
+    pub async fn find_partition(&self, name: Option<&Name>) -> Result<Option<PartitionId>, ApiError> {
+        let (granted, may_be_stale) = self.request_partitions().await?;
+        let found = granted.iter().find(|row| name.is_none_or(|name| row.name == *name));
+        if found.is_none() && may_be_stale {
+            let name = name.map(|name| format!(" '{name}'")).unwrap_or_default();
+            let text =
+                format!("a member without a quorum knows no partition{name} for this client: try again");
+            return Err(ApiError::new(FailureKind::NoQuorum, text));
+        }
+        Ok(found.map(|row| row.id))
     }
 
     /// The partition in which it works.
@@ -43,19 +59,26 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The group does not answer in time.
     pub async fn partitions(&self) -> Result<Vec<GrantedPartition>, ApiError> {
+        Ok(self.request_partitions().await?.0)
+    }
+
+    /// Also returns whether the list may be stale.
+    async fn request_partitions(&self) -> Result<(Vec<GrantedPartition>, bool), ApiError> {
         let reply = self.session.send(self, None, SlotRequest::Partitions, CallClass::Search).await;
+        let may_be_stale = reply.as_ref().is_ok_and(|reply| reply.body.may_be_stale);
         match reply.map(|reply| reply.body.answer).map_err(ApiError::from) {
-            Ok(SlotAnswer::Partitions(partitions)) => Ok(partitions),
+            Ok(SlotAnswer::Partitions(partitions)) => Ok((partitions, may_be_stale)),
             Ok(_) => Err(ApiError::unexpected_answer()),
             // A group with a member of an older release has no other partition.
             Err(failure) if failure.kind == FailureKind::Unsupported => {
                 let name = PartitionId::DEFAULT_NAME.parse().map_err(|_| failure)?;
-                Ok(vec![GrantedPartition {
+                let default = GrantedPartition {
                     id: PartitionId::DEFAULT,
                     name,
                     role: ClientRole::Officer,
                     token: None,
-                }])
+                };
+                Ok((vec![default], false))
             }
             Err(failure) => Err(failure),
         }
@@ -188,5 +211,37 @@ impl<R: SendRequest> ObjectClient<R> {
             KeyRef::Session { .. } => Err(ApiError::unexpected_answer()),
         });
         ids.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run_blocking;
+    use keyraft_core::domain::LogIndex;
+    use keyraft_protocol::{Answer, ClientRequest, SlotReply};
+
+    struct NoGrants {
+        may_be_stale: bool,
+    }
+
+    impl SendRequest for NoGrants {
+        async fn send(&self, _: ClientRequest) -> Result<Answer, ApiError> {
+            let reply = SlotReply::new(LogIndex(1), SlotAnswer::Partitions(Vec::new()));
+            Ok(Answer::Slot(Box::new(SlotReply { may_be_stale: self.may_be_stale, ..reply })))
+        }
+    }
+
+    #[test]
+    fn only_a_confirmed_list_shows_that_a_partition_is_missing() {
+        let name: Name = "ca".parse().expect("is a name");
+        for (may_be_stale, kind) in [(false, FailureKind::NotFound), (true, FailureKind::NoQuorum)] {
+            let client = ObjectClient::new(NoGrants { may_be_stale }, 1);
+            assert_eq!(run_blocking(client.find_partition(None)).is_err(), may_be_stale);
+            assert_eq!(
+                run_blocking(client.in_partition_named(&name)).err().map(|error| error.kind),
+                Some(kind)
+            );
+        }
     }
 }
