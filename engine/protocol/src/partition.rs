@@ -110,4 +110,6 @@ pub struct PartitionRow {
     pub deleted: u64,
     /// Its clients. Users of sockets whose grants were never changed are officers of `default`, and are not listed.
     pub grants: Vec<(Principal, ClientRole)>,
+    /// Those of them that work here unless they name a partition.
+    pub oldest_grant_of: Vec<Principal>,
 }

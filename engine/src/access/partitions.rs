@@ -10,8 +10,13 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
     let applications = state.applications().all().map(|(name, _)| Principal::of_application(name));
     let clients: BTreeSet<Principal> = applications.chain(state.grants().clients().cloned()).collect();
     let mut grants = BTreeMap::<_, Vec<_>>::new();
+    let mut oldest = BTreeMap::<_, Vec<_>>::new();
     for client in clients {
-        for (partition, role) in state.grants().of(&client) {
+        let roles = state.grants().of(&client);
+        if let Some((partition, _)) = roles.first() {
+            oldest.entry(*partition).or_default().push(client.clone());
+        }
+        for (partition, role) in roles {
             grants.entry(partition).or_default().push((client.clone(), role));
         }
     }
@@ -27,6 +32,7 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
         keep_deleted_seconds: partition.keep_deleted_seconds,
         deleted: state.kept_usage(id).objects,
         grants: grants.remove(&id).unwrap_or_default(),
+        oldest_grant_of: oldest.remove(&id).unwrap_or_default(),
     });
     rows.collect()
 }

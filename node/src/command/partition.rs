@@ -55,8 +55,9 @@ pub(super) async fn set_role(
         Some(role) => PartitionChange::Grant(who.clone(), role),
         None => PartitionChange::Revoke(who.clone()),
     };
+    let before = client.request(typed::partitions()).await?;
     client.objects()?.change_partition(partition, change).await?;
-    Ok(output::changed_grants(who, partition, &client.request(typed::partitions()).await?))
+    Ok(output::changed_grants(who, partition, &before, &client.request(typed::partitions()).await?))
 }
 
 pub(super) async fn find(client: Requests<'_>, name: &Name) -> Result<PartitionRow, CommandError> {

@@ -74,7 +74,12 @@ pub fn created_partition(row: &PartitionRow) -> CommandOutput {
 }
 
 /// What a client has after `client grant` or `client revoke` in the partition `changed`.
-pub fn changed_grants(client: &Principal, changed: &Name, rows: &[PartitionRow]) -> CommandOutput {
+pub fn changed_grants(
+    client: &Principal,
+    changed: &Name,
+    before: &[PartitionRow],
+    rows: &[PartitionRow],
+) -> CommandOutput {
     let roles = roles_by_client(rows).remove(client).unwrap_or_default();
     let mut text = format!("the partitions of {client} are now: {}", roles_text(&roles));
     if changed.to_string() != PartitionId::DEFAULT_NAME && roles.contains(&initial_role()) {
@@ -83,7 +88,22 @@ pub fn changed_grants(client: &Principal, changed: &Name, rows: &[PartitionRow])
              'keyraft client revoke {client} --partition default'"
         ));
     }
-    CommandOutput { text, json: json!({"client": client.to_string(), "grants": roles_json(&roles)}) }
+    let [previous, oldest] = [before, rows]
+        .map(|rows| rows.iter().find(|row| row.oldest_grant_of.contains(client)).map(|row| &row.name));
+    // A user of sockets is not listed before its first change, and then had `default`.
+    let previous = previous
+        .map(Name::to_string)
+        .or_else(|| (oldest != Some(changed)).then(|| PartitionId::DEFAULT_NAME.to_string()));
+    if let Some(oldest) = oldest.filter(|oldest| Some(oldest.to_string()) != previous) {
+        text.push_str(&format!(
+            "\nnote: its oldest grant is now '{oldest}'. New KMIP connections work there, and so do programs that \
+             connect with the library and name no partition"
+        ));
+    }
+    CommandOutput {
+        text,
+        json: json!({"client": client.to_string(), "grants": roles_json(&roles), "oldest_grant": oldest}),
+    }
 }
 
 /// `client list`. A group below feature level 4 has no `partitions`.
