@@ -17,6 +17,8 @@ mod log; // replicated data
 mod meter; // measures heap memory
 #[path = "fuzz/numbers.rs"]
 mod numbers; // mechanisms, parameters and lengths from applications
+#[path = "fuzz/partitions.rs"]
+mod partitions; // samples of feature level 4
 #[path = "fuzz/processes.rs"]
 mod processes; // samples of messages about processes
 #[path = "fuzz/released.rs"]

@@ -3,12 +3,12 @@
 use crate::run::fuzz;
 use crate::samples::{bytes, envelope, golden, reads};
 use keyraft_core::codec;
-use keyraft_core::domain::{ContentKey, Generation, LogIndex, ObjectId, PartitionId, Role, Version};
+use keyraft_core::domain::{ContentKey, Generation, LogIndex, ObjectId, Version};
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_engine::fuzz_api;
 use keyraft_state::raft::{Entry, LogId, Vote};
 use keyraft_state::store::Checkpoint;
-use keyraft_state::{Author, Command, CommandResult, ObjectChange, PinChange, State};
+use keyraft_state::{Command, CommandResult, State};
 
 /// An encoded entry: term 5, this index, and a command.
 pub fn entry(index: u64, command: &[u8]) -> Vec<u8> {
@@ -34,22 +34,6 @@ fn state() -> State {
     state
 }
 
-fn commands_of_kept_objects() -> Vec<Vec<u8>> {
-    let restores = golden("commands.txt").into_iter().filter_map(|command| {
-        let Ok(Command::CreateObjects { request, objects }) = codec::decode(&command, FRAME_MAX_BYTES) else {
-            return None;
-        };
-        let change = ObjectChange::Restore { deleted: vec![ObjectId(1)], objects };
-        Some(Command::ChangeObjects { request, author: Author::operator(Default::default()), change })
-    });
-    restores
-        .chain([Command::RecordBackup(state().backup_point(keyraft_core::clock::UnixMillis(5)))])
-        .chain([Command::RecordOrigins(vec![(ObjectId(2), ObjectId(1))])])
-        .chain([Command::AgeKept { since: LogIndex(0), elapsed_ms: 9 }])
-        .map(|command| bytes(&command))
-        .collect()
-}
-
 /// An encoded checkpoint.
 pub fn checkpoint() -> Vec<u8> {
     bytes(&Checkpoint { state: state(), ..Checkpoint::default() })
@@ -58,18 +42,8 @@ pub fn checkpoint() -> Vec<u8> {
 #[test]
 fn commands_and_their_effects() {
     let before = state();
-    let pin_changes = [
-        PinChange::SetKeepingOld { hash: None, follows: 1, seconds: 60 },
-        PinChange::CountDown(LogIndex(9), 60),
-    ];
-    let of_pins = pin_changes.map(|change| {
-        bytes(&Command::ChangePin {
-            author: Author::operator(PartitionId::DEFAULT),
-            role: Role::User,
-            change,
-        })
-    });
-    fuzz([golden("commands.txt"), commands_of_kept_objects(), of_pins.into()].concat(), |bytes| {
+    let commands = crate::partitions::commands().iter().map(bytes).collect();
+    fuzz([golden("commands.txt"), commands].concat(), |bytes| {
         let Ok(command) = codec::decode::<Command>(bytes, FRAME_MAX_BYTES) else { return false };
         for mut state in [State::default(), before.clone()] {
             let next = LogIndex(state.applied().0 + 1);
@@ -82,7 +56,8 @@ fn commands_and_their_effects() {
 
 #[test]
 fn command_outcomes() {
-    fuzz(golden("outcomes.txt"), reads::<CommandResult>);
+    let outcomes = crate::partitions::outcomes().iter().map(bytes).collect();
+    fuzz([golden("outcomes.txt"), outcomes].concat(), reads::<CommandResult>);
 }
 
 #[test]

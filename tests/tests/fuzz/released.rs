@@ -42,4 +42,6 @@ fn messages_of_all_releases_are_understood() {
     check::<Hello>("hellos.txt", &hellos());
     check::<Request>("requests.txt", &requests());
     check::<Response>("responses.txt", &responses());
+    check("log-commands.txt", &crate::partitions::commands());
+    check("log-outcomes.txt", &crate::partitions::outcomes());
 }

@@ -375,6 +375,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(members.map(Request::Member));
     requests.extend(rotation_requests());
     requests.extend(crate::processes::requests());
+    requests.extend(crate::partitions::requests().into_iter().map(Request::Client));
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
     requests
 }
@@ -466,6 +467,7 @@ pub fn responses() -> Vec<Response> {
     let reply = SlotReply::new(LogIndex(1), SlotAnswer::Output(secret(&[1; 64])));
     answers.push(Answer::Operator { by: MEMBER, reply: Box::new(reply) });
     answers.extend(management_answers());
+    answers.extend(crate::partitions::answers());
     answers.extend(slot_replies().into_iter().map(|reply| Answer::Slot(Box::new(reply))));
     let mut responses: Vec<Response> = answers.into_iter().map(Response::Client).collect();
     responses.extend([

@@ -49,6 +49,20 @@ fn find<'a>(records: &'a [Record], action: &str, outcome: Outcome) -> &'a Record
     found.unwrap_or_else(|| panic!("no '{action}' with {outcome:?} in {records:#?}"))
 }
 
+/// Waits until a member has recorded this action in the partition `ca`.
+pub async fn wait_for_record_in_ca(group: &Group, action: &str) {
+    eventually(async || {
+        let mut all = Vec::new();
+        for member in 0..group.members.len() {
+            all.extend(records(group, member).await);
+        }
+        all.retain(|record| record.action == action);
+        let is_found = all.iter().any(|record| record.partition.as_deref() == Some("ca"));
+        if is_found { Ok(()) } else { Err(format!("no '{action}' in ca: {all:?}")) }
+    })
+    .await;
+}
+
 /// Waits until the first member has written such a record, and returns their number.
 pub async fn wait_for_record(group: &Group, who: &str, action: &str, outcome: Outcome) -> usize {
     eventually(async || {

@@ -76,6 +76,7 @@ async fn chosen_keys_return_once_from_a_retired_generation() {
     restore("old label:2 --partition default", Exit::Done, "was restored").await;
     restore("root", Exit::Done, "was restored").await;
     restore("root old label:2", Exit::Done, "already exists").await;
+    crate::audit::wait_for_record_in_ca(&group, "backup restore").await;
     let twice = group.run(0, &["key", "restore", "root", "--partition", "ca"]).await;
     assert_ne!(twice.code, 0, "{}", twice.text());
     check_status(&group, "ago; 4 keys are newer").await;

@@ -214,6 +214,8 @@ async fn keys_are_copied_to_another_group_and_back() {
         home.json(0, &[&copy, options].concat()).await;
         assert_eq!(remote.json(1, &["key", "show", "web", "--partition", name]).await["protected"], true);
     }
+    crate::audit::wait_for_record_in_ca(&home, "key copy export").await;
+    crate::audit::wait_for_record_in_ca(&remote, "key copy import").await;
     assert_eq!(list(&remote.members[0].socket).await.len(), 3);
 }
 

@@ -1,0 +1,217 @@
+//! Samples of the messages and commands of feature level 4: partitions, kept objects and backups.
+
+use crate::samples::{GENERATION, MEMBER, OBJECT, content, envelope, golden, request, slot_info, template};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::codec;
+use keyraft_core::domain::{
+    BackupPoint, Certification, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId, LogIndex,
+    ManagementChange, Name, ObjectClass, ObjectId, PartitionChange, PartitionId, PartitionSettings,
+    Principal, QuotaUsage, RecoveryCopy, Resource, Role,
+};
+use keyraft_protocol::{
+    Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, CallTarget, Change,
+    ClientRequest, CreateMethod, DeletedObject, GrantedPartition, KeyManagement, KeyRestoreRequest,
+    LeftOutObject, ManagementRequest, OpenedBackup, OperatorCall, PartitionRow, Persistence, RestoreTarget,
+    SlotAnswer, SlotCall, SlotName, SlotReply, SlotRequest,
+};
+use keyraft_state::{Author, Command, CommandResult, ObjectChange, PartitionRejection, PinChange, PinHash};
+
+const CA: PartitionId = PartitionId(2);
+const TIME: UnixMillis = UnixMillis(5);
+const TLS: Fingerprint = Fingerprint([1; 32]);
+
+fn name() -> Name {
+    "ca".parse().expect("is a name")
+}
+
+fn client() -> Principal {
+    Principal::of_user(5)
+}
+
+fn backup_point() -> BackupPoint {
+    BackupPoint { created: TIME, index: LogIndex(9), next_object: ObjectId(300), unused: [OBJECT].into() }
+}
+
+fn management_changes() -> impl Iterator<Item = ManagementChange> {
+    let settings =
+        PartitionSettings { keep_deleted_seconds: Some(60), quotas: [(Resource::Objects, 5)].into() };
+    let changes = [
+        PartitionChange::Create(settings.clone()),
+        PartitionChange::Set(settings),
+        PartitionChange::Delete,
+        PartitionChange::Grant(client(), ClientRole::Officer),
+        PartitionChange::Revoke(client()),
+        PartitionChange::Move(vec![OBJECT], name()),
+        PartitionChange::Protect(vec![OBJECT]),
+        PartitionChange::Unprotect(vec![OBJECT]),
+        PartitionChange::Purge(vec![OBJECT]),
+    ];
+    let purposes = [
+        Certification::AddClient { partition: name(), role: ClientRole::User, host_config: Some(name()) },
+        Certification::ReplaceClient { keep_old: true },
+        Certification::ReplaceOperator,
+    ];
+    changes
+        .into_iter()
+        .map(|change| ManagementChange::Partition(name(), change))
+        .chain(purposes.map(|purpose| ManagementChange::Certify(name(), TLS, purpose)))
+        .chain([ManagementChange::RevokeOldKeys(name())])
+}
+
+pub fn requests() -> Vec<ClientRequest> {
+    let change = Change { request: request(), watermark: 3 };
+    let restore =
+        KeyRestoreRequest::Create { change, partition: CA, generation: GENERATION, objects: envelope() };
+    let mut requests = vec![
+        ClientRequest::Backup(BackupRequest::LeftOut),
+        ClientRequest::Backup(BackupRequest::Status),
+        ClientRequest::KeyRestore(Box::new(restore)),
+        ClientRequest::Management(Box::new(ManagementRequest::Partitions)),
+    ];
+    for slot in [SlotName::Member, SlotName::Partition(CA)] {
+        requests
+            .push(ClientRequest::Slot(Box::new(SlotCall { slot, ..SlotCall::new(SlotRequest::Partitions) })));
+    }
+    let by = Box::new(CreateMethod::Create { template: template() });
+    for (member, request) in [
+        (None, SlotRequest::Create { change, keep: Persistence::Protected, by }),
+        (Some(MEMBER), SlotRequest::Manage(KeyManagement::ListProtected(Some(OBJECT)))),
+        (None, SlotRequest::Manage(KeyManagement::ForceDestroy(change, OBJECT))),
+        (None, SlotRequest::Manage(KeyManagement::ListDeleted(Some(OBJECT)))),
+        (None, SlotRequest::Manage(KeyManagement::Restore(change, vec![OBJECT]))),
+    ] {
+        let at = CallTarget { member, partition: CA };
+        let call = OperatorCall { at, seen: LogIndex(9), request, time_left_ms: 20_000 };
+        requests.push(ClientRequest::Operator(Box::new(call)));
+    }
+    let changes = management_changes().map(|what| ManagementRequest::Change { id: change, change: what });
+    requests.extend(changes.map(|request| ClientRequest::Management(Box::new(request))));
+    requests
+}
+
+pub fn answers() -> Vec<Answer> {
+    let row = PartitionRow {
+        id: CA,
+        name: name(),
+        label: "ca".into(),
+        serial: "0123".into(),
+        user_pin: true,
+        so_pin: false,
+        usage: QuotaUsage { objects: 2, bytes: 900 },
+        quotas: [(Resource::Calls, 5)].into(),
+        keep_deleted_seconds: 60,
+        deleted: 1,
+        grants: vec![(client(), ClientRole::User)],
+        oldest_grant_of: vec![client()],
+    };
+    let granted = GrantedPartition { id: CA, name: name(), role: ClientRole::User, token: Some(slot_info()) };
+    let deleted = DeletedObject {
+        object: OBJECT,
+        record: content().record,
+        by: client(),
+        deleted: TIME,
+        until: UnixMillis(9),
+    };
+    let of_slot =
+        [SlotAnswer::Partitions(vec![granted]), SlotAnswer::Deleted { objects: vec![deleted], more: true }];
+    let mut answers = vec![Answer::Partitions(vec![row])];
+    answers.extend(of_slot.map(|answer| Answer::Slot(Box::new(SlotReply::new(LogIndex(9), answer)))));
+    answers.extend(backup_answers().map(Answer::Backup));
+    answers
+}
+
+fn backup_answers() -> [BackupAnswer; 4] {
+    let left_out = || LeftOutObject {
+        object: OBJECT,
+        class: ObjectClass::SecretKey,
+        label: "web".into(),
+        is_member_only: true,
+    };
+    let opened = OpenedBackup {
+        id: BackupId { member: MEMBER, nonce: 7 },
+        summary: BackupSummary {
+            group: GroupId([1; 8]),
+            member: MEMBER,
+            created: TIME,
+            index: LogIndex(9),
+            objects: 3,
+        },
+        has_quorum: true,
+        point: Some(backup_point()),
+        left_out: vec![(MEMBER, Some(vec![left_out()])), (MEMBER, None)],
+    };
+    let target = RestoreTarget {
+        generation: GENERATION,
+        recovery: RecoveryCopy {
+            recipient: vec![6; 2],
+            smk: vec![7; 2],
+            envelope_key: vec![8; 2],
+            tag: [9; 32],
+        },
+        self_blob: vec![1; 40],
+        cloning: Some(CloneRecipients { tokens: vec![CloningKey([[4; 32]; 2])], recovery: Some(vec![6; 2]) }),
+        existing: vec![Some((OBJECT, CA)), None],
+    };
+    [
+        BackupAnswer::Opened(Box::new(opened)),
+        BackupAnswer::LeftOut(vec![left_out()]),
+        BackupAnswer::Status(BackupStatus { has_recovery_key: true, last: Some(TIME), newer_keys: 2 }),
+        BackupAnswer::Prepared(Box::new(target)),
+    ]
+}
+
+pub fn commands() -> Vec<Command> {
+    let creation = golden("commands.txt").into_iter().find_map(|bytes| {
+        match codec::decode::<Command>(&bytes, bytes.len()) {
+            Ok(Command::CreateObjects { request, objects }) => Some((request, objects)),
+            _ => None,
+        }
+    });
+    let (request, objects) = creation.expect("one command creates objects");
+    let of_objects = [
+        ObjectChange::Create { objects: objects.clone(), protected: true },
+        ObjectChange::Replace(objects[0].clone()),
+        ObjectChange::Remove { objects: vec![OBJECT], at: TIME, force: true },
+        ObjectChange::Restore { deleted: vec![ObjectId(1)], objects },
+    ];
+    let hash = || PinHash { generation: GENERATION, envelope: envelope() };
+    let of_pins = [
+        PinChange::Set { hash: Some(hash()), follows: 1, by: Some(request.id) },
+        PinChange::SetKeepingOld { hash: Some(hash()), follows: 1, seconds: 60 },
+        PinChange::CountDown(LogIndex(9), 60),
+        PinChange::Reencrypt(1, hash()),
+        PinChange::CountAttempt(request.id, [9; 16]),
+        PinChange::ClearAttempts,
+        PinChange::ForgetAttempt(request.id),
+    ];
+    let author = || Author::operator(PartitionId::DEFAULT);
+    let mut commands = vec![
+        Command::RecordBackup(backup_point()),
+        Command::RecordOrigins(vec![(ObjectId(2), ObjectId(1))]),
+        Command::AddReadOnlyOperator { name: name(), tls: TLS },
+        Command::AgeKept { since: LogIndex(0), elapsed_ms: 9 },
+    ];
+    commands.extend(of_objects.map(|change| Command::ChangeObjects { request, author: author(), change }));
+    commands.extend(of_pins.map(|change| Command::ChangePin { author: author(), role: Role::User, change }));
+    commands.extend(management_changes().map(|change| Command::Manage { request, change: Box::new(change) }));
+    commands
+}
+
+pub fn outcomes() -> Vec<CommandResult> {
+    let rejections = [
+        PartitionRejection::NoSuchPartition(name()),
+        PartitionRejection::Exists(name()),
+        PartitionRejection::TooMany,
+        PartitionRejection::NotEmpty(name(), 2),
+        PartitionRejection::NotGranted(client()),
+        PartitionRejection::NotAnOfficer(client(), name()),
+        PartitionRejection::Protected(OBJECT),
+        PartitionRejection::Quota(name(), Resource::Bytes, 5),
+        PartitionRejection::NoSuchGrant(client(), name()),
+        PartitionRejection::NotKept(OBJECT),
+        PartitionRejection::KeptBusy(OBJECT),
+        PartitionRejection::KeptFull(OBJECT, name(), "uid:5".into()),
+        PartitionRejection::KeepsDeleted(name(), 2),
+    ];
+    rejections.map(|why| CommandResult::Rejected(why.into())).into()
+}
