@@ -14,7 +14,9 @@ use keyraft_protocol::{
     LeftOutObject, ManagementRequest, OpenedBackup, OperatorCall, PartitionRow, Persistence, RestoreTarget,
     SlotAnswer, SlotCall, SlotName, SlotReply, SlotRequest,
 };
-use keyraft_state::{Author, Command, CommandResult, ObjectChange, PartitionRejection, PinChange, PinHash};
+use keyraft_state::{
+    Author, Command, CommandResult, DeletionKind, ObjectChange, PartitionRejection, PinChange, PinHash,
+};
 
 const CA: PartitionId = PartitionId(2);
 const TIME: UnixMillis = UnixMillis(5);
@@ -171,7 +173,9 @@ pub fn commands() -> Vec<Command> {
     let of_objects = [
         ObjectChange::Create { objects: objects.clone(), protected: true },
         ObjectChange::Replace(objects[0].clone()),
-        ObjectChange::Remove { objects: vec![OBJECT], at: TIME, force: true },
+        ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Ordinary },
+        ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Forced },
+        ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Manual },
         ObjectChange::Restore { deleted: vec![ObjectId(1)], objects },
     ];
     let hash = || PinHash { generation: GENERATION, envelope: envelope() };
