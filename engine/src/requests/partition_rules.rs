@@ -115,6 +115,11 @@ impl PartitionAccess {
     /// Refuses a call for which the caller lacks the role, or which changes a protected object. Handles of other
     /// partitions pass: [`State::content_in`] does not find them, so they get the very answer of an unused handle.
     pub fn check_permission(&self, state: &State) -> ApiResult<()> {
+        // Its connection is about to be closed with the same kind of error.
+        if state.is_removed_client(&self.who) {
+            let text = format!("{} was removed with 'keyraft client remove'", self.who);
+            return Err(ApiError::new(FailureKind::Forbidden, text));
+        }
         let role = match self.needs {
             Needs::Nothing => return Ok(()),
             Needs::Role(role) => role,

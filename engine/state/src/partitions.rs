@@ -144,9 +144,13 @@ impl State {
             return self.partition(partition).map(|_| ClientRole::Officer);
         }
         // The grants of a removed application are gone, which must not make it an officer of `default`.
-        let is_removed = self.feature_level >= FeatureLevel::PARTITIONS
-            && who.application().is_some_and(|name| !self.applications.contains(&name));
-        self.grants().role(who, partition).filter(|_| !is_removed)
+        self.grants().role(who, partition).filter(|_| !self.is_removed_client(who))
+    }
+
+    /// True for an application that is not listed. Below feature level 4, only connections are checked for that.
+    pub fn is_removed_client(&self, who: &Principal) -> bool {
+        self.feature_level >= FeatureLevel::PARTITIONS
+            && who.application().is_some_and(|name| !self.applications.contains(&name))
     }
 
     /// Checks that a caller has at least this role in a partition.
