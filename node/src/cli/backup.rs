@@ -29,6 +29,9 @@ pub enum BackupCommand {
         /// Restore the keys into this partition instead of the one that they were in
         #[arg(long, value_name = "NAME", requires = "keys", conflicts_with = "create_token")]
         partition: Option<Name>,
+        /// Restore a key even if a newer one has its label
+        #[arg(long, requires = "keys", conflicts_with = "create_token")]
+        allow_duplicate: bool,
     },
 }
 

@@ -132,6 +132,11 @@ async fn author(
 fn directory(global: &Global, copy: Option<&PathBuf>) -> Result<PathBuf, CommandError> {
     match copy {
         Some(dir) => Ok(dir.clone()),
+        None if global.operator.is_some() && !global.config.exists() => Err(CommandError::new(
+            Exit::Config,
+            "an audit log is read from its files, and this machine has no member",
+            "run this on the member's machine, or name a copy of its directory 'audit' with --dir",
+        )),
         None => Ok(audit::directory(&Config::load(&global.config)?.data)),
     }
 }

@@ -51,6 +51,7 @@ pub(super) async fn restore(
     options: &BackupRestore,
     names: &[String],
     partition: Option<&Name>,
+    allow_duplicate: bool,
 ) -> Result<CommandOutput, CommandError> {
     process::apply_embedded_environment()?;
     process::harden_process()?;
@@ -69,7 +70,15 @@ pub(super) async fn restore(
     let dir =
         tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
     let token = temporary_token(dir.path())?;
-    let mut restore = KeyRestore { client, backup, token, partitions, lines: Vec::new(), rows: Vec::new() };
+    let mut restore = KeyRestore {
+        client,
+        backup,
+        token,
+        partitions,
+        allow_duplicate,
+        lines: Vec::new(),
+        rows: Vec::new(),
+    };
     let result = restore.restore_all(&keys, partition).await;
     restore.token.close().await;
     let text = restore.lines.join("\n");
@@ -99,6 +108,7 @@ struct KeyRestore<'a> {
     backup: VerifiedBackup,
     token: Token,
     partitions: Vec<GrantedPartition>,
+    allow_duplicate: bool,
     lines: Vec<String>,
     rows: Vec<Value>,
 }
@@ -173,23 +183,24 @@ impl<'a> KeyRestore<'a> {
         let mut namesakes = objects.list(&template.into(), usize::MAX).await?.0;
         // Objects that existed side by side may do so again.
         namesakes.retain(|row| {
-            row.bytes(A::ID).unwrap_or_default() == record.bytes(A::ID)
-                && (object.deleted || self.backup.state().object(row.object).is_none())
+            (object.deleted || self.backup.state().object(row.object).is_none())
                 && !self.rows.iter().any(|done| done["object"] == row.object.0)
         });
         let identifying =
             [A::VALUE, A::PUBLIC_KEY_INFO, A::CHECK_VALUE].into_iter().find(|a| !record.bytes(*a).is_empty());
-        let same =
-            namesakes.iter().find(|row| identifying.is_some_and(|a| row.bytes(a) == Some(record.bytes(a))));
+        let same = namesakes.iter().find(|row| {
+            row.bytes(A::ID).unwrap_or_default() == record.bytes(A::ID)
+                && identifying.is_some_and(|a| row.bytes(a) == Some(record.bytes(a)))
+        });
         match (same, namesakes.first()) {
-            (None, Some(other)) => Err(CommandError::new(
+            (None, Some(other)) if !self.allow_duplicate => Err(CommandError::new(
                 Exit::Refused,
                 format!(
                     "{} was not restored: object {} in partition '{name}' now has its label",
                     named(object),
                     other.object
                 ),
-                "delete or move that object, or choose another partition with --partition",
+                "delete or move that object, choose another partition with --partition, or add --allow-duplicate",
             )),
             _ => Ok(same.map(|row| (row.object, partition))),
         }

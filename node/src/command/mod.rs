@@ -65,8 +65,10 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         Command::Backup(BackupCommand::Create { file }) => {
             backup::create(client, file, cli.global.operator.is_some(), cli.global.json).await.map(Some)
         }
-        Command::Backup(BackupCommand::Restore { options, keys: Some(keys), partition }) => {
-            backup_objects::restore(client, options, keys, partition.as_ref()).await.map(Some)
+        Command::Backup(BackupCommand::Restore { options, keys: Some(keys), partition, allow_duplicate }) => {
+            backup_objects::restore(client, options, keys, partition.as_ref(), *allow_duplicate)
+                .await
+                .map(Some)
         }
         Command::Explain(options) => {
             let (rows, silent) = client.request(typed::explain(options.client.clone(), options.last)).await?;

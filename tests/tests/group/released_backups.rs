@@ -3,6 +3,7 @@
 
 use super::upgrade::{SIGN, VERIFY, run, tar};
 use keyraft_core::domain::FeatureLevel;
+use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::backups::{new_key, restore};
@@ -97,6 +98,10 @@ async fn backups_and_client_folders_of_all_releases_work() {
             backup restore keys.backup --recovery-key recovery.key --key kept";
         run_lines(&group, lines).await;
         run(&group, VERIFY).await;
+        run_lines(&group, "key delete kept\nkey create ec:p256 --label kept").await;
+        let again = ["backup", "restore", "keys.backup", "--recovery-key", "recovery.key", "--key", "kept"];
+        group.run(0, &again).await.assert_error(Exit::Refused, "now has its label");
+        run(&group, &[&again[..], &["--allow-duplicate"]].concat()).await;
 
         group.stop(0).await;
         std::fs::remove_dir_all(group.members[0].data()).expect("is removed");
