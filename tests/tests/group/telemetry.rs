@@ -205,7 +205,9 @@ async fn explain_shows_the_last_operations() {
     }
     let report = group.json(0, &["explain"]).await;
     let rows = report["operations"].as_array().expect("a list");
-    let failed = rows.last().expect("there is one");
+    // For its hint, the command has then searched for the number as a label.
+    let [failed, search] = rows.last_chunk().expect("there are two");
+    assert_eq!(search["what"], "find", "{report}");
     assert_eq!((&failed["what"], &failed["object"]), (&"read".into(), &4711.into()), "{report}");
     assert_eq!(failed["result"], "CKR_OBJECT_HANDLE_INVALID", "{report}");
     assert!(failed["reason"].as_str().is_some_and(|reason| reason.contains("4711")), "{report}");
