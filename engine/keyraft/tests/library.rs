@@ -154,6 +154,8 @@ async fn member_has_protected_keys_in_a_partition() {
     member.ready().await.expect("serves");
     assert!(matches!(member.partition("no name"), Err(Error::Refused(_))));
     let ca = member.partition("ca").expect("is a name");
+    // Only a quorum shows that a partition is missing, and a list waits for one.
+    member.group().keys().await.expect("lists");
     assert!(matches!(ca.find("root").await, Err(Error::Refused(_))));
 
     let socket = Sockets::new(vec![MemberAddress::Socket(dir.path().join("a/keyraft.sock"))], |_| {});

@@ -239,6 +239,8 @@ fn old_pin_gives_no_further_attempts_without_a_quorum() {
             group.wait_in_sync();
             login(group, 0, pin, attempt).expect("logs in");
             group.isolate(0);
+            // Until then, a follower still forwards the attempt.
+            group.advance(Duration::from_secs(10));
             assert_eq!(login(group, 0, "wrong", attempt + 1), Err(refusal));
         }
     });

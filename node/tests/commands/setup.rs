@@ -143,6 +143,7 @@ fn check_grants(member: &Member) {
     assert_eq!(list["socket_users"], json!([{"client": "uid:33", "grants": {"ca": "user"}}]));
     member.expect_text("client revoke web --partition default", "its oldest grant is now 'ca'");
     assert_eq!(member.json("client grant web --partition default --role user")["oldest_grant"], "ca");
+    assert_eq!(member.json("client revoke web --partition ca")["oldest_grant"], "default");
     assert!(member.json("partition show default")["slot"].is_null());
 }
 

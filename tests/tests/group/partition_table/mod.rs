@@ -34,6 +34,20 @@ async fn every_request_has_the_listed_result_for_every_role_and_partition() {
     let mut setup = Setup::new().await;
     let keys = Keys::create(&setup);
     let at_first = objects_of_ca(&setup);
+    // Before the table, whose refusals exceed what a member records in a minute.
+    setup.at = 0;
+    for request in [ClientRequest::Invite { life_seconds: 60 }, ClientRequest::Backup(BackupRequest::Begin)] {
+        setup.expect(
+            "auditor",
+            &"an audited request",
+            Forbidden,
+            &setup.connect("auditor").send(Request::Client(request)),
+        );
+    }
+    check_operator_calls(&setup, "auditor", Column::ReadOnlyOperator, &keys);
+    for action in ["invite", "backup create", "destroy"] {
+        wait_for_record(&setup.group, "operator:auditor", action, Outcome::Refused).await;
+    }
     // First, while all PINs have the same version, so that only their partitions tell tickets apart.
     for at in 0..setup.group.members.len() {
         setup.at = at;
@@ -59,9 +73,6 @@ async fn every_request_has_the_listed_result_for_every_role_and_partition() {
     check_read_only_commands(&setup, handle(&keys.aes)).await;
     let mismatches = setup.mismatches.take();
     assert!(mismatches.is_empty(), "{} mismatches:\n{}", mismatches.len(), mismatches.join("\n"));
-    for action in ["invite", "backup create", "destroy"] {
-        wait_for_record(&setup.group, "operator:auditor", action, Outcome::Refused).await;
-    }
 }
 
 fn objects_of_ca(setup: &Setup) -> Vec<(ObjectId, Box<AttributeRecord>)> {
