@@ -43,8 +43,8 @@ manual_restores_a_backup() {
     join_c_again 2
 
     # The same on a terminal, by another user.
-    printf 'restore\n/srv/drill/keys.backup\n/srv/drill/recovery.key\ndrill\nlocalhost:7500\n' >"$work/answers"
+    printf 'restore\n/srv/drill/keys.backup\n/srv/drill/recovery.key\ndrill\nlocalhost:7500\n' >"${work:?}/answers"
     on a 'install -d -o app /srv/drill && install -o app -m 600 keys.backup recovery.key /srv/drill'
-    prints "backup is intact.*'drill' is set up.*/srv/drill/etc/restored" on a "$as_application script --quiet --return \
+    prints "backup is intact.*'drill' is set up.*/srv/drill/etc/restored" on a "${as_application:?} script --quiet --return \
         --command 'keyraft --config /srv/drill/etc/k.toml setup --data /srv/drill/data' /dev/null" <"$work/answers"
 }
