@@ -408,7 +408,7 @@ impl Server {
         &self,
         reader: &mut R,
         connection: ConnectionId,
-        Peer { caller, origin, level, .. }: &Peer,
+        Peer { caller, origin, level, subject, .. }: &Peer,
         calls: &mut JoinSet<()>,
         queue: &mpsc::Sender<Frame>,
     ) -> String {
@@ -447,6 +447,11 @@ impl Server {
                 self.refusals.log_forbidden_request(caller, origin);
                 self.handler.record_forbidden(caller, &request, &failure);
                 Some(failure)
+            } else if let (Caller::Application(_), Some(subject)) = (caller, subject)
+                && !self.handler.admits(subject)
+            {
+                // Until its connection is closed, an old key would have the grants of the next client with its name.
+                Some(handshake::removed(subject))
             } else if calls.len() >= in_flight_max {
                 let message = format!("{in_flight_max} requests are in progress on this connection");
                 Some(ApiError::new(FailureKind::Busy, message))
