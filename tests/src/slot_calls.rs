@@ -13,7 +13,7 @@ pub async fn call(
     members_lost: u8,
     request: SlotRequest,
 ) -> Result<Answer, ApiError> {
-    let call = SlotCall { seen, tries: 1, members_lost, ..SlotCall::new(request) };
+    let call = SlotCall { seen, tries: 1 + members_lost, members_lost, ..SlotCall::new(request) };
     socket.call(ClientRequest::Slot(Box::new(call)), STEP_LIMIT).await
 }
 

@@ -43,7 +43,7 @@ pub struct SlotCall {
     /// not say. Members do not start work that nobody waits for any more.
     pub time_left_ms: u32,
     /// The number of members that were lost after they had received this call completely. The call may have
-    /// crashed them.
+    /// crashed them. A hedged request, which is a first attempt, counts its silent member.
     pub members_lost: u8,
     /// True if the sender has selected this member among several. In service mode `distributed`, only the other
     /// calls are distributed.

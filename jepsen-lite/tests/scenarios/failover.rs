@@ -1,10 +1,13 @@
 //! How long the calls of applications are delayed when a member fails, and which members execute them.
 
 use crate::harness::*;
+use cryptoki_sys::CKM_AES_ECB;
+use keyraft_client::health::CallClass;
 use keyraft_client::objects::ObjectClient;
+use keyraft_core::domain::{LogIndex, Mechanism, ObjectId, UseKind};
 use keyraft_core::limits::*;
 use keyraft_jepsen_lite::sim::parts::{ClientConfig, OUTSIDE, PIN};
-use keyraft_protocol::{ClientRequest, Role};
+use keyraft_protocol::{ClientRequest, KeyRef, Role, SlotCall, SlotRequest, Ticket};
 use keyraft_token::TokenFault;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +59,49 @@ fn unreachable_member_delays_uses_until_they_are_hedged() {
     check_delays(HEDGE_DELAY_MIN, ELECTION + MEMBER_DEAD, |group, member, is_set| match is_set {
         true => group.cut(&[member], &[1 - member, 2, OUTSIDE]),
         false => group.heal(),
+    });
+}
+
+/// An encryption by an application that has seen this index.
+fn encryption(key: ObjectId, ticket: &Ticket, seen: LogIndex) -> SlotCall {
+    let request = SlotRequest::Use {
+        key: KeyRef::Object(key),
+        kind: UseKind::Encrypt,
+        mechanism: Mechanism::plain(CKM_AES_ECB),
+        data: secret(BLOCK),
+    };
+    SlotCall { seen, ticket: Some(ticket.clone()), ..SlotCall::new(request) }
+}
+
+#[test]
+fn hedged_request_is_not_forwarded_to_the_silent_member() {
+    scenario(3, |group| {
+        let key = group.create(0, "used");
+        let ticket = group.run(group.socket(0).login(Role::User, PIN, 1)).expect("logs in");
+        // Members forward a call while they are behind, as after a commit that only a lost primary knew.
+        let seen = LogIndex(group.status(0).applied.0 + 10);
+        let client = Arc::new(ClientConfig::local(&group.simulation).client(OVERALL));
+        let start_calls = |group: &Group, seen| {
+            [(); 12].map(|()| {
+                let (client, request) =
+                    (client.clone(), ClientRequest::Slot(Box::new(encryption(key, &ticket, seen))));
+                group.spawn(async move { client.call(request, CallClass::Quick).await.answer })
+            })
+        };
+        for call in start_calls(group, LogIndex(0)) {
+            group.finish(call).expect("opens the connections");
+        }
+        group.pause(1);
+        let calls = start_calls(group, seen);
+        group.advance(HEDGE_DELAY_MIN + 3 * SEEN_WAIT);
+        assert_eq!(group.logged("KR1608"), 0, "silence is no loss");
+        group.kill(1);
+        while group.status(0).applied < seen {
+            group.create(0, "later");
+        }
+        for call in calls {
+            group.finish(call).expect("has lost only one member");
+        }
     });
 }
 

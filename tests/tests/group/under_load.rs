@@ -97,8 +97,10 @@ async fn no_operation_fails_under_any_fault_of_a_member() {
     // `make soak` increases the duration of each fault, and the number of rounds.
     let duration = Duration::from_secs(number_from_env("KEYRAFT_FAULT_SECONDS", 5));
     let (mut group, network, disk, dir) = prepare_group().await;
-    let mut application =
-        TestApplication::start(client_command(network.command(&program()), &dir, "commands"));
+    let mut command = client_command(network.command(&program()), &dir, "commands");
+    // Many causes share one return value.
+    command.env("KEYRAFT_DEBUG", "1");
+    let mut application = TestApplication::start(command);
     let session = application.login();
     let key = application.request_ok(&format!("ec {session} token signs"));
     application.request_ok(&format!("start-load {THREADS} {key}"));

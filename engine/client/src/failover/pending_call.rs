@@ -38,6 +38,8 @@ pub(super) struct PendingCall {
     pub members_lost: LostMembers,
     /// True if a member makes this call for an application, which repeats it if necessary.
     pub is_relayed: bool,
+    /// True for the second attempt of a hedged request.
+    pub is_hedge: bool,
     /// The member to try first, instead of the one that the load balancing selects.
     pub first_member: Option<usize>,
     /// The member of the last attempt.
@@ -65,6 +67,7 @@ impl PendingCall {
             rounds: 0,
             members_lost,
             is_relayed: false,
+            is_hedge: false,
             first_member: None,
             last_member: None,
         }
@@ -88,7 +91,8 @@ impl PendingCall {
         if let ClientRequest::Slot(call) = &mut self.request {
             call.ranked |= ranked;
             call.tries = call.tries.saturating_add(1);
-            call.members_lost = self.members_lost.count();
+            // The silent member may be lost. If the hedged request were passed on to it, that would count twice.
+            call.members_lost = self.members_lost.count().max(self.is_hedge.into());
         }
     }
 
@@ -110,7 +114,7 @@ impl PendingCall {
     /// A copy for a hedged request. It counts as a first attempt, which a member that does not serve refuses.
     /// Otherwise that member would forward it, probably to the silent one.
     pub fn copy_for_hedge(&self) -> Self {
-        let mut copy = self.clone();
+        let mut copy = Self { is_hedge: true, ..self.clone() };
         if let ClientRequest::Slot(call) = &mut copy.request {
             call.tries = 0;
         }

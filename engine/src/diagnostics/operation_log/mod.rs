@@ -210,7 +210,8 @@ pub(crate) struct OperationLog {
 impl OperationLog {
     /// Logs a call under which a member was lost. If this member crashes too, its log shows the cause.
     pub fn warn_if_repeated_after_loss(&self, client: &Principal, call: &SlotCall) {
-        if call.members_lost > 0 {
+        // A hedged request has lost none yet.
+        if call.members_lost > 0 && call.tries != 1 {
             let text = "a member was lost while it handled this request, which is now retried here";
             self.warn_of_loss(client, slot_call_info(call), text);
         }
