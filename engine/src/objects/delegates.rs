@@ -1,5 +1,6 @@
 //! Decides which members get a call that a token has refused, and what the caller learns if none executes it. Pure.
 
+use super::fallback::needs_second_opinion;
 use cryptoki_sys::{
     CKF_ENCRYPT, CKM_AES_GCM, CKR_ARGUMENTS_BAD, CKR_FUNCTION_REJECTED, CKR_KEY_SIZE_RANGE,
     CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID,
@@ -24,13 +25,15 @@ pub(super) struct Delegates<'a> {
     refused_by: Vec<&'a TokenCapabilities>,
     /// The tokens that could not be asked, and why.
     unavailable: Vec<(Option<&'a TokenCapabilities>, String)>,
+    /// An ambiguous error that no second token has confirmed.
+    doubtful: Option<ApiError>,
 }
 
 impl<'a> Delegates<'a> {
     /// Begins with the refusal of the member that has this token.
     pub fn new(request: &'a SlotRequest, token: Option<&'a TokenCapabilities>, refusal: ApiError) -> Self {
         let refused_by = token.filter(|_| refusal.is_token_limit()).into_iter().collect();
-        Self { request, refusal, refused_by, unavailable: Vec::new() }
+        Self { request, refusal, refused_by, unavailable: Vec::new(), doubtful: None }
     }
 
     /// False if a token is known to refuse the request.
@@ -56,6 +59,8 @@ impl<'a> Delegates<'a> {
             }
         } else if failure.retry_advice() != RetryAdvice::Fail {
             self.unavailable.push((token, failure.message));
+        } else if self.doubtful.is_none() && needs_second_opinion(self.request, &failure) {
+            self.doubtful = Some(failure);
         } else if failure.kind != FailureKind::Unsupported {
             if token.is_none_or(TokenCapabilities::has_tested_parameters)
                 || !UNMARKED_LIMITS.contains(&failure.ckr())
@@ -71,6 +76,9 @@ impl<'a> Delegates<'a> {
 
     /// The error if no member has executed the request.
     pub fn end(self) -> ApiError {
+        if let Some(failure) = self.doubtful {
+            return failure;
+        }
         let refusal = &self.refusal;
         match self.unavailable.iter().rfind(|(token, _)| token.is_none_or(|token| self.may_execute(token))) {
             // The caller need not wait, because it can choose the IV itself.
@@ -92,7 +100,9 @@ impl<'a> Delegates<'a> {
 mod tests {
     use super::*;
     use crate::virtual_slot::mechanisms::tests::token;
-    use cryptoki_sys::CKR_SIGNATURE_INVALID;
+    use cryptoki_sys::{CKM_AES_KEY_WRAP, CKR_DEVICE_ERROR, CKR_SIGNATURE_INVALID};
+    use keyraft_core::domain::{Mechanism, ObjectId};
+    use keyraft_protocol::KeyRef;
 
     #[test]
     fn refused_parameter_is_tried_once_for_each_kind_of_token_and_keeps_its_code() {
@@ -116,6 +126,19 @@ mod tests {
         assert_eq!(delegates.end().retry_advice(), RetryAdvice::RetryElsewhere);
         let wrong = ApiError::pkcs11(CKR_SIGNATURE_INVALID, "wrong");
         assert_eq!(begin().add(None, wrong.clone()), Some(wrong));
+    }
+
+    #[test]
+    fn ambiguous_error_stands_if_a_second_token_agrees_or_there_is_none() {
+        let key = || KeyRef::Object(ObjectId(1));
+        let request =
+            SlotRequest::Wrap { mechanism: Mechanism::plain(CKM_AES_KEY_WRAP), wrapping: key(), key: key() };
+        let mut delegates =
+            Delegates::new(&request, None, ApiError::new(FailureKind::Unsupported, "it cannot"));
+        let failure = || ApiError::pkcs11(CKR_DEVICE_ERROR, "it failed");
+        assert_eq!(delegates.add(None, failure()), None);
+        assert_eq!(delegates.add(None, failure()), Some(failure()));
+        assert_eq!(delegates.end(), failure());
     }
 
     #[test]

@@ -1,11 +1,16 @@
 //! Decides the result of a request that failed here and is tried at other members. Pure.
 
-use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, RetryAdvice};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, RetryAdvice, SlotRequest};
+
+/// True for an error that may be caused by the token or by the request, if another token can repeat the request.
+pub(super) fn needs_second_opinion(request: &SlotRequest, failure: &ApiError) -> bool {
+    matches!(request, SlotRequest::Use { .. } | SlotRequest::Wrap { .. }) && failure.is_doubtful()
+}
 
 /// This member's error, until another member has a better answer.
 pub(super) struct FallbackOutcome {
     failure: ApiError,
-    /// The error comes from the token, and may be caused by the token or by the request. Only a result of
+    /// The error comes from a token, and may be caused by the token or by the request. Only a result of
     /// another token overrides it.
     doubtful: bool,
     /// The error explains why this member does not serve, which the caller must know.
@@ -20,7 +25,7 @@ impl FallbackOutcome {
     }
 
     /// Adds the result of another member. Returns the final result, if this is it.
-    pub fn add(&mut self, result: ApiResult<Answer>) -> Option<ApiResult<Answer>> {
+    pub fn add(&mut self, request: &SlotRequest, result: ApiResult<Answer>) -> Option<ApiResult<Answer>> {
         match result {
             Err(next) if next.retry_advice() != RetryAdvice::Fail => {
                 if !self.doubtful && !self.sticky {
@@ -28,13 +33,17 @@ impl FallbackOutcome {
                 }
                 None
             }
-            // After a doubtful error, this member's own answer stands unless another token can execute the call.
+            Err(next) if !self.doubtful && needs_second_opinion(request, &next) => {
+                (self.failure, self.doubtful) = (next, true);
+                None
+            }
+            // A doubtful error stands unless another token can execute the call.
             Err(refusal) if refusal.needs_another_token() && self.doubtful => None,
             final_result => Some(final_result),
         }
     }
 
-    /// True if another member's success means that this member's token is faulty.
+    /// True if another member's success means that the token that has failed is faulty.
     pub fn is_doubtful(&self) -> bool {
         self.doubtful
     }
@@ -60,7 +69,7 @@ mod tests {
     /// The remaining error after another member has failed too.
     fn after(own: FailureKind, sticky: bool, other: FailureKind) -> FailureKind {
         let mut fallback = FallbackOutcome::begin(failed(own), sticky);
-        assert!(fallback.add(Err(failed(other))).is_none(), "it continues");
+        assert!(fallback.add(&SlotRequest::Info, Err(failed(other))).is_none(), "it continues");
         fallback.end().kind
     }
 
@@ -75,8 +84,8 @@ mod tests {
     #[test]
     fn answer_or_refusal_is_the_final_result() {
         let mut fallback = FallbackOutcome::begin(failed(FailureKind::Standby), true);
-        assert!(matches!(fallback.add(Ok(Answer::Done)), Some(Ok(Answer::Done))));
-        let refused = fallback.add(Err(failed(FailureKind::NotFound)));
+        assert!(matches!(fallback.add(&SlotRequest::Info, Ok(Answer::Done)), Some(Ok(Answer::Done))));
+        let refused = fallback.add(&SlotRequest::Info, Err(failed(FailureKind::NotFound)));
         assert!(matches!(refused, Some(Err(ApiError { kind: FailureKind::NotFound, .. }))));
     }
 }

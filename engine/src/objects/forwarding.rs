@@ -1,7 +1,7 @@
 //! Decides which other members get a call that this one cannot execute.
 
 use super::delegation::has_same_kind;
-use super::fallback::FallbackOutcome;
+use super::fallback::{FallbackOutcome, needs_second_opinion};
 use super::{Objects, attempt_limit, is_change};
 use crate::context::internal;
 use crate::router::Losses;
@@ -17,7 +17,6 @@ impl Objects {
     /// member that executed the call or returned the last error.
     pub async fn execute_or_forward(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         let until = self.cx.clock.now() + call.time_left();
-        let repeatable = matches!(&call.request, SlotRequest::Use { .. } | SlotRequest::Wrap { .. });
         let failure = match self.slot_here(&call).await {
             // The caller may reach members that this one is cut off from.
             Err(failure) if call.ranked && failure.kind == FailureKind::NoQuorum => return Err(failure),
@@ -26,7 +25,7 @@ impl Objects {
                 *by = self.cx.me;
                 return Box::pin(self.delegate(&call, Losses::of_call(&call), refusal, until, by)).await;
             }
-            Err(failure) if repeatable && failure.is_doubtful() => failure,
+            Err(failure) if needs_second_opinion(&call.request, &failure) => failure,
             Ok(answer) if matches!(call.request, SlotRequest::Find { .. }) => {
                 return Box::pin(self.confirm_empty_search(&call, answer)).await;
             }
@@ -61,9 +60,10 @@ impl Objects {
         until: Instant,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
+        let doubts_own_token = outcome.is_doubtful();
         let is_standby = outcome.is_standby();
         let mut members = self.serving.in_serving_order(self.cx.me);
-        if outcome.is_doubtful() {
+        if doubts_own_token {
             // Some tokens refuse a parameter with such a code, and an equal token would only confirm that.
             self.cx
                 .state
@@ -82,12 +82,12 @@ impl Objects {
         let accept = |member, result: ApiResult<Option<Answer>>| {
             let result = result.transpose()?;
             *by = member;
-            outcome.add(result)
+            outcome.add(&call.request, result)
         };
         let mut losses = Losses::of_call(call);
         match losses.try_in_turn(members, send, accept).await? {
             Some(Ok(answer)) => {
-                if outcome.is_doubtful() {
+                if doubts_own_token {
                     self.token.report_suspected_failure();
                 }
                 self.confirm_empty_search(&self.router.next_attempt(call, losses.total(), until), answer)
@@ -98,7 +98,7 @@ impl Objects {
             }
             Some(Err(failure)) => Err(failure),
             // After the timeout of the active members, this standby member may serve itself.
-            None if is_standby => {
+            None if is_standby && !outcome.is_doubtful() => {
                 self.execute_or_delegate(&self.router.next_attempt(call, call.members_lost, until), by).await
             }
             None => Err(outcome.end()),

@@ -13,7 +13,7 @@ use keyraft_node::process::is_alive;
 use keyraft_protocol::{FailureKind, GroupStatus};
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::{Embedded, Protected, Shim, SoftHsm};
-use keyraft_tests::clients::group_with;
+use keyraft_tests::clients::{add_client, group_with};
 use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::{
     AnyMember, CreatedKey, DATA, check_usable, create, create_at, list, objects, show, use_key,
@@ -21,7 +21,7 @@ use keyraft_tests::keys::{
 };
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::signers::Signers;
-use keyraft_tests::test_application::program;
+use keyraft_tests::test_application::{config_with, log_in, program};
 use keyraft_tests::token::softhsm_objects;
 use keyraft_tests::{Group, eventually};
 use rustix::process::{Pid, Signal, kill_process};
@@ -148,6 +148,21 @@ async fn member_recovers_after_its_token_hung() {
 #[tokio::test(flavor = "multi_thread")]
 async fn member_recovers_after_its_token_returned_errors() {
     recover_after_fault("C_Sign fail 0x30").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ambiguous_error_of_a_forwarded_call_needs_a_second_token() {
+    let group = Group::form(&[Shim, Shim, Embedded]).await;
+    let web = add_client(&group).await;
+    group.json(2, &["member", "standby", "m3"]).await;
+    let standby = format!("members = ['{}']\nfixed_members = true", group.status(0).await.members[2].address);
+    let (mut application, session) = log_in(&config_with(&web, "forwarded", &standby));
+    let sign = format!("sign {session} {}", application.request_ok(&format!("ec {session} token key")));
+    // A token that fails only once passes the test that follows.
+    group.members[0].set_token_faults("C_Sign fail 0x6 times 1");
+    application.request_ok(&sign);
+    group.members[..2].iter().for_each(|member| member.set_token_faults("C_Sign fail 0x5 times 1"));
+    assert_eq!(application.request_error(&sign), "0x5");
 }
 
 #[tokio::test(flavor = "multi_thread")]
