@@ -78,7 +78,7 @@ impl AuditLog {
             && !matches!(description, Some((Class::Change, _)))
         {
             // Not once for each partition, because a client can name any number.
-            if self.forbidden.should_log((who.clone(), action.into()), self.cx.clock.now()) {
+            if self.forbidden.should_log_for(who, action.into(), self.cx.clock.now()) {
                 let brief = || Record {
                     who: who.0.clone(),
                     partition: self.shown_partition(partition),
@@ -202,7 +202,7 @@ impl AuditLog {
     pub fn record_forbidden(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
         let description = self.describe(request, true);
         let record = description.map_or_else(|| Record::new("operator request"), |(_, record)| record);
-        if self.forbidden.should_log((who.clone(), record.action.clone()), self.cx.clock.now()) {
+        if self.forbidden.should_log_for(&who, record.action.clone(), self.cx.clock.now()) {
             self.record_result(
                 Class::Use,
                 Record { who: who.0, ..record },
