@@ -116,19 +116,23 @@ impl PartitionAccess {
     /// partitions pass: [`State::content_in`] does not find them, so they get the very answer of an unused handle.
     pub fn check_permission(&self, state: &State) -> ApiResult<()> {
         // Its connection is about to be closed with the same kind of error.
-        if state.is_removed_client(&self.who) {
-            let text = format!("{} was removed with 'keyraft client remove'", self.who);
-            return Err(ApiError::new(FailureKind::Forbidden, text));
-        }
+        let removal = || {
+            state.is_removed_client(&self.who).then(|| {
+                ApiError::new(
+                    FailureKind::Forbidden,
+                    format!("{} was removed with 'keyraft client remove'", self.who),
+                )
+            })
+        };
         let role = match self.needs {
-            Needs::Nothing => return Ok(()),
+            Needs::Nothing => return removal().map_or(Ok(()), Err),
             Needs::Role(role) => role,
             Needs::Operator => ClientRole::Officer,
         };
         let checked = state.check_role(&self.who, self.partition, role).and_then(|()| {
             self.changed.map_or(Ok(()), |object| state.check_unprotected(self.partition, object))
         });
-        checked.map_err(|rejection| rejection_failure(&rejection))
+        checked.map_err(|rejection| removal().unwrap_or_else(|| rejection_failure(&rejection)))
     }
 
     /// Takes out of an answer whatever belongs to another partition, whichever code has made it. This also ends calls
