@@ -35,7 +35,7 @@ fn refusal(sender: Sender, who: &Principal) -> String {
         }
         Sender::ReadOnlyOperator => format!(
             "the operator '{name}' is read-only, and may only read the status and lists: use the folder of an \
-             operator that was added without --read-only"
+             operator for which 'keyraft operator add' ran without --read-only"
         ),
         Sender::Operator | Sender::LocalOperator => {
             "cloning domains are changed on the member's machine: run this there, without --operator".into()
