@@ -285,10 +285,9 @@ impl Logins {
     /// Replaces a ticket by a new one if its PIN is still valid. Applications use this to check whether they
     /// are still logged in. The member first waits for the read index, because the PIN may have been changed.
     async fn renew(&self, call: &SlotCall) -> ApiResult<SlotAnswer> {
-        let patience = self.quorum.quorum_patience(limits::RENEWAL_WAIT);
         // A member that cannot catch up in time answers from its own state, so that a login survives every
         // outage.
-        let _ = tokio::time::timeout(patience, self.quorum.wait_read_index_with_retry()).await;
+        self.quorum.catch_up(limits::RENEWAL_WAIT).await;
         match (&call.ticket, self.ticket_role(call)?) {
             (Some(old), Some(role)) => {
                 let partition = call.partition();
