@@ -1,6 +1,7 @@
 //! `backup verify`, `backup list` and `backup restore --key`. The recovery key stays in this process.
 
 use super::backup::{describe, summary_json, verify};
+use super::key_lookup::{KeyName, parse};
 use super::key_selection::is_one_key;
 use crate::cli::{BackupFile, BackupRestore};
 use crate::encoding::hex;
@@ -268,12 +269,15 @@ fn row_of(object: &BackupObject) -> ObjectRow {
 }
 
 fn has_id(object: &BackupObject, name: &str) -> bool {
-    name.strip_prefix("id:").unwrap_or(name).parse() == Ok(object.name.object.0)
+    parse(name) == KeyName::Object(object.name.object)
 }
 
 fn has_label(object: &BackupObject, name: &str) -> bool {
-    let is_id = name.strip_prefix("id:").is_some_and(|id| id.parse::<u64>().is_ok());
-    !is_id && object.content.record.bytes(A::LABEL) == name.strip_prefix("label:").unwrap_or(name).as_bytes()
+    let label = object.content.record.bytes(A::LABEL);
+    match parse(name) {
+        KeyName::Label(named) => label == named.as_bytes(),
+        KeyName::Object(_) => !name.starts_with("id:") && label == name.as_bytes(),
+    }
 }
 
 /// A name means one object, or the keys of a pair with their certificates.

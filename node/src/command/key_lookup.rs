@@ -39,13 +39,13 @@ impl KeyRole {
 
 /// The name of a key on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum KeyName {
+pub(super) enum KeyName {
     Object(ObjectId),
     Label(String),
 }
 
 /// Digits are an object id, also after `id:`. Everything after `label:` is a label.
-fn parse(name: &str) -> KeyName {
+pub(super) fn parse(name: &str) -> KeyName {
     match (name.strip_prefix("label:"), name.strip_prefix("id:").unwrap_or(name).parse()) {
         (Some(label), _) => KeyName::Label(label.into()),
         (None, Ok(number)) => KeyName::Object(ObjectId(number)),
