@@ -1,6 +1,6 @@
 //! Deleted keys in the files of members and in backups.
 
-use keyraft_core::domain::{KeyAlgorithm, PartitionChange, PartitionSettings};
+use keyraft_core::domain::{KeyAlgorithm, PartitionChange, PartitionId, PartitionSettings};
 use keyraft_state::store::Store;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key, restore};
@@ -12,6 +12,8 @@ use keyraft_tests::stores::{open_store, write_checkpoints};
 use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use std::fs;
 use std::path::{Path, PathBuf};
+
+const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 
 /// The files below a path that contain these bytes.
 fn files_with(path: &Path, bytes: &[u8]) -> Vec<PathBuf> {
@@ -37,9 +39,41 @@ async fn wait_erased(group: &Group, member: usize, bytes: &[u8]) {
     .await;
 }
 
+async fn stop_and_read_envelope(group: &mut Group, member: usize, key: &CreatedKey) -> Vec<u8> {
+    write_checkpoints(group).await;
+    group.stop(member).await;
+    let (storage, checkpoint) = open_store(group, member);
+    let (state, object) = (checkpoint.state, key.token_object());
+    let name = state.kept(object).map(|kept| kept.content).or(state.content_in(PartitionId::DEFAULT, object));
+    storage.store.content(name.expect("is known")).expect("reads").expect("exists").sealed
+}
+
+#[tokio::test]
+async fn kept_key_survives_a_forced_quorum_and_an_expired_one_is_erased() {
+    let mut group = Group::form(&[Embedded; 2]).await;
+    let socket = group.members[0].socket.clone();
+    let brief = create_at(&socket, "brief", AES).await.expect("is created");
+    let kept = create_at(&socket, "kept", AES).await.expect("is created");
+    let ciphertext = encrypted(&group, &kept).await;
+    run_json(&group, "partition set default --keep-deleted 1d").await;
+    run_json(&group, "key delete kept").await;
+    let envelope = stop_and_read_envelope(&mut group, 0, &brief).await;
+    group.kill(1);
+    run_json(&group, "force-quorum --discard-other-members").await;
+    group.start(0).await;
+    group.wait_count_in_sync(1).await;
+    let restored = objects(&socket, STEP_LIMIT).restore(&kept.ids()).await.expect("is restored");
+    let restored = CreatedKey { rows: vec![show(&socket, restored[0]).await], ..kept };
+    assert_eq!(encrypted(&group, &restored).await, ciphertext);
+
+    assert!(!files_with(&group.members[0].data(), &envelope).is_empty());
+    run_json(&group, "partition set default --keep-deleted 1s").await;
+    run_json(&group, "key delete brief").await;
+    wait_erased(&group, 0, &envelope).await;
+}
+
 #[tokio::test]
 async fn purged_key_leaves_all_data_directories_and_a_kept_one_survives_a_backup() {
-    const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
     let (mut group, mut new) = (Group::prepare(&[Embedded; 3]), Group::prepare(&[Embedded]));
     let (public, private) = new_key(&new, "recovery");
     group.create_group_with(&["--recovery-key", &public]).await;
@@ -52,13 +86,7 @@ async fn purged_key_leaves_all_data_directories_and_a_kept_one_survives_a_backup
     for key in [&purged, &kept] {
         delete(&objects(socket, STEP_LIMIT), key).await.expect("is deleted");
     }
-    write_checkpoints(&group).await;
-    group.stop(2).await;
-    let envelope = {
-        let (storage, checkpoint) = open_store(&group, 2);
-        let name = checkpoint.state.kept(purged.token_object()).expect("is kept").content;
-        storage.store.content(name).expect("reads").expect("exists").sealed
-    };
+    let envelope = stop_and_read_envelope(&mut group, 2, &purged).await;
     for member in &group.members {
         assert!(!files_with(&member.data(), &envelope).is_empty());
     }

@@ -174,6 +174,29 @@ async fn metrics_and_health_endpoints_report_the_state() {
 }
 
 #[tokio::test]
+async fn metrics_follow_a_partition_until_it_is_deleted() {
+    let (group, ports) = group_with_monitoring(&[Embedded]).await;
+    let metrics = || {
+        let all = scrape(ports[0]);
+        ["objects", "deleted_objects"]
+            .map(|name| all.get(&format!("keyraft_partition_{name}{{partition=\"ca\"}}")).copied())
+    };
+    for (line, expected) in [
+        ("partition create ca --keep-deleted 1d", [Some(0.0), Some(0.0)]),
+        ("key create ec:p256 --label root --partition ca", [Some(2.0), Some(0.0)]),
+        ("key delete root --partition ca", [Some(0.0), Some(2.0)]),
+        ("key purge root --partition ca", [Some(0.0), Some(0.0)]),
+        ("partition delete ca", [None, None]),
+    ] {
+        keyraft_tests::commands::run_json(&group, line).await;
+        eventually(async || {
+            (metrics() == expected).then_some(()).ok_or(format!("after '{line}': {:?}", metrics()))
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn explain_shows_the_last_operations() {
     let group = Group::form(&[Embedded; 3]).await;
     let dir = add_client(&group).await;
