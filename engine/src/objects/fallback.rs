@@ -61,6 +61,8 @@ impl FallbackOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::{Mechanism, ObjectId};
+    use keyraft_protocol::KeyRef;
 
     fn failed(kind: FailureKind) -> ApiError {
         ApiError::new(kind, "it failed")
@@ -79,6 +81,17 @@ mod tests {
         assert_eq!(after(FailureKind::NotInSync, false, FailureKind::Busy), FailureKind::Busy);
         assert_eq!(after(FailureKind::NotInSync, true, FailureKind::Busy), FailureKind::NotInSync);
         assert_eq!(after(doubt.clone(), false, FailureKind::Busy), doubt);
+    }
+
+    #[test]
+    fn ambiguous_error_of_another_member_stands_if_a_second_token_agrees_or_there_is_none() {
+        let key = || KeyRef::Object(ObjectId(1));
+        let request = SlotRequest::Wrap { mechanism: Mechanism::plain(1), wrapping: key(), key: key() };
+        let doubt = || failed(FailureKind::Pkcs11 { code: 0x30 });
+        let mut fallback = FallbackOutcome::begin(failed(FailureKind::Standby), true);
+        assert!(fallback.add(&request, Err(doubt())).is_none());
+        assert_eq!(fallback.add(&request, Err(doubt())).and_then(Result::err), Some(doubt()));
+        assert_eq!(fallback.end(), doubt());
     }
 
     #[test]
