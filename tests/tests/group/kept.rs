@@ -1,6 +1,7 @@
 //! Deleted keys in the files of members and in backups.
 
-use keyraft_core::domain::{KeyAlgorithm, PartitionChange, PartitionId, PartitionSettings};
+use keyraft_core::domain::{ContentKey, KeyAlgorithm, PartitionChange, PartitionId, PartitionSettings};
+use keyraft_state::State;
 use keyraft_state::store::Store;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key, restore};
@@ -39,13 +40,15 @@ async fn wait_erased(group: &Group, member: usize, bytes: &[u8]) {
     .await;
 }
 
-async fn stop_and_read_envelope(group: &mut Group, member: usize, key: &CreatedKey) -> Vec<u8> {
+async fn stop_and_read_envelope(
+    group: &mut Group,
+    member: usize,
+    name: impl Fn(&State) -> ContentKey,
+) -> Vec<u8> {
     write_checkpoints(group).await;
     group.stop(member).await;
     let (storage, checkpoint) = open_store(group, member);
-    let (state, object) = (checkpoint.state, key.token_object());
-    let name = state.kept(object).map(|kept| kept.content).or(state.content_in(PartitionId::DEFAULT, object));
-    storage.store.content(name.expect("is known")).expect("reads").expect("exists").sealed
+    storage.store.content(name(&checkpoint.state)).expect("reads").expect("exists").sealed
 }
 
 #[tokio::test]
@@ -57,7 +60,10 @@ async fn kept_key_survives_a_forced_quorum_and_an_expired_one_is_erased() {
     let ciphertext = encrypted(&group, &kept).await;
     run_json(&group, "partition set default --keep-deleted 1d").await;
     run_json(&group, "key delete kept").await;
-    let envelope = stop_and_read_envelope(&mut group, 0, &brief).await;
+    let envelope = stop_and_read_envelope(&mut group, 0, |state| {
+        state.content_in(PartitionId::DEFAULT, brief.token_object()).expect("is active")
+    })
+    .await;
     group.kill(1);
     run_json(&group, "force-quorum --discard-other-members").await;
     group.start(0).await;
@@ -86,7 +92,10 @@ async fn purged_key_leaves_all_data_directories_and_a_kept_one_survives_a_backup
     for key in [&purged, &kept] {
         delete(&objects(socket, STEP_LIMIT), key).await.expect("is deleted");
     }
-    let envelope = stop_and_read_envelope(&mut group, 2, &purged).await;
+    let envelope = stop_and_read_envelope(&mut group, 2, |state| {
+        state.kept(purged.token_object()).expect("is kept").content
+    })
+    .await;
     for member in &group.members {
         assert!(!files_with(&member.data(), &envelope).is_empty());
     }
