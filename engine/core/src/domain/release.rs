@@ -20,6 +20,8 @@ impl FeatureLevel {
     pub const THIRD: Self = Self(3);
     /// Adds partitions, and what else docs/UPGRADING.md lists for level 4.
     pub const PARTITIONS: Self = Self(4);
+    /// Adds key types, and what else docs/UPGRADING.md lists for level 5.
+    pub const FIFTH: Self = Self(5);
 }
 
 impl Default for FeatureLevel {
@@ -88,7 +90,7 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::PARTITIONS,
+        newest_level: FeatureLevel::FIFTH,
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
