@@ -134,8 +134,8 @@ pub fn may_use(
     let Some(supported) = SupportedMechanism::find(mechanism) else {
         return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, MechanismError::NotSupported(mechanism)));
     };
-    if supported.key_type != algorithm.key_type() {
-        let text = format!("CKM_{} does not take a key of type {algorithm}", supported.name);
+    if !supported.takes(algorithm.key_type()) {
+        let text = format!("{} does not take a key of type {algorithm}", supported.name);
         return Err(ApiError::pkcs11(CKR_KEY_TYPE_INCONSISTENT, text));
     }
     if !traits.flags.is_set(usage.flag()) {
@@ -214,7 +214,7 @@ fn check_no_padding_oracle(key: &AttributeRecord, mechanism: u64) -> ApiResult<(
         return Ok(());
     }
     let text = format!(
-        "a key with CKA_TRUSTED or CKA_UNWRAP_TEMPLATE does not wrap or unwrap by CKM_{}, which would \
+        "a key with CKA_TRUSTED or CKA_UNWRAP_TEMPLATE does not wrap or unwrap by {}, which would \
          reveal what it has wrapped: use a mechanism that authenticates keys, such as CKM_AES_KEY_WRAP",
         supported.name
     );

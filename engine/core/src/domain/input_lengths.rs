@@ -125,7 +125,8 @@ pub fn check_wrap(
     mechanism: &Mechanism,
     key: KeyAlgorithm,
 ) -> Result<(), LengthError> {
-    check_parameters(wrapping, mechanism, 0)?;
+    check_parameters(wrapping, mechanism, 0)
+        .map_err(|error| LengthError { code: CKR_WRAPPING_KEY_SIZE_RANGE, ..error })?;
     let fitting = clear_data(wrapping, mechanism);
     let bytes = match (key, &mechanism.parameters) {
         // RSA encrypts a temporary AES key, which wraps a key of any length.
@@ -145,7 +146,16 @@ pub fn check_wrap(
 /// # Errors
 /// A length does not fit.
 pub fn check_unwrap(key: KeyAlgorithm, mechanism: &Mechanism, bytes: usize) -> Result<(), LengthError> {
-    check_parameters(key, mechanism, bytes)?;
+    check_parameters(key, mechanism, bytes)
+        .map_err(|error| LengthError { code: CKR_UNWRAPPING_KEY_SIZE_RANGE, ..error })?;
+    if let (CKM_RSA_AES_KEY_WRAP, Some(modulus)) = (mechanism.number, modulus_bytes(key)) {
+        let rest = bytes.saturating_sub(modulus);
+        Lengths::at_least(2 * SEMIBLOCK, SEMIBLOCK).check(
+            "the part after the AES key",
+            rest,
+            CKR_WRAPPED_KEY_LEN_RANGE,
+        )?;
+    }
     [Lengths::at_most(WRAPPED_KEY_MAX_BYTES), ciphertext(key, mechanism)]
         .iter()
         .try_for_each(|lengths| lengths.check("the wrapped key", bytes, CKR_WRAPPED_KEY_LEN_RANGE))
@@ -164,6 +174,18 @@ pub fn check_derive(
         (Parameters::Ecdh { kdf, public, .. }, KeyAlgorithm::Ec(curve)) => {
             check_point(curve.coordinate_bytes(), public.len())?;
             (*kdf == CKD_NULL).then_some(curve.coordinate_bytes())
+        }
+        // The u-coordinate of X25519 or X448, which may be in a DER OCTET STRING.
+        (Parameters::Ecdh { kdf, public, .. }, _) => {
+            let bytes = base.point_bytes().unwrap_or_default();
+            if public.len() != bytes + 2 {
+                Lengths::exactly(bytes).check(
+                    "the public point",
+                    public.len(),
+                    CKR_MECHANISM_PARAM_INVALID,
+                )?;
+            }
+            (*kdf == CKD_NULL).then_some(bytes)
         }
         (Parameters::CbcEncryptData { data, .. } | Parameters::StringData(data), _) => {
             Lengths::at_least(BLOCK, BLOCK).check("the data", data.len(), CKR_MECHANISM_PARAM_INVALID)?;
@@ -187,8 +209,16 @@ fn check_point(coordinate_bytes: usize, bytes: usize) -> Result<(), LengthError>
     Lengths::exactly(uncompressed).check("the public point", bytes, CKR_MECHANISM_PARAM_INVALID)
 }
 
-/// Checks the lengths in a parameter that depend on the key, on the data, or on each other.
-fn check_parameters(key: KeyAlgorithm, mechanism: &Mechanism, data_bytes: usize) -> Result<(), LengthError> {
+/// Checks the lengths in a parameter that depend on the key, on the data, or on each other. Before there is data,
+/// `data_bytes` is 0.
+///
+/// # Errors
+/// A length does not fit.
+pub fn check_parameters(
+    key: KeyAlgorithm,
+    mechanism: &Mechanism,
+    data_bytes: usize,
+) -> Result<(), LengthError> {
     match (&mechanism.parameters, modulus_bytes(key)) {
         (Parameters::Oaep { .. } | Parameters::RsaAesWrap { .. }, Some(modulus)) => {
             let overhead = oaep_overhead_bytes(mechanism).unwrap_or_default();
@@ -196,7 +226,9 @@ fn check_parameters(key: KeyAlgorithm, mechanism: &Mechanism, data_bytes: usize)
         }
         // RFC 8017, 9.1.1.
         (Parameters::Pss { hash, salt_bytes, .. }, Some(modulus)) => {
-            let room = modulus.saturating_sub(hash_bytes(*hash).unwrap_or_default() + 2);
+            // The encoded message has one bit less than the modulus.
+            let lost = usize::from(matches!(key, KeyAlgorithm::Rsa { bits } if bits % 8 == 1));
+            let room = modulus.saturating_sub(lost + hash_bytes(*hash).unwrap_or_default() + 2);
             Lengths::at_most(room).check("the salt", *salt_bytes as usize, CKR_MECHANISM_PARAM_INVALID)
         }
         // The nonce and the length of the data share 15 bytes (RFC 3610, 2).
@@ -241,10 +273,7 @@ fn clear_data(key: KeyAlgorithm, mechanism: &Mechanism) -> Lengths {
 /// What can be decrypted or unwrapped.
 fn ciphertext(key: KeyAlgorithm, mechanism: &Mechanism) -> Lengths {
     match (mechanism.number, &mechanism.parameters, modulus_bytes(key)) {
-        (CKM_RSA_AES_KEY_WRAP, _, Some(modulus)) => {
-            let step = if modulus.is_multiple_of(SEMIBLOCK) { SEMIBLOCK } else { 1 };
-            Lengths::at_least(modulus + 2 * SEMIBLOCK, step)
-        }
+        (CKM_RSA_AES_KEY_WRAP, _, Some(modulus)) => Lengths::at_least(modulus, 1),
         (_, _, Some(modulus)) => Lengths::exactly(modulus),
         (_, Parameters::Gcm { tag_bits, .. }, _) => Lengths::at_least(*tag_bits as usize / 8, 1),
         (_, Parameters::Ccm { data_bytes, mac_bytes, .. }, _) => {

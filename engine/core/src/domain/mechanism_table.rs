@@ -75,7 +75,7 @@ pub struct SupportedMechanism {
     pub number: u64,
     /// Its name.
     pub name: &'static str,
-    /// The CKK_ constant of its keys.
+    /// The CKK_ constant of its keys. See also [`SupportedMechanism::takes`].
     pub key_type: u64,
     /// Its parameter.
     pub parameter: ParameterShape,
@@ -195,12 +195,16 @@ table! {
     CKM_SHA512_HMAC_GENERAL: CKK_GENERIC_SECRET, P::MacLength(64), SIGNS;
     CKM_SHA3_256_HMAC: CKK_GENERIC_SECRET, P::None, SIGNS;
     CKM_SHA3_256_HMAC_GENERAL: CKK_GENERIC_SECRET, P::MacLength(32), SIGNS;
+    CKM_SHA3_256_KEY_GEN: CKK_SHA3_256_HMAC, P::None, CKF_GENERATE;
     CKM_SHA3_224_HMAC: CKK_GENERIC_SECRET, P::None, SIGNS;
     CKM_SHA3_224_HMAC_GENERAL: CKK_GENERIC_SECRET, P::MacLength(28), SIGNS;
+    CKM_SHA3_224_KEY_GEN: CKK_SHA3_224_HMAC, P::None, CKF_GENERATE;
     CKM_SHA3_384_HMAC: CKK_GENERIC_SECRET, P::None, SIGNS;
     CKM_SHA3_384_HMAC_GENERAL: CKK_GENERIC_SECRET, P::MacLength(48), SIGNS;
+    CKM_SHA3_384_KEY_GEN: CKK_SHA3_384_HMAC, P::None, CKF_GENERATE;
     CKM_SHA3_512_HMAC: CKK_GENERIC_SECRET, P::None, SIGNS;
     CKM_SHA3_512_HMAC_GENERAL: CKK_GENERIC_SECRET, P::MacLength(64), SIGNS;
+    CKM_SHA3_512_KEY_GEN: CKK_SHA3_512_HMAC, P::None, CKF_GENERATE;
     CKM_GENERIC_SECRET_KEY_GEN: CKK_GENERIC_SECRET, P::None, CKF_GENERATE;
     CKM_SHA1_KEY_DERIVATION: CKK_GENERIC_SECRET, P::None, CKF_DERIVE;
     CKM_SHA256_KEY_DERIVATION: CKK_GENERIC_SECRET, P::None, CKF_DERIVE;
@@ -226,6 +230,7 @@ table! {
     CKM_ECDH1_COFACTOR_DERIVE: CKK_EC, P::Ecdh, CKF_DERIVE;
     CKM_RSA_AES_KEY_WRAP: CKK_RSA, P::RsaAesWrap, WRAPS;
     CKM_EC_EDWARDS_KEY_PAIR_GEN: CKK_EC_EDWARDS, P::None, CKF_GENERATE_KEY_PAIR;
+    CKM_EC_MONTGOMERY_KEY_PAIR_GEN: CKK_EC_MONTGOMERY, P::None, CKF_GENERATE_KEY_PAIR;
     CKM_EDDSA: CKK_EC_EDWARDS, P::Eddsa, SIGNS;
     CKM_AES_KEY_GEN: CKK_AES, P::None, CKF_GENERATE;
     CKM_AES_ECB: CKK_AES, P::None, ENCRYPTS;
@@ -249,6 +254,13 @@ table! {
     CKM_AES_KEY_WRAP_PAD: CKK_AES, P::OptionalIv(8), ENCRYPTS | WRAPS;
     CKM_AES_KEY_WRAP_KWP: CKK_AES, P::OptionalIv(4), ENCRYPTS | WRAPS;
     CKM_AES_KEY_WRAP_PKCS7: CKK_AES, P::OptionalIv(8), ENCRYPTS | WRAPS;
+    CKM_SHA_1_KEY_GEN: CKK_SHA_1_HMAC, P::None, CKF_GENERATE;
+    CKM_SHA224_KEY_GEN: CKK_SHA224_HMAC, P::None, CKF_GENERATE;
+    CKM_SHA256_KEY_GEN: CKK_SHA256_HMAC, P::None, CKF_GENERATE;
+    CKM_SHA384_KEY_GEN: CKK_SHA384_HMAC, P::None, CKF_GENERATE;
+    CKM_SHA512_KEY_GEN: CKK_SHA512_HMAC, P::None, CKF_GENERATE;
+    CKM_SHA512_224_KEY_GEN: CKK_SHA512_224_HMAC, P::None, CKF_GENERATE;
+    CKM_SHA512_256_KEY_GEN: CKK_SHA512_256_HMAC, P::None, CKF_GENERATE;
     CKM_HKDF_DERIVE: CKK_GENERIC_SECRET, P::Hkdf, CKF_DERIVE;
     CKM_HKDF_DATA: CKK_GENERIC_SECRET, P::Hkdf, CKF_DERIVE;
     CKM_KEYRAFT_AES_GCM: CKK_AES, P::Gcm, CKF_ENCRYPT;
@@ -263,6 +275,32 @@ impl SupportedMechanism {
     /// The entry with the name of a CKM_ constant.
     pub fn named(name: &str) -> Option<&'static Self> {
         TABLE.iter().find(|row| row.name == name)
+    }
+
+    /// True if it works with keys of this CKK_ type.
+    pub fn takes(&self, key_type: u64) -> bool {
+        let other = match self.number {
+            CKM_ECDH1_DERIVE => CKK_EC_MONTGOMERY,
+            CKM_MD5_HMAC | CKM_MD5_HMAC_GENERAL => CKK_MD5_HMAC,
+            CKM_SHA_1_HMAC | CKM_SHA_1_HMAC_GENERAL => CKK_SHA_1_HMAC,
+            CKM_SHA224_HMAC | CKM_SHA224_HMAC_GENERAL => CKK_SHA224_HMAC,
+            CKM_SHA256_HMAC | CKM_SHA256_HMAC_GENERAL => CKK_SHA256_HMAC,
+            CKM_SHA384_HMAC | CKM_SHA384_HMAC_GENERAL => CKK_SHA384_HMAC,
+            CKM_SHA512_HMAC | CKM_SHA512_HMAC_GENERAL => CKK_SHA512_HMAC,
+            CKM_SHA512_224_HMAC | CKM_SHA512_224_HMAC_GENERAL => CKK_SHA512_224_HMAC,
+            CKM_SHA512_256_HMAC | CKM_SHA512_256_HMAC_GENERAL => CKK_SHA512_256_HMAC,
+            CKM_SHA3_224_HMAC | CKM_SHA3_224_HMAC_GENERAL => CKK_SHA3_224_HMAC,
+            CKM_SHA3_256_HMAC | CKM_SHA3_256_HMAC_GENERAL => CKK_SHA3_256_HMAC,
+            CKM_SHA3_384_HMAC | CKM_SHA3_384_HMAC_GENERAL => CKK_SHA3_384_HMAC,
+            CKM_SHA3_512_HMAC | CKM_SHA3_512_HMAC_GENERAL => CKK_SHA3_512_HMAC,
+            _ => self.key_type,
+        };
+        key_type == self.key_type || key_type == other
+    }
+
+    /// True for the mechanisms that generate a key or a key pair.
+    pub fn is_generator(&self) -> bool {
+        self.functions & (CKF_GENERATE | CKF_GENERATE_KEY_PAIR) != 0
     }
 
     /// True for the mechanisms of ML-DSA, ML-KEM and SLH-DSA.
@@ -286,19 +324,68 @@ impl SupportedMechanism {
         if found.functions & function == 0 {
             return Err(MechanismError::WrongFunction(found.name));
         }
-        if !is_valid_parameter(found.parameter, &mechanism.parameters)
-            || found.number == CKM_KEYRAFT_AES_GCM && !mechanism.has_zeroed_iv()
-        {
+        let is_valid = match (found.number, &mechanism.parameters) {
+            (CKM_KEYRAFT_AES_GCM, _) if !mechanism.has_zeroed_iv() => false,
+            // The IV of RFC 5649. The longer one is for tokens on which this name means another format.
+            (CKM_AES_KEY_WRAP_PAD, Parameters::Bytes(iv)) if iv.len() == 4 => true,
+            (number, Parameters::Pss { hash, .. }) if pss_hash(number).is_some_and(|own| own != *hash) => {
+                false
+            }
+            (_, parameters) => is_valid_parameter(found.parameter, parameters),
+        };
+        if !is_valid {
             return Err(MechanismError::BadParameter(found.name));
         }
         Ok(())
     }
 
-    /// A token's mechanism, limited to the functions that the group permits. None if none is left.
+    /// A token's mechanism, limited to the flags that hold for a group. None if no function is left.
     pub fn offer(info: MechanismInfo) -> Option<MechanismInfo> {
-        let functions = info.flags & Self::find(info.number)?.functions;
-        (functions != 0).then_some(MechanismInfo { flags: info.flags & !FUNCTIONS | functions, ..info })
+        let row = Self::find(info.number)?;
+        let messages = match row.parameter {
+            P::Gcm => CKF_MESSAGE_ENCRYPT | CKF_MESSAGE_DECRYPT | CKF_MULTI_MESSAGE,
+            // A signed message cannot bring a parameter.
+            P::None | P::Eddsa | P::SignContext if row.functions & SIGNS != 0 => {
+                CKF_MESSAGE_SIGN | CKF_MESSAGE_VERIFY | CKF_MULTI_MESSAGE
+            }
+            _ => 0,
+        };
+        // Members read curves and points themselves, whatever else their tokens accept.
+        let curves = match row.key_type {
+            CKK_EC => CKF_EC_F_P | CKF_EC_OID | CKF_EC_UNCOMPRESS,
+            CKK_EC_EDWARDS | CKK_EC_MONTGOMERY => CKF_EC_F_P | CKF_EC_OID | CKF_EC_CURVENAME,
+            _ => 0,
+        };
+        let flags = info.flags & (row.functions | messages | curves | CKF_HW);
+        (flags & FUNCTIONS != 0).then_some(MechanismInfo { flags, ..info })
     }
+}
+
+impl MechanismError {
+    /// The CKR_ constant for the caller.
+    pub fn code(self) -> u64 {
+        match self {
+            Self::NotSupported(_) | Self::WrongFunction(_) => CKR_MECHANISM_INVALID,
+            Self::BadParameter(_) => CKR_MECHANISM_PARAM_INVALID,
+            Self::KeyTooSmall => CKR_KEY_SIZE_RANGE,
+        }
+    }
+}
+
+/// The hash that a mechanism of PSS computes, and that its parameter has to name.
+fn pss_hash(mechanism: u64) -> Option<u64> {
+    Some(match mechanism {
+        CKM_SHA1_RSA_PKCS_PSS => CKM_SHA_1,
+        CKM_SHA224_RSA_PKCS_PSS => CKM_SHA224,
+        CKM_SHA256_RSA_PKCS_PSS => CKM_SHA256,
+        CKM_SHA384_RSA_PKCS_PSS => CKM_SHA384,
+        CKM_SHA512_RSA_PKCS_PSS => CKM_SHA512,
+        CKM_SHA3_224_RSA_PKCS_PSS => CKM_SHA3_224,
+        CKM_SHA3_256_RSA_PKCS_PSS => CKM_SHA3_256,
+        CKM_SHA3_384_RSA_PKCS_PSS => CKM_SHA3_384,
+        CKM_SHA3_512_RSA_PKCS_PSS => CKM_SHA3_512,
+        _ => return None,
+    })
 }
 
 /// Overhead of RSA-OAEP in bytes: two hashes and two bytes (RFC 8017, 7.1.1). None for a mechanism without
@@ -329,7 +416,7 @@ pub fn usages_of(class: ObjectClass, key_type: u64) -> impl Iterator<Item = Attr
 pub fn can_have_usage(class: ObjectClass, key_type: u64, usage: AttributeType) -> bool {
     let needed = function(usage);
     class.usages().contains(&usage)
-        && TABLE.iter().any(|row| row.key_type == key_type && row.functions & needed != 0)
+        && TABLE.iter().any(|row| row.takes(key_type) && row.functions & needed != 0)
 }
 
 /// True if keys of this class and CKK_ type have a usage by default: every one that they can have, except
@@ -391,7 +478,10 @@ fn is_valid_parameter(shape: ParameterShape, parameter: &Parameters) -> bool {
         }
         (P::Ctr, Parameters::Ctr { counter_bits, .. }) => (1..=128).contains(counter_bits),
         (P::Ecdh, Parameters::Ecdh { kdf, shared, public }) => {
-            is_kdf(*kdf) && is_short(shared) && (1..=limits::PEER_POINT_MAX_BYTES).contains(&public.len())
+            is_kdf(*kdf)
+                && (*kdf != CKD_NULL || shared.is_empty())
+                && is_short(shared)
+                && (1..=limits::PEER_POINT_MAX_BYTES).contains(&public.len())
         }
         (P::Eddsa, Parameters::Eddsa { context, .. }) => context.len() <= limits::SIGNATURE_CONTEXT_MAX_BYTES,
         (P::SignContext, Parameters::SignContext { hedge, context }) => is_context(hedge, context),

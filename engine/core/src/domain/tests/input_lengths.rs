@@ -115,7 +115,7 @@ fn parameters_must_fit_the_key_and_each_other() {
     );
     assert_eq!(
         code(check_unwrap(KeyAlgorithm::Rsa { bits: 1024 }, &oaep(CKM_SHA512), 128)),
-        CKR_KEY_SIZE_RANGE
+        CKR_UNWRAPPING_KEY_SIZE_RANGE
     );
 }
 
