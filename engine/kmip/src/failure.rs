@@ -73,11 +73,14 @@ impl From<ApiError> for Failure {
             | CKR_TEMPLATE_INCONSISTENT
             | CKR_KEY_SIZE_RANGE
             | CKR_KEY_TYPE_INCONSISTENT
+            | CKR_WRAPPING_KEY_TYPE_INCONSISTENT
+            | CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT
             | CKR_MECHANISM_PARAM_INVALID => Reason::InvalidField,
             CKR_DATA_INVALID
             | CKR_DATA_LEN_RANGE
             | CKR_ENCRYPTED_DATA_INVALID
             | CKR_ENCRYPTED_DATA_LEN_RANGE
+            | CKR_WRAPPED_KEY_INVALID
             | CKR_AEAD_DECRYPT_FAILED => Reason::CryptographicFailure,
             _ => Reason::GeneralFailure,
         };

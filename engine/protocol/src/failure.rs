@@ -14,6 +14,8 @@ use std::fmt;
 const UNCONFIRMED: &str = " (according to a member without a quorum, which may have missed a change)";
 /// Ends the message of a token's refusal of what keyraft has checked, for the same reason.
 const TOKEN_LIMIT: &str = " (another kind of token may accept this)";
+/// Ends the message of a refusal whose code a member has concluded from an ambiguous one.
+const DOUBTFUL: &str = " (the token gives no reason)";
 
 /// What a caller should do after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +126,13 @@ impl ApiError {
     /// True if the token's return value does not show who caused the error ([`is_indeterminate`]). Another
     /// member's token can decide that.
     pub fn is_doubtful(&self) -> bool {
-        matches!(self.kind, FailureKind::Pkcs11 { code } if is_indeterminate(code))
+        matches!(self.kind, FailureKind::Pkcs11 { code } if is_indeterminate(code) || self.message.ends_with(DOUBTFUL))
+    }
+
+    /// The same refusal of data, which stands unless another token accepts the data.
+    #[must_use]
+    pub fn doubtful(self) -> Self {
+        Self { message: self.message + DOUBTFUL, ..self }
     }
 
     /// The same refusal by a member that may not be up to date.

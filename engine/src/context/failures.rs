@@ -52,7 +52,11 @@ pub fn token_failure(me: MemberId, error: &TokenError) -> ApiError {
         TokenErrorCause::Limit => FailureKind::Busy,
     };
     let failure = ApiError::new(kind, format!("{me}: {error}"));
-    if may_be_token_limit(error) { failure.token_limit() } else { failure }
+    match error {
+        TokenError::RefusedData(..) => failure.doubtful(),
+        _ if may_be_token_limit(error) => failure.token_limit(),
+        _ => failure,
+    }
 }
 
 /// True for the errors with which tokens refuse a parameter, a size or a use that they do not implement. Wrong
@@ -82,7 +86,7 @@ fn may_be_token_limit(error: &TokenError) -> bool {
         TokenError::Call { code, cause: TokenErrorCause::Refused | TokenErrorCause::Caller(_), .. } => {
             CODES.contains(code) || *code >= CKR_VENDOR_DEFINED
         }
-        TokenError::GeneratesIvs => true,
+        TokenError::GeneratesIvs | TokenError::Lacks(..) => true,
         _ => false,
     }
 }

@@ -196,7 +196,7 @@ impl KeyClass {
             Ability::Mechanism(name) => (SupportedMechanism::named(name), FUNCTIONS),
         };
         row.is_some_and(|row| {
-            row.key_type == self.algorithm.key_type()
+            row.takes(self.algorithm.key_type())
                 && row.functions & functions & self.functions != 0
                 && (self.allowed.is_empty() || self.allowed.contains(&row.number))
         })

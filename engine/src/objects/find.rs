@@ -1,6 +1,7 @@
 //! C_GetSlotInfo, C_FindObjects and C_GetAttributeValue.
 
 use super::{Objects, SlotResult};
+use crate::keyring::may_pass_by_value;
 use crate::virtual_slot::policy::{CallerContext, may_see};
 use crate::virtual_slot::{ObjectFlags, mechanisms, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
@@ -8,7 +9,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, Attributes, ClientRole, ContentKey, IsolatedService, LogIndex, ObjectId,
-    PartitionId, Principal, WeakKeys,
+    PartitionId, Principal,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -28,13 +29,12 @@ impl Objects {
         let (user_pin, so_pin) = self.logins.pin_states(&call.who, call.partition());
         let info = self.cx.state.read(|state| {
             let group = state.group()?;
-            let shared = mechanisms::of_group(state);
-            let weak = state.options().weak_keys == WeakKeys::Allow;
+            let by_value = |key| may_pass_by_value(state, key);
             Some(SlotInfo {
                 group: group.id,
                 label: state.token_label(call.partition())?,
                 applied: state.applied(),
-                mechanisms: if weak { mechanisms::with_weak_keys(shared) } else { shared },
+                mechanisms: mechanisms::of_group(state, &mechanisms::KeyRules::new(state, &by_value)),
                 fences: state.options().isolated_service == IsolatedService::Fence,
                 login: state.access().login_method(&call.who),
                 user_pin,

@@ -6,6 +6,7 @@
 
 use super::OwnSlot;
 use crate::context::internal;
+use crate::keyring::may_pass_by_value;
 use crate::local_changes::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
 use crate::objects::{SlotError, SlotResult, is_change, set_storage_attributes, to_slot_result};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see, may_touch};
@@ -121,7 +122,9 @@ impl OwnSlot {
         let mut info = self.objects.slot_info(call)?;
         self.cx.state.read(|state| {
             if let Some(row) = state.member(self.cx.me) {
-                info.mechanisms = mechanisms::offered([&row.info.profile].into_iter(), state.feature_level());
+                let by_value = |key| may_pass_by_value(state, key);
+                let rules = mechanisms::KeyRules::new(state, &by_value);
+                info.mechanisms = mechanisms::offered(&[&row.info.profile], &rules);
                 info.member = Some((self.cx.me, row.info.name.clone()));
             }
         });

@@ -2,13 +2,10 @@
 //! by [`policy`](super::policy).
 
 use cryptoki_sys::{
-    CKF_DERIVE, CKF_UNWRAP, CKF_WRAP, CKM_AES_KEY_WRAP_PAD, CKR_KEY_HANDLE_INVALID, CKR_KEY_SIZE_RANGE,
-    CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID,
+    CKF_DERIVE, CKF_UNWRAP, CKF_WRAP, CKM_RSA_AES_KEY_WRAP, CKR_KEY_HANDLE_INVALID, CKR_KEY_SIZE_RANGE,
 };
 use keyraft_core::domain::input_lengths::{self, LengthError};
-use keyraft_core::domain::{
-    KeyAlgorithm, Mechanism, MechanismError, SupportedMechanism, TokenCapabilities, UseKind,
-};
+use keyraft_core::domain::{KeyAlgorithm, Mechanism, SupportedMechanism, TokenCapabilities, UseKind};
 use keyraft_protocol::{ApiError, ApiResult};
 
 /// Checks the mechanism for a function (CKF_), and then the lengths for the type of the key.
@@ -18,10 +15,7 @@ fn check(
     function: u64,
     lengths: impl FnOnce(KeyAlgorithm) -> Result<(), LengthError>,
 ) -> ApiResult<()> {
-    SupportedMechanism::check(mechanism, function).map_err(|error| match error {
-        MechanismError::BadParameter(_) => ApiError::pkcs11(CKR_MECHANISM_PARAM_INVALID, error),
-        _ => ApiError::pkcs11(CKR_MECHANISM_INVALID, error),
-    })?;
+    SupportedMechanism::check(mechanism, function).map_err(|error| ApiError::pkcs11(error.code(), error))?;
     lengths(key_type(key)?).map_err(|error| ApiError::pkcs11(error.code, error))
 }
 
@@ -55,9 +49,10 @@ pub fn check_wrap(
     let key = key_type(key)?;
     check(wrapping, mechanism, CKF_WRAP, |wrapping| input_lengths::check_wrap(wrapping, mechanism, key))?;
     let is_odd = key.representative() == KeyAlgorithm::ODD_SECRET;
-    if mechanism.number == CKM_AES_KEY_WRAP_PAD && is_odd && !token.exact_lengths {
+    if (mechanism.is_rfc5649() || mechanism.number == CKM_RSA_AES_KEY_WRAP) && is_odd && !token.exact_lengths
+    {
         let text = format!(
-            "this token would append zeros to a key of type {key}, and unwrap another key: wrap it with RSA"
+            "this token would append zeros to a key of type {key}, and unwrap another key: wrap it with RSA-OAEP"
         );
         return Err(ApiError::pkcs11(CKR_KEY_SIZE_RANGE, text).token_limit());
     }

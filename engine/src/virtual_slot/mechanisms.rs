@@ -1,21 +1,40 @@
 //! The mechanisms that at least one member's token has and that groups support.
 
-use cryptoki_sys::{CKF_HW, CKM_RSA_PKCS_KEY_PAIR_GEN};
+use cryptoki_sys::{CKF_GENERATE, CKF_HW, CKK_AES, CKK_RSA, CKM_GENERIC_SECRET_KEY_GEN};
 use keyraft_core::domain::{
-    FeatureLevel, MechanismInfo, RSA_BITS, SupportedMechanism, TokenCapabilities, WEAK_RSA_BITS, fips,
+    FeatureLevel, KeyAlgorithm, MechanismInfo, SupportedMechanism, TokenCapabilities, WeakKeys, fips,
 };
+use keyraft_core::limits::SECRET_MAX_BYTES;
 use keyraft_state::State;
-use std::collections::BTreeMap;
+
+/// What decides which new keys a group accepts.
+pub struct KeyRules<'a> {
+    level: FeatureLevel,
+    weak_keys: WeakKeys,
+    by_value: &'a dyn Fn(KeyAlgorithm) -> bool,
+}
+
+impl<'a> KeyRules<'a> {
+    /// `by_value` tells whether keys of a type may be replicated by value.
+    pub fn new(state: &State, by_value: &'a dyn Fn(KeyAlgorithm) -> bool) -> Self {
+        Self { level: state.feature_level(), weak_keys: state.options().weak_keys, by_value }
+    }
+
+    fn allows_new(&self, token: &TokenCapabilities, key: KeyAlgorithm) -> bool {
+        (!key.is_weak() || self.weak_keys == WeakKeys::Allow)
+            && (token.supports(key, (self.by_value)(key)).is_ok() || token.has_not_announced(key))
+    }
+}
 
 /// The mechanisms of the group's slot. Members that are away count, because applications cache the list.
-pub fn of_group(state: &State) -> Vec<MechanismInfo> {
+pub fn of_group(state: &State, rules: &KeyRules<'_>) -> Vec<MechanismInfo> {
     let tokens: Vec<_> = state.members().map(|(_, row)| &row.info.profile).collect();
-    accepted_by_all(&tokens, state.feature_level())
+    accepted_by_all(&tokens, rules)
 }
 
 /// Members of older releases refuse what not all tokens have, apart from what those in FIPS mode delegate.
-fn accepted_by_all(tokens: &[&TokenCapabilities], level: FeatureLevel) -> Vec<MechanismInfo> {
-    let all = offered(tokens.iter().copied(), level);
+fn accepted_by_all(tokens: &[&TokenCapabilities], rules: &KeyRules<'_>) -> Vec<MechanismInfo> {
+    let all = offered(tokens, rules);
     if tokens.iter().all(|token| token.has_tested_parameters()) {
         return all;
     }
@@ -23,7 +42,7 @@ fn accepted_by_all(tokens: &[&TokenCapabilities], level: FeatureLevel) -> Vec<Me
         let is_delegated = !fips::is_fully_approved(info.number) && tokens.iter().any(|token| !token.fips);
         let mut executing = tokens.iter().filter(|token| !(token.fips && is_delegated));
         executing.try_fold(info, |ours, token| {
-            let theirs = SupportedMechanism::offer(token.mechanism(ours.number)?)?;
+            let theirs = of_member(token, SupportedMechanism::find(ours.number)?, rules)?;
             let (min_key, max_key) = (ours.min_key.max(theirs.min_key), ours.max_key.min(theirs.max_key));
             SupportedMechanism::offer(MechanismInfo {
                 min_key,
@@ -36,46 +55,88 @@ fn accepted_by_all(tokens: &[&TokenCapabilities], level: FeatureLevel) -> Vec<Me
     all.into_iter().filter_map(common).collect()
 }
 
-/// The mechanisms of a slot with these members, in a group at this level, by number. Each has the key sizes and the
-/// functions of any member.
-pub fn offered<'a>(
-    members: impl Iterator<Item = &'a TokenCapabilities>,
-    level: FeatureLevel,
-) -> Vec<MechanismInfo> {
-    let is_usable = |info: &MechanismInfo| {
-        level >= FeatureLevel::POST_QUANTUM
-            || SupportedMechanism::find(info.number).is_some_and(|row| !row.is_post_quantum())
-    };
-    let listed = members.flat_map(|member| member.mechanisms.iter().copied());
-    let mut all = BTreeMap::new();
-    for theirs in listed.filter_map(SupportedMechanism::offer).filter(is_usable) {
-        let ours = all.entry(theirs.number).or_insert(theirs);
-        ours.min_key = ours.min_key.min(theirs.min_key);
-        ours.max_key = ours.max_key.max(theirs.max_key);
+/// The mechanisms of a slot with these members, by number. Each has the key sizes and the functions of any member.
+pub fn offered(tokens: &[&TokenCapabilities], rules: &KeyRules<'_>) -> Vec<MechanismInfo> {
+    let unite = |ours: MechanismInfo, theirs: MechanismInfo| MechanismInfo {
+        number: ours.number,
+        min_key: ours.min_key.min(theirs.min_key),
+        max_key: ours.max_key.max(theirs.max_key),
         // CKF_HW is a promise about every call.
-        ours.flags = (ours.flags | theirs.flags) & !((ours.flags ^ theirs.flags) & CKF_HW);
-    }
-    if let Some(info) = all.get_mut(&CKM_RSA_PKCS_KEY_PAIR_GEN) {
-        let [smallest, .., largest] = RSA_BITS.map(u64::from);
-        info.min_key = info.min_key.max(smallest);
-        info.max_key = info.max_key.min(largest);
-    }
-    all.into_values().collect()
+        flags: (ours.flags | theirs.flags) & !((ours.flags ^ theirs.flags) & CKF_HW),
+    };
+    SupportedMechanism::all()
+        .filter(|row| rules.level >= FeatureLevel::POST_QUANTUM || !row.is_post_quantum())
+        .filter_map(|row| tokens.iter().filter_map(|token| of_member(token, row, rules)).reduce(unite))
+        .collect()
 }
 
-/// The same list for a group that allows weak keys.
-pub fn with_weak_keys(mut shared: Vec<MechanismInfo>) -> Vec<MechanismInfo> {
-    for info in shared.iter_mut().filter(|info| info.number == CKM_RSA_PKCS_KEY_PAIR_GEN) {
-        info.min_key = WEAK_RSA_BITS.into();
+/// A mechanism with the sizes of the keys that this member can have. Tokens list others, and in other units.
+fn of_member(
+    token: &TokenCapabilities,
+    row: &SupportedMechanism,
+    rules: &KeyRules<'_>,
+) -> Option<MechanismInfo> {
+    let generates_secrets = row.functions == CKF_GENERATE && row.key_type != CKK_AES;
+    let listed = match rules.level {
+        _ if generates_secrets => token.mechanism(CKM_GENERIC_SECRET_KEY_GEN),
+        level if level < FeatureLevel::FIFTH => token.mechanism(row.number),
+        _ => token.provided(row.number),
+    };
+    let info = SupportedMechanism::offer(MechanismInfo { number: row.number, ..listed? })?;
+    let mut keys = bounding_keys(row);
+    // Existing keys work whatever the options say now.
+    keys.retain(|(key, _)| {
+        key.feature_level() <= rules.level
+            && if row.is_generator() {
+                rules.allows_new(token, *key)
+            } else {
+                token.supports(*key, true).is_ok()
+            }
+    });
+    let sizes = || keys.iter().map(|(_, size)| *size);
+    let Some((mut min_key, mut max_key)) = sizes().min().zip(sizes().max()) else {
+        // It may still serve public keys, and keys that only this member has.
+        return (!row.is_generator()).then_some(info);
+    };
+    // The probe tries only some sizes of these types.
+    if row.key_type == CKK_RSA || row.key_type != CKK_AES && !keys[0].0.is_pair() {
+        let unit = if generates_secrets && row.number != CKM_GENERIC_SECRET_KEY_GEN { 8 } else { 1 };
+        min_key = info.min_key.div_ceil(unit).clamp(min_key, max_key);
+        // SoftHSM takes longer HMAC keys than it lists.
+        if info.max_key != 0 && !token.is_softhsm() {
+            max_key = (info.max_key / unit).clamp(min_key, max_key);
+        }
     }
-    shared
+    Some(MechanismInfo { min_key, max_key, ..info })
+}
+
+/// The keys that may be the smallest or the largest for a mechanism, with their sizes in its unit (PKCS#11 v3.2, 6).
+fn bounding_keys(row: &SupportedMechanism) -> Vec<(KeyAlgorithm, u64)> {
+    if row.key_type == CKK_RSA {
+        let rsa = |bits| Some((KeyAlgorithm::of_rsa(bits)?, bits));
+        return [1024, 2048, 3072, 4096, 8192].into_iter().filter_map(rsa).collect();
+    }
+    let unit = if row.number == CKM_GENERIC_SECRET_KEY_GEN { 8 } else { 1 };
+    let secret = |bytes| Some((KeyAlgorithm::of_secret(row.key_type, bytes)?, bytes * unit));
+    let secrets = [1, 8, 14, 16, 24, 32, 1024, SECRET_MAX_BYTES as u64].into_iter().filter_map(secret);
+    let pairs = KeyAlgorithm::supported().filter(|key| key.is_pair() && row.takes(key.key_type()));
+    let size = |key: KeyAlgorithm| match (key, key.parameter_set()) {
+        (_, Some(set)) => set.public_bytes as u64,
+        (KeyAlgorithm::Ec(curve), _) => (8 * curve.coordinate_bytes() as u64).min(521),
+        _ if key.point_bytes() == Some(32) => 255,
+        _ => 448,
+    };
+    secrets.chain(pairs.map(|key| (key, size(key)))).collect()
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
     use cryptoki_sys::{CKF_SIGN, CKM_ECDSA, CKM_ECDSA_SHA256, CKM_MD5_HMAC};
-    use keyraft_core::domain::{Residency, TokenIdentity};
+    use keyraft_core::domain::{Residency, TokenIdentity, WrapAlgorithm};
+
+    const FIRST: KeyRules<'_> =
+        KeyRules { level: FeatureLevel::FIRST, weak_keys: WeakKeys::Refuse, by_value: &|_| false };
 
     fn info(number: u64, min_key: u64, max_key: u64, flags: u64) -> MechanismInfo {
         MechanismInfo { number, min_key, max_key, flags }
@@ -100,8 +161,8 @@ pub(crate) mod tests {
         let [md5, ecdsa, hashed] =
             [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
         let members = [token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false)];
-        assert_eq!(offered(members.iter(), FeatureLevel::FIRST), [md5, ecdsa, hashed]);
-        assert_eq!(offered(members[..1].iter(), FeatureLevel::FIRST), [ecdsa]);
+        assert_eq!(offered(&members.each_ref(), &FIRST), [md5, ecdsa, hashed]);
+        assert_eq!(offered(&[&members[0]], &FIRST), [ecdsa]);
     }
 
     #[test]
@@ -121,11 +182,19 @@ pub(crate) mod tests {
             info(0x291, 0, 0, CKF_SIGN),
             info(0x8000_0001, 0, 0, 0x8_0000),
         ];
-        let found = offered([token(&one, false), token(&two, false)].iter(), FeatureLevel::FIRST);
+        let mut tokens = [token(&one, false), token(&two, false)];
         let [rsa, ecdsa] = [info(1, 512, 8192, CKF_SIGN | 0x100), one[4]];
-        assert_eq!(found, [info(0, 2048, 4096, 0x1_0000), rsa, ecdsa]);
-        assert_eq!(offered([].iter(), FeatureLevel::FIRST), []);
-        assert_eq!(with_weak_keys(found), [info(0, 1024, 4096, 0x1_0000), rsa, ecdsa]);
+        assert_eq!(offered(&tokens.each_ref(), &FIRST), [rsa, ecdsa], "no key can be generated");
+        assert_eq!(offered(&[], &FIRST), []);
+
+        tokens[0].wrap_formats.insert(WrapAlgorithm::Rfc5649);
+        tokens[0].supported_key_types = [1024, 2048, 4096].map(|bits| KeyAlgorithm::Rsa { bits }).into();
+        for (weak_keys, smallest) in [(WeakKeys::Refuse, 2048), (WeakKeys::Allow, 1024)] {
+            assert_eq!(
+                offered(&tokens.each_ref(), &KeyRules { weak_keys, ..FIRST }),
+                [info(0, smallest, 4096, 0x1_0000), MechanismInfo { min_key: 1024, ..rsa }, ecdsa]
+            );
+        }
     }
 
     #[test]
@@ -134,8 +203,8 @@ pub(crate) mod tests {
             [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
         let (mut weak, mut strong) = (token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false));
         strong.record_parameters(&[], false);
-        assert_eq!(accepted_by_all(&[&weak, &strong], FeatureLevel::FIRST), [md5, ecdsa]);
+        assert_eq!(accepted_by_all(&[&weak, &strong], &FIRST), [md5, ecdsa]);
         weak.record_parameters(&[], false);
-        assert_eq!(accepted_by_all(&[&weak, &strong], FeatureLevel::FIRST), [md5, ecdsa, hashed]);
+        assert_eq!(accepted_by_all(&[&weak, &strong], &FIRST), [md5, ecdsa, hashed]);
     }
 }

@@ -3,9 +3,10 @@
 use super::key_owner;
 use super::object_flags::ObjectFlags;
 use cryptoki_sys::{
-    CKR_ACTION_PROHIBITED, CKR_KEY_FUNCTION_NOT_PERMITTED, CKR_KEY_HANDLE_INVALID, CKR_KEY_NOT_WRAPPABLE,
-    CKR_KEY_TYPE_INCONSISTENT, CKR_KEY_UNEXTRACTABLE, CKR_MECHANISM_INVALID,
-    CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN, CKR_WRAPPING_KEY_HANDLE_INVALID,
+    CKM_RSA_AES_KEY_WRAP, CKR_ACTION_PROHIBITED, CKR_KEY_FUNCTION_NOT_PERMITTED, CKR_KEY_HANDLE_INVALID,
+    CKR_KEY_NOT_WRAPPABLE, CKR_KEY_TYPE_INCONSISTENT, CKR_KEY_UNEXTRACTABLE, CKR_MECHANISM_INVALID,
+    CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT, CKR_USER_NOT_LOGGED_IN,
+    CKR_WRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_TYPE_INCONSISTENT,
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, Mechanism, MechanismError,
@@ -136,7 +137,12 @@ pub fn may_use(
     };
     if !supported.takes(algorithm.key_type()) {
         let text = format!("{} does not take a key of type {algorithm}", supported.name);
-        return Err(ApiError::pkcs11(CKR_KEY_TYPE_INCONSISTENT, text));
+        let code = match usage {
+            KeyUsage::Wrap => CKR_WRAPPING_KEY_TYPE_INCONSISTENT,
+            KeyUsage::Unwrap => CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT,
+            _ => CKR_KEY_TYPE_INCONSISTENT,
+        };
+        return Err(ApiError::pkcs11(code, text));
     }
     if !traits.flags.is_set(usage.flag()) {
         let text = format!("the key does not have {}", usage.flag());
@@ -177,6 +183,14 @@ pub fn may_wrap(
     }
     if key.flag(A::WRAP_WITH_TRUSTED) && !wrapping.flag(A::TRUSTED) {
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, "only a trusted key may wrap this one"));
+    }
+    // Users of the private key could unwrap the temporary AES key by OAEP, and with that key escape the private key's
+    // CKA_UNWRAP_TEMPLATE. The private key of an imported public key, such as a cloud's, is elsewhere.
+    let may_escape = mechanism == CKM_RSA_AES_KEY_WRAP && wrapping.flag(A::LOCAL);
+    if may_escape && key.flag(A::WRAP_WITH_TRUSTED) && wrapping.bytes(A::ALLOWED_MECHANISMS).is_empty() {
+        let text = "a trusted key that the group has generated wraps this key by CKM_RSA_AES_KEY_WRAP only if its \
+                    CKA_ALLOWED_MECHANISMS names that mechanism. Allow its private key no other one";
+        return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, text));
     }
     if let Some(V::Template(required)) = wrapping.attributes.get(&A::WRAP_TEMPLATE) {
         let class = V::Number(key.class.number());

@@ -10,7 +10,7 @@ use super::tag::Tag;
 use super::template::Template;
 use super::token_state::TokenInner;
 use super::{Inventory, Result, TokenError, UsedKey, trim};
-use cryptoki_sys::{CKF_WRAP, CKM_AES_GCM, CKR_SIGNATURE_INVALID};
+use cryptoki_sys::*;
 use keyraft_core::domain::input_lengths::{data_max_bytes, fits_counter};
 use keyraft_core::domain::{
     AttributeType as A, CKM_KEYRAFT_AES_GCM, Mechanism, MechanismError, Parameters, UseKind,
@@ -19,6 +19,8 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
+
+const PLAIN_EDDSA: Parameters = Parameters::Eddsa { prehash: false, context: Vec::new() };
 
 impl TokenInner {
     /// One operation with a key.
@@ -41,6 +43,11 @@ impl TokenInner {
             (CKM_KEYRAFT_AES_GCM, _) if !self.state.profile.generates_ivs() => {
                 return Err(MechanismError::NotSupported(mechanism.number).into());
             }
+            (CKM_EDDSA, _) if self.state.profile.is_softhsm() && !is_plain_eddsa(mechanism) => {
+                let text =
+                    "SoftHSM would ignore the context and phFlag of EdDSA, which the embedded token has";
+                return Err(TokenError::Lacks(CKR_MECHANISM_PARAM_INVALID, text.into()));
+            }
             _ => {}
         }
         if is_slow_signature(kind, mechanism) && self.state.profile.is_embedded() {
@@ -52,24 +59,21 @@ impl TokenInner {
         }
         let widened = with_wide_counter(kind, mechanism, data).filter(|_| self.state.profile.is_embedded());
         let mechanism = widened.as_ref().unwrap_or(mechanism);
-        self.with_keys([key], |[handle]| {
-            check_modulus_length(session, mechanism, handle)?;
-            operate(session, handle, kind, mechanism, data)
-        })
-    }
-
-    /// C_WrapKey.
-    pub fn wrap_key(
-        &self,
-        session: &Session,
-        mechanism: &Mechanism,
-        wrapping: &UsedKey,
-        key: &UsedKey,
-    ) -> Result<Vec<u8>> {
-        check_mechanism(&self.state.profile, mechanism, CKF_WRAP, &[])?;
-        self.with_keys([wrapping, key], |[wrapping, key]| {
-            check_modulus_length(session, mechanism, wrapping)?;
-            Ok(session.wrap(mechanism, wrapping, key)?)
+        self.with_cause_of_error(session, |session| {
+            self.with_keys([key], |[handle]| {
+                check_modulus_length(session, mechanism, handle)?;
+                check_raw_rsa(session, kind, mechanism, handle, data)?;
+                let run = |mechanism: &Mechanism| operate(session, handle, kind, mechanism, data);
+                match with_rfc5649(session, mechanism, kind.function(), run) {
+                    // Ed448 needs the parameter that would turn Ed25519 into Ed25519ctx.
+                    Err(TokenError::Call { code: CKR_MECHANISM_PARAM_INVALID, .. })
+                        if *mechanism == Mechanism::plain(CKM_EDDSA) =>
+                    {
+                        run(&Mechanism { number: CKM_EDDSA, parameters: PLAIN_EDDSA })
+                    }
+                    result => result,
+                }
+            })
         })
     }
 
@@ -134,6 +138,54 @@ impl TokenInner {
         inventory.other_groups = others.into_iter().collect();
         inventory.ours.sort_unstable();
         Ok(inventory)
+    }
+}
+
+fn is_plain_eddsa(mechanism: &Mechanism) -> bool {
+    [Parameters::None, PLAIN_EDDSA].contains(&mechanism.parameters)
+}
+
+/// Calls a function (CKF_) with the token's own number for RFC 5649, if the mechanism is one of its names. On some
+/// tokens, such as NSS, a name means another format. What applications have wrapped in that format is still read.
+pub(super) fn with_rfc5649<T>(
+    session: &Session,
+    mechanism: &Mechanism,
+    function: u64,
+    call: impl Fn(&Mechanism) -> Result<T>,
+) -> Result<T> {
+    if !mechanism.is_rfc5649() {
+        return call(mechanism);
+    }
+    let own = Mechanism { number: session.rfc5649().number, parameters: mechanism.parameters.clone() };
+    match call(&own) {
+        Err(error) if own != *mechanism && matches!(function, CKF_UNWRAP | CKF_DECRYPT) => {
+            call(mechanism).map_err(|_| error)
+        }
+        result => result,
+    }
+}
+
+/// Refuses data for raw RSA that is not below the modulus, which tokens report as their own failure.
+fn check_raw_rsa(
+    session: &Session,
+    kind: &UseKind,
+    mechanism: &Mechanism,
+    key: Handle,
+    data: &[u8],
+) -> Result<()> {
+    if mechanism.number != CKM_RSA_X_509
+        || !matches!(kind, UseKind::Sign | UseKind::SignRecover | UseKind::Encrypt)
+    {
+        return Ok(());
+    }
+    match session.read(key, A::MODULUS) {
+        Ok(modulus) if (trim(data).len(), trim(data)) >= (trim(&modulus).len(), trim(&modulus)) => {
+            Err(TokenError::InvalidData(
+                CKR_DATA_INVALID,
+                "the data, as a number, is not below the key's modulus",
+            ))
+        }
+        _ => Ok(()),
     }
 }
 

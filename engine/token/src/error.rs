@@ -147,6 +147,15 @@ pub enum TokenError {
     /// The mechanism is not supported, or its parameter is invalid.
     #[error(transparent)]
     Mechanism(#[from] MechanismError),
+    /// No token accepts this input. Contains the CKR_ constant.
+    #[error("{1}")]
+    InvalidData(u64, &'static str),
+    /// The token works, and refuses this input without saying why. Contains the CKR_ constant for a wrong one.
+    #[error("{1}")]
+    RefusedData(u64, &'static str),
+    /// Another kind of token may be able to do this. Contains the CKR_ constant in case that none is.
+    #[error("{1}")]
+    Lacks(u64, String),
     /// Secret keys of this type cannot have this length.
     #[error("a secret key of this type cannot have {0} bytes")]
     KeyLength(u64),
@@ -312,11 +321,11 @@ impl TokenError {
                 TokenErrorCause::Caller(CKR_ATTRIBUTE_VALUE_INVALID)
             }
             Self::KeyLength(_) => TokenErrorCause::Caller(CKR_KEY_SIZE_RANGE),
-            Self::Mechanism(MechanismError::BadParameter(_)) | Self::GeneratesIvs => {
-                TokenErrorCause::Caller(CKR_MECHANISM_PARAM_INVALID)
+            Self::GeneratesIvs => TokenErrorCause::Caller(CKR_MECHANISM_PARAM_INVALID),
+            Self::Mechanism(error) => TokenErrorCause::Caller(error.code()),
+            Self::InvalidData(code, _) | Self::RefusedData(code, _) | Self::Lacks(code, _) => {
+                TokenErrorCause::Caller(*code)
             }
-            Self::Mechanism(MechanismError::KeyTooSmall) => TokenErrorCause::Caller(CKR_KEY_SIZE_RANGE),
-            Self::Mechanism(_) => TokenErrorCause::Caller(CKR_MECHANISM_INVALID),
             Self::UnsupportedReason { .. }
             | Self::NotApproved(_)
             | Self::NotExported(_)

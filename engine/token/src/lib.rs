@@ -10,6 +10,7 @@ mod cloning; // wraps and unwraps keys without an SMK
 mod cloning_key; // the key with which the token agrees on keys
 mod creation; // creates tokens, and sets their PINs
 mod crypto_ops; // operations with keys
+mod derivation; // C_DeriveKey for applications
 mod dialect; // the form in which a token wants its calls
 #[cfg(feature = "embedded")]
 mod embedded; // kryoptic's slots
@@ -24,6 +25,7 @@ mod key_check; // verifies keys by using them
 mod key_import; // keys that applications unwrap or derive
 mod key_list; // the list of the group's keys
 mod key_release; // reads the value of a key that an operator releases
+mod key_transport; // C_WrapKey and C_UnwrapKey for applications
 mod key_uri; // PKCS#11 URIs
 mod key_wrap; // creates and wraps keys
 mod keys; // the group's keys in the token
@@ -61,6 +63,7 @@ mod token_info; // what a token says about itself
 mod token_state; // the state of an open token
 mod watchdog; // detects calls that hang
 mod worker_pool; // the threads that call the token
+mod wrong_data; // tells wrong data from a failing device
 
 #[cfg(not(feature = "test-hooks"))]
 use ffi as backend;

@@ -118,7 +118,14 @@ pub(super) unsafe fn encryption_mechanism(
 /// `raw` is NULL or points to a mechanism.
 pub(super) unsafe fn bare_mechanism(raw: *const CK_MECHANISM) -> Result<Option<Mechanism>> {
     // SAFETY: by this function's contract.
-    Ok(unsafe { optional(raw)? }.map(|raw| Mechanism::plain(raw.mechanism)))
+    let Some(raw) = (unsafe { optional(raw)? }) else { return Ok(None) };
+    // Some programs pass a parameter of GCM here too.
+    let lengths = [0, size_of::<CK_GCM_MESSAGE_PARAMS>(), size_of::<CK_GCM_PARAMS>()];
+    if raw.mechanism == CKM_AES_GCM && !lengths.iter().any(|length| *length as CK_ULONG == raw.ulParameterLen)
+    {
+        return Err(Rv(CKR_MECHANISM_PARAM_INVALID));
+    }
+    Ok(Some(Mechanism::plain(raw.mechanism)))
 }
 
 /// # Safety

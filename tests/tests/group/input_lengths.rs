@@ -64,7 +64,9 @@ fn mechanism(row: &SupportedMechanism, bytes: usize) -> Mechanism {
         Shape::MacLength(max) => Parameters::Number(max - 1),
         Shape::Pss => Parameters::Pss { hash, mgf, salt_bytes: 20 },
         Shape::Oaep => Parameters::Oaep { hash: CKM_SHA_1, mgf: CKG_MGF1_SHA1, label },
-        Shape::RsaAesWrap => Parameters::RsaAesWrap { aes_bits: 256, hash, mgf, label },
+        Shape::RsaAesWrap => {
+            Parameters::RsaAesWrap { aes_bits: 256, hash: CKM_SHA_1, mgf: CKG_MGF1_SHA1, label }
+        }
         Shape::Gcm => Parameters::Gcm { iv: vec![2; 12], aad: vec![3; 5], tag_bits: 128 },
         Shape::Ccm => {
             Parameters::Ccm { data_bytes: bytes as u64, nonce: vec![2; 12], aad: label, mac_bytes: 16 }
@@ -300,10 +302,6 @@ impl Sweep {
         let mut accepted = 0;
         for (bytes, mechanism) in mechanisms {
             for value_len in [16, 32, 72, SECRET_MAX_BYTES + 1] {
-                // kryoptic derives only keys that are as long as the encrypted data.
-                if row.key_type == CKK_AES && bytes.is_multiple_of(16) && value_len < bytes {
-                    continue;
-                }
                 let mut template = if row.number == CKM_HKDF_DATA { Attributes::new() } else { readable() };
                 template.insert(A::VALUE_LEN, V::Number(value_len as u64));
                 let (mechanism, base) = (mechanism.clone(), KeyRef::Object(key.private));
@@ -382,8 +380,10 @@ async fn sweep_all_mechanisms(kind: TokenKind) {
     }
     let mut swept = 0;
     for offered in &info.mechanisms {
-        // The module computes digests itself.
-        let Some(row) = SupportedMechanism::find(offered.number) else { continue };
+        // The module computes digests itself, and mechanisms.rs tries the generators.
+        let Some(row) = SupportedMechanism::find(offered.number).filter(|row| !row.is_generator()) else {
+            continue;
+        };
         let key = keys[&row.key_type];
         for function in [CKF_SIGN, CKF_SIGN_RECOVER, CKF_ENCRYPT, CKF_WRAP, CKF_DERIVE, CKF_DECAPSULATE] {
             let accepted = match function & offered.flags {

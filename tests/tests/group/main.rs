@@ -27,6 +27,7 @@ mod load_balancer; // HAProxy in front of the members
 mod long_running; // applications that run for months
 mod lost; // lost tokens and data directories
 mod management; // host configurations, operators and `settings push`
+mod mechanisms; // advertised flags, wrapping, and the codes for wrong data
 mod member_list; // applications that use the members that the group lists
 mod members; // removed members
 mod migrate; // data directories of commit b75852a

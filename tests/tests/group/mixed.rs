@@ -258,7 +258,12 @@ async fn join_of_softhsm_takes_no_mechanism_or_parameter_away() {
     group.start(1).await;
     group.wait_in_sync().await;
     group.members[1].id = group.status(1).await.answered_by;
+    // Post-quantum keys now need this option.
+    group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
+    group.wait_applied().await;
     let after = mechanisms(&group.members[1]).await;
+    group.json(0, &["option", "set", "allow_inmemory_import", "false"]).await;
+    group.wait_applied().await;
     for old in before {
         let new = after.iter().find(|new| new.number == old.number).expect("is still offered");
         assert!(

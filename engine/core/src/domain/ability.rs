@@ -4,6 +4,7 @@ use super::key_types::KeyAlgorithm;
 use super::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
 use super::mechanism_table::SupportedMechanism;
 use super::member::TokenCapabilities;
+use super::object::WrapAlgorithm;
 use crate::limits::TOKEN_MECHANISMS_MAX;
 use cryptoki_sys::*;
 use derive_more::Display;
@@ -91,10 +92,8 @@ pub fn members_by_ability<'a, M: Clone>(
 impl TokenCapabilities {
     /// Everything that this token can do for applications. To compare members, use [`members_by_ability`].
     pub fn abilities(&self) -> BTreeSet<Ability> {
-        let rows = self.mechanisms.iter().filter_map(|info| {
-            let uses = info.flags & !(CKF_GENERATE | CKF_GENERATE_KEY_PAIR);
-            SupportedMechanism::find(info.number)
-                .filter(|row| row.functions & uses != 0 && row.number != CKM_KEYRAFT_AES_GCM)
+        let rows = SupportedMechanism::all().filter(|row| {
+            !row.is_generator() && row.number != CKM_KEYRAFT_AES_GCM && self.lists(row.number, row.functions)
         });
         let mut all: BTreeSet<_> = rows.map(|row| Ability::Mechanism(row.name)).collect();
         let creates = |key: &KeyAlgorithm| self.generates(*key) && self.supports(*key, true).is_ok();
@@ -115,7 +114,11 @@ impl TokenCapabilities {
         if !self.lists(mechanism.number, function) {
             return SupportedMechanism::find(mechanism.number).map(|row| Ability::Mechanism(row.name));
         }
-        let Parameters::Oaep { hash, mgf, label } = &mechanism.parameters else { return None };
+        let (Parameters::Oaep { hash, mgf, label } | Parameters::RsaAesWrap { hash, mgf, label, .. }) =
+            &mechanism.parameters
+        else {
+            return None;
+        };
         let known = OaepFeature::HASHES.into_iter().find(|(_, number, _)| number == hash);
         let needed = [
             known.map(|(feature, ..)| feature),
@@ -130,9 +133,33 @@ impl TokenCapabilities {
         self.mechanisms.binary_search_by_key(&number, |info| info.number).ok().map(|at| self.mechanisms[at])
     }
 
-    /// True if it lists a mechanism for a function (CKF_).
+    /// The same, including what its member makes of other mechanisms. These are not announced, so that equal tokens do
+    /// not differ during an upgrade.
+    pub fn provided(&self, number: u64) -> Option<MechanismInfo> {
+        const WRAPS: u64 = CKF_WRAP | CKF_UNWRAP;
+        let has_rfc5649 = || self.wrap_formats.contains(&WrapAlgorithm::Rfc5649);
+        match number {
+            CKM_AES_KEY_WRAP_PAD | CKM_AES_KEY_WRAP_KWP if has_rfc5649() => {
+                let listed = self.mechanism(CKM_AES_KEY_WRAP_KWP).or(self.mechanism(CKM_AES_KEY_WRAP_PAD));
+                let flags = listed.map_or(0, |info| info.flags) | WRAPS;
+                Some(MechanismInfo { number, min_key: 16, max_key: 32, flags })
+            }
+            CKM_RSA_AES_KEY_WRAP if has_rfc5649() => {
+                let oaep = self.mechanism(CKM_RSA_PKCS_OAEP)?;
+                Some(MechanismInfo { number, flags: oaep.flags & (WRAPS | CKF_HW), ..oaep })
+            }
+            _ => self.mechanism(number),
+        }
+    }
+
+    /// True if its member provides a mechanism for a function (CKF_).
     pub fn lists(&self, number: u64, function: u64) -> bool {
-        self.mechanism(number).is_some_and(|info| info.flags & function != 0)
+        self.provided(number).is_some_and(|info| info.flags & function != 0)
+    }
+
+    /// True for SoftHSM, some of whose limits no call reports.
+    pub fn is_softhsm(&self) -> bool {
+        self.identity.manufacturer.starts_with("SoftHSM")
     }
 
     /// False for a member of an older release.
@@ -176,7 +203,7 @@ impl TokenCapabilities {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::{Curve, Residency, TokenIdentity, WrapAlgorithm};
+    use crate::domain::{Curve, Residency, TokenIdentity};
 
     /// It only imports EC keys, and has not tested its parameters.
     fn untested() -> TokenCapabilities {

@@ -1,6 +1,6 @@
 //! Mechanisms with their parameters, as defined by PKCS#11.
 
-use cryptoki_sys::{CKM_AES_GCM, CKM_VENDOR_DEFINED};
+use cryptoki_sys::{CKM_AES_GCM, CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_VENDOR_DEFINED};
 use serde::{Deserialize, Serialize};
 
 /// Encryption by CKM_AES_GCM with an IV that the token generates. The parameter has a zeroed IV, and the output begins
@@ -171,6 +171,12 @@ impl Mechanism {
     /// True for the parameter of GCM that asks some tokens to generate an IV.
     pub fn has_zeroed_iv(&self) -> bool {
         matches!(&self.parameters, Parameters::Gcm { iv, .. } if *iv == [0; GENERATED_IV_BYTES])
+    }
+
+    /// True for AES key wrap with padding under either name. A longer IV belongs to a token's own format.
+    pub fn is_rfc5649(&self) -> bool {
+        matches!(self.number, CKM_AES_KEY_WRAP_PAD | CKM_AES_KEY_WRAP_KWP)
+            && !matches!(&self.parameters, Parameters::Bytes(iv) if iv.len() > 4)
     }
 
     /// The CKM_ constant by which tokens and CKA_ALLOWED_MECHANISMS know a mechanism.

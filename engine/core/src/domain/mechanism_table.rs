@@ -272,6 +272,11 @@ impl SupportedMechanism {
         TABLE.binary_search_by_key(&number, |row| row.number).ok().map(|at| &TABLE[at])
     }
 
+    /// All entries, by number.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        TABLE.iter()
+    }
+
     /// The entry with the name of a CKM_ constant.
     pub fn named(name: &str) -> Option<&'static Self> {
         TABLE.iter().find(|row| row.name == name)

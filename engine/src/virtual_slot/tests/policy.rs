@@ -144,3 +144,17 @@ fn kmip_attributes_can_only_be_extended() {
     };
     assert_eq!([set(&[1, 2, 3]), set(&[1, 3]), set(&[])], [true, false, false]);
 }
+
+#[test]
+fn trusted_pair_of_the_group_has_to_name_rsa_aes_key_wrap() {
+    let (trusted, local) = ((A::TRUSTED, V::Bool(true)), (A::LOCAL, V::Bool(true)));
+    let named = (A::ALLOWED_MECHANISMS, V::Bytes(CKM_RSA_AES_KEY_WRAP.to_le_bytes().into()));
+    let attributes = [trusted, local, named];
+    let key = secret(&[(A::EXTRACTABLE, V::Bool(true)), (A::WRAP_WITH_TRUSTED, V::Bool(true))]);
+    let wraps = |count: usize| {
+        let (class, algorithm) = (ObjectClass::PublicKey, Some(KeyAlgorithm::Rsa { bits: 2048 }));
+        let public = AttributeRecord { class, algorithm, ..secret(&attributes[..count]) };
+        may_wrap(&public, &key, CKM_RSA_AES_KEY_WRAP, USER).is_ok()
+    };
+    assert_eq!([0, 1, 2, 3].map(wraps), [false, true, false, true]);
+}

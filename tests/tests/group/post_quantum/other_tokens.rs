@@ -28,10 +28,11 @@ async fn softhsm_joins_only_without_such_keys_and_new_ones_need_two_options() {
     group.wait_in_sync().await;
     let cannot = group.status(0).await.members.swap_remove(1).cannot;
     assert_eq!(cannot.iter().filter(|(kind, _)| kind.is_post_quantum()).count(), 18, "{cannot:?}");
-    assert_eq!(count_offered_types(&group.members[0]).await, 18);
+    assert_eq!(count_offered_types(&group.members[0]).await, 0, "no such key can be made now");
 
     check_refused(&group, "allow_inmemory_import true").await;
     group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
+    assert_eq!(count_offered_types(&group.members[0]).await, 18);
     check_refused(&group, "partial_keys allow").await;
     group.json(0, &["option", "set", "partial_keys", "allow"]).await;
     let partial = create_at(&group.members[1].socket, "partial", ML_DSA).await.expect("is allowed now");
