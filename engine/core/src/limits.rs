@@ -34,6 +34,14 @@ pub const MEMBER_KEY_TYPES_MAX: usize = 64;
 pub const TOKEN_MECHANISMS_MAX: usize = 1024;
 /// Objects that one request may create (a key pair is two).
 pub const OBJECTS_PER_REQUEST_MAX: usize = 2;
+/// Objects that a batch creates together, such as those of one imported file. Their ids come from one block.
+pub const OBJECTS_PER_BATCH_MAX: usize = ID_BLOCK_COUNT as usize;
+/// Labels, ids and contents in the condition of a batch.
+pub const CONDITION_VALUES_MAX: usize = 8 * OBJECTS_PER_BATCH_MAX;
+/// How often a caller searches again because another one has just created an object with its names.
+pub const CONDITION_TRIES: usize = 32;
+/// Certificates that an import reads to find those of its key which lack CKA_PUBLIC_KEY_INFO.
+pub const IMPORT_CERTIFICATES_READ_MAX: usize = 1000;
 /// Objects that one log entry may finalize.
 pub const FINALIZATIONS_PER_ENTRY_MAX: usize = 256;
 /// Clients whose results the request table keeps.

@@ -24,8 +24,8 @@ use keyraft_client::domain::{
 };
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::objects::{NewObject, ObjectRow, Purpose, ecdsa};
-use keyraft_client::protocol::SecretBytes;
-use keyraft_client::{Sockets, run_blocking};
+use keyraft_client::protocol::{Condition, FailureKind, SecretBytes};
+use keyraft_client::{Sockets, limits, run_blocking};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -116,7 +116,10 @@ impl Group {
     /// # Errors
     /// There is none, or there are several.
     pub fn find(&self, label: &str) -> Result<Key, Error> {
-        let mut found = self.with_label(label)?;
+        Self::only_key(label, self.with_label(label)?)
+    }
+
+    fn only_key(label: &str, mut found: Vec<Key>) -> Result<Key, Error> {
         match (found.pop(), found.is_empty()) {
             (Some(key), true) => Ok(key),
             (Some(_), false) => Err(Error::Ambiguous(label.into())),
@@ -130,12 +133,34 @@ impl Group {
     /// # Errors
     /// There are several keys with this label, or see [`Error`].
     pub fn find_or_generate(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
-        match self.find(label) {
-            Err(Error::NotFound(_)) => {}
-            found => return found,
+        let spec = spec.label(label);
+        let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
+        let new = [(NewObject::Generated(spec.key_type), spec.attributes.clone())];
+        for _ in 0..limits::CONDITION_TRIES {
+            let (rows, _) = run_blocking(self.0.objects()?.list(&template, usize::MAX))?;
+            let except = rows.iter().map(|row| row.object).collect();
+            match Self::only_key(label, self.keys_of(rows)) {
+                Err(Error::NotFound(_)) => {}
+                found => return found,
+            }
+            let condition = Condition { unused: [(AttributeType::LABEL, label.into())].into(), except };
+            let objects = if spec.is_protected { self.0.protecting()? } else { self.0.objects()? };
+            match run_blocking(objects.create_together(&new, &condition)) {
+                Ok(Some(rows)) => return Self::only_key(label, self.keys_of(rows)),
+                Ok(None) => {}
+                Err(failure) if failure.kind == FailureKind::Unsupported => {
+                    return self.generate_and_keep_first(label, spec);
+                }
+                Err(failure) => return Err(failure.into()),
+            }
         }
+        Err(Error::Refused(format!("other programs keep changing the objects with the label '{label}'")))
+    }
+
+    /// For groups below feature level 5, which check no conditions.
+    fn generate_and_keep_first(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
         let is_protected = spec.is_protected;
-        let own = self.generate(spec.label(label))?;
+        let own = self.generate(spec)?;
         let first = self.with_label(label)?.into_iter().min_by_key(|key| key.data.object);
         match first {
             Some(first) if first.data.object != own.data.object => {

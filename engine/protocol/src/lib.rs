@@ -45,7 +45,7 @@ pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, GroupStatus, MemberStatus, ObjectRow,
 };
 pub use coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
-pub use create::{CreateMethod, Persistence};
+pub use create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
 pub use failure::{ApiError, ApiResult, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};

@@ -10,7 +10,7 @@ use super::join::DomainChange;
 use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::ManagementRequest;
-use super::{KeyManagement, Persistence, SlotName, SlotRequest};
+use super::{CreateMethod, KeyManagement, Persistence, SlotName, SlotRequest};
 use keyraft_core::domain::{
     FeatureLevel, ForeignObject, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
 };
@@ -275,6 +275,9 @@ fn key_adoption_row(step: &KeyAdoptionRequest) -> RequestInfo {
 }
 
 fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
+    if matches!(request, SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Batch(_))) {
+        return row(Route::Here, request.in_doubt()).since(FeatureLevel::FIFTH);
+    }
     let has_partitions = matches!(slot, SlotName::Partition(_))
         || matches!(
             request,

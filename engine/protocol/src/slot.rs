@@ -349,6 +349,7 @@ impl SlotRequest {
                 | CreateMethod::Derive { mechanism, .. }
                 | CreateMethod::Encapsulate { mechanism, .. }
                 | CreateMethod::Decapsulate { mechanism, .. } => Some(mechanism.number),
+                CreateMethod::Batch(batch) => batch.mechanism(),
                 CreateMethod::Create { .. } | CreateMethod::Copy { .. } => None,
             },
             Self::Info
@@ -382,6 +383,7 @@ impl SlotRequest {
                 CreateMethod::Generate { .. }
                 | CreateMethod::GeneratePair { .. }
                 | CreateMethod::Create { .. }
+                | CreateMethod::Batch(_)
                 | CreateMethod::Copy { .. } => None,
             },
             _ => None,

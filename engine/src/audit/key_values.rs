@@ -5,8 +5,7 @@ use crate::virtual_slot::{has_secret_value, key_owner, remove_secret_value};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, ObjectId};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, CallerKind, ClientRequest, CreateMethod, InDoubt, KeyRef, SlotAnswer,
-    SlotRequest,
+    Answer, ApiError, ApiResult, CallerKind, ClientRequest, InDoubt, KeyRef, SlotAnswer, SlotRequest,
 };
 
 /// What a request has to do with the values in its answer.
@@ -43,7 +42,7 @@ impl ValueRequest {
         let purpose = match request {
             SlotRequest::ReadAhead { next, .. } if by_kmip && next.is_empty() => Purpose::Get,
             _ if by_kmip => Purpose::Unused,
-            SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Create { .. }) => Purpose::Import,
+            SlotRequest::Create { by, .. } if by.is_import() => Purpose::Import,
             _ => Purpose::Attributes,
         };
         let object = match request {

@@ -120,6 +120,10 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
     let (Answer::Slot(reply) | Answer::Operator { reply, .. }) = answer else { return };
     if let SlotAnswer::Created(created) = &reply.answer {
         created.iter().for_each(|created| add_key(record, &created.key));
+        if created.is_empty() {
+            record.outcome = Outcome::Refused;
+            record.add_detail("not created: a name is in use");
+        }
     } else if let SlotAnswer::Ticket(ticket) = &reply.answer
         && ticket.pin.is_none()
     {
@@ -155,7 +159,8 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
                 CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => {
                     with_keys(class, "generate", &[])
                 }
-                CreateMethod::Create { .. } => with_keys(class, "create", &[]),
+                CreateMethod::Batch(_) if !by.is_import() => with_keys(class, "generate", &[]),
+                CreateMethod::Create { .. } | CreateMethod::Batch(_) => with_keys(class, "create", &[]),
                 // Later records name only the copy, so this one says which key that is.
                 CreateMethod::Copy { of: of @ KeyRef::Object(_), .. } => {
                     with_keys(Class::Change, "copy", &[of])

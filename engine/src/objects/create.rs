@@ -1,13 +1,16 @@
 //! Creates objects by all functions of PKCS#11. Objects of the group are replicated through the log. Session
 //! objects are encrypted and returned to the module, which keeps them.
 
+use super::batch::PartSource;
 use super::{Destination, Objects, OpenedObject, SlotError, author_of};
 use crate::context::{internal, token_failure};
 use crate::keyring::may_pass_by_value;
 use crate::transport::random_bytes;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
-use crate::virtual_slot::{ObjectFlags, check_usable, inputs, key_owner, template, visible_to_creator};
+use crate::virtual_slot::{
+    ObjectFlags, certificate, check_usable, inputs, key_owner, template, visible_to_creator,
+};
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID,
     CKR_UNWRAPPING_KEY_HANDLE_INVALID,
@@ -46,6 +49,8 @@ pub(crate) enum ObjectSource {
     Delegated(Vec<(Generation, EnvelopeContent)>),
     /// Deleted objects that are restored.
     Kept(Vec<(ContentKey, EnvelopeContent)>),
+    /// Several of the above.
+    Batch(Vec<PartSource>),
 }
 
 impl ObjectSource {
@@ -57,6 +62,7 @@ impl ObjectSource {
             Self::Record { .. }
             | Self::Delegated(_)
             | Self::Kept(_)
+            | Self::Batch(_)
             | Self::Unwrapped { .. }
             | Self::Derived { .. }
             | Self::Encapsulated { .. }
@@ -70,6 +76,9 @@ impl ObjectSource {
             Self::Pair { .. } => 2,
             Self::Delegated(contents) => contents.len() as u64,
             Self::Kept(kept) => kept.len() as u64,
+            Self::Batch(parts) => {
+                parts.iter().map(|part| part.source.count() + u64::from(part.public.is_some())).sum()
+            }
             _ => 1,
         }
     }
@@ -79,6 +88,7 @@ impl ObjectSource {
         match self {
             Self::Record { content, .. } => content.wrapped.is_some(),
             Self::Kept(_) | Self::Delegated(_) => false,
+            Self::Batch(parts) => parts.iter().any(|part| part.source.needs_token()),
             _ => true,
         }
     }
@@ -94,6 +104,7 @@ impl ObjectSource {
                 contents.iter().any(|(_, content)| private(&content.record.attributes))
             }
             Self::Kept(kept) => kept.iter().any(|(_, content)| private(&content.record.attributes)),
+            Self::Batch(parts) => parts.iter().any(|part| part.source.is_private()),
             Self::DerivedData { record, .. } => private(&record.attributes),
             Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. } => {
                 private(&plan.attributes)
@@ -128,8 +139,18 @@ impl Objects {
         let ids = match self.cx.repeated(&context)? {
             Some(state) => self.created(self.wait_finished(change.request, state).await?)?,
             None => {
-                let source = self.cx.run_until(until, Box::pin(self.plan_create(by, caller))).await?;
-                let to = Destination { author: author_of(call), protected: keep == Persistence::Protected };
+                let (source, condition) = match by {
+                    CreateMethod::Batch(batch) => (
+                        self.cx.run_until(until, Box::pin(self.plan_batch(batch, caller))).await?,
+                        (!batch.condition.unused.is_empty()).then(|| (batch.condition.clone(), caller)),
+                    ),
+                    _ => (self.cx.run_until(until, Box::pin(self.plan_create(by, caller))).await?, None),
+                };
+                let to = Destination {
+                    author: author_of(call),
+                    protected: keep == Persistence::Protected,
+                    condition,
+                };
                 let created = match self.check_own_abilities(call) {
                     Ok(()) => self.create_and_replicate(context, &source, &to, until).await,
                     Err(refusal) => Err(refusal),
@@ -156,7 +177,13 @@ impl Objects {
         caller: CallerContext,
     ) -> Result<Vec<CreatedObject>, SlotError> {
         self.check_may_serve(caller)?;
-        let source = self.plan_create(by, caller).await?;
+        let source = match by {
+            // The primary checks the condition.
+            CreateMethod::Batch(batch) if caller.delegated => {
+                Box::pin(self.plan_batch(batch, caller)).await?
+            }
+            _ => self.plan_create(by, caller).await?,
+        };
         let created = self.create_session_objects(caller.partition, &source).await?;
         self.serving.check_lease()?;
         self.check_source_exists(caller.partition, by)?;
@@ -254,17 +281,9 @@ impl Objects {
         by: &CreateMethod,
         caller: CallerContext,
     ) -> Result<ObjectSource, SlotError> {
-        let templates: Vec<&Attributes> = match by {
-            CreateMethod::GeneratePair { public, private, .. } => vec![public, private],
-            CreateMethod::Generate { template, .. }
-            | CreateMethod::Create { template }
-            | CreateMethod::Copy { template, .. }
-            | CreateMethod::Unwrap { template, .. }
-            | CreateMethod::Derive { template, .. }
-            | CreateMethod::Encapsulate { template, .. }
-            | CreateMethod::Decapsulate { template, .. } => vec![template],
-        };
-        templates.into_iter().try_for_each(|template| template::check_trusted(template, caller.role))?;
+        templates_of(by)
+            .into_iter()
+            .try_for_each(|template| template::check_trusted(template, caller.role))?;
         let source = match by {
             CreateMethod::Generate { mechanism, template } => {
                 let plan = template::generate(mechanism.number, template)?;
@@ -279,7 +298,8 @@ impl Objects {
             }
             CreateMethod::Create { template } => match template::create(template)? {
                 ImportedObject::Key(plan, value) => ObjectSource::Value { plan, value },
-                ImportedObject::Plain(record) => {
+                ImportedObject::Plain(mut record) => {
+                    certificate::fill_in_names(&mut record);
                     self.cx.state.read(|state| {
                         let mechanisms = state.members().map(|(_, row)| &row.info.profile.mechanisms[..]);
                         check_usable(&record, mechanisms)
@@ -317,6 +337,10 @@ impl Objects {
             }
             CreateMethod::Decapsulate { mechanism, private, ciphertext, template } => {
                 self.plan_encapsulation(mechanism, private, Some(ciphertext), template, caller).await?
+            }
+            CreateMethod::Batch(_) => {
+                let text = "only token objects of the group can be created together";
+                return Err(ApiError::new(FailureKind::BadRequest, text).into());
             }
         };
         if let ObjectSource::Unwrapped { plan, .. }
@@ -405,6 +429,7 @@ impl Objects {
                 };
                 futures::future::try_join_all(kept.iter().cloned().map(rewrap)).await
             }
+            ObjectSource::Batch(parts) => self.create_parts(parts, generation).await,
             ObjectSource::Delegated(contents) => of_generation(contents, generation),
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {
                 let ImportPlan { class, key_type, attributes, .. } = plan;
@@ -433,6 +458,20 @@ impl Objects {
                 Ok(vec![EnvelopeContent { record, wrapped: None }])
             }
         }
+    }
+}
+
+fn templates_of(by: &CreateMethod) -> Vec<&Attributes> {
+    match by {
+        CreateMethod::GeneratePair { public, private, .. } => vec![public, private],
+        CreateMethod::Generate { template, .. }
+        | CreateMethod::Create { template }
+        | CreateMethod::Copy { template, .. }
+        | CreateMethod::Unwrap { template, .. }
+        | CreateMethod::Derive { template, .. }
+        | CreateMethod::Encapsulate { template, .. }
+        | CreateMethod::Decapsulate { template, .. } => vec![template],
+        CreateMethod::Batch(_) => Vec::new(),
     }
 }
 

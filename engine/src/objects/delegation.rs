@@ -138,9 +138,7 @@ impl Objects {
             return Err(unexpected_answer(by).into());
         };
         let created = match reply.answer {
-            SlotAnswer::Created(created)
-                if (1..=limits::OBJECTS_PER_REQUEST_MAX).contains(&created.len()) =>
-            {
+            SlotAnswer::Created(created) if (1..=limits::OBJECTS_PER_BATCH_MAX).contains(&created.len()) => {
                 created
             }
             SlotAnswer::SendSealed(name) => return Err(SlotError::Unknown(name)),
@@ -184,7 +182,7 @@ impl Objects {
             SlotRequest::Create { keep, by, .. } => {
                 let created = self.slot_create_in_session(by, caller).await?;
                 // A copy under the temporary name would outlive the deletion of the key.
-                for object in created.iter().filter(|_| *keep == Persistence::Replicated) {
+                for object in created.iter().filter(|_| *keep != Persistence::Session) {
                     if let KeyRef::Session { name, .. } = object.key {
                         self.session_objects.lock().forget(name);
                     }

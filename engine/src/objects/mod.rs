@@ -3,6 +3,7 @@
 //! cannot.
 
 mod attributes; // changes and deletes objects
+mod batch; // creates several objects at once
 mod create; // creates objects
 mod crypto_ops; // operations with keys
 mod delegates; // which members get a refused call (pure)
@@ -127,6 +128,9 @@ pub(crate) struct Objects {
     rotation: Arc<Rotation>,
     logins: Arc<Logins>,
     operation_log: Arc<OperationLog>,
+    /// Held from the check of a condition until its objects are in the state.
+    #[new(default)]
+    conditional_creation: tokio::sync::Mutex<()>,
     /// Recently decrypted session objects of applications.
     #[new(default)]
     session_objects: Mutex<DecryptedSessionObjects>,

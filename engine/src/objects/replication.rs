@@ -7,6 +7,7 @@ use crate::context::{failpoints, rejection_failure, unexpected};
 use crate::envelope;
 use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
+use crate::virtual_slot::policy::CallerContext;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
     ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId, PartitionId, RequestId, WeakKeys, fips,
@@ -14,7 +15,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, FailureKind};
+use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, Condition, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
 use keyraft_state::{Author, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
 use std::collections::BTreeMap;
@@ -24,11 +25,13 @@ use std::time::Instant;
 pub(crate) struct Destination {
     pub author: Author,
     pub protected: bool,
+    /// If it does not hold for what this caller can see, no objects are created.
+    pub condition: Option<(Condition, CallerContext)>,
 }
 
 impl Destination {
     pub fn of_operator(partition: PartitionId) -> Self {
-        Self { author: Author::operator(partition), protected: false }
+        Self { author: Author::operator(partition), protected: false, condition: None }
     }
 }
 
@@ -60,7 +63,10 @@ impl Objects {
                 _ => ObjectChange::Create { objects, protected: to.protected },
             };
             let put = self.cx.object_command(context, &to.author, change);
-            let outcome = self.cx.propose(put).await?;
+            let outcome = match &to.condition {
+                Some(condition) => Box::pin(self.propose_if(condition, &context, put, until)).await?,
+                None => self.cx.propose(put).await?,
+            };
             step_ended("commit");
             failpoints::point("create.committed").await;
             match outcome {
@@ -99,9 +105,10 @@ impl Objects {
         let mut created = self.create_on_token(source, generation).await?;
         self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
-        // The type of an unwrapped or derived key is only known now.
-        let excluded = self.check_key_type(key_algorithm(&created))?;
         let sealed = ids.iter().zip(&mut created).map(|(id, content)| {
+            // The type of an unwrapped or derived key is only known now.
+            let record = &content.record;
+            let excluded = self.check_key_type(record.algorithm.filter(|_| record.class.is_resident()))?;
             set_storage_attributes(&mut content.record, true, format!("{:016x}", id.0));
             let name = ContentKey { object: *id, version: FIRST_VERSION, generation };
             self.seal(name, content, &excluded)
@@ -220,14 +227,6 @@ impl Objects {
         self.create_and_replicate(context, &source, &Destination::of_operator(partition), until).await?;
         Ok(Answer::Done)
     }
-}
-
-/// The key type that tokens must support.
-fn key_algorithm(created: &[EnvelopeContent]) -> Option<KeyAlgorithm> {
-    created
-        .iter()
-        .find(|content| content.record.class.is_resident())
-        .and_then(|content| content.record.algorithm)
 }
 
 fn refused_key(member: &str, refusal: &Refusal) -> ApiError {

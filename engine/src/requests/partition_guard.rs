@@ -13,8 +13,8 @@ use keyraft_state::State;
 pub(super) struct Guarded {
     /// None for requests of operators that are no calls to a slot.
     access: Option<PartitionAccess>,
-    /// True if it may reach a member that cannot decode it unless the group has partitions.
-    needs_partitions: bool,
+    /// In a group below this level, it may reach a member that cannot decode it.
+    level: Option<FeatureLevel>,
 }
 
 impl Guarded {
@@ -28,14 +28,15 @@ impl Guarded {
             _ => (None, None),
         };
         // That one is answered by the member that receives it.
-        let needs_partitions = request.info().level >= FeatureLevel::PARTITIONS
-            && !matches!(call, Some(SlotRequest::Partitions));
-        Self { access, needs_partitions }
+        let level = Some(request.info().level).filter(|level| {
+            *level >= FeatureLevel::PARTITIONS && !matches!(call, Some(SlotRequest::Partitions))
+        });
+        Self { access, level }
     }
 
     /// For a call that this member executes itself.
     pub fn of_call(call: &SlotCall) -> Self {
-        Self { access: Some(PartitionAccess::of_call(call)), needs_partitions: false }
+        Self { access: Some(PartitionAccess::of_call(call)), level: None }
     }
 
     fn check_form(&self) -> ApiResult<()> {
@@ -43,8 +44,8 @@ impl Guarded {
     }
 
     fn check(&self, state: &State) -> ApiResult<()> {
-        let (level, needed) = (state.feature_level(), FeatureLevel::PARTITIONS);
-        if self.needs_partitions && level < needed {
+        let level = state.feature_level();
+        if let Some(needed) = self.level.filter(|needed| level < *needed) {
             let text = format!(
                 "this request needs feature level {needed}, and the group is at level {level}: upgrade all members"
             );

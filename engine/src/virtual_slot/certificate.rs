@@ -4,11 +4,13 @@
 use super::value::{number, required_bytes};
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use cryptoki_sys::{CKC_X_509, CKR_ATTRIBUTE_VALUE_INVALID};
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, Attributes, ContentKey, ObjectClass};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, ObjectClass,
+};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_state::{Phase, State};
-use x509_parser::asn1_rs::{Any, FromDer};
+use x509_parser::asn1_rs::{Any, FromDer, Integer, ToDer};
 use x509_parser::certificate::X509CertificateParser;
 use x509_parser::nom::Parser;
 use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
@@ -48,6 +50,57 @@ pub fn check_value(value: &[u8]) -> Result<(), NotACertificate> {
         Ok(())
     } else {
         Err(NotACertificate::Nameless)
+    }
+}
+
+/// What programs search for in a certificate. All but the common name is DER.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fields {
+    /// CKA_SUBJECT.
+    pub subject: Vec<u8>,
+    /// CKA_ISSUER.
+    pub issuer: Vec<u8>,
+    /// CKA_SERIAL_NUMBER.
+    pub serial_number: Vec<u8>,
+    /// The SubjectPublicKeyInfo.
+    pub public_key: Vec<u8>,
+    /// The subject's last common name, or else its last attribute.
+    pub common_name: Option<String>,
+}
+
+impl Fields {
+    /// None if the value is no certificate.
+    pub fn of(value: &[u8]) -> Option<Self> {
+        let (_, certificate) =
+            X509CertificateParser::new().with_deep_parse_extensions(false).parse(value).ok()?;
+        let subject = certificate.subject();
+        let name = subject.iter_common_name().last().or_else(|| subject.iter_attributes().last());
+        Some(Self {
+            subject: subject.as_raw().to_vec(),
+            issuer: certificate.issuer().as_raw().to_vec(),
+            serial_number: Integer::new(certificate.raw_serial()).to_der_vec().ok()?,
+            public_key: certificate.public_key().raw.to_vec(),
+            common_name: name.and_then(|name| name.as_str().ok()).map(str::to_string),
+        })
+    }
+
+    /// The subject, the issuer and the serial number.
+    pub fn names(&self) -> [(A, V); 3] {
+        [(A::SUBJECT, &self.subject), (A::ISSUER, &self.issuer), (A::SERIAL_NUMBER, &self.serial_number)]
+            .map(|(attribute, value)| (attribute, V::Bytes(value.clone())))
+    }
+}
+
+/// Adds the names that a new certificate's template left empty. Without them, NSS does not list it, and Java builds no
+/// chain.
+pub(crate) fn fill_in_names(record: &mut AttributeRecord) {
+    if record.class != ObjectClass::Certificate {
+        return;
+    }
+    for (attribute, value) in Fields::of(record.bytes(A::VALUE)).iter().flat_map(Fields::names) {
+        if record.bytes(attribute).is_empty() {
+            record.attributes.insert(attribute, value);
+        }
     }
 }
 
@@ -136,7 +189,6 @@ pub fn findings(
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use keyraft_core::domain::AttributeValue as V;
     use rcgen::{CertificateParams, CustomExtension, DistinguishedName, Issuer, KeyPair};
 
     /// A certificate with a long serial number, and with a critical extension of its own.

@@ -321,7 +321,7 @@ impl Author {
 pub enum ObjectChange {
     /// See [`Command::CreateObjects`].
     Create {
-        /// One object, or a key pair.
+        /// One object, or a key pair. From feature level 5, also a batch.
         objects: Vec<NewObject>,
         /// True if they are protected.
         protected: bool,

@@ -3,6 +3,7 @@
 use super::apply::Applied;
 use super::{Author, Command, Effects, ObjectChange, PinChange, Rejection, RequestContext, State};
 use keyraft_core::domain::{FeatureLevel, ManagementChange, Release, Role};
+use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
 
 impl State {
     /// The group's feature level.
@@ -72,6 +73,7 @@ impl Command {
     /// command. A new variant, also of a type within a command, gets the level of the next release.
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
+            _ if self.new_objects().len() > OBJECTS_PER_REQUEST_MAX => FeatureLevel::FIFTH,
             Self::AddReadOnlyOperator { .. } | Self::RecordBackup(_) | Self::RecordOrigins(_) => {
                 FeatureLevel::PARTITIONS
             }

@@ -7,10 +7,12 @@ use super::{
     Placement, Refusal, Rejection, RequestContext, RequestState, State,
 };
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{Envelope, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version};
+use keyraft_core::domain::{
+    Envelope, FeatureLevel, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version,
+};
 use keyraft_core::limits::{
-    ENVELOPE_MAX_BYTES, FINALIZATIONS_PER_ENTRY_MAX, ID_BLOCK_COUNT, MEMBERS_MAX, OBJECTS_PER_REQUEST_MAX,
-    RESERVED_IDS_MAX,
+    ENVELOPE_MAX_BYTES, FINALIZATIONS_PER_ENTRY_MAX, ID_BLOCK_COUNT, MEMBERS_MAX, OBJECTS_PER_BATCH_MAX,
+    OBJECTS_PER_REQUEST_MAX, RESERVED_IDS_MAX,
 };
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
@@ -80,7 +82,9 @@ impl State {
     }
 
     fn check_new_objects(&self, request: &RequestContext, objects: &[NewObject]) -> Result<(), Rejection> {
-        check_ids(request, objects.iter().map(|object| object.content.object))?;
+        let has_batches = self.feature_level >= FeatureLevel::FIFTH;
+        let max = if has_batches { OBJECTS_PER_BATCH_MAX } else { OBJECTS_PER_REQUEST_MAX };
+        check_ids(request, objects.iter().map(|object| object.content.object), max)?;
         for NewObject { content, envelope, excluded, .. } in objects {
             if content.version != FIRST_VERSION {
                 return Err(malformed("a new object has version 1"));
@@ -131,7 +135,7 @@ impl State {
         kind: DeletionKind,
         at: UnixMillis,
     ) -> Applied {
-        check_ids(request, ids.iter().copied())?;
+        check_ids(request, ids.iter().copied(), OBJECTS_PER_REQUEST_MAX)?;
         if let Some(missing) = ids.iter().find(|id| self.content_in(author.partition, **id).is_none()) {
             let state = RequestState::Rejected(Rejection::NoSuchObject(*missing));
             return Ok(self.record_result(index, request, state));
@@ -161,7 +165,7 @@ impl State {
         self.check_quotas(author, std::slice::from_ref(&new))?;
         let NewObject { content, class, envelope, owner, .. } = new;
         let id = content.object;
-        check_ids(request, std::iter::once(id))?;
+        check_ids(request, std::iter::once(id), 1)?;
         check_envelope(&envelope)?;
         self.check_writable(content.generation)?;
         self.check_unprotected(author.partition, id)?;
@@ -192,7 +196,7 @@ impl State {
         id: ObjectId,
         version: Version,
     ) -> Applied {
-        check_ids(request, std::iter::once(id))?;
+        check_ids(request, std::iter::once(id), 1)?;
         let active = self.objects.get(&id).filter(|object| object.phase == Phase::Active);
         let current = active.ok_or(Rejection::NoSuchObject(id))?.content.version;
         if current != version {
@@ -321,13 +325,14 @@ pub(super) fn check_envelope(envelope: &Envelope) -> Result<(), Rejection> {
 fn check_ids(
     request: &RequestContext,
     ids: impl ExactSizeIterator<Item = ObjectId>,
+    max: usize,
 ) -> Result<(), Rejection> {
     let count = ids.len();
     let distinct: BTreeSet<_> = ids.collect();
     if request.id.sequence == 0 {
         return Err(malformed("request sequences count from 1"));
     }
-    if count == 0 || count > OBJECTS_PER_REQUEST_MAX || distinct.len() != count {
+    if count == 0 || count > max || distinct.len() != count {
         return Err(malformed("a request names one object or two different ones"));
     }
     Ok(())

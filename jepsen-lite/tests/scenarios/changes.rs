@@ -6,7 +6,8 @@ use keyraft_client::objects::{create_request, created_rows};
 use keyraft_core::domain::{AttributeType, AttributeValue, ObjectId};
 use keyraft_core::limits::ATTEMPT;
 use keyraft_protocol::{
-    Answer, ClientRequest, CompareAndSet, CoverageState, FailureKind, ObjectRow, SlotRequest,
+    Answer, Batch, BatchPart, ClientRequest, CompareAndSet, Condition, CoverageState, CreateMethod,
+    FailureKind, ObjectRow, Persistence, SlotAnswer, SlotRequest,
 };
 
 fn creation(sequence: u64, label: &str) -> ClientRequest {
@@ -90,6 +91,45 @@ fn delete_is_executed_once_wherever_the_primary_fails() {
             let (killed, _) = kill_primary_at(group, point, operator_call(deletion));
             group.assert_keys(&[]);
             restart_and_compare(group, killed, &[]);
+        }
+    });
+}
+
+/// Each caller wants three objects with the same label, unless that is in use.
+#[test]
+fn one_of_two_conditional_batches_is_created_wherever_the_primary_fails() {
+    scenario(3, |group| {
+        let points = ["create.generated", "create.committed", "finalize.before", "finalize.after"];
+        for (point, round) in points.into_iter().zip(0..) {
+            let mut template = labelled(point);
+            template.insert(AttributeType::CLASS, AttributeValue::Number(cryptoki_sys::CKO_DATA));
+            let condition =
+                Condition { unused: [(AttributeType::LABEL, point.into())].into(), ..Condition::default() };
+            let batch = Batch { parts: vec![BatchPart::Create(template); 3], condition };
+            let primary = group.primary(0).expect("is known");
+            group.hold_at(point);
+            let calls = [1, 2].map(|caller| {
+                let mut change = change_id(1);
+                change.request.client.nonce = 2 * round + caller as u64;
+                let by = Box::new(CreateMethod::Batch(batch.clone()));
+                let request = SlotRequest::Create { change, keep: Persistence::Replicated, by };
+                group.spawn(group.socket((primary + caller) % 3).call(operator_call(request)))
+            });
+            group.wait_held_at(point);
+            group.kill(primary);
+            group.release(point);
+            let mut counts = calls.map(|call| {
+                let Answer::Operator { reply, .. } = group.finish(call).expect(point) else {
+                    panic!("{point}")
+                };
+                let SlotAnswer::Created(created) = reply.answer else { panic!("{point}") };
+                created.len()
+            });
+            counts.sort_unstable();
+            assert_eq!(counts, [0, 3], "{point}");
+            group.start(primary);
+            group.wait_in_sync();
+            assert_eq!(group.find(primary, labelled(point)).map(|found| found.len()), Ok(3), "{point}");
         }
     });
 }

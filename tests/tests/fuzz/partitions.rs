@@ -4,15 +4,15 @@ use crate::samples::{GENERATION, MEMBER, OBJECT, content, envelope, golden, requ
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    BackupPoint, Certification, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId, LogIndex,
-    ManagementChange, Name, ObjectClass, ObjectId, PartitionChange, PartitionId, PartitionSettings,
-    Principal, QuotaUsage, RecoveryCopy, Resource, Role,
+    AttributeType, BackupPoint, Certification, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId,
+    LogIndex, ManagementChange, Mechanism, Name, ObjectClass, ObjectId, PartitionChange, PartitionId,
+    PartitionSettings, Principal, QuotaUsage, RecoveryCopy, Resource, Role,
 };
 use keyraft_protocol::{
-    Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, CallTarget, Change,
-    ClientRequest, CreateMethod, DeletedObject, GrantedPartition, KeyManagement, KeyRestoreRequest,
-    LeftOutObject, ManagementRequest, OpenedBackup, OperatorCall, PartitionRow, Persistence, RestoreTarget,
-    SlotAnswer, SlotCall, SlotName, SlotReply, SlotRequest,
+    Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, Batch, BatchPart, CallTarget,
+    Change, ClientRequest, Condition, CreateMethod, DeletedObject, GrantedPartition, KeyManagement,
+    KeyRestoreRequest, LeftOutObject, ManagementRequest, OpenedBackup, OperatorCall, PartitionRow,
+    Persistence, RestoreTarget, SlotAnswer, SlotCall, SlotName, SlotReply, SlotRequest,
 };
 use keyraft_state::{
     Author, Command, CommandResult, DeletionKind, ObjectChange, PartitionRejection, PinChange, PinHash,
@@ -88,7 +88,25 @@ pub fn requests() -> Vec<ClientRequest> {
     }
     let changes = management_changes().map(|what| ManagementRequest::Change { id: change, change: what });
     requests.extend(changes.map(|request| ClientRequest::Management(Box::new(request))));
+    requests.push(ClientRequest::Slot(Box::new(SlotCall::new(batch(change)))));
     requests
+}
+
+/// Needs feature level 5.
+fn batch(change: Change) -> SlotRequest {
+    let parts = vec![
+        BatchPart::Generate(Mechanism::plain(1), template()),
+        BatchPart::GeneratePair { mechanism: Mechanism::plain(1), public: template(), private: template() },
+        BatchPart::Create(template()),
+        BatchPart::CreatePair { public: template(), private: template() },
+    ];
+    let condition =
+        Condition { unused: [(AttributeType::LABEL, b"ca".into())].into(), except: [OBJECT].into() };
+    SlotRequest::Create {
+        change,
+        keep: Persistence::Replicated,
+        by: Box::new(CreateMethod::Batch(Batch { parts, condition })),
+    }
 }
 
 pub fn answers() -> Vec<Answer> {

@@ -1,6 +1,7 @@
 //! Creates, finds, reads, uses and deletes the token objects of a group, with calls to the virtual slot by an
 //! operator or by a user who is logged in. It needs no async runtime: [`SendRequest`] does the waiting.
 
+mod batch; // several objects at once
 pub mod ecdsa; // the formats of ECDSA signatures
 mod encapsulation; // ML-KEM
 mod encryption; // IVs that tokens generate
@@ -27,8 +28,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, CallTarget, Change, ClientRequest, CreatedObject, FailureKind, InDoubt, KeyRef,
-    OperatorCall, Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, CallTarget, Change, ClientRequest, Condition, CreatedObject, FailureKind, InDoubt,
+    KeyRef, OperatorCall, Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::pin::Pin;
 use std::sync::Arc;
@@ -145,6 +146,13 @@ impl<R: SendRequest> ObjectClient<R> {
         object: &NewObject,
         attributes: &Attributes,
     ) -> Result<Vec<ObjectRow>, ApiError> {
+        if matches!(object, NewObject::Key(algorithm, _) if algorithm.is_pair()) {
+            match self.create_together(&[(object.clone(), attributes.clone())], &Condition::default()).await {
+                // A group below feature level 5 needs two requests.
+                Err(failure) if failure.kind == FailureKind::Unsupported => {}
+                created => return created?.ok_or_else(ApiError::unexpected_answer),
+            }
+        }
         let mut rows = self.create_once(object, attributes).await?;
         if let NewObject::Key(algorithm, _) = object
             && algorithm.is_pair()

@@ -7,7 +7,7 @@ use keyraft_core::domain::{
     can_have_usage, usages_of,
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};
-use keyraft_protocol::{ApiError, CreateMethod, FailureKind, SecretBytes};
+use keyraft_protocol::{ApiError, BatchPart, CreateMethod, FailureKind, SecretBytes};
 
 /// The usages that belong together in a key pair: of the private and of the public key.
 const PAIRED_USAGES: [(A, A); 5] = [
@@ -28,6 +28,8 @@ pub enum NewObject {
     Generated(KeyAlgorithm),
     /// A secret key by its value, or a key pair by its private key in PKCS#8.
     Key(KeyAlgorithm, SecretBytes),
+    /// A private key in PKCS#8, whose public key exists already.
+    PrivateKey(KeyAlgorithm, SecretBytes),
     /// A public key by its SubjectPublicKeyInfo.
     PublicKey(KeyAlgorithm, Vec<u8>),
     /// An X.509 certificate in DER.
@@ -41,6 +43,7 @@ impl NewObject {
     pub fn class(&self) -> ObjectClass {
         match self {
             Self::Generated(algorithm) | Self::Key(algorithm, _) => algorithm.resident_class(),
+            Self::PrivateKey(..) => ObjectClass::PrivateKey,
             Self::PublicKey(..) => ObjectClass::PublicKey,
             Self::Certificate(_) => ObjectClass::Certificate,
             Self::Data(_) => ObjectClass::Data,
@@ -50,9 +53,10 @@ impl NewObject {
     /// The type of a key.
     pub fn algorithm(&self) -> Option<KeyAlgorithm> {
         match self {
-            Self::Generated(algorithm) | Self::Key(algorithm, _) | Self::PublicKey(algorithm, _) => {
-                Some(*algorithm)
-            }
+            Self::Generated(algorithm)
+            | Self::Key(algorithm, _)
+            | Self::PrivateKey(algorithm, _)
+            | Self::PublicKey(algorithm, _) => Some(*algorithm),
             Self::Certificate(_) | Self::Data(_) => None,
         }
     }
@@ -67,6 +71,15 @@ impl NewObject {
         attributes: &Attributes,
         request: RequestId,
     ) -> Result<CreateMethod, ApiError> {
+        Ok(self.batch_part(attributes, request)?.method())
+    }
+
+    /// The same within a batch, where an imported private key gets its public key.
+    pub(super) fn batch_part(
+        &self,
+        attributes: &Attributes,
+        request: RequestId,
+    ) -> Result<BatchPart, ApiError> {
         let mut template = self.template(attributes)?;
         if self.class() == ObjectClass::PrivateKey {
             // Applications match the keys of a pair by their common CKA_ID.
@@ -75,16 +88,22 @@ impl NewObject {
         }
         let Self::Generated(algorithm) = self else {
             template.extend(self.value()?);
-            return Ok(CreateMethod::Create { template });
+            return Ok(match self {
+                Self::Key(algorithm, _) if algorithm.is_pair() => BatchPart::CreatePair {
+                    public: Self::token_object(of_public_key(&template)),
+                    private: template,
+                },
+                _ => BatchPart::Create(template),
+            });
         };
         let mechanism = Mechanism::plain(algorithm.generator());
         if algorithm.is_pair() {
             let mut public = Self::token_object(of_public_key(&template));
             public.extend(algorithm.size_attributes());
-            return Ok(CreateMethod::GeneratePair { mechanism, public, private: template });
+            return Ok(BatchPart::GeneratePair { mechanism, public, private: template });
         }
         template.extend(algorithm.size_attributes());
-        Ok(CreateMethod::Generate { mechanism, template })
+        Ok(BatchPart::Generate(mechanism, template))
     }
 
     /// The template without the value.
@@ -116,14 +135,14 @@ impl NewObject {
     fn value(&self) -> Result<Attributes, ApiError> {
         let mut value = match self {
             Self::Generated(_) => Attributes::new(),
-            Self::Key(algorithm, value) if algorithm.is_pair() => {
+            Self::Key(algorithm, value) | Self::PrivateKey(algorithm, value) if algorithm.is_pair() => {
                 let key = PrivateKey::parse(&value.0).filter(|key| key.algorithm == *algorithm);
                 let key =
                     key.ok_or_else(|| value_error("the value is no PKCS#8 private key of this type"))?;
                 let values = key.attributes().map(|(attribute, value)| (attribute, V::Bytes(value.to_vec())));
                 values.chain(algorithm.parameters_attribute()).collect()
             }
-            Self::Key(algorithm, value) => {
+            Self::Key(algorithm, value) | Self::PrivateKey(algorithm, value) => {
                 let bytes = value.0.len() as u64;
                 if KeyAlgorithm::of_secret(algorithm.key_type(), bytes) != Some(*algorithm) {
                     return Err(value_error("the value is not a key of this type"));

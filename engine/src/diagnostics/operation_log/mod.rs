@@ -138,7 +138,9 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
 fn creation_kind(by: &CreateMethod) -> Kind {
     match by {
         CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => Kind::Create,
-        CreateMethod::Unwrap { .. }
+        CreateMethod::Batch(_) if !by.is_import() => Kind::Create,
+        CreateMethod::Batch(_)
+        | CreateMethod::Unwrap { .. }
         | CreateMethod::Derive { .. }
         | CreateMethod::Encapsulate { .. }
         | CreateMethod::Decapsulate { .. }

@@ -8,7 +8,10 @@ use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId, Parameters, UseKind,
 };
 use keyraft_protocol::Persistence::{self, Protected, Replicated, Session};
-use keyraft_protocol::{CreateMethod as C, KeyManagement as K, KeyRef, Role, SlotAnswer, SlotRequest as S};
+use keyraft_protocol::{
+    Batch, BatchPart, Condition, CreateMethod as C, KeyManagement as K, KeyRef, Role, SlotAnswer,
+    SlotRequest as S,
+};
 use keyraft_tests::clients::{PIN, SO_PIN};
 
 /// The columns. All callers name the objects of `ca`.
@@ -159,7 +162,16 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
     };
     let create = |keep, row: fn(Expected) -> Row| {
         let call = move |(by, next_door): (C, _)| {
-            (S::Create { change: change(), keep, by: by.into() }, row(next_door))
+            let mut row = row(next_door);
+            // A batch creates only objects of the group.
+            match (&by, keep) {
+                (C::Batch(_), Session) => {
+                    row = row.map(|cell| if cell == Yes { Expected::Invalid } else { cell })
+                }
+                (C::Batch(_), Replicated) => row[Column::MemberSlot as usize] = Expected::Invalid,
+                _ => {}
+            }
+            (S::Create { change: change(), keep, by: by.into() }, row)
         };
         creations(keys, keep).into_iter().map(call)
     };
@@ -235,7 +247,10 @@ fn creations(keys: &Keys, keep: Persistence) -> Vec<(C, Expected)> {
     };
     let (kem, key_wrap) = (|| Mechanism::plain(CKM_ML_KEM), Mechanism::plain(CKM_AES_KEY_WRAP));
     let no_key = Code(CKR_KEY_HANDLE_INVALID);
+    let parts = vec![BatchPart::Create(template(keep, &[], &[(CKA_CLASS, CKO_DATA)])); 3];
+    let condition = Condition { unused: [(A::LABEL, b"unused".into())].into(), ..Condition::default() };
     rows! { C:
+        C::Batch(_) => [(C::Batch(Batch { parts, condition }), Yes)];
         C::Generate { .. } => [(aes(keep, &[]), Yes)];
         C::GeneratePair { .. } => [(ec_pair(keep), Yes)];
         C::Create { .. } => [(data_object(keep), Yes)];

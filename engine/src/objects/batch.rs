@@ -1,0 +1,148 @@
+//! Creates several objects with one log entry, and only if their names are not in use.
+//!
+//! Labels are encrypted in the log, so the state machine cannot check a condition. The primary does, for one batch at a
+//! time, and proposes the batch in the term of that check.
+
+use super::create::ObjectSource;
+use super::{Objects, SlotError};
+use crate::context::{consensus_failure, internal};
+use crate::virtual_slot::policy::{CallerContext, may_see_private};
+use crate::virtual_slot::template::{self, ImportedObject};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Generation,
+    ObjectClass, ObjectId,
+};
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, ApiResult, Batch, BatchPart, Condition, FailureKind, Role};
+use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState};
+use std::time::Instant;
+
+/// A checked part of a batch.
+pub(crate) struct PartSource {
+    pub source: ObjectSource,
+    /// The template of an imported private key's public key, whose value only the token knows.
+    pub public: Option<Attributes>,
+}
+
+impl Objects {
+    /// Checks each part like a request of its own.
+    pub(super) async fn plan_batch(
+        &self,
+        batch: &Batch,
+        caller: CallerContext,
+    ) -> Result<ObjectSource, SlotError> {
+        check_form(batch).map_err(|why| ApiError::new(FailureKind::BadRequest, why))?;
+        let mut parts = Vec::new();
+        for part in &batch.parts {
+            let source = self.plan_create(&part.method(), caller).await?;
+            let public =
+                if let BatchPart::CreatePair { public, .. } = part { Some(public.clone()) } else { None };
+            if let Some(public) = &public {
+                template::check_trusted(public, caller.role)?;
+                may_see_private(public.get(&A::PRIVATE) == Some(&V::Bool(true)), caller.role)?;
+            }
+            parts.push(PartSource { source, public });
+        }
+        Ok(ObjectSource::Batch(parts))
+    }
+
+    /// A private key comes before its public key.
+    pub(super) async fn create_parts(
+        &self,
+        parts: &[PartSource],
+        generation: Generation,
+    ) -> ApiResult<Vec<EnvelopeContent>> {
+        parts.iter().try_for_each(|part| self.check_key_type(part.source.key_algorithm()).map(drop))?;
+        let mut contents = Vec::new();
+        for PartSource { source, public } in parts {
+            contents.extend(Box::pin(self.create_on_token(source, generation)).await?.into_iter().rev());
+            if let (Some(public), Some(private)) = (public, contents.last()) {
+                contents.extend(public_key_of(&private.record, public)?);
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Proposes a creation if its condition holds. Otherwise the result is that no objects were created.
+    pub(super) async fn propose_if(
+        &self,
+        (condition, caller): &(Condition, CallerContext),
+        context: &RequestContext,
+        creation: Command,
+        until: Instant,
+    ) -> ApiResult<CommandResult> {
+        let term = self.cx.consensus.current_leadership().term;
+        let propose = |command| async move {
+            self.cx.consensus.propose_in(term, command).await.map_err(|error| consensus_failure(&error))
+        };
+        let catch_up = Box::pin(async {
+            let turn = self.conditional_creation.lock().await;
+            // The lock's last holder may have been cancelled with its proposal under way. This one is applied after it.
+            propose(Command::Finalize { finalizations: Vec::new() }).await?;
+            self.quorum.wait_read_index().await.map(|_| turn)
+        });
+        let turn = self.cx.run_until(until, catch_up).await?;
+        if let Some(state) = self.cx.repeated(context)? {
+            return Ok(CommandResult::Request(state));
+        }
+        let Some((object, phase)) = self.find_obstacle(condition, *caller) else {
+            return Ok(propose(creation).await?.1);
+        };
+        drop(turn);
+        // The caller will search for it.
+        if let Phase::Creating(request) = phase {
+            self.wait_finished(request, RequestState::Creating(vec![object])).await?;
+        }
+        Ok(CommandResult::Request(RequestState::Created(Vec::new())))
+    }
+
+    /// An object that violates a condition. Those that are still being created count.
+    fn find_obstacle(&self, condition: &Condition, caller: CallerContext) -> Option<(ObjectId, Phase)> {
+        self.cx.state.read(|state| {
+            let counts = |id| {
+                state.object(id).is_some_and(|row| !matches!(row.phase, Phase::Deleting(_)))
+                    && !state.is_foreign(caller.partition, id)
+                    && !condition.except.contains(&id)
+            };
+            let object = condition.unused.iter().find_map(|(attribute, value)| {
+                let template = [(*attribute, V::Bytes(value.clone()))].into();
+                self.index.search(&template, caller.role == Some(Role::User), None, 1, counts).objects.pop()
+            })?;
+            Some((object, state.object(object)?.phase.clone()))
+        })
+    }
+}
+
+fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
+    let (count, max) = (parts.iter().map(BatchPart::count).sum::<usize>(), limits::OBJECTS_PER_BATCH_MAX);
+    if !(1..=max).contains(&count) {
+        return Err(format!("these are {count} objects, and 1 to {max} can be created together: split them"));
+    }
+    // The time limits are those for one key.
+    if parts.len() > 1 && parts.iter().any(|part| part.mechanism().is_some()) {
+        return Err("a generated key cannot be created together with other objects".into());
+    }
+    // A search for an empty value reads the whole index, so there must be few of them.
+    let is_name =
+        |(attribute, _): &(A, _)| matches!(*attribute, A::LABEL | A::ID | A::PUBLIC_KEY_INFO | A::VALUE);
+    if condition.unused.len() > limits::CONDITION_VALUES_MAX || !condition.unused.iter().all(is_name) {
+        return Err("the condition has too many values, or others than labels, ids and contents".into());
+    }
+    Ok(())
+}
+
+/// None if the token has reported no public key.
+fn public_key_of(private: &AttributeRecord, template: &Attributes) -> ApiResult<Option<EnvelopeContent>> {
+    let spki = private.bytes(A::PUBLIC_KEY_INFO);
+    let Some(algorithm) = private.algorithm.filter(|_| !spki.is_empty()) else { return Ok(None) };
+    let mut template = template.clone();
+    template.extend([
+        (A::CLASS, V::Number(ObjectClass::PublicKey.number())),
+        (A::KEY_TYPE, V::Number(algorithm.key_type())),
+        (A::PUBLIC_KEY_INFO, V::Bytes(spki.to_vec())),
+    ]);
+    match template::create(&template)? {
+        ImportedObject::Plain(record) => Ok(Some(EnvelopeContent { record, wrapped: None })),
+        ImportedObject::Key(..) => Err(internal("a public key has a secret value")),
+    }
+}
