@@ -13,3 +13,4 @@ pub mod key_encoding; // keys in DER
 pub mod limits; // limits of the whole system
 pub mod mutant; // deliberate defects, for tests only
 pub mod simulation; // whether time and threads are simulated
+pub mod text; // text files and PEM, as editors save them
