@@ -2,8 +2,8 @@
 
 use crate::exit::CommandError;
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
+use keyraft_core::text;
 use pem_rfc7468::LineEnding;
-use zeroize::Zeroizing;
 
 /// The encoding of bytes in a file or on the terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -26,17 +26,17 @@ impl Encoding {
         }
     }
 
-    /// Decodes bytes. White space is ignored, except for Raw. `name` is used in errors.
+    /// Decodes bytes. Text may have white space, and hexadecimal also `0x` and colons. `name` is used in errors.
     pub fn decode(self, text: &[u8], name: &str) -> Result<Vec<u8>, CommandError> {
-        let without_spaces = || {
-            let mut text = as_text(text);
-            text.retain(|character| !character.is_ascii_whitespace());
-            text
-        };
+        let compact = || text::without_blanks(&text::decode(text));
         let decoded = match self {
             Self::Raw => return Ok(text.to_vec()),
-            Self::Hex => HEXLOWER_PERMISSIVE.decode(without_spaces().as_bytes()),
-            Self::Base64 => BASE64.decode(without_spaces().as_bytes()),
+            Self::Hex => {
+                let mut digits = compact();
+                digits.retain(|character| character != ':');
+                HEXLOWER_PERMISSIVE.decode(digits.strip_prefix("0x").unwrap_or(&digits).as_bytes())
+            }
+            Self::Base64 => BASE64.decode(compact().as_bytes()),
         };
         decoded.map_err(|e| {
             CommandError::usage(
@@ -57,40 +57,15 @@ impl Encoding {
     }
 }
 
-/// The text of a file as editors save it: UTF-8, or UTF-16, which needs no byte order mark if it is all ASCII.
-/// Invalid characters are replaced.
-fn as_text(file: &[u8]) -> Zeroizing<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let characters = char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit));
-        characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
-    };
-    let is_ascii = |unit: fn([u8; 2]) -> u16| match file.as_chunks() {
-        (units, []) => units.iter().all(|bytes| (9..127).contains(&unit(*bytes))),
-        _ => false,
-    };
-    let mut text = Zeroizing::new(match file {
-        _ if is_ascii(u16::from_le_bytes) => utf16(file, u16::from_le_bytes),
-        _ if is_ascii(u16::from_be_bytes) => utf16(file, u16::from_be_bytes),
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    });
-    // The end of a C string, or of a DOS file.
-    if text.ends_with(['\0', '\x1A']) {
-        text.pop();
-    }
-    text
-}
-
 /// True if a file has only printable ASCII characters and white space, and is not empty.
 pub fn is_text(file: &[u8]) -> bool {
-    let text = as_text(file);
+    let text = text::decode(file);
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
 }
 
 /// True if a file could be hexadecimal, also with `0x` or separators, or lines of base64 in either alphabet.
 pub fn looks_encoded(file: &[u8]) -> bool {
-    let text = as_text(file);
+    let text = text::decode(file);
     let is_hex = |c: char| c.is_ascii_hexdigit() || c.is_ascii_whitespace() || "xX:,-".contains(c);
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/-_=".contains(c);
     !text.trim_ascii().is_empty()
@@ -117,28 +92,19 @@ const PEM_BEGIN: &str = "-----BEGIN ";
 
 /// The number of blocks in a PEM file.
 pub fn count_pem_blocks(file: &[u8]) -> usize {
-    as_text(file).matches(PEM_BEGIN).count()
+    text::decode(file).matches(PEM_BEGIN).count()
 }
 
 /// True if a file has a private key in PEM, of any kind.
 pub fn has_pem_private_key(file: &[u8]) -> bool {
-    as_text(file).lines().any(|line| line.contains(PEM_BEGIN) && line.contains("PRIVATE KEY"))
+    text::decode(file).lines().any(|line| line.contains(PEM_BEGIN) && line.contains("PRIVATE KEY"))
 }
 
 /// The first block of a PEM file: its label and content. None if it is not PEM.
-pub fn from_pem(text: &[u8]) -> Option<(String, Vec<u8>)> {
-    const END: &str = "-----END ";
-    const DASHES: &str = "-----";
-    // The library accepts only one block, but a file may contain a chain of certificates.
-    let text = as_text(text);
-    let lines = text[text.find(PEM_BEGIN)?..].split(['\r', '\n']).map(str::trim_ascii);
-    let text = Zeroizing::new(lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join("\n"));
-    let label = text.find(END)? + END.len();
-    let end = label + text[label..].find(DASHES)? + DASHES.len();
-    let mut block = pem_rfc7468::Decoder::new_detect_wrap(&text.as_bytes()[..end]).ok()?;
-    let mut der = Vec::new();
-    block.decode_to_end(&mut der).ok()?;
-    Some((block.type_label().to_string(), der))
+pub fn from_pem(file: &[u8]) -> Option<(String, Vec<u8>)> {
+    let text = text::normalize(file);
+    let block = text::PemBlock::take(&mut text.as_str()).ok()??;
+    Some((block.label.into(), block.content().ok()?.to_vec()))
 }
 
 /// Percent-encodes a part of a URI.
@@ -184,6 +150,7 @@ mod tests {
             assert_eq!(encoding.decode(&text, "x").as_deref(), Ok(&[1, 2, 255][..]));
         }
         assert_eq!(Encoding::Hex.decode(b"01 0A\n", "x"), Ok(vec![1, 10]));
+        assert_eq!(Encoding::Hex.decode(b"0x01:0A", "x"), Ok(vec![1, 10]));
         let problem = Encoding::Hex.decode(b"zz", "--signature").expect_err("is refused");
         assert!(problem.message.contains("--signature"), "{problem}");
     }

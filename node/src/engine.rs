@@ -19,6 +19,7 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::{GroupId, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_core::text;
 use keyraft_engine::admission::Domain;
 use keyraft_engine::member::{
     DataDirError, Engine, MemberConfig, RecoveryPlan, Restore, SetupAttempt, StartError, data_dir,
@@ -30,6 +31,7 @@ use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_storage::{RaftLog, Storage, StorageError};
 use keyraft_token as token;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -114,12 +116,16 @@ pub fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
 
 /// The same without parsing it.
 pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>, CommandError> {
-    let text = if path.as_os_str() == "-" {
-        std::io::read_to_string(std::io::stdin().lock())
+    let mut bytes = Zeroizing::new(Vec::new());
+    let mut read =
+        |from: &mut dyn Read| from.take(crate::key_file::FILE_MAX_BYTES as u64).read_to_end(&mut bytes);
+    let result = if path.as_os_str() == "-" {
+        read(&mut std::io::stdin())
     } else {
-        std::fs::read_to_string(path)
+        std::fs::File::open(path).and_then(|mut file| read(&mut file))
     };
-    text.map(Zeroizing::new).map_err(|e| {
+    // Mail programs break the long line.
+    result.map(|_| text::without_blanks(&text::decode(&bytes))).map_err(|e| {
         CommandError::usage(
             format!("cannot read the invitation {}: {e}", path.display()),
             "create one with 'keyraft invite'",

@@ -1,8 +1,9 @@
 //! Collects the problems of all inputs of `init` and `join` before anything is created, so that they are
 //! reported together.
 
-use crate::encoding;
 use crate::exit::CommandError;
+use crate::key_file::{self, Content};
+use crate::secret;
 use std::path::Path;
 
 /// The problems of inputs that are read one after the other.
@@ -30,7 +31,7 @@ impl Inputs {
     }
 }
 
-/// Reads the public recovery key from a PEM file, and checks it.
+/// Reads the public recovery key from a file, and checks it.
 pub(crate) fn recovery_key(path: &Path) -> Result<Vec<u8>, CommandError> {
     let shown = path.display();
     let key_error = |why: String| {
@@ -40,25 +41,37 @@ pub(crate) fn recovery_key(path: &Path) -> Result<Vec<u8>, CommandError> {
              -pubout -out recovery.pem",
         )
     };
-    let content = std::fs::read(path).map_err(|e| match e.kind() {
-        std::io::ErrorKind::NotFound => key_error("there is no such file".into()),
-        _ => key_error(e.to_string()),
-    })?;
-    match encoding::from_pem(&content) {
-        Some((label, der)) if label == "PUBLIC KEY" => {
-            keyraft_token::check_recovery_key(&der).map_err(|e| key_error(e.to_string()))?;
-            Ok(der)
-        }
-        Some((label, _)) if label.ends_with("PRIVATE KEY") => {
-            Err(key_error("it is a private key: use the public one, and keep this one offline".into()))
-        }
-        _ => Err(key_error("it is not a PEM file with a PUBLIC KEY".into())),
+    let content =
+        secret::read_limited(path, "--recovery-key", key_file::FILE_MAX_BYTES, |e| match e.kind() {
+            std::io::ErrorKind::NotFound => key_error("there is no such file".into()),
+            _ => key_error(e.to_string()),
+        })?;
+    let private = "it is a private key: use the public one, and keep this one offline";
+    let file = key_file::read(&content, &mut || Err(CommandError::usage(private, "")))
+        .map_err(|problem| key_error(format!("it must be an RSA public key, but {}", problem.message)))?;
+    let Some(key) = file.items.iter().find_map(|item| match &item.content {
+        Content::PublicKey(key) => Some(Ok(key.spki())),
+        Content::PrivateKey { .. } => Some(Err(key_error(private.into()))),
+        _ => None,
+    }) else {
+        return Err(key_error(
+            "it has no public key. 'openssl x509 -pubkey' extracts that of a certificate".into(),
+        ));
+    };
+    let key = key?;
+    keyraft_token::check_recovery_key(key).map_err(|e| key_error(e.to_string()))?;
+    if file.items.len() > 1 {
+        eprintln!(
+            "warning: --recovery-key {shown} has several objects, and only its first public key is used"
+        );
     }
+    Ok(key.to_vec())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::encoding;
     use crate::exit::Exit;
     use aws_lc_rs::signature::KeyPair;
 
@@ -91,7 +104,9 @@ mod tests {
         assert_eq!(recovery_key(&path), Ok(public.as_ref().to_vec()));
         std::fs::write(&path, encoding::to_pem("PUBLIC KEY", &[1])).expect("writes");
         assert!(recovery_key(&path).expect_err("is refused").message.contains("RSA"));
-        std::fs::write(&path, encoding::to_pem("PRIVATE KEY", &[1])).expect("writes");
+        let private: aws_lc_rs::encoding::Pkcs8V1Der =
+            aws_lc_rs::encoding::AsDer::as_der(&pair).expect("encodes");
+        std::fs::write(&path, encoding::to_pem("PRIVATE KEY", private.as_ref())).expect("writes");
         let problem = recovery_key(&path).expect_err("is refused");
         assert!(problem.message.contains("keep this one offline"), "{problem}");
         std::fs::write(&path, "x").expect("writes");

@@ -3,16 +3,21 @@
 
 use crate::exit::{CommandError, Exit};
 use crate::pin_key::PinKey;
+use keyraft_core::text;
 use keyraft_token::Pin;
+use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex};
 use std::ffi::OsString;
 use std::fmt;
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// Maximum length of a file with a secret, bytes. A longer one is probably the wrong file.
-const SECRET_FILE_MAX_BYTES: u64 = 4096;
+const SECRET_FILE_MAX_BYTES: usize = 4096;
+/// Has the password of an encrypted key file.
+pub const KEY_PASSWORD_VARIABLE: &str = "KEYRAFT_KEY_PASSWORD";
 
 /// The purpose of a secret, for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +70,10 @@ impl SecretPurpose {
             Self::SetupDomainSecret => format!("--domain-secret-{kind}"),
             Self::RecoveryKey => "--recovery-key".into(),
         }
+    }
+
+    fn is_new_pin(self) -> bool {
+        matches!(self, Self::NewPin | Self::GroupPin | Self::GroupSoPin | Self::PartitionSoPin)
     }
 
     /// The command that creates a missing file.
@@ -165,7 +174,9 @@ impl SecretSource {
                     secrets.pin
                 });
             }
-            Self::File(path) => read_private(path, purpose, &option)?,
+            Self::File(path) => {
+                secret_text(&read_private(path, purpose, SECRET_FILE_MAX_BYTES)?, self, purpose)?
+            }
             Self::Environment(name) => {
                 let value = environment(name).ok_or_else(|| {
                     secret_error(
@@ -191,31 +202,59 @@ impl SecretSource {
                         format!("add it to the unit with LoadCredential={name}:/path/to/file"),
                     )
                 };
-                read_text(&path, &option, missing)?
+                secret_text(&read_limited(&path, &option, SECRET_FILE_MAX_BYTES, missing)?, self, purpose)?
             }
         };
         let secret = text.strip_suffix('\n').map_or(text.as_str(), |t| t.strip_suffix('\r').unwrap_or(t));
         // Nobody can type an editor's byte order mark. Existing tokens and domains may have it in their secret.
-        let is_new_pin = matches!(
-            purpose,
-            SecretPurpose::NewPin
-                | SecretPurpose::GroupPin
-                | SecretPurpose::GroupSoPin
-                | SecretPurpose::PartitionSoPin
-        );
-        let secret = secret.strip_prefix('\u{feff}').filter(|_| is_new_pin).unwrap_or(secret);
+        let secret = secret.strip_prefix('\u{feff}').filter(|_| purpose.is_new_pin()).unwrap_or(secret);
         if secret.is_empty() {
             return Err(secret_error(format!("{option}: {self} is empty"), "write the secret to it"));
+        }
+        if let (Self::File(_) | Self::Credential(_), Some(what)) = (self, invisible_part(secret)) {
+            eprintln!("warning: {option}: {self} has {what}, which counts as a part of the secret");
         }
         Ok(Zeroizing::new(secret.to_string()))
     }
 }
 
-fn read_private(
+/// What an editor may have added. It cannot be removed, because the secret may be in use with it.
+fn invisible_part(secret: &str) -> Option<&'static str> {
+    let parts = [
+        (secret.starts_with('\u{feff}'), "a byte order mark"),
+        (secret.contains('\0'), "a zero byte, as in UTF-16"),
+        (secret.trim() != secret, "a space or an empty line at its start or end"),
+    ];
+    parts.into_iter().find_map(|(is_present, what)| is_present.then_some(what))
+}
+
+/// UTF-16 without a byte order mark is also valid UTF-8, and existing tokens and domains have read it as that.
+fn secret_text(
+    file: &[u8],
+    source: &SecretSource,
+    purpose: SecretPurpose,
+) -> Result<Zeroizing<String>, CommandError> {
+    let utf8 = str::from_utf8(file).ok().map(|text| Zeroizing::new(text.to_string()));
+    let utf16 = text::decode_utf16(file).filter(|text| {
+        file.len().is_multiple_of(2) && !text.is_empty() && !text.contains(['\0', '\u{fffd}'])
+    });
+    let text = if purpose.is_new_pin() { utf16.or(utf8) } else { utf8.or(utf16) };
+    text.ok_or_else(|| {
+        let option = purpose.option_name(source);
+        secret_error(
+            format!("{option}: {source} is not text in UTF-8 or UTF-16"),
+            "use a text file with the secret",
+        )
+    })
+}
+
+/// Reads a file that only its owner can read.
+pub(crate) fn read_private(
     path: &Path,
     purpose: SecretPurpose,
-    option: &str,
-) -> Result<Zeroizing<String>, CommandError> {
+    max_bytes: usize,
+) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    let option = purpose.option_name(&SecretSource::File(path.into()));
     let shown = path.display();
     let file_error = |e: std::io::Error| match e.kind() {
         std::io::ErrorKind::NotFound => {
@@ -236,26 +275,69 @@ fn read_private(
             format!("chmod 600 {}", shell_quote(path)),
         ));
     }
-    read_text(path, option, file_error)
+    read_limited(path, &option, max_bytes, file_error)
 }
 
-fn read_text(
+/// Reads a file of at most `max_bytes`.
+pub(crate) fn read_limited(
     path: &Path,
     option: &str,
-    file_error: impl Fn(std::io::Error) -> CommandError,
-) -> Result<Zeroizing<String>, CommandError> {
+    max_bytes: usize,
+    file_error: impl Fn(io::Error) -> CommandError,
+) -> Result<Zeroizing<Vec<u8>>, CommandError> {
     // The buffer is allocated with its final size, because growing it would leave copies of the secret in
     // memory.
-    let mut text = Zeroizing::new(String::with_capacity(SECRET_FILE_MAX_BYTES as usize + 1));
-    let file = std::fs::File::open(path).map_err(&file_error)?;
-    file.take(SECRET_FILE_MAX_BYTES + 1).read_to_string(&mut text).map_err(&file_error)?;
-    if text.len() as u64 > SECRET_FILE_MAX_BYTES {
+    let mut bytes = Zeroizing::new(Vec::with_capacity(max_bytes + 1));
+    File::open(path)
+        .and_then(|file| file.take(max_bytes as u64 + 1).read_to_end(&mut bytes))
+        .map_err(file_error)?;
+    if bytes.len() > max_bytes {
         return Err(secret_error(
-            format!("{option}: file {} is longer than {SECRET_FILE_MAX_BYTES} bytes", path.display()),
+            format!("{option}: file {} is longer than {max_bytes} bytes", path.display()),
             "use a file that contains only the secret",
         ));
     }
-    Ok(text)
+    Ok(bytes)
+}
+
+/// The password of an encrypted key file: from `file`, the environment, or the terminal. It still has its line break
+/// and its encoding, because `key_file::read` tries it with and without them.
+pub fn key_file_password(file: Option<&Path>) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    if let Some(path) = file {
+        return read_limited(path, "--password-file", SECRET_FILE_MAX_BYTES, |e| {
+            let what = format!("--password-file: cannot read {}: {e}", path.display());
+            CommandError::usage(what, "use a file that you can read")
+        });
+    }
+    if let Some(value) = std::env::var_os(KEY_PASSWORD_VARIABLE) {
+        return Ok(value.into_encoded_bytes().into());
+    }
+    // Standard input may be the key. A script that has redirected both must not wait for an answer.
+    let is_interactive = io::stdin().is_terminal() || io::stderr().is_terminal();
+    match is_interactive.then(ask_password) {
+        Some(Ok(line)) if line.ends_with(b"\n") => Ok(line),
+        Some(Ok(_)) => Err(CommandError::new(Exit::Interrupted, "no password was entered", "")),
+        None | Some(Err(_)) => Err(CommandError::usage(
+            "the file is encrypted, and there is no terminal to ask for its password",
+            format!("add --password-file FILE, or set {KEY_PASSWORD_VARIABLE}"),
+        )),
+    }
+}
+
+fn ask_password() -> io::Result<Zeroizing<Vec<u8>>> {
+    let mut terminal = File::options().read(true).write(true).open("/dev/tty")?;
+    let normal = termios::tcgetattr(&terminal)?;
+    let mut hidden = normal.clone();
+    // Ctrl-C ends the line instead of the process, which would leave the terminal without an echo.
+    hidden.local_modes = (normal.local_modes | LocalModes::ICANON) - LocalModes::ECHO - LocalModes::ISIG;
+    hidden.special_codes[SpecialCodeIndex::VEOL] = normal.special_codes[SpecialCodeIndex::VINTR];
+    termios::tcsetattr(&terminal, OptionalActions::Now, &hidden)?;
+    let mut line = Zeroizing::new(vec![0; SECRET_FILE_MAX_BYTES]);
+    let length = write!(terminal, "Enter the file's password: ").and_then(|()| terminal.read(&mut line));
+    termios::tcsetattr(&terminal, OptionalActions::Now, &normal)?;
+    writeln!(terminal)?;
+    line.truncate(length?);
+    Ok(line)
 }
 
 /// Fills a buffer with random bytes.

@@ -68,7 +68,7 @@ impl OperatorFolder {
             format!("{shown}/{name} cannot be read ({error}): use a folder that 'keyraft operator add' wrote")
         };
         let read = |name: &str| fs::read(folder.join(name)).map_err(|e| unreadable(name, e));
-        let lines = parse_members(&String::from_utf8_lossy(&read(MEMBERS)?)).ok_or_else(|| {
+        let lines = parse_members(&keyraft_core::text::normalize(&read(MEMBERS)?)).ok_or_else(|| {
             format!(
                 "{shown}/{MEMBERS} must contain 1 to {MEMBERS_MAX} lines of the form HOST:PORT FINGERPRINT"
             )

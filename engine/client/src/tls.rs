@@ -9,7 +9,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -87,9 +87,9 @@ pub struct OwnCertificate {
 }
 
 impl OwnCertificate {
-    /// Combines a certificate (DER) with its key (PKCS#8 DER), and checks that they belong together.
+    /// Combines a certificate (DER) with its key (DER), and checks that they belong together.
     pub fn new(certificate: &[u8], key: &[u8], renewed: Renewed) -> Result<Arc<Self>, Error> {
-        let key = PrivatePkcs8KeyDer::from(key.to_vec()).into();
+        let key = PrivateKeyDer::try_from(key).map_err(|why| Error::General(why.into()))?.clone_key();
         let first = CertifiedKey::from_der(vec![certificate.to_vec().into()], key, &provider())?;
         Ok(Arc::new(Self { first, renewed }))
     }

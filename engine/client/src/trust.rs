@@ -6,10 +6,10 @@ use arc_swap::ArcSwap;
 use data_encoding::HEXLOWER;
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{ClusterEpoch, Fingerprint, LogIndex};
+use keyraft_core::text;
 use keyraft_protocol::{Topology, TopologyVersion};
 use rustls::RootCertStore;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use std::collections::BTreeSet;
@@ -52,10 +52,10 @@ impl KnownMembers {
     /// # Errors
     /// It has no certificate, or an invalid line.
     pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
-        let authority = CertificateDer::from_pem_slice(pem).map_err(|error| error.to_string())?;
+        let authority = text::pem_content(pem, "CERTIFICATE").map_err(|error| error.to_string())?;
         tls::public_key(&authority).map_err(|error| error.to_string())?;
         let mut known = Self { authority: Some(authority.to_vec()), ..Self::default() };
-        for line in String::from_utf8_lossy(pem).lines().map(str::trim) {
+        for line in text::normalize(pem).lines() {
             let invalid = || format!("the line {line:?} is invalid");
             if let Some(version) = line.strip_prefix(VERSION_LINE) {
                 known.version = Some(parse_version(version).ok_or_else(invalid)?);

@@ -3,7 +3,7 @@
 //! The key is stored before the group is asked, and gets its final name last. So a command that timed out or was
 //! interrupted can be repeated: it finds the pending key, and the group accepts the same name with the same key.
 
-use crate::encoding::{authority_pem, from_pem, to_pem};
+use crate::encoding::{authority_pem, to_pem};
 use crate::exit::{CommandError, Exit};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::transport::pki::{self, PkiError};
@@ -94,7 +94,7 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
         File::open(path).and_then(|mut file| file.read_to_end(&mut pem).and_then(|_| file.metadata()));
     let metadata = metadata.map_err(|e| io_error("reading", path, &e))?;
     let is_private = metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o077 == 0;
-    from_pem(&pem).map(|(_, key)| Zeroizing::new(key)).filter(|_| is_private).ok_or_else(|| {
+    keyraft_core::text::pem_content(&pem, "PRIVATE KEY").ok().filter(|_| is_private).ok_or_else(|| {
         let what = format!("{} is not a key that only this user can read", path.display());
         CommandError::usage(what, "delete it, or use another directory for --out")
     })

@@ -4,11 +4,13 @@
 use super::plan::{Group, Mode, Plan, random_pin};
 use crate::cli::{DEFAULT_CONFIG, Setup};
 use crate::client_folder;
+use crate::command::restore::first_private_key;
 use crate::config::Config;
 use crate::encoding::authority_pem;
 use crate::exit::{CommandError, Exit};
 use crate::passwd;
 use crate::text_file::{Access, replace_file};
+use crate::{key_file, secret};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::member::data_dir;
 use keyraft_protocol::Topology;
@@ -209,7 +211,9 @@ impl Installation {
         let is_used = match &plan.group {
             Group::New { recovery_key: Some(key), .. } => public.as_deref() == Some(key.public.as_str()),
             Group::Restored { recovery_key, .. } => {
-                self.read(RECOVERY_KEY).is_ok_and(|pem| pem.trim() == recovery_key.trim())
+                let bytes = Zeroizing::new(fs::read(&path).unwrap_or_default());
+                let file = key_file::read(&bytes, &mut || secret::key_file_password(None));
+                file.and_then(|file| first_private_key(&file)).is_ok_and(|pem| pem == *recovery_key)
             }
             Group::New { .. } | Group::Existing(_) => false,
         };

@@ -76,8 +76,8 @@ pub(crate) async fn invite(
 ) -> Result<CommandOutput, CommandError> {
     let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
     let path = config.path.with_file_name(USER_PIN);
-    let pin = match std::fs::read_to_string(&path) {
-        Ok(pin) => Zeroizing::new(pin),
+    let pin = match std::fs::read(&path) {
+        Ok(pin) => keyraft_core::text::decode(&Zeroizing::new(pin)),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             eprintln!("note: there is no {}, so the invitation contains no user PIN", path.display());
             Zeroizing::default()

@@ -8,7 +8,7 @@ use super::files::{self, Installation};
 use super::plan::{Group, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
 use crate::cli::Setup;
 use crate::client_folder::committed_topology;
-use crate::command::restore::private_key;
+use crate::command::restore::{private_key, read_recovery_pem};
 use crate::command::{self, backup};
 use crate::config::Config;
 use crate::exit::{CommandError, Exit};
@@ -38,7 +38,7 @@ pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group, CommandError
     let path = options.recovery_key.as_ref().ok_or_else(|| {
         CommandError::usage("only the private recovery key decrypts a backup", "add --recovery-key FILE")
     })?;
-    let recovery_key = SecretSource::File(path.clone()).read(SecretPurpose::RecoveryKey)?;
+    let recovery_key = read_recovery_pem(path)?;
     let verified = backup::verify_with(file, private_key(&recovery_key, path)?)?;
     eprintln!("the backup is intact: {}", backup::describe(&verified.summary()));
     Ok(Group::Restored { backup: file.into(), recovery_key })

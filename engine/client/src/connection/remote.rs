@@ -9,11 +9,10 @@ use crate::tls::{self, OwnCertificate, Renewed};
 use crate::topology::{Subscription, TopologyCache};
 use crate::trust::{KnownMembers, Trust};
 use keyraft_core::domain::{Fingerprint, Name};
+use keyraft_core::text::pem_content;
 use keyraft_protocol::TopologyVersion;
 use keyraft_protocol::frames::blocking::Pipe;
 use rustix::net::{RecvFlags, recv};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,21 +30,19 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the application's certificate, its key (PKCS#8) and the complete file authority.pem, which
+    /// Reads the application's certificate, its unencrypted key and the complete file authority.pem, which
     /// also lists the keys of the members.
     ///
     /// # Errors
     /// One of them cannot be read, or they do not belong together.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, String> {
-        let certificate = CertificateDer::from_pem_slice(certificate)
+        let certificate = pem_content(certificate, "CERTIFICATE")
             .map_err(|e| format!("the certificate cannot be read: {e}"))?;
         let known =
             KnownMembers::from_pem(authority).map_err(|e| format!("the authority cannot be read: {e}"))?;
-        let key =
-            PrivatePkcs8KeyDer::from_pem_slice(key).map_err(|e| format!("the key cannot be read: {e}"))?;
+        let key = pem_content(key, "PRIVATE KEY").map_err(|e| format!("the key cannot be read: {e}"))?;
         let mismatch = |e| format!("certificate and key cannot be used together: {e}");
-        let certificate = OwnCertificate::new(&certificate, key.secret_pkcs8_der(), Renewed::default())
-            .map_err(mismatch)?;
+        let certificate = OwnCertificate::new(&certificate, &key, Renewed::default()).map_err(mismatch)?;
         let config = tls::client(Some(certificate.clone())).map_err(mismatch)?;
         Ok(Self { config, certificate, trust: Trust::new(known) })
     }

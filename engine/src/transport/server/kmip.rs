@@ -12,10 +12,10 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_core::text;
 use keyraft_kmip::{Session, Slot, ttlv};
 use keyraft_protocol::{ApiError, Channel, ClientRequest, FailureKind, Request, Response};
 use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::fmt::Display;
@@ -60,12 +60,13 @@ impl KmipListener {
 
 fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedKey> {
     let problem = |path: &Path, why: &dyn Display| io::Error::other(format!("{}: {why}", path.display()));
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(chain_file).and_then(Iterator::collect);
-    let chain = chain.map_err(|error| problem(chain_file, &error))?;
-    let pem = Zeroizing::new(std::fs::read(key_file).map_err(|error| problem(key_file, &error))?);
-    // The parser's errors can quote the file.
-    let key = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| problem(key_file, &"it has no private key in PEM"))?;
+    let read = |path| std::fs::read(path).map(Zeroizing::new).map_err(|error| problem(path, &error));
+    let chain = text::pem_contents(&read(chain_file)?, "CERTIFICATE", usize::MAX)
+        .map_err(|error| problem(chain_file, &error))?;
+    let chain = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
+    let key =
+        text::pem_content(&read(key_file)?, "PRIVATE KEY").map_err(|error| problem(key_file, &error))?;
+    let key = PrivateKeyDer::try_from(&key[..]).map_err(|why| problem(key_file, &why))?.clone_key();
     CertifiedKey::from_der(chain, key, &keyraft_client::tls::provider())
         .map_err(|error| problem(chain_file, &error))
 }

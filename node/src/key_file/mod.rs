@@ -1,0 +1,165 @@
+//! Reads the files in which people have their keys and certificates. A file says what it is. Everything in it
+//! becomes an item, a note or an error, and a key has the same bytes whichever format it came in.
+
+mod asn1; // what a binary object is
+mod binary; // DER objects, PKCS#7
+mod contents; // what has been found in a file
+mod jwk; // JSON Web Keys
+mod kdf; // keys from passwords
+mod keys; // checks keys, and gives them one form
+mod password; // the password and its encodings
+mod pbe; // password-based encryption
+mod pfx; // PKCS#12
+mod problem; // why a file is refused
+mod ssh; // OpenSSH
+
+pub use contents::{Content, Item, KeyFile, OBJECTS_MAX};
+
+use crate::exit::CommandError;
+use asn1::{Element, Kind};
+use data_encoding::HEXLOWER_PERMISSIVE;
+use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::text::{self, PemBlock};
+use password::Passwords;
+use problem::{Problem, Result};
+use zeroize::Zeroizing;
+
+/// The maximum size of a file, bytes.
+pub const FILE_MAX_BYTES: usize = 1 << 20;
+
+const EC_PARAMETERS: &str = "EC PARAMETERS";
+/// A line of base64 with this length is more than a word, characters.
+const BASE64_LINE_MIN: usize = 60;
+
+/// Reads a file, which must have at least one item. `password` is called at most once, and only if it is needed.
+pub fn read(
+    bytes: &[u8],
+    password: &mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, CommandError>,
+) -> Result<KeyFile, CommandError> {
+    if bytes.len() > FILE_MAX_BYTES {
+        return Err(Problem::TooLarge(FILE_MAX_BYTES).into());
+    }
+    let mut file = KeyFile::default();
+    read_any(bytes, &mut Passwords::new(password), &mut file)?;
+    if file.items.is_empty() {
+        return Err(file.notes.pop().map_or(Problem::Unrecognized, Problem::NothingToImport).into());
+    }
+    // `openssl ecparam -genkey` repeats the curve of its key.
+    let is_ec =
+        |item: &Item| matches!(item.content, Content::PrivateKey { algorithm: KeyAlgorithm::Ec(_), .. });
+    if file.items.iter().any(is_ec) {
+        file.notes.retain(|note| !note.contains(EC_PARAMETERS));
+    }
+    Ok(file)
+}
+
+/// True if the bytes are in one of the formats, even damaged or unsupported, and so are not a raw secret.
+pub fn is_recognized(bytes: &[u8]) -> bool {
+    let mut file = KeyFile::default();
+    let bytes = &bytes[..bytes.len().min(FILE_MAX_BYTES)];
+    read_any(bytes, &mut Passwords::none(), &mut file).is_err() || file.count() > 0
+}
+
+/// Adds nothing if the bytes are in no known format.
+fn read_any(bytes: &[u8], passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {
+    openssl::init();
+    // Binary objects come first, because a field of a certificate can contain PEM.
+    let mut rest = bytes;
+    while let Some((kind, object, after)) = Kind::first(rest) {
+        binary::read(kind, object, passwords, file)?;
+        rest = after.trim_ascii_start();
+    }
+    if asn1::begins_like_an_object(rest) {
+        return Err(Problem::Damaged("the DER object"));
+    }
+    if matches!(rest, [0xFE, 0xED, 0xFE, 0xED, 0, ..] | [0xCE, 0xCE, 0xCE, 0xCE, 0, ..]) {
+        let advice = "convert it: keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12";
+        return Err(Problem::Format("a Java keystore (JKS or JCEKS)", advice));
+    }
+    let before = file.count();
+    read_text(&text::normalize(rest), passwords, file)?;
+    let is_padding = rest.iter().all(|byte| matches!(byte, 0 | 0x1A) || byte.is_ascii_whitespace());
+    if file.count() == before && rest.len() < bytes.len() && !is_padding {
+        return Err(Problem::TrailingBytes(rest.len()));
+    }
+    if file.count() > before && (0..rest.len()).any(|at| asn1::begins_like_an_object(&rest[at..])) {
+        return Err(Problem::Format("a binary object within text", "import it from a file of its own"));
+    }
+    Ok(())
+}
+
+fn read_text(text: &str, passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {
+    let foreign = [
+        (
+            "-----BEGIN PGP P",
+            "an OpenPGP key",
+            "export it as PKCS#12 with gpgsm, or with 'gpg --export-ssh-key'",
+        ),
+        ("PuTTY-User-Key-File-", "a PuTTY key", "convert it: puttygen FILE -O private-openssh -o NEW"),
+        ("---- BEGIN SSH2 ENCRYPTED", "a private key of ssh.com", "convert it: ssh-keygen -i -f FILE"),
+    ];
+    if let Some((_, what, advice)) = foreign.iter().find(|(mark, ..)| text.contains(mark)) {
+        return Err(Problem::Format(what, advice));
+    }
+    let text = ssh::with_pem_boundaries(text);
+    let mut rest = text.as_str();
+    while let Some(block) = PemBlock::take(&mut rest)? {
+        read_outside_blocks(block.before, passwords, file)?;
+        if block.before.rsplit('\n').next().is_some_and(|line| line.trim() == "#") {
+            file.skip(format_args!("a PEM block {} in a comment", block.label))?;
+        } else {
+            read_block(&block, passwords, file)?;
+        }
+    }
+    read_outside_blocks(rest, passwords, file)
+}
+
+fn read_outside_blocks(text: &str, passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {
+    let before = file.count();
+    // Cloud consoles and Kubernetes encode whole files. The recursion ends because decoding shortens them.
+    let hex = HEXLOWER_PERMISSIVE.decode(text::without_blanks(text).as_bytes()).ok().map(Zeroizing::new);
+    if let Some(decoded) = hex.or_else(|| text::base64(text)).filter(|decoded| !decoded.is_empty()) {
+        read_any(&decoded, passwords, file)?;
+    }
+    if file.count() > before {
+        return Ok(());
+    }
+    jwk::read(text, file)?;
+    for line in text.lines().filter(|line| !line.starts_with('#')) {
+        ssh::read_line(line, file)?;
+        let decoded = line.get(..BASE64_LINE_MIN).and_then(text::base64);
+        if decoded.is_some_and(|start| asn1::begins_like_an_object(&start) || start.starts_with(ssh::MAGIC)) {
+            return Err(text::PemError::NoBegin.into());
+        }
+    }
+    Ok(())
+}
+
+fn read_block(block: &PemBlock<'_>, passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {
+    let label = block.label;
+    let mut content = block.content()?;
+    if let Some(header) = block.header("DEK-Info") {
+        content = pbe::decrypt_pem(header, &content, passwords)?;
+    }
+    match (label, Kind::first(&content)) {
+        ("OPENSSH PRIVATE KEY", None) => ssh::read_private(&content, passwords, file),
+        (ssh::PUBLIC_LABEL, None) => {
+            ssh::read_public(&content, block.header("Comment").unwrap_or_default().trim_matches('"'), file)
+        }
+        // The parameters of Diffie-Hellman look like an RSA public key.
+        ("DH PARAMETERS", _) => file.skip("a PEM block DH PARAMETERS"),
+        (_, Some((kind, ..))) if !kind.fits(label) => Err(Problem::Mislabelled(label.into(), kind.name())),
+        (_, Some((kind, object, rest))) => {
+            if label == "TRUSTED CERTIFICATE" && Element::parse(rest).is_some() {
+                file.skip("OpenSSL's trust settings for a certificate")?;
+            } else if rest.iter().any(|byte| *byte != 0) {
+                return Err(Problem::TrailingBytes(rest.len()));
+            }
+            binary::read(kind, object, passwords, file)
+        }
+        _ if Kind::is_expected_in(label) => {
+            Err(Problem::Mislabelled(label.into(), "damaged or unknown data"))
+        }
+        _ => file.skip(format_args!("a PEM block {label}")),
+    }
+}

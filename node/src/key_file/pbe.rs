@@ -1,0 +1,178 @@
+//! Password-based encryption: PBES1, PBES2, the schemes of PKCS#12, and that of OpenSSL's traditional PEM files.
+
+use super::asn1;
+use super::kdf::{self, INVALID, Kdf, Pkcs12Kdf, parameters};
+use super::password::Passwords;
+use super::problem::{Problem, Result, shown};
+use cbc::cipher::{BlockModeDecrypt, InnerIvInit, block_padding::Pkcs7};
+use data_encoding::HEXUPPER_PERMISSIVE;
+use der::asn1::OctetString;
+use der::{Decode, Sequence};
+use openssl::asn1::Asn1Object;
+use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
+use openssl::symm;
+use pkcs12::kdf::Pkcs12KeyType;
+use pkcs12::pbe_params::{EncryptedPrivateKeyInfo, Pbes2Params, Pkcs12PbeParams};
+use spki::AlgorithmIdentifierOwned;
+use zeroize::Zeroizing;
+
+type Plaintext = Zeroizing<Vec<u8>>;
+
+/// The block of DES and RC2, and the salt of a PEM file, bytes.
+const LEGACY_BLOCK_BYTES: usize = 8;
+
+/// Decrypts an EncryptedPrivateKeyInfo.
+pub(super) fn decrypt_pkcs8(der: &[u8], passwords: &mut Passwords<'_>) -> Result<Plaintext> {
+    let info = EncryptedPrivateKeyInfo::from_der(der)?;
+    decrypt(&info.encryption_algorithm, info.encrypted_data.as_bytes(), passwords)
+}
+
+/// Decrypts a SEQUENCE, and returns it in DER.
+pub(super) fn decrypt(
+    scheme: &AlgorithmIdentifierOwned,
+    data: &[u8],
+    passwords: &mut Passwords<'_>,
+) -> Result<Plaintext> {
+    let (md5, sha1) = (MessageDigest::md5(), MessageDigest::sha1());
+    let (cipher, pbes1_digest) = match asn1::nid(scheme.oid) {
+        Nid::PBES2 => return decrypt_pbes2(&parameters(scheme)?, data, passwords),
+        Nid::PBEWITHMD5ANDDES_CBC => (Cipher::Des, Some(md5)),
+        Nid::PBEWITHSHA1ANDDES_CBC => (Cipher::Des, Some(sha1)),
+        Nid::PBEWITHMD5ANDRC2_CBC => (Cipher::Rc2(8), Some(md5)),
+        Nid::PBEWITHSHA1ANDRC2_CBC => (Cipher::Rc2(8), Some(sha1)),
+        Nid::PBE_WITHSHA1AND3_KEY_TRIPLEDES_CBC => (Cipher::named("DES-EDE3-CBC")?, None),
+        Nid::PBE_WITHSHA1AND2_KEY_TRIPLEDES_CBC => (Cipher::TwoKeyDes, None),
+        Nid::PBE_WITHSHA1AND128BITRC2_CBC => (Cipher::Rc2(16), None),
+        Nid::PBE_WITHSHA1AND40BITRC2_CBC => (Cipher::Rc2(5), None),
+        Nid::PBE_WITHSHA1AND128BITRC4 => (Cipher::Rc4(16), None),
+        Nid::PBE_WITHSHA1AND40BITRC4 => (Cipher::Rc4(5), None),
+        _ => return Err(Problem::Encryption(asn1::name(scheme.oid))),
+    };
+    let Pkcs12PbeParams { salt, iterations } = parameters(scheme)?;
+    passwords.unlock(iterations.unsigned_abs().into(), |password| {
+        if let Some(digest) = pbes1_digest {
+            let derived = kdf::pbkdf1(digest, password, salt.as_bytes(), iterations.unsigned_abs())?;
+            let (key, iv) = derived.split_at(cipher.key_bytes());
+            return cipher.decrypt(key, &iv[..LEGACY_BLOCK_BYTES], data);
+        }
+        let kdf = Pkcs12Kdf { digest: sha1, salt: salt.as_bytes(), iterations };
+        let key = kdf.derive(password, Pkcs12KeyType::EncryptionKey, cipher.key_bytes())?;
+        cipher.decrypt(&key, &kdf.derive(password, Pkcs12KeyType::Iv, LEGACY_BLOCK_BYTES)?, data)
+    })
+}
+
+/// RFC 8018, B.2.3.
+#[derive(Sequence)]
+struct Rc2Params {
+    version: u16,
+    iv: OctetString,
+}
+
+fn decrypt_pbes2(scheme: &Pbes2Params, data: &[u8], passwords: &mut Passwords<'_>) -> Result<Plaintext> {
+    let (cipher, iv) = match asn1::name(scheme.encryption.oid).as_str() {
+        "RC2-CBC" => match parameters(&scheme.encryption) {
+            Ok(Rc2Params { version: 160, iv }) => (Cipher::Rc2(5), iv),
+            Ok(Rc2Params { version: 120, iv }) => (Cipher::Rc2(8), iv),
+            Ok(Rc2Params { version: 58, iv }) => (Cipher::Rc2(16), iv),
+            _ => return Err(Problem::Encryption("RC2 with an unusual key length".into())),
+        },
+        name => (Cipher::named(name)?, parameters(&scheme.encryption)?),
+    };
+    let kdf = Kdf::new(&scheme.kdf)?;
+    passwords.unlock(kdf.iterations(), |password| {
+        cipher.decrypt(&kdf.derive(password, cipher.key_bytes())?, iv.as_bytes(), data)
+    })
+}
+
+/// Decrypts a PEM block with this DEK-Info header.
+pub(super) fn decrypt_pem(header: &str, data: &[u8], passwords: &mut Passwords<'_>) -> Result<Plaintext> {
+    let (name, iv) = header.split_once(',').ok_or(INVALID)?;
+    let cipher = Cipher::named(&shown(name).to_uppercase())?;
+    let iv = HEXUPPER_PERMISSIVE.decode(iv.trim().as_bytes()).map_err(|_| INVALID)?;
+    let salt = iv.get(..LEGACY_BLOCK_BYTES).ok_or(INVALID)?;
+    passwords.unlock(1, |password| {
+        // A shorter key is the start of the longest one.
+        let (longest, md5) = (symm::Cipher::aes_256_cbc(), MessageDigest::md5());
+        let key =
+            Zeroizing::new(openssl::pkcs5::bytes_to_key(longest, md5, &password.bytes, Some(salt), 1)?.key);
+        cipher.decrypt(key.get(..cipher.key_bytes()).ok_or(INVALID)?, &iv, data)
+    })
+}
+
+/// The embedded OpenSSL has no legacy provider. The numbers are the lengths of keys, bytes.
+#[derive(Clone, Copy)]
+enum Cipher {
+    OpenSsl(symm::Cipher),
+    Des,
+    TwoKeyDes,
+    Rc2(usize),
+    Rc4(usize),
+}
+
+impl Cipher {
+    fn named(name: &str) -> Result<Self> {
+        let is_known = ["AES-", "DES-EDE3-", "CAMELLIA-"].iter().any(|family| name.starts_with(family))
+            && ["-CBC", "-CFB", "-OFB"].iter().any(|mode| name.ends_with(mode));
+        let cipher = match name {
+            "DES-CBC" => Some(Self::Des),
+            "DES-EDE-CBC" => Some(Self::TwoKeyDes),
+            "RC2-CBC" => Some(Self::Rc2(16)),
+            _ if is_known => Asn1Object::from_str(name)
+                .ok()
+                .and_then(|it| symm::Cipher::from_nid(it.nid()))
+                .map(Self::OpenSsl),
+            _ => None,
+        };
+        cipher.ok_or_else(|| Problem::Encryption(name.into()))
+    }
+
+    fn key_bytes(self) -> usize {
+        match self {
+            Self::OpenSsl(cipher) => cipher.key_len(),
+            Self::Des => 8,
+            Self::TwoKeyDes => 16,
+            Self::Rc2(bytes) | Self::Rc4(bytes) => bytes,
+        }
+    }
+
+    /// None if the key is wrong. The padding alone would accept one wrong key in 256.
+    fn decrypt(self, key: &[u8], iv: &[u8], data: &[u8]) -> Result<Option<Plaintext>> {
+        let mut buffer = Zeroizing::new(data.to_vec());
+        let plain = match self {
+            Self::OpenSsl(cipher) if cipher.iv_len() != Some(iv.len()) => return Err(INVALID),
+            Self::OpenSsl(cipher) => {
+                buffer = symm::decrypt(cipher, key, Some(iv), data).unwrap_or_default().into();
+                &buffer[..]
+            }
+            // Both are Triple DES with repeated keys.
+            Self::Des | Self::TwoKeyDes => {
+                let triple = Self::OpenSsl(symm::Cipher::des_ede3_cbc());
+                return triple.decrypt(&Zeroizing::new(key.repeat(3))[..triple.key_bytes()], iv, data);
+            }
+            Self::Rc2(bytes) => {
+                let mode =
+                    cbc::Decryptor::inner_iv_slice_init(rc2::Rc2::new_with_eff_key_len(key, 8 * bytes), iv);
+                mode.map_err(|_| INVALID)?.decrypt_padded::<Pkcs7>(&mut buffer).unwrap_or_default()
+            }
+            Self::Rc4(_) => rc4(key, &mut buffer),
+        };
+        Ok(asn1::to_der(plain).ok())
+    }
+}
+
+fn rc4<'a>(key: &[u8], data: &'a mut [u8]) -> &'a [u8] {
+    let mut state = Zeroizing::new((0..=u8::MAX).collect::<Vec<_>>());
+    let mut j = 0u8;
+    for (i, byte) in (0..state.len()).zip(key.iter().cycle()) {
+        j = j.wrapping_add(state[i]).wrapping_add(*byte);
+        state.swap(i, j.into());
+    }
+    j = 0;
+    for (i, byte) in (0..state.len()).cycle().skip(1).zip(&mut *data) {
+        j = j.wrapping_add(state[i]);
+        state.swap(i, j.into());
+        *byte ^= state[usize::from(state[i].wrapping_add(state[usize::from(j)]))];
+    }
+    data
+}

@@ -1,0 +1,84 @@
+//! Why a file is refused. No message quotes a part of the file that could be secret.
+
+use crate::exit::CommandError;
+use keyraft_core::text::PemError;
+use keyraft_engine::virtual_slot::certificate::NotACertificate;
+
+pub(super) type Result<T, E = Problem> = std::result::Result<T, E>;
+
+/// How much of a name from a file is shown, characters.
+const NAME_SHOWN_MAX: usize = 48;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Problem {
+    #[error("the file is larger than {0} bytes, the maximum for keys and certificates")]
+    TooLarge(usize),
+    #[error("the file has more than {0} objects")]
+    TooMany(usize),
+    #[error("the file has no key or certificate in a known format")]
+    Unrecognized,
+    #[error("the file has no key or certificate ({0})")]
+    NothingToImport(String),
+    /// The format, and how to convert it.
+    #[error("the file has {0}, which cannot be imported")]
+    Format(&'static str, &'static str),
+    #[error("the file has {0}, which is not supported")]
+    KeyType(String),
+    #[error("the file is protected with {0}, which is not supported")]
+    Encryption(String),
+    #[error("the file asks for too many iterations or too much memory to check its password")]
+    TooExpensive,
+    #[error("the password is wrong, or the file is damaged")]
+    WrongPassword,
+    #[error("the password fits only a part of the file: another part has another password, or is damaged")]
+    SecondPassword,
+    #[error("{0}")]
+    NoPassword(CommandError),
+    #[error("{0} is damaged or cut off")]
+    Damaged(&'static str),
+    #[error("the key is invalid: {0}")]
+    InvalidKey(&'static str),
+    #[error("the PEM block {0} contains {1}")]
+    Mislabelled(String, &'static str),
+    #[error("{0} bytes that are no key or certificate follow an object")]
+    TrailingBytes(usize),
+    #[error("the JWK's member \"{0}\" is missing or invalid")]
+    JwkMember(&'static str),
+    #[error("the JWK is not valid JSON: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Pem(#[from] PemError),
+    #[error("a certificate is refused: {0}")]
+    Certificate(#[from] NotACertificate),
+    #[error("an object in the file is damaged: {0}")]
+    Der(#[from] der::Error),
+    #[error("the OpenSSH key is damaged or not supported: {0}")]
+    Ssh(#[from] ssh_key::Error),
+    #[error("the key is invalid: {}", .0.errors().first().and_then(|it| it.reason()).unwrap_or("it cannot be decoded"))]
+    OpenSsl(#[from] openssl::error::ErrorStack),
+}
+
+impl From<Problem> for CommandError {
+    fn from(problem: Problem) -> Self {
+        let help = match problem {
+            Problem::NoPassword(error) => return error,
+            Problem::Format(_, advice) => advice,
+            Problem::TooLarge(_) | Problem::TooMany(_) => "check that it is the right file, or split it",
+            Problem::Unrecognized | Problem::NothingToImport(_) => {
+                "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, or a JWK"
+            }
+            Problem::KeyType(_) => "use another key: 'keyraft key create --help' lists the types",
+            Problem::Encryption(_) | Problem::TooExpensive | Problem::SecondPassword => {
+                "export it again with one password and the default settings, for example with 'openssl pkey -aes256'"
+            }
+            Problem::WrongPassword => "use the password with which the file was written",
+            _ => "copy or export the file again, and check it with the tool that wrote it, such as openssl",
+        };
+        Self::usage(problem, help)
+    }
+}
+
+/// A name from a file, fit for a message.
+pub(super) fn shown(name: &str) -> String {
+    name.escape_default().take(NAME_SHOWN_MAX).collect()
+}
