@@ -1,5 +1,6 @@
 //! Turns a table of functions into entry points for C.
 
+use super::active::Active;
 use crate::initialization;
 use crate::module::Module;
 use crate::rv::{Result, Rv};
@@ -30,6 +31,21 @@ pub(super) fn with_session(handle: CK_SESSION_HANDLE, work: impl FnOnce(&Session
     })
 }
 
+/// The same, for functions that continue operations. Every error ends those, except a short buffer.
+pub(super) fn with_operations(
+    handle: CK_SESSION_HANDLE,
+    operations: &[Active],
+    work: impl FnOnce(&Session) -> Result<()>,
+) -> CK_RV {
+    with_session(handle, |session| {
+        work(session).inspect_err(|rv| {
+            if rv.0 != CKR_BUFFER_TOO_SMALL {
+                operations.iter().for_each(|operation| operation.end(session));
+            }
+        })
+    })
+}
+
 /// Defines one function of a table in `functions!`. It converts one argument after the other. Each of them
 /// adds its parameters in C, the conversion of its pointers, and how the result is returned. The parameters
 /// `first` and `second` of different arguments are different ones, by the rules of macros.
@@ -38,6 +54,11 @@ macro_rules! function {
     ($name:ident [$session:ident: Session, $($more:tt)*] $body:expr) => {
         function!(@ [$name with_session [$session,] [$session] [$session: CK_SESSION_HANDLE,] [] []]
             [$($more)*] $body);
+    };
+    ($name:ident [$session:ident: Session[$($active:ident $(($kind:ident))?),+], $($more:tt)*] $body:expr) => {
+        function!(@ [$name with_operations
+            [$session, &[$(super::active::Active::$active $(($crate::operation::OperationKind::$kind))?),+],]
+            [$session] [$session: CK_SESSION_HANDLE,] [] []] [$($more)*] $body);
     };
     ($name:ident [$module:ident: Module, $($more:tt)*] $body:expr) => {
         function!(@ [$name with_module [] [$module] [] [] []] [$($more)*] $body);
@@ -175,6 +196,7 @@ macro_rules! function {
 /// | argument | in C | in the expression |
 /// | --- | --- | --- |
 /// | Session | session handle | the session |
+/// | `Session[..]` | session handle | the session. An error ends the [`Active`] operations in the brackets |
 /// | Module | nothing | the initialised module |
 /// | Bytes, Pin | pointer and length | the bytes |
 /// | Template | list and number of attributes | the attributes |

@@ -124,7 +124,8 @@ unsafe fn read_template(list: *const CK_ATTRIBUTE, count: CK_ULONG, nest: bool) 
             // SAFETY: a value of its length, by this function's contract.
             attribute::value(attribute, unsafe { bytes(raw.pValue.cast(), raw.ulValueLen)? })?
         };
-        if attributes.insert(attribute, value).is_some() {
+        // PKCS#11 v3.1 section 4.1.1 encourages accepting the same value twice.
+        if attributes.insert(attribute, value).is_some_and(|earlier| earlier != attributes[&attribute]) {
             return Err(Rv(CKR_TEMPLATE_INCONSISTENT));
         }
     }

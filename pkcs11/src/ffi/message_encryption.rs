@@ -16,7 +16,7 @@ functions! {
         encrypt_message(session, message, aad, data, out);
     C_EncryptMessageBegin(session: Session, message: GcmMessage, aad: Bytes) =>
         encrypt_begin(session, message, aad);
-    C_EncryptMessageNext(session: Session, message: GcmMessage, part: Bytes, out: Buffer,
+    C_EncryptMessageNext(session: Session[Message(Encrypt)], message: GcmMessage, part: Bytes, out: Buffer,
         flags: CK_FLAGS) =>
         encrypt_next(session, &message, part, out, flags);
     C_MessageEncryptFinal(session: Session) => session.end_message_operation(Kind::Encrypt);
@@ -26,7 +26,7 @@ functions! {
         decrypt_message(session, &message, aad, data, out);
     C_DecryptMessageBegin(session: Session, message: GcmMessage, aad: Bytes) =>
         message::begin_multipart(session, Kind::Decrypt, Some((message.gcm, aad.to_vec())));
-    C_DecryptMessageNext(session: Session, message: GcmMessage, part: Bytes, out: Buffer,
+    C_DecryptMessageNext(session: Session[Message(Decrypt)], message: GcmMessage, part: Bytes, out: Buffer,
         flags: CK_FLAGS) =>
         decrypt_next(session, &message, part, out, flags);
     C_MessageDecryptFinal(session: Session) => session.end_message_operation(Kind::Decrypt);

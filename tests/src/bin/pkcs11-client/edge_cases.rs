@@ -2,7 +2,7 @@
 
 use crate::commands::slot_of;
 use crate::raw::{CallError, CallResult, InitializeVariant, Module};
-use crate::{policy, semantics, version_3_2};
+use crate::{policy, refusals, semantics, version_3_2};
 use cryptoki_sys::*;
 use std::fmt::Debug;
 
@@ -72,9 +72,8 @@ pub fn run_edge_cases(module: &str, label: &str, pin: &str) -> Outcome {
     let last: &[Step] = &[("closing the last session logs out", last_session)];
     before.iter().for_each(|(name, step)| print_result(name, step(&at)));
     module.login(session, CKU_USER, pin)?;
-    let logged_in =
-        logged_in.iter().chain(policy::STEPS).chain(semantics::STEPS).chain(version_3_2::STEPS).chain(last);
-    logged_in.for_each(|(name, step)| print_result(name, step(&at)));
+    let logged_in = [logged_in, policy::STEPS, semantics::STEPS, refusals::STEPS, version_3_2::STEPS, last];
+    logged_in.into_iter().flatten().for_each(|(name, step)| print_result(name, step(&at)));
     Ok(module.finalize()?)
 }
 

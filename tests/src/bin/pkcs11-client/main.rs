@@ -8,6 +8,7 @@ mod edge_cases; // special cases of PKCS#11
 mod load; // continuous load
 mod policy; // restrictions by a key's attributes
 mod raw; // the functions of the module
+mod refusals; // wrong parameters and arguments
 mod semantics; // details that programs depend on
 mod steps; // tests with the cryptoki crate
 mod version_3_2; // special cases of the functions of PKCS#11 3.2

@@ -121,10 +121,12 @@ const fn plain(mechanism: CK_MECHANISM_TYPE) -> CK_MECHANISM {
     CK_MECHANISM { mechanism, pParameter: null_mut(), ulParameterLen: 0 }
 }
 
+mod bad_arguments; // calls with NULL pointers
 mod parameters; // mechanisms with any parameter
 mod templates; // arbitrary templates
 mod version_3_2; // the functions and parameters of PKCS#11 3.2
 
+pub use bad_arguments::BAD_CALLS;
 pub use parameters::{Hkdf, OperationKind, Parameter};
 pub use templates::{AttributeTemplate, Value};
 
