@@ -13,6 +13,12 @@ pub fn trim(number: &[u8]) -> &[u8] {
     &number[number.iter().position(|byte| *byte != 0).unwrap_or(number.len())..]
 }
 
+/// The length of a number, bits.
+pub fn bit_length(number: &[u8]) -> u64 {
+    let digits = trim(number);
+    digits.first().map_or(0, |first| digits.len() as u64 * 8 - u64::from(first.leading_zeros()))
+}
+
 /// The numbers in a SEQUENCE of INTEGER.
 fn numbers<const N: usize>(der: &[u8]) -> Option<[&[u8]; N]> {
     let numbers: [UintRef<'_>; N] = Vec::from_der(der).ok()?.try_into().ok()?;
@@ -21,7 +27,7 @@ fn numbers<const N: usize>(der: &[u8]) -> Option<[&[u8]; N]> {
 
 /// The type of an RSA key with this modulus.
 fn rsa(modulus: &[u8]) -> Option<KeyAlgorithm> {
-    Some(KeyAlgorithm::Rsa { bits: u16::try_from(modulus.len() * 8).ok()? })
+    Some(KeyAlgorithm::Rsa { bits: u16::try_from(bit_length(modulus)).ok()? })
 }
 
 /// A public key.
@@ -39,10 +45,10 @@ impl PublicKey {
         Some(Self { spki: info.to_der().ok()?, algorithm, key })
     }
 
-    /// An RSA key. None unless the modulus consists of complete bytes.
+    /// An RSA key. None if a number is zero.
     pub fn from_numbers(modulus: &[u8], exponent: &[u8]) -> Option<Self> {
         let (modulus, exponent) = (trim(modulus), trim(exponent));
-        if modulus.first()? & 0x80 == 0 || exponent.is_empty() {
+        if modulus.is_empty() || exponent.is_empty() {
             return None;
         }
         let numbers = [UintRef::new(modulus).ok()?, UintRef::new(exponent).ok()?];
@@ -176,13 +182,18 @@ impl PrivateKey {
         let value = match algorithm {
             KeyAlgorithm::Rsa { .. } => return Self::from_pkcs1(key),
             KeyAlgorithm::Ec(_) => EcPrivateKey::from_der(key).ok()?.private_key,
-            KeyAlgorithm::Ed25519 => <&OctetStringRef>::from_der(key).ok()?.as_bytes(),
+            KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448 | KeyAlgorithm::X25519 | KeyAlgorithm::X448 => {
+                let value = <&OctetStringRef>::from_der(key).ok()?.as_bytes();
+                (algorithm.point_bytes() == Some(value.len())).then_some(value)?
+            }
             KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) => {
                 let (seed, value) = read_seed_and_value(key)?;
                 return Self::post_quantum(algorithm, seed, value);
             }
             KeyAlgorithm::SlhDsa(_) => return Self::post_quantum(algorithm, &[], key),
-            KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => return None,
+            KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. } => {
+                return None;
+            }
         };
         Some(Self { algorithm, values: vec![Zeroizing::new(value.to_vec())] })
     }
@@ -234,7 +245,9 @@ impl PrivateKey {
             (KeyAlgorithm::Ec(_), [scalar]) => {
                 EcPrivateKey { private_key: scalar, parameters: None, public_key: None }.to_der()
             }
-            (KeyAlgorithm::Ed25519, [seed]) => OctetStringRef::new(seed).and_then(|seed| seed.to_der()),
+            (algorithm, [seed]) if algorithm.is_rfc8410() => {
+                OctetStringRef::new(seed).and_then(|seed| seed.to_der())
+            }
             (KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_), [seed, value]) => {
                 write_seed_and_value(seed, value)
             }

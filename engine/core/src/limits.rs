@@ -104,12 +104,12 @@ pub const QUOTA_CLIENTS_MAX: usize = 4096;
 pub const QUOTA_BURST: Duration = Duration::from_secs(1);
 /// How long a call over its client's quota is delayed at most: half of an attempt.
 pub const QUOTA_DELAY_MAX: Duration = Duration::from_secs(1);
-/// Length of a wrapped key, bytes (an RSA-4096 private key takes 2,384).
+/// Length of a wrapped key, bytes (an RSA-8192 private key takes about 4,700).
 pub const WRAPPED_KEY_MAX_BYTES: usize = 16 * 1024;
 /// Length of an envelope, bytes.
 pub const ENVELOPE_MAX_BYTES: usize = 256 * 1024;
 /// Length of a generic secret, bytes.
-pub const SECRET_MAX_BYTES: usize = 1024;
+pub const SECRET_MAX_BYTES: usize = 4096;
 /// Data passed to one single-part operation, bytes.
 pub const OPERATION_DATA_MAX_BYTES: usize = 1024 * 1024;
 /// The most that a mode of AES adds to that much data, as a tag or as padding, bytes.
@@ -122,8 +122,8 @@ pub const CIPHERTEXT_FILE_MAX_BYTES: usize = 4 * OPERATION_DATA_MAX_BYTES;
 pub const CHECK_CERTIFICATES_MAX: usize = 1000;
 /// One byte string in a mechanism's parameter (additional data, salt, label), bytes.
 pub const PARAMETER_MAX_BYTES: usize = 64 * 1024;
-/// Salt of an RSA-PSS signature, bytes. A longer one does not fit in a 4,096-bit modulus.
-pub const PSS_SALT_MAX_BYTES: u64 = 512;
+/// Salt of an RSA-PSS signature, bytes. A longer one does not fit in an 8,192-bit modulus.
+pub const PSS_SALT_MAX_BYTES: u64 = 1024;
 /// The initialisation vector of AES-GCM, bytes.
 pub const GCM_IV_MAX_BYTES: usize = 128;
 /// The longest signature, bytes: SLH-DSA with a parameter set 256f (FIPS 205).

@@ -125,13 +125,18 @@ impl TryFrom<blocking::Key> for SigningKey {
             KeyAlgorithm::MlDsa(MlDsa::MlDsa44) => &ML_DSA_44,
             KeyAlgorithm::MlDsa(MlDsa::MlDsa65) => &ML_DSA_65,
             KeyAlgorithm::MlDsa(MlDsa::MlDsa87) => &ML_DSA_87,
-            other @ (KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_)) => {
+            other @ (KeyAlgorithm::Ec(_)
+            | KeyAlgorithm::Ed448
+            | KeyAlgorithm::X25519
+            | KeyAlgorithm::X448
+            | KeyAlgorithm::MlKem(_)
+            | KeyAlgorithm::SlhDsa(_)) => {
                 let label = key.label();
                 return Err(Error::Refused(format!(
                     "rustls and rcgen cannot sign with '{label}', a key of type {other}"
                 )));
             }
-            KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => {
+            KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. } => {
                 return Err(Error::Refused(format!("'{}' is a secret key, not a key pair", key.label())));
             }
         };

@@ -1,6 +1,5 @@
 //! Converts a key's value from its PKCS#11 attributes into the encoded form for tokens and envelopes.
 
-use aws_lc_rs::signature::ParsedPublicKey;
 use cryptoki_sys::{
     CKM_RSA_PKCS, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS, CKM_RSA_X_509, CKR_ATTRIBUTE_VALUE_INVALID,
     CKR_CURVE_NOT_SUPPORTED, CKR_KEY_SIZE_RANGE, CKR_PARAMETER_SET_NOT_SUPPORTED, CKR_TEMPLATE_INCOMPLETE,
@@ -11,7 +10,7 @@ use keyraft_core::domain::{
     ObjectClass,
 };
 use keyraft_protocol::{ApiError, ApiResult};
-use keyraft_token::{PrivateKey, PublicKey, ecdsa, trim};
+use keyraft_token::{PrivateKey, PublicKey, key_math, trim};
 use zeroize::Zeroizing;
 
 const RSA_SIZES: &str = "RSA keys have 2048, 3072 or 4096 bits, weak ones 1024";
@@ -72,7 +71,13 @@ pub(super) fn parameter_set_kind(key_type: u64, template: &Attributes) -> ApiRes
 fn pair_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
     match KeyAlgorithm::of_type(key_type) {
         Some(rsa @ KeyAlgorithm::Rsa { .. }) => Ok(rsa),
-        Some(KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519) => {
+        Some(
+            KeyAlgorithm::Ec(_)
+            | KeyAlgorithm::Ed25519
+            | KeyAlgorithm::Ed448
+            | KeyAlgorithm::X25519
+            | KeyAlgorithm::X448,
+        ) => {
             let algorithm = curve_kind(required_bytes(template, A::EC_PARAMS)?)?;
             if algorithm.key_type() == key_type {
                 return Ok(algorithm);
@@ -83,9 +88,8 @@ fn pair_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
         Some(KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_)) => {
             parameter_set_kind(key_type, template)
         }
-        Some(KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. }) | None => {
-            Err(invalid(A::KEY_TYPE, "the group supports no key pairs of this type"))
-        }
+        Some(KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. })
+        | None => Err(invalid(A::KEY_TYPE, "the group supports no key pairs of this type")),
     }
 }
 
@@ -127,7 +131,7 @@ fn post_quantum_private(algorithm: KeyAlgorithm, template: &Attributes) -> ApiRe
 /// One of the values of a private key, with the length that PKCS#8 requires.
 fn private_value(algorithm: KeyAlgorithm, attribute: A, value: &[u8]) -> ApiResult<Value> {
     match algorithm {
-        KeyAlgorithm::Rsa { bits } if trim(value).len() > usize::from(bits / 8) => {
+        KeyAlgorithm::Rsa { bits } if trim(value).len() > usize::from(bits.div_ceil(8)) => {
             Err(invalid(attribute, "it is longer than the modulus"))
         }
         KeyAlgorithm::Ec(curve) => {
@@ -176,7 +180,7 @@ fn check_numbers(key: &PublicKey) -> ApiResult<()> {
         }
     }
     if let KeyAlgorithm::Ec(curve) = key.algorithm()
-        && ParsedPublicKey::new(ecdsa(curve), key.key()).is_err()
+        && key_math::point_on(curve, key.key()).is_none()
     {
         return Err(invalid(A::EC_POINT, "the point does not lie on the curve"));
     }

@@ -9,7 +9,7 @@ use super::temp_objects::TempObjects;
 use super::template::Template;
 use super::token_state::TokenInner;
 use super::{Result, SmkPresence, TokenError, key_check, template};
-use aws_lc_rs::signature::ParsedPublicKey;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, ParsedPublicKey};
 use cryptoki_sys::{CKD_NULL, CKM_ECDH1_DERIVE};
 use keyraft_core::domain::{
     AttributeType as A, CloningKey, Curve, KeyAlgorithm, Mechanism, ObjectClass, Parameters,
@@ -142,7 +142,7 @@ pub(super) fn ecdh(public: Vec<u8>) -> Mechanism {
 pub(super) fn agree(session: &Session, private: Handle, peer: &CloningKey, usage: A) -> Result<Handle> {
     let point = peer.point();
     // Points of another curve would reveal the private key of a token that does not check them.
-    ParsedPublicKey::new(key_check::ecdsa(Curve::P256), &point)
+    ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &point)
         .map_err(|_| TokenError::BadInput("a cloning key that is not on P-256"))?;
 
     let template = template::key(WRAPPING_KEY, false, true, false)

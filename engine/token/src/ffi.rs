@@ -28,6 +28,13 @@ const DIGEST_MAX_BYTES: usize = 64;
 /// Handles that are requested by one C_FindObjects.
 const FIND_BATCH: usize = 512;
 
+/// Starts the OpenSSL that is linked in, without its configuration file. False if that fails.
+pub(super) fn init_openssl() -> bool {
+    const NO_LOAD_CONFIG: u64 = 0x80;
+    // SAFETY: takes no pointer, and may be called at any time by any thread.
+    unsafe { openssl_sys::OPENSSL_init_crypto(NO_LOAD_CONFIG, std::ptr::null()) == 1 }
+}
+
 /// An object handle as assigned by the token.
 pub(super) type Handle = u64;
 
@@ -94,13 +101,10 @@ impl Module {
         Ok(Self { list, list_3_2, _library: Some(library) })
     }
 
-    /// The embedded kryoptic, not initialised yet. Before that, OpenSSL is told not to read its configuration
-    /// file, which could load other libraries into this process.
+    /// The embedded kryoptic, not initialised yet.
     #[cfg(feature = "embedded")]
     pub fn embedded() -> Result<Self, String> {
-        const NO_LOAD_CONFIG: u64 = 0x80;
-        // SAFETY: takes no pointer, and may be called at any time by any thread.
-        if unsafe { openssl_sys::OPENSSL_init_crypto(NO_LOAD_CONFIG, std::ptr::null()) } != 1 {
+        if !init_openssl() {
             return Err("its OpenSSL does not initialise".to_string());
         }
         let mut list = null_mut();

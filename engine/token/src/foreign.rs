@@ -131,7 +131,7 @@ impl Token {
             let _exclusive = inner.object_lock.write();
             let class = check_unchanged(session, object)?;
             let mut incoming = IncomingKey::new(transfer, class, algorithm.key_type(), &attributes);
-            incoming.length = template::secret_bytes(algorithm).map(u64::from);
+            incoming.length = algorithm.secret_bytes().map(u64::from);
             let mut temporary = TempObjects::new(session);
             let copy = if sensitive {
                 let (mechanism, key) = (&session.rfc5649(), temporary.add(generate_wrapping_key(session)?));

@@ -6,29 +6,22 @@ use super::public_key::{create_public, read_public};
 use super::session::Session;
 use super::temp_objects::TempObjects;
 use super::template;
-use super::{Result, TokenError};
-use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use super::{Result, TokenError, key_math};
+use aws_lc_rs::signature::{self, UnparsedPublicKey};
 use aws_lc_rs::{cipher, digest, hmac, kem};
 use const_oid::db::rfc5912::ID_SHA_256;
 use cryptoki_sys::{
-    CKM_AES_ECB, CKM_ECDSA, CKM_EDDSA, CKM_ML_DSA, CKM_ML_KEM, CKM_RSA_PKCS, CKM_SHA_1, CKM_SHA_1_HMAC,
-    CKM_SHA256_HMAC, CKM_SLH_DSA,
+    CKD_NULL, CKM_AES_ECB, CKM_ECDH1_DERIVE, CKM_ECDSA, CKM_EDDSA, CKM_ML_DSA, CKM_ML_KEM, CKM_RSA_PKCS,
+    CKM_SHA_1, CKM_SHA_1_HMAC, CKM_SHA256_HMAC, CKM_SLH_DSA,
 };
-use keyraft_core::domain::{AttributeType as A, Curve, KeyAlgorithm, Mechanism, MlDsa, MlKem, digest_info};
+use keyraft_core::domain::{
+    AttributeType as A, KeyAlgorithm, Mechanism, MlDsa, MlKem, Parameters, digest_info,
+};
 use keyraft_core::key_encoding::PublicKey;
 
 /// The message that is signed for the check. It describes itself, so that the signature cannot be mistaken
 /// for another one.
 const MESSAGE: &[u8] = b"keyraft proves by use that this key is the recorded one";
-
-/// The algorithm that verifies signatures of keys on a curve outside of the token.
-pub fn ecdsa(curve: Curve) -> &'static dyn VerificationAlgorithm {
-    match curve {
-        Curve::P256 => &signature::ECDSA_P256_SHA256_FIXED,
-        Curve::P384 => &signature::ECDSA_P384_SHA384_FIXED,
-        Curve::P521 => &signature::ECDSA_P521_SHA512_FIXED,
-    }
-}
 
 /// The usage that a key needs for its check.
 pub(super) fn usage(algorithm: KeyAlgorithm) -> A {
@@ -37,10 +30,13 @@ pub(super) fn usage(algorithm: KeyAlgorithm) -> A {
         KeyAlgorithm::GenericSecret { .. }
         | KeyAlgorithm::Rsa { .. }
         | KeyAlgorithm::Ec(_)
+        | KeyAlgorithm::Hmac { .. }
         | KeyAlgorithm::Ed25519
+        | KeyAlgorithm::Ed448
         | KeyAlgorithm::MlDsa(_)
         | KeyAlgorithm::SlhDsa(_) => A::SIGN,
         KeyAlgorithm::MlKem(_) => A::DECAPSULATE,
+        KeyAlgorithm::X25519 | KeyAlgorithm::X448 => A::DERIVE,
     }
 }
 
@@ -52,12 +48,12 @@ pub(super) fn encrypt_zeros(session: &Session, key: Handle) -> Result<Vec<u8>> {
 /// True if a secret can be verified by an operation. SoftHSM does not accept HMAC keys that are shorter than
 /// the hash.
 pub(super) fn has_fingerprint(algorithm: KeyAlgorithm) -> bool {
-    !matches!(algorithm, KeyAlgorithm::GenericSecret { bytes } if bytes < 20)
+    !matches!(algorithm.in_token(), KeyAlgorithm::GenericSecret { bytes } if bytes < 20)
 }
 
 /// A result that only this secret produces, for comparison with another copy of it.
 pub(super) fn fingerprint(session: &Session, key: Handle, algorithm: KeyAlgorithm) -> Result<Vec<u8>> {
-    let mac = match algorithm {
+    let mac = match algorithm.in_token() {
         KeyAlgorithm::Aes { .. } => return encrypt_zeros(session, key),
         KeyAlgorithm::GenericSecret { bytes } if bytes < 32 => CKM_SHA_1_HMAC,
         KeyAlgorithm::GenericSecret { .. } => CKM_SHA256_HMAC,
@@ -90,6 +86,7 @@ pub(super) fn check_private(session: &Session, key: Handle, public: &PublicKey) 
     match public.algorithm() {
         KeyAlgorithm::MlKem(set) => check_ml_kem(session, key, set, public),
         KeyAlgorithm::SlhDsa(_) => check_slh_dsa(session, key, public),
+        KeyAlgorithm::X25519 | KeyAlgorithm::X448 => check_agreement(session, key, public),
         _ => sign_and_check(session, key, public).map(drop),
     }
 }
@@ -123,43 +120,54 @@ pub(super) fn sign_and_check(
     public: &PublicKey,
 ) -> Result<(Mechanism, Vec<u8>, Vec<u8>)> {
     let hash = |algorithm| digest::digest(algorithm, MESSAGE).as_ref().to_vec();
-    let (mechanism, data, scheme): (_, _, &'static dyn VerificationAlgorithm) = match public.algorithm() {
-        KeyAlgorithm::Rsa { .. } => {
-            let scheme = match public.algorithm().is_weak() {
-                true => &signature::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY,
-                false => &signature::RSA_PKCS1_2048_8192_SHA256,
-            };
-            (CKM_RSA_PKCS, digest_info(ID_SHA_256, &hash(&digest::SHA256)), scheme)
-        }
+    let plain = Mechanism::plain;
+    let (mechanism, data) = match public.algorithm() {
+        KeyAlgorithm::Rsa { .. } => (plain(CKM_RSA_PKCS), digest_info(ID_SHA_256, &hash(&digest::SHA256))),
         KeyAlgorithm::Ec(curve) => {
-            let algorithm = match curve {
-                Curve::P256 => &digest::SHA256,
-                Curve::P384 => &digest::SHA384,
-                Curve::P521 => &digest::SHA512,
+            let algorithm = match curve.bits() {
+                256 => &digest::SHA256,
+                384 => &digest::SHA384,
+                _ => &digest::SHA512,
             };
-            (CKM_ECDSA, hash(algorithm), ecdsa(curve))
+            (plain(CKM_ECDSA), hash(algorithm))
         }
-        KeyAlgorithm::Ed25519 => (CKM_EDDSA, MESSAGE.to_vec(), &signature::ED25519),
-        KeyAlgorithm::MlDsa(set) => {
-            let scheme = match set {
-                MlDsa::MlDsa44 => &signature::ML_DSA_44,
-                MlDsa::MlDsa65 => &signature::ML_DSA_65,
-                MlDsa::MlDsa87 => &signature::ML_DSA_87,
-            };
-            (CKM_ML_DSA, MESSAGE.to_vec(), scheme)
+        KeyAlgorithm::Ed25519 => (plain(CKM_EDDSA), MESSAGE.to_vec()),
+        KeyAlgorithm::Ed448 => {
+            let parameters = Parameters::Eddsa { prehash: false, context: Vec::new() };
+            (Mechanism { number: CKM_EDDSA, parameters }, MESSAGE.to_vec())
         }
-        KeyAlgorithm::MlKem(_)
-        | KeyAlgorithm::SlhDsa(_)
-        | KeyAlgorithm::Aes { .. }
-        | KeyAlgorithm::GenericSecret { .. } => {
-            return Err(TokenError::BadInput("this key is not checked by a signature"));
-        }
+        KeyAlgorithm::MlDsa(_) => (plain(CKM_ML_DSA), MESSAGE.to_vec()),
+        _ => return Err(TokenError::BadInput("this key is not checked by a signature")),
     };
-    let signature = session.run(Operation::Sign, &Mechanism::plain(mechanism), key, &data)?;
-    UnparsedPublicKey::new(scheme, public.key())
-        .verify(MESSAGE, &signature)
-        .map(|()| (Mechanism::plain(mechanism), data, signature.to_vec()))
-        .map_err(|_| TokenError::Differs("its signature does not verify with the recorded public key"))
+    let signature = session.run(Operation::Sign, &mechanism, key, &data)?.to_vec();
+    let is_valid = if let KeyAlgorithm::MlDsa(set) = public.algorithm() {
+        let scheme = match set {
+            MlDsa::MlDsa44 => &signature::ML_DSA_44,
+            MlDsa::MlDsa65 => &signature::ML_DSA_65,
+            MlDsa::MlDsa87 => &signature::ML_DSA_87,
+        };
+        UnparsedPublicKey::new(scheme, public.key()).verify(&data, &signature).is_ok()
+    } else {
+        key_math::is_signature(public, &data, &signature)
+    };
+    is_valid
+        .then_some((mechanism, data, signature))
+        .ok_or(TokenError::Differs("its signature does not verify with the recorded public key"))
+}
+
+/// The secret on which an X25519 or X448 key agrees with the base point is its public key.
+fn check_agreement(session: &Session, key: Handle, public: &PublicKey) -> Result<()> {
+    const DIFFERS: TokenError = TokenError::Differs("it does not belong to the recorded public key");
+    let base = key_math::base_point(public.algorithm()).ok_or(DIFFERS)?;
+    let algorithm =
+        KeyAlgorithm::GenericSecret { bytes: public.key().len().try_into().map_err(|_| DIFFERS)? };
+    let template =
+        template::key(algorithm, false, true, true).flag(A::SIGN, true).extend(algorithm.size_attributes());
+    let parameters = Parameters::Ecdh { kdf: CKD_NULL, shared: Vec::new(), public: base.key().to_vec() };
+    let mut temporary = TempObjects::new(session);
+    let secret = session.derive(&Mechanism { number: CKM_ECDH1_DERIVE, parameters }, key, &template)?;
+    check_secret(session, temporary.add(secret), algorithm, public.key())
+        .map_err(|error| if matches!(error, TokenError::Differs(_)) { DIFFERS } else { error })
 }
 
 /// Encapsulates a secret outside of the token, and lets the token decapsulate it.

@@ -16,16 +16,13 @@ use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::TokenInner;
 use super::watchdog::Work;
-use super::{Result, Token, TokenError, TransferMode, UsedKey, WrappedNewKey, key_check};
-use aws_lc_rs::agreement;
-use aws_lc_rs::encoding::AsDer;
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair, ParsedPublicKey};
+use super::{Result, Token, TokenError, TransferMode, UsedKey, WrappedNewKey, key_check, key_math};
 use cryptoki_sys::{
     CKF_DERIVE, CKF_UNWRAP, CKK_AES, CKK_GENERIC_SECRET, CKM_AES_KEY_WRAP, CKM_AES_KEY_WRAP_KWP,
     CKM_AES_KEY_WRAP_PAD, CKM_SHA256,
 };
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, Mechanism, ObjectClass,
+    AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass,
     UnsupportedReason, WrapAlgorithm,
 };
 use keyraft_core::key_encoding::{self, PublicKey};
@@ -151,12 +148,20 @@ impl Token {
             incoming.check()?;
             check_mechanism(&inner.state.profile, &mechanism, CKF_UNWRAP, &[])?;
             let _exclusive = inner.object_lock.write();
-            inner.create_and_wrap_incoming(session, incoming, |incoming| {
-                inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
-                    check_modulus_length(session, &mechanism, unwrapping)?;
-                    session.unwrap(&mechanism, unwrapping, &wrapped, &incoming.template())
+            inner
+                .create_and_wrap_incoming(session, incoming, |incoming| {
+                    inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
+                        check_modulus_length(session, &mechanism, unwrapping)?;
+                        inner.unwrap_for_application(
+                            session,
+                            &mechanism,
+                            unwrapping,
+                            &wrapped,
+                            &incoming.template(),
+                        )
+                    })
                 })
-            })
+                .map_err(|error| inner.blame_wrapped_key(error))
         })
         .await
     }
@@ -193,12 +198,12 @@ impl Token {
                         Some(length) => incoming.template().number(A::VALUE_LEN, length),
                         None => incoming.template(),
                     };
-                    session.derive(&mechanism, base, &template)
+                    inner.derive_for_application(session, &mechanism, base, &template)
                 })
             })?;
             // The token may have made the key sensitive although this was not requested.
             let readable = extractable && new_key.wrapped.is_none();
-            match algorithm {
+            match algorithm.in_token() {
                 KeyAlgorithm::GenericSecret { bytes }
                     if !readable && bytes < limits::DERIVED_HIDDEN_MIN_BYTES =>
                 {
@@ -325,16 +330,27 @@ impl TokenInner {
         key: Handle,
     ) -> Result<KeyAlgorithm> {
         match KeyAlgorithm::of_type(incoming.key_type) {
-            Some(KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. }) => {
+            Some(
+                KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. },
+            ) => {
                 let bytes = self.secret_length(session, incoming, key)?;
                 KeyAlgorithm::of_secret(incoming.key_type, bytes)
             }
             Some(KeyAlgorithm::Rsa { .. }) => {
                 let modulus = session.read(key, A::MODULUS)?;
-                KeyAlgorithm::of_rsa(key_encoding::trim(&modulus).len() as u64 * 8)
+                KeyAlgorithm::of_rsa(key_encoding::bit_length(&modulus))
             }
             Some(KeyAlgorithm::Ec(_)) => KeyAlgorithm::of_ec_params(&session.read(key, A::EC_PARAMS)?),
-            Some(KeyAlgorithm::Ed25519) => Some(KeyAlgorithm::Ed25519),
+            // Some tokens name the usual curve in a way of their own. The check of the key shows whether it is that one.
+            Some(
+                usual @ (KeyAlgorithm::Ed25519
+                | KeyAlgorithm::Ed448
+                | KeyAlgorithm::X25519
+                | KeyAlgorithm::X448),
+            ) => {
+                let params = session.read(key, A::EC_PARAMS).unwrap_or_default();
+                KeyAlgorithm::of_ec_params(&params).or(Some(usual))
+            }
             Some(KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_)) => {
                 let set = session.read_number(key, A::PARAMETER_SET);
                 set.and_then(|set| KeyAlgorithm::of_parameter_set(incoming.key_type, set))
@@ -394,12 +410,13 @@ impl TokenInner {
         let is_embedded = self.state.profile.wrap_formats.contains(&WrapAlgorithm::InEnvelope);
         let public = match (incoming.requested.get(&A::PUBLIC_KEY_INFO), algorithm) {
             (Some(V::Bytes(spki)), _) => PublicKey::parse(spki).filter(|key| key.algorithm() == algorithm),
-            (_, KeyAlgorithm::Ec(curve)) => compute_public_point(session, key, curve)?,
+            (_, KeyAlgorithm::Ec(_) | KeyAlgorithm::X25519 | KeyAlgorithm::X448) => {
+                compute_public_point(session, key, algorithm)?
+            }
             // No operation shows this public key. The embedded token has the value in this process anyway.
-            (_, KeyAlgorithm::Ed25519) if is_embedded => {
-                let pair =
-                    Ed25519KeyPair::from_seed_unchecked(&key_wrap::read_copy(session, key, algorithm)?);
-                pair.ok().and_then(|pair| PublicKey::from_point(algorithm, pair.public_key().as_ref()))
+            (_, KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448) if is_embedded || !incoming.is_hidden() => {
+                let read = if incoming.is_hidden() { key_wrap::read_copy } else { key_wrap::read_value };
+                key_math::public_of(&key_wrap::standard_value(algorithm, &read(session, key, algorithm)?)?)
             }
             _ => None,
         };
@@ -412,19 +429,18 @@ impl TokenInner {
 
 /// Computes the public point of a private key: ECDH with the curve's generator gives its first coordinate,
 /// and a signature shows which of the two possible points is right.
-fn compute_public_point(session: &Session, key: Handle, curve: Curve) -> Result<Option<PublicKey>> {
-    let agreement = match curve {
-        Curve::P256 => &agreement::ECDH_P256,
-        Curve::P384 => &agreement::ECDH_P384,
-        Curve::P521 => &agreement::ECDH_P521,
+fn compute_public_point(
+    session: &Session,
+    key: Handle,
+    algorithm: KeyAlgorithm,
+) -> Result<Option<PublicKey>> {
+    let Some(generator) = key_math::base_point(algorithm) else { return Ok(None) };
+    let (length, mechanism) = match algorithm {
+        KeyAlgorithm::Ec(curve) => {
+            (curve.coordinate_bytes(), ecdh(key_encoding::octet_string(generator.key())))
+        }
+        _ => (generator.key().len(), ecdh(generator.key().to_vec())),
     };
-    let length = curve.coordinate_bytes();
-    let mut one = vec![0; length];
-    one[length - 1] = 1;
-    let generator = agreement::PrivateKey::from_private_key(agreement, &one)
-        .and_then(|one| one.compute_public_key().map_err(Into::into))
-        .map_err(|_| TokenError::BadInput("a curve without a generator"))?;
-
     // This is half of a public key, so this process may read it.
     let template = template::object(ObjectClass::SecretKey, CKK_GENERIC_SECRET, false)
         .flag(A::PRIVATE, true)
@@ -432,7 +448,6 @@ fn compute_public_point(session: &Session, key: Handle, curve: Curve) -> Result<
         .flag(A::EXTRACTABLE, true)
         .number(A::VALUE_LEN, length as u64);
     let mut temporary = TempObjects::new(session);
-    let mechanism = ecdh(key_encoding::octet_string(generator.as_ref()));
     let mut x_coordinate = match session.derive(&mechanism, key, &template) {
         Err(TokenError::NotReadable) => {
             let hidden =
@@ -442,11 +457,11 @@ fn compute_public_point(session: &Session, key: Handle, curve: Curve) -> Result<
         readable => session.read(temporary.add(readable?), A::VALUE)?.to_vec(),
     };
     x_coordinate.truncate(length);
-    let points = [0x02, 0x03].into_iter().filter_map(|prefix| {
-        let point =
-            ParsedPublicKey::new(key_check::ecdsa(curve), [&[prefix], x_coordinate.as_slice()].concat())
-                .ok()?;
-        PublicKey::parse(point.as_der().ok()?.as_ref())
-    });
+    let KeyAlgorithm::Ec(curve) = algorithm else {
+        return Ok(PublicKey::from_point(algorithm, &x_coordinate));
+    };
+    let points = [0x02, 0x03]
+        .into_iter()
+        .filter_map(|prefix| key_math::point_on(curve, &[&[prefix], x_coordinate.as_slice()].concat()));
     Ok(points.into_iter().find(|point| key_check::check_private(session, key, point).is_ok()))
 }

@@ -8,11 +8,9 @@ use super::public_key::read_public;
 use super::session::{Role, Session};
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
-use super::{Result, TokenError};
-use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
-use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
+use super::{Result, TokenError, key_math};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, Mechanism, ObjectClass,
+    AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass,
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 use zeroize::Zeroizing;
@@ -161,14 +159,17 @@ pub(super) fn from_value(
 /// A value in the shortest form that [`create`] accepts.
 pub(super) fn bare_value(algorithm: KeyAlgorithm, value: &[u8]) -> Zeroizing<Vec<u8>> {
     let bare = match algorithm {
-        KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 => {
-            PrivateKey::parse(value).and_then(|mut key| key.values.pop())
-        }
+        KeyAlgorithm::Ec(_)
+        | KeyAlgorithm::Ed25519
+        | KeyAlgorithm::Ed448
+        | KeyAlgorithm::X25519
+        | KeyAlgorithm::X448 => PrivateKey::parse(value).and_then(|mut key| key.values.pop()),
         KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) => {
             PrivateKey::parse(value).and_then(|key| key.seed_only().pkcs8())
         }
         KeyAlgorithm::Aes { .. }
         | KeyAlgorithm::GenericSecret { .. }
+        | KeyAlgorithm::Hmac { .. }
         | KeyAlgorithm::Rsa { .. }
         | KeyAlgorithm::SlhDsa(_) => None,
     };
@@ -214,11 +215,10 @@ pub(super) fn create(
 /// A value as tokens wrap it: the bytes of a secret, or PKCS#8. An EC scalar gets its full length (RFC 5915).
 pub(super) fn standard_value(algorithm: KeyAlgorithm, value: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
     const INVALID: TokenError = TokenError::BadInput("the value is not a key of this type");
-    if let Some(bytes) = template::secret_bytes(algorithm) {
+    if let Some(bytes) = algorithm.secret_bytes() {
         return if value.len() == usize::from(bytes) { Ok(value.to_vec().into()) } else { Err(INVALID) };
     }
-    let is_bare =
-        matches!(algorithm, KeyAlgorithm::Ec(_)) || algorithm == KeyAlgorithm::Ed25519 && value.len() == 32;
+    let is_bare = matches!(algorithm, KeyAlgorithm::Ec(_)) || algorithm.point_bytes() == Some(value.len());
     let bare = || is_bare.then(|| PrivateKey { algorithm, values: vec![value.to_vec().into()] });
     let mut key =
         PrivateKey::parse(value).or_else(bare).filter(|key| key.algorithm == algorithm).ok_or(INVALID)?;
@@ -229,33 +229,10 @@ pub(super) fn standard_value(algorithm: KeyAlgorithm, value: &[u8]) -> Result<Ze
     key.pkcs8().ok_or(INVALID)
 }
 
-/// The public key of an RSA, EC or Ed25519 key in PKCS#8.
+/// The public key of a classical key in PKCS#8.
 pub(super) fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey> {
     const INVALID: TokenError = TokenError::BadInput("the value is no PKCS#8 private key of this type");
-    let spki = match algorithm {
-        // The library does not read weak keys. The signature check with the token verifies them as well.
-        KeyAlgorithm::Rsa { .. } if algorithm.is_weak() => {
-            let key = PrivateKey::parse(value).filter(|key| key.algorithm == algorithm).ok_or(INVALID)?;
-            return PublicKey::from_numbers(&key.values[0], &key.values[1]).ok_or(INVALID);
-        }
-        KeyAlgorithm::Rsa { .. } => {
-            RsaKeyPair::from_pkcs8(value).ok().and_then(|pair| pair.public_key().as_der().ok())
-        }
-        KeyAlgorithm::Ec(curve) => {
-            let scheme = match curve {
-                Curve::P256 => &signature::ECDSA_P256_SHA256_FIXED_SIGNING,
-                Curve::P384 => &signature::ECDSA_P384_SHA384_FIXED_SIGNING,
-                Curve::P521 => &signature::ECDSA_P521_SHA512_FIXED_SIGNING,
-            };
-            EcdsaKeyPair::from_pkcs8(scheme, value).ok().and_then(|pair| pair.public_key().as_der().ok())
-        }
-        KeyAlgorithm::Ed25519 => Ed25519KeyPair::from_pkcs8_maybe_unchecked(value)
-            .ok()
-            .and_then(|pair| pair.public_key().as_der().ok()),
-        _ => None,
-    };
-    let spki: PublicKeyX509Der<'_> = spki.ok_or(INVALID)?;
-    PublicKey::parse(spki.as_ref()).filter(|key| key.algorithm() == algorithm).ok_or(INVALID)
+    key_math::public_of(value).filter(|key| key.algorithm() == algorithm).ok_or(INVALID)
 }
 
 /// The value of a readable session key, in the form that [`create`] expects.

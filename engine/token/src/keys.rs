@@ -66,7 +66,7 @@ impl TokenInner {
     }
 
     pub fn check_supported(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<()> {
-        if let KeyAlgorithm::GenericSecret { bytes } = algorithm
+        if let Some(bytes) = algorithm.secret_bytes()
             && (bytes == 0 || usize::from(bytes) > limits::SECRET_MAX_BYTES)
         {
             return Err(TokenError::BadInput("a secret of this length"));
@@ -437,7 +437,7 @@ impl ImportedKey<'_> {
         let Ok(session) = inner.open_session() else { return false };
         match algorithm {
             other if !other.is_pair() && !key_check::has_fingerprint(other) => false,
-            KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => {
+            KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. } => {
                 let one = key_check::fingerprint(&session, copy, algorithm);
                 one.is_ok_and(|one| {
                     key_check::fingerprint(&session, session_copy, algorithm).is_ok_and(|other| one == other)
@@ -447,12 +447,7 @@ impl ImportedKey<'_> {
                 let modulus = session.read(copy, A::MODULUS);
                 modulus.is_ok_and(|m| trim(&m) == trim(record.bytes(A::MODULUS)))
             }
-            KeyAlgorithm::Rsa { .. }
-            | KeyAlgorithm::Ec(_)
-            | KeyAlgorithm::Ed25519
-            | KeyAlgorithm::MlDsa(_)
-            | KeyAlgorithm::MlKem(_)
-            | KeyAlgorithm::SlhDsa(_) => PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
+            _ => PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
                 .is_some_and(|public| key_check::check_private(&session, copy, &public).is_ok()),
         }
     }

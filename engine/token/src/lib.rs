@@ -24,6 +24,7 @@ mod foreign; // objects that keyraft did not create
 mod key_check; // verifies keys by using them
 mod key_import; // keys that applications unwrap or derive
 mod key_list; // the list of the group's keys
+pub mod key_math; // computations with key pairs outside of a token
 mod key_release; // reads the value of a key that an operator releases
 mod key_transport; // C_WrapKey and C_UnwrapKey for applications
 mod key_uri; // PKCS#11 URIs
@@ -77,7 +78,6 @@ pub use dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use error::{TokenError, TokenErrorCause};
 pub use finding::{Finding, RefusedCall, Verdict};
 pub use foreign::ForeignRecord;
-pub use key_check::ecdsa;
 pub use key_uri::KeyUri;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use library::reconnect;

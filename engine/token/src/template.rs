@@ -1,7 +1,10 @@
 //! Attribute templates for tokens: ordered, with all usage attributes set explicitly, and wiped when dropped.
 
 use super::tag::Tag;
-use keyraft_core::domain::{AttributeType as A, AttributeValue, KeyAlgorithm, ObjectClass, usages_of};
+use cryptoki_sys::CKK_GENERIC_SECRET;
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue, HmacHash, KeyAlgorithm, ObjectClass, usages_of,
+};
 use keyraft_core::key_encoding::PublicKey;
 use zeroize::Zeroize;
 
@@ -114,20 +117,12 @@ impl Drop for Template {
 /// A private session or token object of this class and type, with explicit SENSITIVE and EXTRACTABLE.
 pub(super) fn key(algorithm: KeyAlgorithm, token: bool, sensitive: bool, extractable: bool) -> Template {
     let mut template = object(algorithm.resident_class(), algorithm.key_type(), token);
-    template.length = secret_bytes(algorithm).map(u64::from);
+    template.length = algorithm.secret_bytes().map(u64::from);
     template.flag(A::PRIVATE, true).flag(A::SENSITIVE, sensitive).flag(A::EXTRACTABLE, extractable)
 }
 
-/// What the template of every key begins with.
+/// What the template of every key begins with. Few tokens unwrap the HMAC key types, so those are generic secrets.
 pub(super) fn object(class: ObjectClass, key_type: u64, token: bool) -> Template {
+    let key_type = HmacHash::of_type(key_type).map_or(key_type, |_| CKK_GENERIC_SECRET);
     Template::default().number(A::CLASS, class.number()).number(A::KEY_TYPE, key_type).flag(A::TOKEN, token)
-}
-
-/// The length of a secret key. None for a pair.
-pub(super) fn secret_bytes(algorithm: KeyAlgorithm) -> Option<u16> {
-    match algorithm {
-        KeyAlgorithm::Aes { bits } => Some(bits / 8),
-        KeyAlgorithm::GenericSecret { bytes } => Some(bytes),
-        _ => None,
-    }
 }

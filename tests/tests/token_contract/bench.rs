@@ -142,10 +142,13 @@ pub fn name(object: u64) -> ContentKey {
 pub fn key_attributes(algorithm: KeyAlgorithm) -> Attributes {
     let usages: &[A] = match algorithm {
         KeyAlgorithm::Aes { .. } => &[A::ENCRYPT, A::DECRYPT, A::WRAP, A::UNWRAP],
-        KeyAlgorithm::GenericSecret { .. } => &[A::SIGN, A::VERIFY, A::DERIVE],
+        KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. } => &[A::SIGN, A::VERIFY, A::DERIVE],
         KeyAlgorithm::Rsa { .. } => &[A::SIGN, A::DECRYPT, A::UNWRAP],
         KeyAlgorithm::Ec(_) => &[A::SIGN, A::DERIVE],
-        KeyAlgorithm::Ed25519 | KeyAlgorithm::MlDsa(_) | KeyAlgorithm::SlhDsa(_) => &[A::SIGN],
+        KeyAlgorithm::X25519 | KeyAlgorithm::X448 => &[A::DERIVE],
+        KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448 | KeyAlgorithm::MlDsa(_) | KeyAlgorithm::SlhDsa(_) => {
+            &[A::SIGN]
+        }
         KeyAlgorithm::MlKem(_) => &[A::DECAPSULATE],
     };
     let mut attributes: Attributes = usages.iter().map(|usage| (*usage, V::Bool(true))).collect();
@@ -173,11 +176,13 @@ pub fn public_record(algorithm: KeyAlgorithm, new_key: &WrappedNewKey) -> Attrib
 /// The signing mechanism of a key type for 32 bytes of data. None if there is none.
 pub fn signing(algorithm: KeyAlgorithm) -> Option<Mechanism> {
     let number = match algorithm {
-        KeyAlgorithm::Aes { .. } | KeyAlgorithm::MlKem(_) => return None,
-        KeyAlgorithm::GenericSecret { .. } => 0x251,
+        KeyAlgorithm::Aes { .. } | KeyAlgorithm::MlKem(_) | KeyAlgorithm::X25519 | KeyAlgorithm::X448 => {
+            return None;
+        }
+        KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. } => 0x251,
         KeyAlgorithm::Rsa { .. } => 0x40,
         KeyAlgorithm::Ec(_) => 0x1041,
-        KeyAlgorithm::Ed25519 => 0x1057,
+        KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448 => 0x1057,
         KeyAlgorithm::MlDsa(_) => CKM_ML_DSA,
         KeyAlgorithm::SlhDsa(_) => CKM_SLH_DSA,
     };

@@ -94,26 +94,29 @@ impl NamedMechanism {
     /// The default for a key type. None if keys of this type do not have the purpose.
     pub fn default_for(algorithm: KeyAlgorithm, purpose: Purpose) -> Option<Self> {
         match (purpose, algorithm) {
-            (Purpose::Sign, KeyAlgorithm::Ec(Curve::P256)) => Some(Self::EcdsaSha256),
-            (Purpose::Sign, KeyAlgorithm::Ec(Curve::P384)) => Some(Self::EcdsaSha384),
-            (Purpose::Sign, KeyAlgorithm::Ec(Curve::P521)) => Some(Self::EcdsaSha512),
-            (Purpose::Sign, KeyAlgorithm::Ed25519) => Some(Self::Eddsa),
+            (Purpose::Sign, KeyAlgorithm::Ec(Curve::P256 | Curve::Secp256k1 | Curve::BrainpoolP256r1)) => {
+                Some(Self::EcdsaSha256)
+            }
+            (Purpose::Sign, KeyAlgorithm::Ec(Curve::P384 | Curve::BrainpoolP384r1)) => {
+                Some(Self::EcdsaSha384)
+            }
+            (Purpose::Sign, KeyAlgorithm::Ec(Curve::P521 | Curve::BrainpoolP512r1)) => {
+                Some(Self::EcdsaSha512)
+            }
+            (Purpose::Sign, KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448) => Some(Self::Eddsa),
             (Purpose::Sign, KeyAlgorithm::Rsa { .. }) => Some(Self::RsaPssSha256),
-            (Purpose::Sign, KeyAlgorithm::GenericSecret { .. }) => Some(Self::HmacSha256),
+            (Purpose::Sign, KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. }) => {
+                Some(Self::HmacSha256)
+            }
             (Purpose::Sign, KeyAlgorithm::MlDsa(_)) => Some(Self::MlDsa),
             (Purpose::Sign, KeyAlgorithm::SlhDsa(_)) => Some(Self::SlhDsa),
             (Purpose::Encrypt, KeyAlgorithm::Aes { .. }) => Some(Self::AesGcm),
             (Purpose::Encrypt, KeyAlgorithm::Rsa { .. }) => Some(Self::RsaOaep),
-            (_, KeyAlgorithm::MlKem(_))
-            | (Purpose::Sign, KeyAlgorithm::Aes { .. })
-            | (
-                Purpose::Encrypt,
-                KeyAlgorithm::Ec(_)
-                | KeyAlgorithm::Ed25519
-                | KeyAlgorithm::GenericSecret { .. }
-                | KeyAlgorithm::MlDsa(_)
-                | KeyAlgorithm::SlhDsa(_),
-            ) => None,
+            (
+                Purpose::Sign,
+                KeyAlgorithm::Aes { .. } | KeyAlgorithm::MlKem(_) | KeyAlgorithm::X25519 | KeyAlgorithm::X448,
+            )
+            | (Purpose::Encrypt, _) => None,
         }
     }
 
@@ -276,8 +279,8 @@ mod tests {
         for algorithm in KeyAlgorithm::supported() {
             let purposes = [Purpose::Sign, Purpose::Encrypt];
             let defaults = purposes.map(|purpose| (purpose, NamedMechanism::default_for(algorithm, purpose)));
-            let only_encapsulates = matches!(algorithm, KeyAlgorithm::MlKem(_));
-            assert_eq!(defaults.iter().all(|(_, m)| m.is_none()), only_encapsulates, "{algorithm}");
+            let only_agrees = matches!(algorithm, KeyAlgorithm::MlKem(_)) || algorithm.is_montgomery();
+            assert_eq!(defaults.iter().all(|(_, m)| m.is_none()), only_agrees, "{algorithm}");
             assert!(defaults.iter().all(|(purpose, m)| m.is_none_or(|m| m.purpose() == *purpose)));
         }
     }

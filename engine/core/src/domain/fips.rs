@@ -18,11 +18,15 @@ const NIST_HASH_OID: [u8; 10] = [6, 9, 0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
 pub fn is_approved_key(algorithm: KeyAlgorithm) -> bool {
     match algorithm {
         // SP 800-131A 2; FIPS 186-5 6 and 7, with the curves of SP 800-186.
-        KeyAlgorithm::Aes { .. } | KeyAlgorithm::Ec(_) | KeyAlgorithm::Ed25519 => true,
+        KeyAlgorithm::Aes { .. } | KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448 => true,
+        // SP 800-186 H only allows the other curves, and SP 800-56A has no scheme for X25519 and X448.
+        KeyAlgorithm::Ec(curve) => curve.is_nist(),
+        KeyAlgorithm::X25519 | KeyAlgorithm::X448 => false,
         // FIPS 203, 204 and 205.
         KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_) => true,
         // SP 800-131A 10: at least 112 bits.
         KeyAlgorithm::GenericSecret { bytes } => bytes >= 14,
+        KeyAlgorithm::Hmac { hash, bytes } => bytes >= 14 && approved_functions(hash.mechanism()) != 0,
         // FIPS 186-5 5.1.
         KeyAlgorithm::Rsa { bits } => bits >= 2048,
     }
@@ -109,8 +113,17 @@ mod tests {
 
     #[test]
     fn keys_below_112_bits_of_strength_are_not_approved() {
-        assert!(KeyAlgorithm::supported().all(is_approved_key));
-        for (key, is_approved) in [("rsa:1024", false), ("secret:13", false), ("secret:14", true)] {
+        assert!(KeyAlgorithm::post_quantum().chain(KeyAlgorithm::classical()).all(is_approved_key));
+        assert!(
+            KeyAlgorithm::optional_curves().filter(|key| is_approved_key(*key)).eq([KeyAlgorithm::Ed448])
+        );
+        for (key, is_approved) in [
+            ("rsa:1024", false),
+            ("secret:13", false),
+            ("secret:14", true),
+            ("hmac-md5", false),
+            ("hmac-sha1", true),
+        ] {
             assert_eq!(is_approved_key(key.parse().expect("is a key type")), is_approved, "{key}");
         }
     }

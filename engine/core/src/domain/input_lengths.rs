@@ -17,8 +17,6 @@ const BLOCK: usize = 16;
 const SEMIBLOCK: usize = 8;
 /// The shortest padding of PKCS#1 v1.5 (RFC 8017, 7.2.1), bytes.
 const PKCS1_OVERHEAD_BYTES: usize = 11;
-/// RFC 8032, 5.1.6.
-const ED25519_SIGNATURE_BYTES: usize = 64;
 
 /// An input whose length does not fit the key or the mechanism.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,7 +130,7 @@ pub fn check_wrap(
         // RSA encrypts a temporary AES key, which wraps a key of any length.
         (_, Parameters::RsaAesWrap { aes_bits, .. }) => *aes_bits as usize / 8,
         (KeyAlgorithm::Aes { bits }, _) => usize::from(bits / 8),
-        (KeyAlgorithm::GenericSecret { bytes }, _) => usize::from(bytes),
+        (KeyAlgorithm::GenericSecret { bytes } | KeyAlgorithm::Hmac { bytes, .. }, _) => usize::from(bytes),
         // Its modulus, private exponent, primes and their exponents alone take that much.
         (KeyAlgorithm::Rsa { bits }, _) if modulus_bytes(wrapping).is_some() => usize::from(bits / 2),
         // Only the token knows the length of the PKCS#8 that it makes of a private key.
@@ -290,10 +288,13 @@ fn ciphertext(key: KeyAlgorithm, mechanism: &Mechanism) -> Lengths {
 /// What can be verified.
 fn signature(key: KeyAlgorithm, mechanism: &Mechanism) -> Lengths {
     let bytes = match key {
-        KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } => mac_bytes(mechanism),
+        KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. } => {
+            mac_bytes(mechanism)
+        }
         KeyAlgorithm::Rsa { .. } => modulus_bytes(key),
         KeyAlgorithm::Ec(curve) => Some(2 * curve.coordinate_bytes()),
-        KeyAlgorithm::Ed25519 => Some(ED25519_SIGNATURE_BYTES),
+        KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448 => key.point_bytes().map(|bytes| 2 * bytes),
+        KeyAlgorithm::X25519 | KeyAlgorithm::X448 => None,
         KeyAlgorithm::MlDsa(_) | KeyAlgorithm::MlKem(_) | KeyAlgorithm::SlhDsa(_) => {
             key.parameter_set().map(|set| set.output_bytes)
         }

@@ -171,7 +171,7 @@ impl TokenCapabilities {
         if !self.wrap_formats.contains(&WrapAlgorithm::Rfc5649) {
             return Err(UnsupportedReason::WrapFormat);
         }
-        let supported = match algorithm {
+        let supported = match algorithm.representative() {
             KeyAlgorithm::GenericSecret { bytes } => {
                 if bytes % 8 != 0 && !self.exact_lengths {
                     return Err(UnsupportedReason::Length);

@@ -55,8 +55,8 @@ pub use ids::{
 };
 pub use key_state::KeyState;
 pub use key_types::{
-    Curve, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_NUMBERS, SlhDsa,
-    WEAK_RSA_BITS,
+    Curve, HmacHash, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_MAX_BITS,
+    RSA_NUMBERS, SlhDsa, WEAK_RSA_BITS,
 };
 pub use login::{LoginForChanges, LoginMethod, Principal, Role};
 pub use management::{Certification, ManagementChange};

@@ -16,7 +16,7 @@ pub(super) const SECRET: &[u8; 32] = b"keyraft tests tokens with this..";
 
 /// The fixed value of a type: the bytes of a secret, or PKCS#8.
 pub(super) fn fixed_value(algorithm: KeyAlgorithm) -> &'static [u8] {
-    match super::template::secret_bytes(algorithm) {
+    match algorithm.secret_bytes() {
         Some(length) => &SECRET[..length.into()],
         None => private_key(algorithm).unwrap_or_default(),
     }

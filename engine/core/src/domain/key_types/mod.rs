@@ -1,11 +1,15 @@
 //! The supported key types, and everything that depends only on the type and size of a key. Their mechanisms
 //! are in [`mechanism_table`](super::mechanism_table). To add a type, see CONTRIBUTING.md.
 
+mod curve; // the curves of ECDSA and ECDH
+mod hmac; // secrets for one HMAC
 mod ml_dsa; // ML-DSA
 mod ml_kem; // ML-KEM
 mod parameter_set; // what these types have in common
 mod slh_dsa; // SLH-DSA
 
+pub use curve::Curve;
+pub use hmac::HmacHash;
 pub use ml_dsa::MlDsa;
 pub use ml_kem::MlKem;
 pub use parameter_set::ParameterSet;
@@ -17,36 +21,18 @@ use crate::limits::SECRET_MAX_BYTES;
 use const_oid::ObjectIdentifier;
 use const_oid::db::{rfc5912, rfc8410};
 use cryptoki_sys::{
-    CKK_AES, CKK_EC, CKK_EC_EDWARDS, CKK_GENERIC_SECRET, CKK_ML_DSA, CKK_ML_KEM, CKK_RSA, CKK_SLH_DSA,
-    CKM_AES_KEY_GEN, CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_KEY_PAIR_GEN, CKM_GENERIC_SECRET_KEY_GEN,
-    CKM_ML_DSA_KEY_PAIR_GEN, CKM_ML_KEM_KEY_PAIR_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_SLH_DSA_KEY_PAIR_GEN,
+    CKK_AES, CKK_EC, CKK_EC_EDWARDS, CKK_EC_MONTGOMERY, CKK_GENERIC_SECRET, CKK_ML_DSA, CKK_ML_KEM, CKK_RSA,
+    CKK_SLH_DSA, CKM_AES_KEY_GEN, CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_KEY_PAIR_GEN,
+    CKM_EC_MONTGOMERY_KEY_PAIR_GEN, CKM_GENERIC_SECRET_KEY_GEN, CKM_ML_DSA_KEY_PAIR_GEN,
+    CKM_ML_KEM_KEY_PAIR_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_SLH_DSA_KEY_PAIR_GEN,
 };
 use serde::{Deserialize, Serialize};
 use spki::AlgorithmIdentifierRef;
-use spki::der::{Encode, asn1::AnyRef};
+use spki::der::{
+    Decode, Encode,
+    asn1::{AnyRef, PrintableStringRef},
+};
 use std::{fmt, str::FromStr};
-
-/// A named elliptic curve (FIPS 186-5).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Curve {
-    /// secp256r1
-    P256,
-    /// secp384r1
-    P384,
-    /// secp521r1
-    P521,
-}
-
-impl Curve {
-    /// The length of a coordinate of a point, and of each number in a signature, bytes.
-    pub const fn coordinate_bytes(self) -> usize {
-        match self {
-            Self::P256 => 32,
-            Self::P384 => 48,
-            Self::P521 => 66,
-        }
-    }
-}
 
 /// A key type with its size. The order of the variants is the log format: add new ones at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -63,7 +49,7 @@ pub enum KeyAlgorithm {
     },
     /// An RSA key pair.
     Rsa {
-        /// Modulus length, bits: one of [`RSA_BITS`], or [`WEAK_RSA_BITS`].
+        /// Modulus length, bits: from [`WEAK_RSA_BITS`] to [`RSA_MAX_BITS`].
         bits: u16,
     },
     /// An EC key pair.
@@ -76,13 +62,28 @@ pub enum KeyAlgorithm {
     MlKem(MlKem),
     /// An SLH-DSA key pair.
     SlhDsa(SlhDsa),
+    /// An Ed448 key pair (RFC 8032).
+    Ed448,
+    /// An X25519 key pair (RFC 7748).
+    X25519,
+    /// An X448 key pair (RFC 7748).
+    X448,
+    /// A secret for HMAC with one hash.
+    Hmac {
+        /// The hash.
+        hash: HmacHash,
+        /// Length, bytes.
+        bytes: u16,
+    },
 }
 
-/// The lengths of an RSA modulus, bits.
+/// The usual lengths of an RSA modulus, bits.
 pub const RSA_BITS: [u16; 3] = [2048, 3072, 4096];
-/// An additional length, if the group's option `weak_keys` allows it.
+/// The largest length.
+pub const RSA_MAX_BITS: u16 = 8192;
+/// The smallest length, if the group's option `weak_keys` allows it.
 pub const WEAK_RSA_BITS: u16 = 1024;
-/// The public exponent of generated RSA keys: 65537.
+/// The default public exponent of generated RSA keys: 65537.
 pub const RSA_EXPONENT: [u8; 3] = [1, 0, 1];
 /// The attributes of an RSA private key, in the order of PKCS#1.
 pub const RSA_NUMBERS: [A; 8] = [
@@ -106,7 +107,9 @@ impl KeyAlgorithm {
             Self::GenericSecret { .. } => (CKK_GENERIC_SECRET, CKM_GENERIC_SECRET_KEY_GEN, SecretKey),
             Self::Rsa { .. } => (CKK_RSA, CKM_RSA_PKCS_KEY_PAIR_GEN, PrivateKey),
             Self::Ec(_) => (CKK_EC, CKM_EC_KEY_PAIR_GEN, PrivateKey),
-            Self::Ed25519 => (CKK_EC_EDWARDS, CKM_EC_EDWARDS_KEY_PAIR_GEN, PrivateKey),
+            Self::Hmac { hash, .. } => (hash.key_type(), CKM_GENERIC_SECRET_KEY_GEN, SecretKey),
+            Self::X25519 | Self::X448 => (CKK_EC_MONTGOMERY, CKM_EC_MONTGOMERY_KEY_PAIR_GEN, PrivateKey),
+            Self::Ed25519 | Self::Ed448 => (CKK_EC_EDWARDS, CKM_EC_EDWARDS_KEY_PAIR_GEN, PrivateKey),
             Self::MlDsa(_) => (CKK_ML_DSA, CKM_ML_DSA_KEY_PAIR_GEN, PrivateKey),
             Self::MlKem(_) => (CKK_ML_KEM, CKM_ML_KEM_KEY_PAIR_GEN, PrivateKey),
             Self::SlhDsa(_) => (CKK_SLH_DSA, CKM_SLH_DSA_KEY_PAIR_GEN, PrivateKey),
@@ -140,7 +143,8 @@ impl KeyAlgorithm {
             | Self::GenericSecret { .. }
             | Self::Rsa { .. }
             | Self::Ec(_)
-            | Self::Ed25519 => None,
+            | Self::Hmac { .. } => None,
+            Self::Ed25519 | Self::Ed448 | Self::X25519 | Self::X448 => None,
             Self::MlDsa(set) => Some(set.parameter_set()),
             Self::MlKem(set) => Some(set.parameter_set()),
             Self::SlhDsa(set) => Some(set.parameter_set()),
@@ -152,14 +156,69 @@ impl KeyAlgorithm {
         self.parameter_set().is_some()
     }
 
-    /// The level from which members and clients can decode this type.
-    pub const fn feature_level(self) -> FeatureLevel {
-        if self.is_post_quantum() { FeatureLevel::POST_QUANTUM } else { FeatureLevel::FIRST }
+    /// True for Ed25519, Ed448, X25519 and X448, whose private and public keys are byte strings of one length.
+    pub const fn is_rfc8410(self) -> bool {
+        matches!(self.key_type(), CKK_EC_EDWARDS | CKK_EC_MONTGOMERY)
     }
 
-    /// All supported types and sizes.
+    /// True for X25519 and X448, which only agree on keys.
+    pub const fn is_montgomery(self) -> bool {
+        self.key_type() == CKK_EC_MONTGOMERY
+    }
+
+    /// The length of a secret key, bytes. None for a pair.
+    pub const fn secret_bytes(self) -> Option<u16> {
+        match self {
+            Self::Aes { bits } => Some(bits / 8),
+            Self::GenericSecret { bytes } | Self::Hmac { bytes, .. } => Some(bytes),
+            _ => None,
+        }
+    }
+
+    /// The type as which tokens hold the key.
+    #[must_use]
+    pub const fn in_token(self) -> Self {
+        if let Self::Hmac { bytes, .. } = self { Self::GenericSecret { bytes } } else { self }
+    }
+
+    /// The level from which members and clients can read the record of such a key. That is enough for a public key.
+    pub const fn record_level(self) -> FeatureLevel {
+        match self {
+            Self::Ec(curve) if !curve.is_nist() => FeatureLevel::FIFTH,
+            Self::Rsa { bits } if bits % 8 != 0 => FeatureLevel::FIFTH,
+            Self::Ed448 | Self::X25519 | Self::X448 | Self::Hmac { .. } => FeatureLevel::FIFTH,
+            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => FeatureLevel::POST_QUANTUM,
+            Self::Aes { .. }
+            | Self::GenericSecret { .. }
+            | Self::Rsa { .. }
+            | Self::Ec(_)
+            | Self::Ed25519 => FeatureLevel::FIRST,
+        }
+    }
+
+    /// The level from which members can hold a secret or private key of this type and size.
+    pub const fn feature_level(self) -> FeatureLevel {
+        match self {
+            Self::Rsa { bits: 1024 | 2048 | 3072 | 4096 } => FeatureLevel::FIRST,
+            Self::Rsa { .. } | Self::GenericSecret { bytes: 1025.. } => FeatureLevel::FIFTH,
+            _ => self.record_level(),
+        }
+    }
+
+    /// All types that tokens hold, with their usual sizes.
     pub fn supported() -> impl Iterator<Item = Self> {
-        Self::classical().into_iter().chain(Self::post_quantum())
+        Self::classical().into_iter().chain(Self::optional_curves()).chain(Self::post_quantum())
+    }
+
+    /// The curves that many tokens lack.
+    pub fn optional_curves() -> impl Iterator<Item = Self> {
+        let weierstrass = Curve::ALL.into_iter().filter(|curve| !curve.is_nist()).map(Self::Ec);
+        weierstrass.chain([Self::Ed448, Self::X25519, Self::X448])
+    }
+
+    /// The HMAC key of the usual length: that of the hash, rounded up so that every token can unwrap it.
+    pub const fn hmac(hash: HmacHash) -> Self {
+        Self::Hmac { hash, bytes: hash.bytes().next_multiple_of(8) }
     }
 
     /// The post-quantum types, with all their parameter sets.
@@ -168,7 +227,7 @@ impl KeyAlgorithm {
         signing.chain(MlKem::ALL.map(Self::MlKem)).chain(SlhDsa::ALL.map(Self::SlhDsa))
     }
 
-    /// All other types and sizes.
+    /// The types and sizes that a token is expected to have.
     pub fn classical() -> [Self; 11] {
         let [rsa_2048, rsa_3072, rsa_4096] = RSA_BITS.map(|bits| Self::Rsa { bits });
         [
@@ -188,20 +247,21 @@ impl KeyAlgorithm {
 
     /// Some key of a CKK_ type, for what does not depend on the size. None if the type is not supported.
     pub fn of_type(key_type: u64) -> Option<Self> {
-        Self::supported().find(|key| key.key_type() == key_type)
+        Self::supported().chain(HmacHash::ALL.map(Self::hmac)).find(|key| key.key_type() == key_type)
     }
 
     /// The type of a secret key by its CKK_ constant and its length in bytes. None if keys cannot have this
     /// length.
     pub fn of_secret(key_type: u64, bytes: u64) -> Option<Self> {
-        let bytes = u16::try_from(bytes).ok()?;
+        let bytes = u16::try_from(bytes)
+            .ok()
+            .filter(|bytes| (1..=SECRET_MAX_BYTES).contains(&usize::from(*bytes)))?;
         match Self::of_type(key_type)? {
             Self::Aes { .. } => {
                 Self::supported().find(|key| *key == Self::Aes { bits: bytes.saturating_mul(8) })
             }
-            Self::GenericSecret { .. } => {
-                (1..=SECRET_MAX_BYTES).contains(&bytes.into()).then_some(Self::GenericSecret { bytes })
-            }
+            Self::GenericSecret { .. } => Some(Self::GenericSecret { bytes }),
+            Self::Hmac { hash, .. } => Some(Self::Hmac { hash, bytes }),
             _ => None,
         }
     }
@@ -215,28 +275,43 @@ impl KeyAlgorithm {
 
     /// The type of an RSA key by its length in bits. None if keys cannot have this length.
     pub fn of_rsa(bits: u64) -> Option<Self> {
-        let known = RSA_BITS.into_iter().chain([WEAK_RSA_BITS]).find(|known| u64::from(*known) == bits);
-        known.map(|bits| Self::Rsa { bits })
+        let bits = u16::try_from(bits).ok()?;
+        (WEAK_RSA_BITS..=RSA_MAX_BITS).contains(&bits).then_some(Self::Rsa { bits })
     }
 
-    /// The type of a key pair by its CKA_EC_PARAMS: an OID in DER, or the name of Ed25519 in PKCS#11 v3.0.
+    /// The type of a key pair by its CKA_EC_PARAMS: an OID or a name in DER.
     pub fn of_ec_params(params: &[u8]) -> Option<Self> {
-        /// PrintableString "edwards25519".
-        const EDWARDS25519: &[u8] = b"\x13\x0Cedwards25519";
-        if params == EDWARDS25519 {
-            return Some(Self::Ed25519);
+        if let Ok(name) = PrintableStringRef::from_der(params) {
+            return Self::of_curve_name(name.as_str());
         }
         Self::supported().find(|key| key.ec_params().is_some_and(|known| known == params))
     }
 
+    fn of_curve_name(name: &str) -> Option<Self> {
+        Self::supported().find(|key| key.curve_names().iter().any(|known| known.eq_ignore_ascii_case(name)))
+    }
+
+    /// The names of its curve. The first is keyraft's, and the last is the one for CKA_EC_PARAMS.
+    pub const fn curve_names(self) -> &'static [&'static str] {
+        match self {
+            Self::Ec(curve) => curve.names(),
+            Self::Ed25519 => &["ed25519", "edwards25519"],
+            Self::Ed448 => &["ed448", "edwards448"],
+            Self::X25519 => &["x25519", "curve25519"],
+            Self::X448 => &["x448", "curve448"],
+            _ => &[],
+        }
+    }
+
     fn curve(self) -> Option<&'static ObjectIdentifier> {
         match self {
-            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Rsa { .. } => None,
+            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Hmac { .. } | Self::Rsa { .. } => None,
             Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => None,
-            Self::Ec(Curve::P256) => Some(&rfc5912::SECP_256_R_1),
-            Self::Ec(Curve::P384) => Some(&rfc5912::SECP_384_R_1),
-            Self::Ec(Curve::P521) => Some(&rfc5912::SECP_521_R_1),
+            Self::Ec(curve) => Some(curve.oid()),
             Self::Ed25519 => Some(&rfc8410::ID_ED_25519),
+            Self::Ed448 => Some(&rfc8410::ID_ED_448),
+            Self::X25519 => Some(&rfc8410::ID_X_25519),
+            Self::X448 => Some(&rfc8410::ID_X_448),
         }
     }
 
@@ -248,20 +323,22 @@ impl KeyAlgorithm {
     /// The length of a point on the curve, uncompressed, bytes. None for types without a curve.
     pub fn point_bytes(self) -> Option<usize> {
         match self {
-            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Rsa { .. } => None,
+            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Hmac { .. } | Self::Rsa { .. } => None,
             Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => None,
             Self::Ec(curve) => Some(1 + 2 * curve.coordinate_bytes()),
-            Self::Ed25519 => Some(32),
+            Self::Ed25519 | Self::X25519 => Some(32),
+            Self::Ed448 => Some(57),
+            Self::X448 => Some(56),
         }
     }
 
     /// How SubjectPublicKeyInfo and PKCS#8 name the type of a key pair. None for secret keys.
     pub fn identifier(self) -> Option<AlgorithmIdentifierRef<'static>> {
         let (oid, parameters) = match self {
-            Self::Aes { .. } | Self::GenericSecret { .. } => return None,
+            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Hmac { .. } => return None,
             Self::Rsa { .. } => (rfc5912::RSA_ENCRYPTION, Some(AnyRef::NULL)),
             Self::Ec(_) => (rfc5912::ID_EC_PUBLIC_KEY, self.curve().map(AnyRef::from)),
-            Self::Ed25519 => (rfc8410::ID_ED_25519, None),
+            Self::Ed25519 | Self::Ed448 | Self::X25519 | Self::X448 => (*self.curve()?, None),
             Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => (self.parameter_set()?.oid, None),
         };
         Some(AlgorithmIdentifierRef { oid, parameters })
@@ -275,11 +352,9 @@ impl KeyAlgorithm {
     /// The attributes that hold the value of a secret or private key. Of CKA_SEED and CKA_VALUE, one is enough.
     pub fn value_attributes(self) -> &'static [A] {
         match self {
-            Self::Aes { .. } | Self::GenericSecret { .. } | Self::Ec(_) | Self::Ed25519 | Self::SlhDsa(_) => {
-                &[A::VALUE]
-            }
             Self::MlDsa(_) | Self::MlKem(_) => &[A::SEED, A::VALUE],
             Self::Rsa { .. } => &RSA_NUMBERS,
+            _ => &[A::VALUE],
         }
     }
 
@@ -288,14 +363,14 @@ impl KeyAlgorithm {
     pub fn size_attributes(self) -> Vec<(A, V)> {
         match self {
             Self::Aes { bits } => vec![(A::VALUE_LEN, V::Number((bits / 8).into()))],
-            Self::GenericSecret { bytes } => vec![(A::VALUE_LEN, V::Number(bytes.into()))],
+            Self::GenericSecret { bytes } | Self::Hmac { bytes, .. } => {
+                vec![(A::VALUE_LEN, V::Number(bytes.into()))]
+            }
             Self::Rsa { bits } => vec![
                 (A::MODULUS_BITS, V::Number(bits.into())),
                 (A::PUBLIC_EXPONENT, V::Bytes(RSA_EXPONENT.into())),
             ],
-            Self::Ec(_) | Self::Ed25519 | Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => {
-                self.parameters_attribute().into_iter().collect()
-            }
+            _ => self.parameters_attribute().into_iter().collect(),
         }
     }
 
@@ -309,9 +384,13 @@ impl KeyAlgorithm {
     pub const ODD_SECRET: Self = Self::GenericSecret { bytes: 21 };
 
     /// The key type that represents this one in the results of the capability probe. For secrets it only
-    /// matters whether the length is a multiple of 8 bytes. Every other type represents itself.
+    /// matters whether the length is a multiple of 8 bytes. An RSA key is represented by the next usual size.
     pub fn representative(self) -> Self {
-        match self {
+        match self.in_token() {
+            Self::Rsa { .. } if self.is_weak() => Self::Rsa { bits: WEAK_RSA_BITS },
+            Self::Rsa { bits } => {
+                Self::Rsa { bits: RSA_BITS.into_iter().find(|usual| *usual >= bits).unwrap_or(RSA_MAX_BITS) }
+            }
             Self::GenericSecret { bytes } if bytes % 8 == 0 => Self::GenericSecret { bytes: 32 },
             Self::GenericSecret { .. } => Self::ODD_SECRET,
             other => other,
@@ -335,10 +414,9 @@ impl fmt::Display for KeyAlgorithm {
             Self::Aes { bits } => write!(f, "aes:{bits}"),
             Self::GenericSecret { bytes } => write!(f, "secret:{bytes}"),
             Self::Rsa { bits } => write!(f, "rsa:{bits}"),
-            Self::Ec(Curve::P256) => f.write_str("ec:p256"),
-            Self::Ec(Curve::P384) => f.write_str("ec:p384"),
-            Self::Ec(Curve::P521) => f.write_str("ec:p521"),
-            Self::Ed25519 => f.write_str("ed25519"),
+            Self::Hmac { hash, bytes } => write!(f, "hmac-{}:{bytes}", hash.name()),
+            Self::Ec(curve) => write!(f, "ec:{}", curve.names()[0]),
+            Self::Ed25519 | Self::Ed448 | Self::X25519 | Self::X448 => f.write_str(self.curve_names()[0]),
             Self::MlDsa(set) => f.write_str(set.parameter_set().name),
             Self::MlKem(set) => f.write_str(set.parameter_set().name),
             Self::SlhDsa(set) => f.write_str(set.parameter_set().name),
@@ -349,14 +427,18 @@ impl fmt::Display for KeyAlgorithm {
 /// The text does not name a key type.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error(
-    "'{0}' is not a key type: use {names}, or rsa:{WEAK_RSA_BITS} where the group allows weak keys",
+    "'{0}' is not a key type: use {names}, or rsa:{WEAK_RSA_BITS} where the group allows weak keys. DES and \
+     DSA are not supported",
     names = names()
 )]
 pub struct UnknownAlgorithm(pub String);
 
 fn names() -> String {
     let name = |key| match key {
-        KeyAlgorithm::GenericSecret { .. } => format!("secret:N (1 to {SECRET_MAX_BYTES} bytes)"),
+        KeyAlgorithm::GenericSecret { .. } => {
+            format!("secret:N (1 to {SECRET_MAX_BYTES} bytes), hmac-HASH[:N] (such as hmac-sha256)")
+        }
+        KeyAlgorithm::Rsa { bits: 4096 } => format!("{key}, rsa:N (2048 to {RSA_MAX_BITS} bits)"),
         other => other.to_string(),
     };
     KeyAlgorithm::supported().map(name).collect::<Vec<_>>().join(", ")
@@ -366,13 +448,19 @@ impl FromStr for KeyAlgorithm {
     type Err = UnknownAlgorithm;
 
     fn from_str(text: &str) -> Result<Self, UnknownAlgorithm> {
-        let found = match text.strip_prefix("secret:") {
-            Some(bytes) => bytes.parse().ok().and_then(|bytes| Self::of_secret(CKK_GENERIC_SECRET, bytes)),
-            None => {
-                let weak = Self::Rsa { bits: WEAK_RSA_BITS };
-                Self::supported().chain([weak]).find(|key| key.to_string() == text)
-            }
+        let lower = text.to_ascii_lowercase();
+        let hash = |name: &str| {
+            HmacHash::ALL.into_iter().find(|hash| name.strip_prefix("hmac-") == Some(hash.name()))
         };
+        let secret = |key_type, bytes: &str| Self::of_secret(key_type, bytes.parse().ok()?);
+        let found =
+            Self::supported().find(|key| key.to_string() == lower).or_else(|| match lower.split_once(':') {
+                Some(("secret", bytes)) => secret(CKK_GENERIC_SECRET, bytes),
+                Some(("rsa", bits)) => Self::of_rsa(bits.parse().ok()?),
+                Some(("ec", name)) => Self::of_curve_name(name),
+                Some((name, bytes)) => secret(hash(name)?.key_type(), bytes),
+                None => hash(&lower).map(Self::hmac).or_else(|| Self::of_curve_name(&lower)),
+            });
         found.ok_or_else(|| UnknownAlgorithm(text.chars().take(64).collect()))
     }
 }
