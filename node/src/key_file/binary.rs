@@ -35,8 +35,9 @@ pub(super) fn read(
 fn read_pkcs7(object: Element<'_>, file: &mut KeyFile) -> Result<()> {
     const DAMAGED: Problem = Problem::Damaged("the PKCS#7 object");
     let [kind, content] = object.fields()?[..] else { return Err(DAMAGED) };
-    if ObjectIdentifier::from_der(kind.encoded)? != rfc5911::ID_SIGNED_DATA {
-        return file.skip("a PKCS#7 message without certificates");
+    let kind = ObjectIdentifier::from_der(kind.encoded)?;
+    if kind != rfc5911::ID_SIGNED_DATA {
+        return file.skip(format_args!("a PKCS#7 object of the type {}", asn1::name(kind)));
     }
     let fields = Element::parse(content.content).ok_or(DAMAGED)?.fields()?;
     let [_version, _digests, _message, lists @ ..] = &fields[..] else { return Err(DAMAGED) };

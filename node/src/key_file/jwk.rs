@@ -94,7 +94,7 @@ impl Jwk<'_> {
             "BP-512" => "brainpoolP512r1",
             other => other,
         };
-        let algorithm = keys::any_curve(name).ok_or_else(|| keys::unsupported_curve(name))?;
+        let algorithm = keys::named_curve(name)?;
         let point = match (self.text("kty")?, algorithm) {
             ("EC", KeyAlgorithm::Ec(curve)) => {
                 const UNCOMPRESSED: &[u8] = &[4];

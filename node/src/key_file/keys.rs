@@ -9,9 +9,8 @@ use der::{Decode, Encode, Sequence};
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 use keyraft_protocol::SecretBytes;
+use keyraft_token::key_math;
 use openssl::bn::{BigNum, BigNumContext};
-use openssl::ec::{EcGroup, EcKey, EcPoint, PointConversionForm};
-use openssl::nid::Nid;
 use openssl::pkey::PKey;
 use pkcs8::PrivateKeyInfoRef;
 use spki::{AlgorithmIdentifierRef, SubjectPublicKeyInfoRef};
@@ -34,10 +33,6 @@ struct EcPrivateKey<'a> {
 
 pub(super) fn unsupported(key_type: &str) -> Problem {
     Problem::KeyType(format!("a key of the type {}", shown(key_type)))
-}
-
-pub(super) fn unsupported_curve(name: &str) -> Problem {
-    Problem::KeyType(format!("a key on the curve {}", shown(name)))
 }
 
 pub(super) fn multi_prime() -> Problem {
@@ -116,52 +111,34 @@ fn algorithm(identifier: AlgorithmIdentifierRef<'_>, file: &mut KeyFile) -> Resu
     }
 }
 
+/// A Weierstrass curve by its OID or its explicit parameters.
 fn curve(parameters: AnyRef<'_>) -> Result<KeyAlgorithm> {
     if let Ok(oid) = parameters.decode_as() {
-        return named_curve(&asn1::name(oid));
+        let curve = named_curve(&asn1::name(oid))?;
+        return matches!(curve, KeyAlgorithm::Ec(_)).then_some(curve).ok_or(WRONG_LENGTH);
     }
-    // OpenSSL names a curve if its field, coefficients, generator, order and cofactor are all those of a known one.
-    // It decodes them only as a part of a key.
-    let key =
-        EcPrivateKey { version: 1, scalar: OctetStringRef::new(&[1])?, curve: Some(parameters), point: None };
-    let nid = EcKey::private_key_from_der(&key.to_der()?).ok().and_then(|key| key.group().curve_name());
-    let unknown = || Problem::KeyType("a key with the explicit parameters of an unknown curve".into());
-    named_curve(nid.ok_or_else(unknown)?.short_name()?).map_err(|_| unknown())
-}
-
-/// A Weierstrass curve by OpenSSL's name.
-pub(super) fn named_curve(name: &str) -> Result<KeyAlgorithm> {
-    any_curve(name).filter(|it| matches!(it, KeyAlgorithm::Ec(_))).ok_or_else(|| unsupported_curve(name))
+    let curve = key_math::curve_of_parameters(&parameters.to_der()?).map(KeyAlgorithm::Ec);
+    curve.ok_or_else(|| Problem::KeyType("a key with the explicit parameters of an unknown curve".into()))
 }
 
 /// Any curve by OpenSSL's name.
-pub(super) fn any_curve(name: &str) -> Option<KeyAlgorithm> {
-    let has_name = |nid: Nid| nid.short_name().is_ok_and(|known| known.eq_ignore_ascii_case(name));
-    KeyAlgorithm::supported().find(|algorithm| curve_nid(*algorithm).is_some_and(has_name))
-}
-
-fn curve_nid(algorithm: KeyAlgorithm) -> Option<Nid> {
-    ObjectIdentifier::from_der(&algorithm.ec_params()?).ok().map(asn1::nid)
+pub(super) fn named_curve(name: &str) -> Result<KeyAlgorithm> {
+    let oid = |algorithm: KeyAlgorithm| ObjectIdentifier::from_der(&algorithm.ec_params()?).ok();
+    KeyAlgorithm::supported()
+        .find(|algorithm| oid(*algorithm).is_some_and(|oid| asn1::name(oid).eq_ignore_ascii_case(name)))
+        .ok_or_else(|| Problem::KeyType(format!("a key on the curve {}", shown(name))))
 }
 
 /// A public key from the bytes that a SubjectPublicKeyInfo has for it.
 pub(super) fn public(algorithm: KeyAlgorithm, key: &[u8]) -> Result<PublicKey> {
-    let key = match algorithm {
-        KeyAlgorithm::Rsa { .. } => return pkcs1_public(key),
-        KeyAlgorithm::Ec(_) => {
-            let group = EcGroup::from_curve_name(curve_nid(algorithm).ok_or(NO_CURVE)?)?;
-            let mut context = BigNumContext::new()?;
-            let point = EcPoint::from_bytes(&group, key, &mut context)
-                .map_err(|_| Problem::InvalidKey("its point is not on its curve"))?;
-            PublicKey::from_point(
-                algorithm,
-                &point.to_bytes(&group, PointConversionForm::UNCOMPRESSED, &mut context)?,
-            )
+    match algorithm {
+        KeyAlgorithm::Rsa { .. } => pkcs1_public(key),
+        KeyAlgorithm::Ec(curve) => {
+            key_math::point_on(curve, key).ok_or(Problem::InvalidKey("its point is not on its curve"))
         }
-        _ if algorithm.is_post_quantum() => PublicKey::from_value(algorithm, key),
-        _ => PublicKey::from_point(algorithm, key),
-    };
-    key.ok_or(WRONG_LENGTH)
+        _ if algorithm.is_post_quantum() => PublicKey::from_value(algorithm, key).ok_or(WRONG_LENGTH),
+        _ => PublicKey::from_point(algorithm, key).ok_or(WRONG_LENGTH),
+    }
 }
 
 pub(super) fn rsa_public(modulus: &[u8], exponent: &[u8]) -> Result<PublicKey> {
@@ -177,39 +154,18 @@ pub(super) fn rsa_public(modulus: &[u8], exponent: &[u8]) -> Result<PublicKey> {
 /// An RSA key from its numbers in the order of PKCS#1. After the first three, missing ones are empty or zero.
 pub(super) fn rsa_private(numbers: [&[u8]; 8]) -> Result<Content> {
     let given @ [n, e, d, p, q, ..] = numbers.map(trim);
-    let algorithm = rsa_public(n, e)?.algorithm();
+    rsa_public(n, e)?;
     if given.iter().any(|number| number.len() > n.len()) {
         return Err(WRONG_NUMBERS);
     }
     if p.is_empty() || q.is_empty() {
-        return Err(Problem::InvalidKey("it has no primes"));
+        return with_public_key(&key_math::complete_rsa(n, e, d).ok_or(WRONG_NUMBERS)?);
     }
-    let values = rsa_values([e, d, p, q]).map_err(|_| WRONG_NUMBERS)?;
-    if given.iter().zip(&values).any(|(given, value)| !given.is_empty() && **given != value[..]) {
+    let key = key_math::rsa_from_primes([n, e, d, p, q]).ok_or(WRONG_NUMBERS)?;
+    if given.iter().zip(&key.values).any(|(given, value)| !given.is_empty() && **given != value[..]) {
         return Err(WRONG_NUMBERS);
     }
-    with_public_key(&PrivateKey { algorithm, values })
-}
-
-/// Computes the other numbers from the exponents and the primes. Secure numbers are wiped when they are dropped.
-fn rsa_values(numbers: [&[u8]; 4]) -> Result<Vec<Zeroizing<Vec<u8>>>> {
-    let new = BigNum::new_secure;
-    let [e, d, p, q] = numbers.map(|bytes| new().and_then(|mut it| it.copy_from_slice(bytes).map(|()| it)));
-    let (e, d, p, q) = (e?, d?, p?, q?);
-    let (mut n, mut dp, mut dq, mut coefficient) = (new()?, new()?, new()?, new()?);
-    let (mut context, one) = (BigNumContext::new_secure()?, BigNum::from_u32(1)?);
-    n.checked_mul(&p, &q, &mut context)?;
-    coefficient.mod_inverse(&q, &p, &mut context)?;
-    for (prime, exponent) in [(&p, &mut dp), (&q, &mut dq)] {
-        let (mut order, mut product) = (new()?, new()?);
-        order.checked_sub(prime, &one)?;
-        exponent.nnmod(&d, &order, &mut context)?;
-        product.mod_mul(exponent, &e, &order, &mut context)?;
-        if product != one {
-            return Err(WRONG_NUMBERS);
-        }
-    }
-    Ok([n, e, d, p, q, dp, dq, coefficient].map(|number| number.to_vec().into()).into())
+    with_public_key(&key)
 }
 
 /// A private key on any curve.
@@ -229,14 +185,13 @@ pub(super) fn padded(number: &[u8], length: usize) -> Result<Zeroizing<Vec<u8>>>
 
 fn with_public_key(key: &PrivateKey) -> Result<Content> {
     let (algorithm, pkcs8) = (key.algorithm, key.pkcs8().ok_or(WRONG_LENGTH)?);
-    let mut public = None;
-    if cfg!(feature = "post-quantum") || !algorithm.is_post_quantum() {
-        let pair = PKey::private_key_from_pkcs8(&pkcs8)?;
-        if matches!(algorithm, KeyAlgorithm::Ec(_)) {
-            pair.ec_key()?.check_key()?;
-        }
-        public = Some(PublicKey::parse(&pair.public_key_to_der()?).ok_or(WRONG_LENGTH)?);
-    }
+    let public = if !algorithm.is_post_quantum() {
+        Some(key_math::public_of(&pkcs8).ok_or(Problem::InvalidKey("its private value is out of range"))?)
+    } else if cfg!(feature = "post-quantum") {
+        PublicKey::parse(&PKey::private_key_from_pkcs8(&pkcs8)?.public_key_to_der()?)
+    } else {
+        None
+    };
     Ok(Content::PrivateKey { pkcs8: SecretBytes(pkcs8), algorithm, public })
 }
 

@@ -62,7 +62,7 @@ pub fn is_recognized(bytes: &[u8]) -> bool {
 
 /// Adds nothing if the bytes are in no known format.
 fn read_any(bytes: &[u8], passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {
-    openssl::init();
+    keyraft_token::key_math::init();
     // Binary objects come first, because a field of a certificate can contain PEM.
     let mut rest = bytes;
     while let Some((kind, object, after)) = Kind::first(rest) {
@@ -128,7 +128,8 @@ fn read_outside_blocks(text: &str, passwords: &mut Passwords<'_>, file: &mut Key
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         ssh::read_line(line, file)?;
         let decoded = line.get(..BASE64_LINE_MIN).and_then(text::base64);
-        if decoded.is_some_and(|start| asn1::begins_like_an_object(&start) || start.starts_with(ssh::MAGIC)) {
+        let has_magic = |start: &[u8]| start.starts_with(ssh::MAGIC) || start.starts_with(b"-----BEGIN");
+        if decoded.is_some_and(|start| asn1::begins_like_an_object(&start) || has_magic(&start)) {
             return Err(text::PemError::NoBegin.into());
         }
     }
