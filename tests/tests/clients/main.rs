@@ -7,6 +7,7 @@ mod exports; // exported functions
 mod faults; // killed members, misbehaving applications
 mod gnutls; // GnuTLS
 mod java; // Java
+mod key_formats; // the key files that these programs write
 mod nss; // NSS
 mod openssl; // OpenSSL
 mod partitions; // the slots of partitions

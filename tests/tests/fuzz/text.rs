@@ -58,6 +58,16 @@ fn pem_hexadecimal_and_base64() {
 }
 
 #[test]
+fn key_files() {
+    let pkcs8 = [&b"\x30\x2E\x02\x01\x00\x30\x05\x06\x03\x2B\x65\x70\x04\x22\x04\x20"[..], &[7; 32]].concat();
+    let ssh = format!("no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} me", "B".repeat(43));
+    let jwk = br#"{"keys": [{"kty": "oct", "k": "AQID", "alg": "HS256", "x5c": []}]}"#;
+    fuzz(vec![to_pem("PRIVATE KEY", &pkcs8).into(), pkcs8, ssh.into(), jwk.into()], |bytes| {
+        keyraft_node::key_file::read(bytes, &mut || Ok(Vec::new().into())).is_ok()
+    });
+}
+
+#[test]
 fn signatures_in_der() {
     fuzz(vec![ecdsa::to_der(&[0x90; 64])], |bytes| {
         let curves = [Curve::P256, Curve::P384, Curve::P521];
