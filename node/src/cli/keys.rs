@@ -2,12 +2,13 @@
 
 use super::{KeyCsr, MemberName, label};
 use crate::encoding::Encoding;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use crate::exit::CommandError;
+use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use keyraft_client::objects::NamedMechanism;
 use keyraft_core::domain::{ApplicationName, KeyAlgorithm, Name};
 use keyraft_core::limits;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A command for the keys of one partition.
 #[derive(Debug, Args)]
@@ -25,7 +26,7 @@ pub struct KeyCommand {
 pub enum Key {
     /// Create a key on every token
     Create(KeyCreate),
-    /// Import a key, a certificate or a data object
+    /// Import the keys and certificates of a file, completely or not at all
     Import(KeyImport),
     /// Take the keys and certificates that this member's token already holds into the group. The originals are
     /// not changed. Keys that cannot leave the token become usable in the member's own slot
@@ -54,7 +55,7 @@ pub enum Key {
         #[arg(long)]
         pem: bool,
     },
-    /// Delete a key. A label selects both keys of a pair, an id only one object
+    /// Delete a key. A label selects a pair with its certificates, an id only one object
     Delete(KeyDelete),
     /// Bring back a deleted key that its partition still keeps. It gets a new object id
     Restore {
@@ -90,7 +91,7 @@ pub enum Key {
     },
     /// Copy a key to another group that has a cloning domain in common with this one
     Copy {
-        /// Object id, or a label that is unique. A label selects both keys of a pair
+        /// Object id, or a label that is unique. A label selects a pair with its certificates
         key: String,
         /// The folder that 'keyraft operator add' wrote in the other group
         #[arg(long, value_name = "FOLDER")]
@@ -178,6 +179,12 @@ pub struct KeyTraits {
     /// Permit only these operations. By default all that the key type supports
     #[arg(long, value_name = "USE,...", value_delimiter = ',')]
     pub only: Vec<Usage>,
+    /// Succeed without a change if the key exists. Refuse if another one has its label or id
+    #[arg(long, conflicts_with = "unique")]
+    pub if_absent: bool,
+    /// Refuse if the label or the id is in use
+    #[arg(long)]
+    pub unique: bool,
 }
 
 /// An operation that a key permits.
@@ -220,23 +227,58 @@ pub struct KeyCreate {
 /// Options of `key import`.
 #[derive(Debug, Args)]
 pub struct KeyImport {
-    /// Key type as for create, certificate, or data
-    #[arg(value_name = "KIND", value_parser = import_kind)]
-    pub kind: ImportKind,
-    /// Import a public key (SubjectPublicKeyInfo) of this type
+    /// The file, or - for standard input: PKCS#8, PKCS#1, SEC1, PKCS#12, OpenSSH, JWK, public keys, certificates
+    /// or PKCS#7, at most 1 MiB. A type may come before it, as with --type
+    #[arg(value_name = "FILE|TYPE", value_parser = PathBufValueParser::new().try_map(file_or_kind), required_unless_present_any = ["input", "kind"])]
+    first: Option<FileOrKind>,
+    /// The file, after a type. Standard input by default
+    file: Option<PathBuf>,
+    /// What the file must contain: a key type as for create, certificate, or data. Only data and the bare bytes
+    /// of a secret need it
+    #[arg(long = "type", value_name = "TYPE", value_parser = import_kind)]
+    kind: Option<ImportKind>,
+    /// File with the password of an encrypted key. By default $KEYRAFT_KEY_PASSWORD, or else the terminal is asked
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// The file must contain a public key, and no private key is imported
     #[arg(long)]
     pub public: bool,
     /// Its attributes.
     #[command(flatten)]
     pub traits: KeyTraits,
-    /// File with the value: the bytes of a secret, PKCS#8, SubjectPublicKeyInfo, a certificate or data. PEM
-    /// is detected automatically
-    #[arg(long = "in", value_name = "FILE")]
-    pub input: Option<PathBuf>,
+    /// The same as FILE
+    #[arg(long = "in", value_name = "FILE", conflicts_with = "file")]
+    input: Option<PathBuf>,
     /// Encoding of the value, unless it is PEM. By default raw, but a secret that looks like hexadecimal or
     /// base64 text is then refused
     #[arg(long, value_enum)]
     pub encoding: Option<Encoding>,
+}
+
+impl KeyImport {
+    /// The named type and the file, wherever they were given.
+    pub fn kind_and_file(&self) -> Result<(Option<ImportKind>, Option<&Path>), CommandError> {
+        match (&self.first, self.kind, self.file.as_deref().or(self.input.as_deref())) {
+            (None, kind, file) => Ok((kind, file)),
+            (Some(FileOrKind::Kind(kind)), None, file) => Ok((Some(*kind), file)),
+            (Some(FileOrKind::File(file)), kind, None) => Ok((kind, Some(file))),
+            _ => Err(CommandError::usage(
+                "this names two files, or two types",
+                "import one file after the other, or together with 'cat A B | keyraft key import -'",
+            )),
+        }
+    }
+
+    /// True for `key import TYPE [--in FILE]`, which scripts of earlier releases use. It chooses no label.
+    pub fn has_first_form(&self) -> bool {
+        matches!(self.first, Some(FileOrKind::Kind(_))) && self.file.is_none()
+    }
+}
+
+#[derive(Clone, Debug)]
+enum FileOrKind {
+    File(PathBuf),
+    Kind(ImportKind),
 }
 
 /// The type of an imported object.
@@ -407,5 +449,15 @@ fn import_kind(text: &str) -> Result<ImportKind, String> {
         "certificate" => Ok(ImportKind::Certificate),
         "data" => Ok(ImportKind::Data),
         key => key.parse().map(ImportKind::Key).map_err(|e| format!("{e}, or certificate, or data")),
+    }
+}
+
+/// A word that is neither a type nor looks like a file is probably a misspelt type.
+fn file_or_kind(path: PathBuf) -> Result<FileOrKind, String> {
+    let text = path.to_string_lossy();
+    match import_kind(&text) {
+        Ok(kind) => Ok(FileOrKind::Kind(kind)),
+        Err(_) if text == "-" || text.contains(['.', '/']) || path.exists() => Ok(FileOrKind::File(path)),
+        Err(problem) => Err(format!("there is no such file, and {problem}")),
     }
 }

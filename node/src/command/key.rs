@@ -1,17 +1,14 @@
-//! Commands that create, import, list, show, protect and move keys.
+//! Commands that list, show, protect and move keys.
 
 use super::key_lookup::{KeyLookup, KeyRole, other_partitions, partition_options, with_label};
 use super::key_selection::ids_of;
-use super::{key_copy, key_csr, key_deletion, key_encapsulation, key_import, key_operations};
-use crate::cli::{Key, KeyCommand, KeyTraits, Usage};
+use super::{key_copy, key_creation, key_csr, key_deletion, key_encapsulation, key_operations};
+use crate::cli::{Key, KeyCommand};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{Objects, Requests};
 use crate::output::{self, CommandOutput};
-use keyraft_client::objects::NewObject;
-use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, Name, ObjectClass, PartitionChange, PartitionId,
-};
+use keyraft_core::domain::{AttributeType, Name, ObjectClass, PartitionChange, PartitionId};
 use keyraft_protocol::ObjectRow;
 use serde_json::json;
 
@@ -26,14 +23,8 @@ pub(super) async fn run(
     let objects = client.objects()?;
     let lookup = KeyLookup::new(&objects);
     let view = match &command.action {
-        Key::Create(create) => {
-            create_object(objects, &NewObject::Generated(create.algorithm), &create.traits, Vec::new())
-                .await?
-        }
-        Key::Import(import) => {
-            let (object, warnings) = key_import::read(import)?;
-            create_object(objects, &object, &import.traits, warnings).await?
-        }
+        Key::Create(options) => key_creation::create(objects, options).await?,
+        Key::Import(options) => key_creation::import(objects, options).await?,
         Key::Adopt { label } => super::key_adoption::run(client, label.as_deref()).await?,
         Key::List { label, limit: max, deleted } => {
             let view = list(&objects, label.as_deref(), *max as usize, *deleted).await?;
@@ -89,17 +80,6 @@ pub(super) async fn run(
         }
     };
     Ok(Some(view))
-}
-
-async fn create_object(
-    objects: Objects<'_>,
-    object: &NewObject,
-    traits: &KeyTraits,
-    mut warnings: Vec<String>,
-) -> Result<CommandOutput, CommandError> {
-    let rows = objects.protecting(traits.protect).create(object, &attributes(traits, object.class())).await?;
-    warnings.extend(rows.iter().flat_map(|row| row.warnings.clone()));
-    Ok(output::objects_with_protection(&rows, false, |_| traits.protect).with_warnings(&warnings))
 }
 
 async fn list(
@@ -180,69 +160,4 @@ fn pem_of(row: &ObjectRow) -> Result<String, CommandError> {
     found.ok_or_else(|| {
         CommandError::usage(format!("object {} has no public key or certificate", row.object), "omit --pem")
     })
-}
-
-const USAGES: [(Usage, AttributeType); 9] = [
-    (Usage::Sign, AttributeType::SIGN),
-    (Usage::Verify, AttributeType::VERIFY),
-    (Usage::Encrypt, AttributeType::ENCRYPT),
-    (Usage::Decrypt, AttributeType::DECRYPT),
-    (Usage::Wrap, AttributeType::WRAP),
-    (Usage::Unwrap, AttributeType::UNWRAP),
-    (Usage::Derive, AttributeType::DERIVE),
-    (Usage::Encapsulate, AttributeType::ENCAPSULATE),
-    (Usage::Decapsulate, AttributeType::DECAPSULATE),
-];
-
-/// Only the specified attributes. The group adds the defaults.
-fn attributes(traits: &KeyTraits, class: ObjectClass) -> Attributes {
-    let mut out = Attributes::new();
-    if let Some(label) = &traits.label {
-        out.insert(AttributeType::LABEL, AttributeValue::Bytes(label.clone().into_bytes()));
-    }
-    if let Some(id) = &traits.id {
-        out.insert(AttributeType::ID, AttributeValue::Bytes(id.0.clone()));
-    }
-    if traits.no_modifiable {
-        out.insert(AttributeType::MODIFIABLE, AttributeValue::Bool(false));
-    }
-    if matches!(class, ObjectClass::Certificate | ObjectClass::Data) {
-        return out;
-    }
-    if traits.extractable {
-        out.insert(AttributeType::EXTRACTABLE, AttributeValue::Bool(true));
-    }
-    if traits.no_sensitive {
-        out.insert(AttributeType::SENSITIVE, AttributeValue::Bool(false));
-    }
-    if !traits.only.is_empty() {
-        for (usage, attribute) in USAGES {
-            out.insert(attribute, AttributeValue::Bool(traits.only.contains(&usage)));
-        }
-    }
-    out
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cli::Bytes;
-
-    #[test]
-    fn template_contains_only_the_specified_attributes() {
-        let traits = KeyTraits {
-            label: Some("x".into()),
-            id: Some(Bytes(vec![1])),
-            extractable: true,
-            no_sensitive: false,
-            no_modifiable: false,
-            protect: false,
-            only: vec![Usage::Sign],
-        };
-        let template = attributes(&traits, ObjectClass::PrivateKey);
-        assert_eq!(template.get(&AttributeType::SIGN), Some(&AttributeValue::Bool(true)));
-        assert_eq!(template.get(&AttributeType::DECRYPT), Some(&AttributeValue::Bool(false)));
-        assert!(!template.contains_key(&AttributeType::SENSITIVE));
-        assert_eq!(attributes(&traits, ObjectClass::Data).len(), 2);
-    }
 }

@@ -7,7 +7,8 @@ use crate::member_client::{Objects, Requests};
 use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Name};
-use keyraft_protocol::{FailureKind, ObjectRow};
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, FailureKind, ObjectRow};
 use std::path::Path;
 use std::time::Duration;
 
@@ -25,7 +26,9 @@ pub(super) async fn run(
             "run 'keyraft operator add NAME --out FOLDER' in the other group",
         ));
     }
-    let originals = KeyLookup::new(source).find_object_or_pair(key).await?;
+    let mut originals = KeyLookup::new(source).find_object_or_pair(key).await?;
+    // One request copies the pair, and further ones its certificates.
+    originals.sort_by_key(|row| row.algorithm.is_none());
     let other = OperatorClient::connect(folder, None, limit).await?;
     let target =
         Requests::new(&other, limit).in_partition(partition).await.map_err(|problem| match problem.exit {
@@ -42,17 +45,25 @@ pub(super) async fn run(
     for original in &originals {
         check_label_is_free(&target, partition, original).await?;
     }
-    let copies = source.copy_to(&target, &ids).await.map_err(|failure| match failure.kind {
+    let explain = |failure: ApiError| match failure.kind {
         FailureKind::Unsupported if is_protected => CommandError::new(
             Exit::Refused,
             failure.message,
             "the key is protected, so the other group needs feature level 4: see its 'keyraft status'",
         ),
         _ => failure.into(),
-    })?;
+    };
     let mut rows = Vec::new();
-    for copy in copies {
-        rows.push(target.read(copy).await?);
+    for part in ids.chunks(limits::OBJECTS_PER_REQUEST_MAX) {
+        let copies = source.copy_to(&target, part).await.map_err(|mut failure| {
+            if !rows.is_empty() {
+                failure.message += &format!(". Copied before that:{}", output::describe_objects(&rows));
+            }
+            explain(failure)
+        })?;
+        for copy in copies {
+            rows.push(target.read(copy).await?);
+        }
     }
     Ok(output::objects_with_protection(&rows, false, |_| is_protected))
 }

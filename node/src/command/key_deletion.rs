@@ -123,9 +123,10 @@ async fn delete_together(objects: &Objects<'_>, rows: &[ObjectRow], force: bool)
     }))
     .await;
     let Some(mut failure) = results.iter().find_map(|result| result.clone().err()) else { return Ok(()) };
-    if let Some((row, _)) = rows.iter().zip(&results).find(|(_, result)| result.is_ok()) {
-        failure.message =
-            format!("only {} was deleted. For the other key: {}", describe_object(row), failure.message);
+    let deleted =
+        rows.iter().zip(&results).filter(|(_, result)| result.is_ok()).map(|(row, _)| describe_object(row));
+    if let Some(deleted) = deleted.reduce(|text, next| format!("{text} with {next}")) {
+        failure.message = format!("only {deleted} was deleted. For the rest: {}", failure.message);
     }
     Err(failure.into())
 }

@@ -1,6 +1,6 @@
 //! Finds a key by its object id, or by its label if that is unique.
 
-use super::key_selection::{are_duplicates, is_object_or_pair, is_one_key, label_of};
+use super::key_selection::{are_duplicates, is_key_with_own_certificates, is_one_key, label_of};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{Objects, Requests};
 use crate::output::{self, printable};
@@ -85,12 +85,12 @@ impl<'a> KeyLookup<'a, '_> {
         }
     }
 
-    /// One object for an id. For a label, a single object or both keys of a pair.
+    /// One object for an id. For a label, a single object, or both keys of a pair with their own certificates.
     pub async fn find_object_or_pair(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
-        self.select(name, is_object_or_pair).await
+        self.select(name, is_key_with_own_certificates).await
     }
 
-    /// The same, with the certificates that have the pair's label.
+    /// The same, with all certificates that have the pair's label.
     pub async fn find_with_certificates(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
         self.select(name, is_one_key).await
     }

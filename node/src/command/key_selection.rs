@@ -1,6 +1,10 @@
 //! Which objects with the same label belong to one key. Pure.
 
+use crate::exit::CommandError;
+use crate::key_file::{self, Content};
 use keyraft_core::domain::{AttributeType, ObjectClass, ObjectId};
+use keyraft_core::key_encoding::PublicKey;
+use keyraft_engine::virtual_slot::certificate::Fields;
 use keyraft_protocol::ObjectRow;
 
 pub(super) fn ids_of(rows: &[ObjectRow]) -> Vec<ObjectId> {
@@ -25,6 +29,32 @@ pub(super) fn is_one_key(rows: &[ObjectRow]) -> bool {
     let is_asymmetric =
         |row: &ObjectRow| matches!(row.class, ObjectClass::PrivateKey | ObjectClass::PublicKey);
     rows.len() == 1 || is_object_or_pair(&keys) && keys.iter().all(is_asymmetric)
+}
+
+/// The same, but only with certificates for this very key.
+pub(super) fn is_key_with_own_certificates(rows: &[ObjectRow]) -> bool {
+    is_object_or_pair(rows)
+        || is_one_key(rows) && rows.iter().all(|row| public_key_of(row) == public_key_of(&rows[0]))
+}
+
+/// The SubjectPublicKeyInfo of a key or a certificate.
+pub(super) fn public_key_of(row: &ObjectRow) -> Option<Vec<u8>> {
+    match row.class {
+        ObjectClass::Certificate => Some(certified_key(&Fields::of(row.bytes(AttributeType::VALUE)?)?)),
+        _ => row.bytes(AttributeType::PUBLIC_KEY_INFO).map(<[u8]>::to_vec),
+    }
+}
+
+/// A certificate's public key in the form that keys have: without RSA-PSS, explicit curves or compressed points.
+pub(super) fn certified_key(Fields { public_key, .. }: &Fields) -> Vec<u8> {
+    let converted = || {
+        let mut file =
+            key_file::read(public_key, &mut || Err(CommandError::unexpected("it has no password"))).ok()?;
+        if let Content::PublicKey(key) = file.items.pop()?.content { Some(key) } else { None }
+    };
+    PublicKey::parse(public_key)
+        .or_else(converted)
+        .map_or_else(|| public_key.clone(), |key| key.spki().to_vec())
 }
 
 /// True if a search for the label of one of them could return the other one instead.

@@ -13,13 +13,13 @@ pub(crate) mod force_quorum; // `force-quorum`
 mod group; // the group and its members
 pub(crate) use group::{coverage, risks};
 mod host_config; // `host-config`
-mod key; // creates, imports, lists, shows, protects and moves keys
+mod key; // lists, shows, protects and moves keys
 mod key_adoption; // `key adopt`
 mod key_copy; // `key copy`
+mod key_creation; // `key create` and `key import`
 mod key_csr; // `key csr`
 mod key_deletion; // `key delete`, `key restore` and `key purge`
 mod key_encapsulation; // `key encapsulate` and `key decapsulate`
-mod key_import; // reads the file of `key import`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod key_selection; // which objects belong to one key (pure)

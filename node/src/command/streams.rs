@@ -16,8 +16,24 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>, CommandErr
 
 /// The same with a limit of `max` bytes.
 pub(crate) fn read_up_to(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    let help = "to sign, use a digest of the data. To encrypt, encrypt the data with a new key of your own, and \
+                only that key with this one";
+    read_or_advise(path, max, help)
+}
+
+/// The same for `key import`.
+pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    read_or_advise(
+        path,
+        max,
+        "check that this is the file with the key. Split a large bundle of certificates",
+    )
+}
+
+/// `help` is for input that is too long.
+fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>, CommandError> {
     match file(path) {
-        None => read_limited(io::stdin().lock(), "standard input", max),
+        None => read_limited(io::stdin().lock(), "standard input", max, help),
         Some(path) => {
             let file = File::open(path).map_err(|e| {
                 CommandError::usage(
@@ -25,21 +41,26 @@ pub(crate) fn read_up_to(path: Option<&Path>, max: usize) -> Result<Zeroizing<Ve
                     "use a file that you can read",
                 )
             })?;
-            read_limited(file, &path.display().to_string(), max)
+            read_limited(file, &path.display().to_string(), max, help)
         }
     }
 }
 
-fn read_limited(from: impl Read, name: &str, max: usize) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    let mut data = Zeroizing::new(Vec::new());
+fn read_limited(
+    from: impl Read,
+    name: &str,
+    max: usize,
+    help: &str,
+) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    // A vector that grows would leave copies of a key behind.
+    let mut data = Zeroizing::new(Vec::with_capacity(max.min(limits::ATTRIBUTE_MAX_BYTES)));
     from.take(max as u64 + 1).read_to_end(&mut data).map_err(|e| {
         CommandError::usage(format!("cannot read {name}: {e}"), "use a file that you can read")
     })?;
     if data.len() > max {
         return Err(CommandError::usage(
             format!("{name} is longer than {max} bytes, the maximum for one operation"),
-            "to sign, use a digest of the data. To encrypt, encrypt the data with a new key of your own, and \
-             only that key with this one",
+            help,
         ));
     }
     Ok(data)
@@ -123,7 +144,9 @@ mod tests {
     #[test]
     fn too_long_input_is_refused() {
         let long = [0; 11];
-        assert!(read_limited(&long[..], "x", 10).expect_err("is refused").message.contains("x is longer"));
-        assert_eq!(read_limited(&long[1..], "x", 10).map(|d| d.len()), Ok(10));
+        assert!(
+            read_limited(&long[..], "x", 10, "").expect_err("is refused").message.contains("x is longer")
+        );
+        assert_eq!(read_limited(&long[1..], "x", 10, "").map(|d| d.len()), Ok(10));
     }
 }

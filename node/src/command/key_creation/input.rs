@@ -1,0 +1,330 @@
+//! Reads the file of `key import`, and checks it against the type that was named.
+
+use super::entries::{self, Entry};
+use crate::cli::{ImportKind, KeyImport};
+use crate::command::streams;
+use crate::encoding::{self, Encoding};
+use crate::exit::CommandError;
+use crate::key_file::{self, Content, Item, KeyFile};
+use crate::secret::key_file_password;
+use keyraft_client::objects::NewObject;
+use keyraft_core::domain::KeyAlgorithm;
+use keyraft_protocol::SecretBytes;
+use std::collections::BTreeSet;
+use std::path::Path;
+use zeroize::Zeroizing;
+
+/// What is to be imported, and warnings about its file.
+pub(super) fn read(import: &KeyImport) -> Result<(Vec<Entry>, Vec<String>), CommandError> {
+    let (kind, path) = import.kind_and_file()?;
+    if import.public && kind.is_some_and(|kind| !matches!(kind, ImportKind::Key(key) if key.is_pair())) {
+        return Err(CommandError::usage(
+            "--public requires a key type with a public key",
+            "omit it, or use the type of a key pair, such as ec:p256",
+        ));
+    }
+    let input = streams::read_key_file(path, key_file::FILE_MAX_BYTES)?;
+    let is_bare = match kind {
+        Some(ImportKind::Data) => true,
+        Some(ImportKind::Key(key)) if !key.is_pair() => {
+            import.encoding.is_some() || !key_file::is_recognized(&input)
+        }
+        _ => false,
+    };
+    let value = match import.encoding.filter(|_| is_bare || !key_file::is_recognized(&input)) {
+        Some(encoding) => Zeroizing::new(encoding.decode(&input, "the value")?),
+        None => input,
+    };
+    if value.is_empty() {
+        let help =
+            "name its file, or pass it on standard input. Write ./NAME for a file with the name of a type";
+        return Err(CommandError::usage("the value to import is empty", help));
+    }
+    let (mut entries, mut warnings) = match kind.filter(|_| is_bare) {
+        Some(kind) => read_bare(import, kind, value)?,
+        None => read_formatted(import, kind, &value)?,
+    };
+    // A pipe has a name such as /dev/fd/63.
+    let stem = streams::file(path)
+        .filter(|path| path.is_file() && !path.starts_with("/dev"))
+        .and_then(Path::file_stem);
+    entries::name(&mut entries, &import.traits, stem.map(|stem| stem.to_string_lossy()).as_deref());
+    if let Some(first) = entries.first_mut().filter(|_| import.has_first_form()) {
+        first.default_label = None;
+    }
+    if import.traits.id.is_some() && entries.iter().filter(|entry| !entry.is_chain).count() > 1 {
+        warnings.push("the file has several keys, and only the first one got the --id".into());
+    }
+    Ok((entries, warnings))
+}
+
+/// The bytes of a secret or a data object.
+fn read_bare(
+    import: &KeyImport,
+    kind: ImportKind,
+    value: Zeroizing<Vec<u8>>,
+) -> Result<(Vec<Entry>, Vec<String>), CommandError> {
+    let (warning, object) = if let ImportKind::Key(key) = kind {
+        (check_secret(key, import.encoding, &value)?, NewObject::Key(key, SecretBytes(value)))
+    } else {
+        let warning = "the file contains a private key, and this data object can be read without a login: \
+                       delete it, and import the file without naming a type";
+        (has_key(&value).then(|| warning.into()), NewObject::Data(SecretBytes(value)))
+    };
+    Ok((vec![Entry::single(object, &import.traits)], Vec::from_iter(warning)))
+}
+
+fn has_key(value: &[u8]) -> bool {
+    let read = || key_file::read(value, &mut || Err(CommandError::unexpected("no password is asked for")));
+    encoding::has_pem_private_key(value) || read().is_ok_and(|file| file.items.iter().any(is_confidential))
+}
+
+fn is_confidential(item: &Item) -> bool {
+    matches!(item.content, Content::PrivateKey { .. } | Content::Secret { .. })
+}
+
+fn read_formatted(
+    import: &KeyImport,
+    kind: Option<ImportKind>,
+    value: &[u8],
+) -> Result<(Vec<Entry>, Vec<String>), CommandError> {
+    let certificates = without_pem_keys(value).filter(|_| kind == Some(ImportKind::Certificate));
+    let value = certificates.as_ref().map_or(value, |text| text.as_bytes());
+    let file = key_file::read(value, &mut || key_file_password(import.password_file.as_deref()));
+    let KeyFile { mut items, notes: mut warnings } = file.map_err(|mut problem| {
+        problem.help += match kind {
+            Some(ImportKind::Key(_)) if import.public => {
+                ". Expected: a PUBLIC KEY, such as SubjectPublicKeyInfo"
+            }
+            Some(ImportKind::Key(key)) if key.is_pair() => ". Expected: a PRIVATE KEY, such as PKCS#8",
+            Some(ImportKind::Key(_)) => ". If the file's bytes themselves are the key, add --encoding raw",
+            None if !key_file::is_recognized(value) => {
+                ". The bare bytes of a secret need a type, such as --type aes:256"
+            }
+            _ => "",
+        };
+        problem
+    })?;
+    check_kind(&mut items, kind, import)?;
+    let is_left_out = |item: &mut Item| match kind {
+        Some(ImportKind::Certificate) => !matches!(item.content, Content::Certificate(_)),
+        _ => import.public && is_confidential(item),
+    };
+    let option = if import.public { "--public" } else { "the type 'certificate'" };
+    let left_out = items
+        .extract_if(.., is_left_out)
+        .map(|item| describe(&item))
+        .chain(certificates.map(|_| "a private key".into()));
+    warnings.extend(
+        left_out.map(|what| format!("the file also has {what}, which was NOT imported because of {option}")),
+    );
+    Ok((entries::sort(items, &mut warnings)?, warnings))
+}
+
+/// A key that is not imported needs no password, and may have any type. None unless there are certificates and keys.
+fn without_pem_keys(file: &[u8]) -> Option<Zeroizing<String>> {
+    const BEGIN: &str = "-----BEGIN ";
+    let text = keyraft_core::text::normalize(file);
+    let is_key = |block: &&str| block.split('-').next().is_some_and(|label| label.ends_with("PRIVATE KEY"));
+    let (keys, rest): (Vec<_>, Vec<_>) = text.split(BEGIN).partition(is_key);
+    let has_both = !keys.is_empty() && rest.iter().any(|block| block.starts_with("CERTIFICATE-"));
+    has_both.then(|| Zeroizing::new(rest.join(BEGIN)))
+}
+
+/// Refuses a file that lacks what was named, or has keys of another type. A secret without a type gets the named one.
+fn check_kind(items: &mut [Item], kind: Option<ImportKind>, import: &KeyImport) -> Result<(), CommandError> {
+    let named = if let Some(ImportKind::Key(key)) = kind { Some(key) } else { None };
+    let mut has_other_type = false;
+    for item in items.iter_mut().filter(|_| named.is_some()) {
+        has_other_type |= match &mut item.content {
+            Content::PrivateKey { algorithm, .. } => Some(*algorithm) != named,
+            Content::PublicKey(key) => Some(key.algorithm()) != named,
+            Content::Secret { value, algorithm } => {
+                let of_length =
+                    named.and_then(|key| KeyAlgorithm::of_secret(key.key_type(), value.0.len() as u64));
+                // A file does not tell the key types of HMAC apart.
+                let is_aes = |key| matches!(key, Some(KeyAlgorithm::Aes { .. }));
+                if algorithm.is_none() || is_aes(*algorithm) == is_aes(named) {
+                    *algorithm = of_length;
+                }
+                *algorithm != named
+            }
+            Content::Certificate(_) => false,
+        };
+    }
+    let (wanted, is_wanted): (_, fn(&Item) -> bool) = match kind {
+        _ if import.public => ("a public key", |item| matches!(item.content, Content::PublicKey(_))),
+        Some(ImportKind::Certificate) => {
+            ("a certificate", |item| matches!(item.content, Content::Certificate(_)))
+        }
+        Some(ImportKind::Key(key)) if key.is_pair() && import.has_first_form() => {
+            ("a private key", is_confidential)
+        }
+        Some(_) => ("a key", |item| !matches!(item.content, Content::Certificate(_))),
+        None => return Ok(()),
+    };
+    if !has_other_type && items.iter().any(is_wanted) {
+        return Ok(());
+    }
+    let found = Vec::from_iter(items.iter().map(describe).collect::<BTreeSet<_>>()).join(" and ");
+    let of_type = named.map(|key| format!(" of this type ({key})")).unwrap_or_default();
+    Err(CommandError::usage(
+        format!("the file has {found}, not {wanted}{of_type}. Nothing was imported"),
+        "check the file. 'keyraft key import FILE' imports what it has",
+    ))
+}
+
+fn describe(item: &Item) -> String {
+    match &item.content {
+        Content::PrivateKey { algorithm, .. } => format!("a private key {algorithm}"),
+        Content::PublicKey(key) => format!("a public key {}", key.algorithm()),
+        Content::Secret { algorithm: Some(algorithm), .. } => format!("a secret key {algorithm}"),
+        Content::Secret { value, .. } => format!("a secret key of {} bytes", value.0.len()),
+        Content::Certificate(_) => "a certificate".into(),
+    }
+}
+
+/// Refuses a secret that is probably still encoded, or has another length than its type. Returns a warning for
+/// other text, which may be a passphrase.
+fn check_secret(
+    kind: KeyAlgorithm,
+    encoding: Option<Encoding>,
+    value: &[u8],
+) -> Result<Option<String>, CommandError> {
+    if encoding.is_none() && encoding::looks_encoded(value) {
+        return Err(CommandError::usage(
+            format!(
+                "the value looks like hexadecimal or base64 text, which is not a key of this type ({kind})"
+            ),
+            "add --encoding hex or --encoding base64, or --encoding raw if the characters themselves are the key",
+        ));
+    }
+    if KeyAlgorithm::of_secret(kind.key_type(), value.len() as u64) != Some(kind) {
+        return Err(CommandError::usage(
+            format!("the value has {} bytes, so it is not a key of this type ({kind})", value.len()),
+            "check the type and --encoding. aes:N has N bits, and secret:N has N bytes",
+        ));
+    }
+    let warning = "the value is text, and the key consists of its characters: --encoding raw confirms that";
+    Ok((encoding.is_none() && encoding::is_text(value)).then(|| warning.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::{Cli, Command, Key, KeyCommand};
+    use clap::Parser;
+
+    fn import(line: &str, value: &[u8]) -> Result<(NewObject, Vec<String>), CommandError> {
+        let file = tempfile::NamedTempFile::new().expect("creates a file");
+        std::fs::write(file.path(), value).expect("writes");
+        let path = file.path().display().to_string();
+        let arguments =
+            ["keyraft", "key", "import"].into_iter().chain(line.split(' ')).chain(["--in", &path]);
+        let cli = Cli::try_parse_from(arguments).expect("parses");
+        let Command::Key(KeyCommand { action: Key::Import(import), .. }) = cli.command else {
+            panic!("is an import")
+        };
+        let (mut entries, warnings) = read(&import)?;
+        assert_eq!(entries.len(), 1);
+        let Entry { key, mut certificates, .. } = entries.remove(0);
+        Ok((key.unwrap_or_else(|| NewObject::Certificate(certificates.remove(0).0)), warnings))
+    }
+
+    /// The value of a key or certificate, and the number of warnings.
+    fn value(line: &str, input: &[u8]) -> (Vec<u8>, usize) {
+        match import(line, input) {
+            Ok((NewObject::Key(_, value), warnings)) => (value.0.to_vec(), warnings.len()),
+            Ok((NewObject::Certificate(value), warnings)) => (value, warnings.len()),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// A text as it is, and as editors on Windows save it.
+    fn saved_forms(text: &str) -> [Vec<u8>; 4] {
+        let windows = format!("\u{FEFF}{}", text.replace('\n', " \r\n"));
+        let utf16 = |order: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(order).collect();
+        [text.into(), windows.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
+    }
+
+    #[test]
+    fn named_type_is_checked() {
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let (private, public) = (key.serialize_der(), rcgen::PublicKeyData::subject_public_key_info(&key));
+        let cases = [
+            ("aes:256", &[7; 32][..], "secret"),
+            ("ec:p256", &private, "private"),
+            ("ec:p256 --public", &public, "public"),
+        ];
+        for (line, own, class) in cases {
+            assert_eq!(import(line, own).expect(line).0.class().to_string(), class);
+            assert!(cases.iter().all(|(_, file, _)| import(line, file).is_ok() == (*file == own)), "{line}");
+        }
+        assert!(
+            import("rsa:2048", &private)
+                .is_err_and(|problem| problem.message.contains("private key ec:p256"))
+        );
+        assert!(import("aes:128 --public", b"x").is_err());
+        assert!(import("aes:128", b"").is_err());
+    }
+
+    #[test]
+    fn only_the_certificate_of_a_file_becomes_a_certificate() {
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let der = rcgen::CertificateParams::default().self_signed(&key).expect("signs").der().to_vec();
+        let key = key.serialize_der();
+        let (pem, key_pem) = (encoding::to_pem("CERTIFICATE", &der), encoding::to_pem("PRIVATE KEY", &key));
+        assert_eq!(value("certificate", &der), (der.clone(), 0));
+        for (text, warnings) in [(pem.clone(), 0), (format!("subject=Müller\n{pem}{key_pem}"), 1)] {
+            for file in saved_forms(&text) {
+                assert_eq!(value("certificate", &file), (der.clone(), warnings));
+            }
+        }
+        let (mislabelled, both) = (encoding::to_pem("CERTIFICATE", &key), [&der[..], &key].concat());
+        for file in [both, (key_pem + &pem).into()] {
+            assert_eq!(value("certificate", &file), (der.clone(), 1));
+        }
+        for file in [key, mislabelled.into(), pem[..100].into()] {
+            assert!(import("certificate", &file).is_err());
+        }
+    }
+
+    #[test]
+    fn private_key_in_a_data_object_gets_a_warning() {
+        for (label, warnings) in [("PRIVATE KEY", 1), ("OPENSSH PRIVATE KEY", 1), ("PUBLIC KEY", 0)] {
+            for file in saved_forms(&encoding::to_pem(label, &[1, 2])) {
+                assert_eq!(import("data", &file).expect("is imported").1.len(), warnings, "{label}");
+            }
+        }
+    }
+
+    #[test]
+    fn encoded_text_is_a_key_only_with_an_encoding() {
+        for text in [
+            "00ff10ab\n",
+            "0x00FF10AB",
+            "00:ff:10:ab",
+            "00 ff\n10 ab",
+            "AP8Q\nqw==\n",
+            "AP8-q_",
+            "00ff\0",
+            "00ff\n\x1A",
+        ] {
+            for file in saved_forms(text) {
+                let line = format!("secret:{}", file.len());
+                assert!(
+                    import(&line, &file).is_err_and(|problem| problem.help.contains("--encoding")),
+                    "{text}"
+                );
+                assert_eq!(value(&format!("{line} --encoding raw"), &file), (file, 0));
+            }
+        }
+        for (encoding, text) in [("hex", "00ff10ab\n"), ("base64", "AP8Qqw==\n")] {
+            for file in saved_forms(text) {
+                assert_eq!(value(&format!("secret:4 --encoding {encoding}"), &file).0, [0, 0xFF, 0x10, 0xAB]);
+            }
+        }
+        assert_eq!(value("secret:12", b"my own words"), (b"my own words".to_vec(), 1));
+        assert_eq!(value("secret:4", &[0xFF, 0xFE, 7, 0x9C]), (vec![0xFF, 0xFE, 7, 0x9C], 0));
+    }
+}

@@ -1,0 +1,281 @@
+//! `key create` and `key import`. They search for the objects that have their names or their public keys, make a plan,
+//! and let the group execute it on the condition that no further such object has appeared.
+
+mod entries; // keys with their certificates (pure)
+mod input; // reads the file, and checks its type
+mod plan; // names, and what exists already (pure)
+
+use super::key_selection::{ids_of, public_key_of};
+use crate::cli::{KeyCreate, KeyImport, KeyTraits};
+use crate::exit::{CommandError, Exit};
+use crate::member_client::Objects;
+use crate::output::{self, CommandOutput, describe_object, printable};
+use aws_lc_rs::{cipher, hmac};
+use entries::Entry;
+use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, FeatureLevel, KeyAlgorithm, ObjectClass, ObjectId, UseKind,
+};
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, Condition, FailureKind, ObjectRow, SecretBytes};
+use plan::Plan;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub(super) async fn create(objects: Objects<'_>, options: &KeyCreate) -> Result<CommandOutput, CommandError> {
+    let entry = Entry::single(NewObject::Generated(options.algorithm), &options.traits);
+    Creation::new(objects, &options.traits, Vec::new(), false).run(&[entry]).await
+}
+
+pub(super) async fn import(objects: Objects<'_>, options: &KeyImport) -> Result<CommandOutput, CommandError> {
+    let (entries, warnings) = input::read(options)?;
+    Creation::new(objects, &options.traits, warnings, options.has_first_form()).run(&entries).await
+}
+
+/// One run of either command.
+#[derive(derive_new::new)]
+struct Creation<'a> {
+    objects: Objects<'a>,
+    traits: &'a KeyTraits,
+    /// Those about the file.
+    warnings: Vec<String>,
+    /// True if a group below feature level 5 may get the objects one by one.
+    may_split: bool,
+}
+
+/// The searches so far, and their results.
+#[derive(Default)]
+struct Existing {
+    rows: Vec<ObjectRow>,
+    condition: Condition,
+}
+
+impl Existing {
+    async fn search(
+        &mut self,
+        objects: &Objects<'_>,
+        values: BTreeSet<(A, Vec<u8>)>,
+    ) -> Result<(), ApiError> {
+        for (attribute, value) in values {
+            if self.condition.unused.insert((attribute, value.clone())) {
+                self.add(objects.list(&[(attribute, V::Bytes(value))].into(), usize::MAX).await?.0);
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, rows: Vec<ObjectRow>) {
+        for mut row in rows.into_iter().filter(|row| self.condition.except.insert(row.object)) {
+            row.attributes.extend(public_key_of(&row).map(|key| (A::PUBLIC_KEY_INFO, V::Bytes(key))));
+            self.rows.push(row);
+        }
+    }
+}
+
+impl Creation<'_> {
+    async fn run(mut self, entries: &[Entry]) -> Result<CommandOutput, CommandError> {
+        self.objects = self.objects.protecting(self.traits.protect);
+        let is_nameless = |entry: &Entry| {
+            entry.label.is_none()
+                && entry.default_label.is_none()
+                && entry.id.is_none()
+                && entry.public_key.is_none()
+        };
+        if self.is_conditional() && entries.iter().any(is_nameless) {
+            return Err(CommandError::usage(
+                "--if-absent and --unique need a name to look for",
+                "add --label or --id",
+            ));
+        }
+        if !self.is_conditional() && matches!(entries, [entry] if entry.public_key.is_none()) {
+            return self.create_and_warn(entries).await;
+        }
+        for _ in 0..limits::CONDITION_TRIES {
+            let existing = self.find_existing(entries).await?;
+            let plan = Plan::new(entries, self.traits, &existing.rows);
+            self.check(&plan).await?;
+            let protected =
+                if plan.present.is_empty() { Vec::new() } else { self.objects.protected().await? };
+            if let Some(created) = self.execute(&plan, &existing.condition).await? {
+                return Ok(self.report(&plan, created, &protected));
+            }
+        }
+        let what = "other programs keep creating objects with these names. Nothing was created";
+        Err(CommandError::new(Exit::TryAgain, what, "try again"))
+    }
+
+    fn is_conditional(&self) -> bool {
+        self.traits.if_absent || self.traits.unique
+    }
+
+    /// For an object that depends on no other. A search afterwards also sees what was created at the same time.
+    async fn create_and_warn(mut self, entries: &[Entry]) -> Result<CommandOutput, CommandError> {
+        let plan = Plan::new(entries, self.traits, &[]);
+        let created = self.create_one_by_one(&plan).await?;
+        let mut existing = Existing::default();
+        existing.condition.except.extend(created.iter().map(|row| row.object));
+        // The object exists, so the command must not fail any more.
+        if let Err(failure) = existing.search(&self.objects, plan.depends_on).await {
+            self.warnings.push(format!("it is unknown whether the label or the id was in use: {failure}"));
+        }
+        let plan = Plan::new(entries, self.traits, &existing.rows);
+        Ok(self.report(&plan, created, &[]))
+    }
+
+    /// What is found can change the names, so this continues until those of the plan were all searched for.
+    async fn find_existing(&self, entries: &[Entry]) -> Result<Existing, ApiError> {
+        let mut existing = Existing::default();
+        if entries.iter().any(|entry| entry.public_key.is_some() && !entry.is_chain) {
+            // Other programs store certificates without their public key.
+            let certificates = [(A::CLASS, V::Number(ObjectClass::Certificate.number()))].into();
+            existing.add(self.objects.list(&certificates, limits::IMPORT_CERTIFICATES_READ_MAX).await?.0);
+        }
+        loop {
+            let values = Plan::new(entries, self.traits, &existing.rows).depends_on;
+            if values.is_subset(&existing.condition.unused) {
+                return Ok(existing);
+            }
+            existing.search(&self.objects, values).await?;
+        }
+    }
+
+    async fn check(&self, plan: &Plan<'_>) -> Result<(), CommandError> {
+        let refuse = |why: String| {
+            let help = "choose another --label or --id, or delete that object with 'keyraft key delete'";
+            Err(CommandError::new(Exit::Refused, format!("{}. Nothing was created", printable(&why)), help))
+        };
+        match plan.conflicts.first() {
+            Some(conflict) if self.traits.unique => return refuse(conflict.clone()),
+            Some(conflict) if self.traits.if_absent => {
+                return refuse(format!("{conflict}, which is another key, or has another type, label or id"));
+            }
+            _ => {}
+        }
+        for (row, wanted) in &plan.unconfirmed {
+            let problem = match self.has_value(row, wanted).await? {
+                Some(true) => continue,
+                Some(false) => "has another value than the file",
+                None => "cannot be compared with the file",
+            };
+            return refuse(format!("{} already exists, and {problem}", describe_object(row)));
+        }
+        Ok(())
+    }
+
+    /// Compares an object with the value of an import. None if nothing that the object permits shows that.
+    async fn has_value(&self, row: &ObjectRow, wanted: &NewObject) -> Result<Option<bool>, ApiError> {
+        const MESSAGE: &[u8] = b"keyraft key import --if-absent";
+        let (algorithm, value) = match wanted {
+            NewObject::Key(algorithm, value) => (*algorithm, &value.0[..]),
+            NewObject::Data(value) => return Ok(Some(row.bytes(A::VALUE) == Some(&value.0))),
+            _ => return Ok(Some(true)),
+        };
+        if let KeyAlgorithm::Aes { .. } = algorithm {
+            return Ok(row
+                .bytes(A::CHECK_VALUE)
+                .zip(encrypt_zeros(value))
+                .map(|(sum, block)| block.starts_with(sum)));
+        }
+        let (named, hash) = match NamedMechanism::default_for(algorithm, Purpose::Sign) {
+            Some(named @ NamedMechanism::HmacSha256) => (named, hmac::HMAC_SHA256),
+            Some(named @ NamedMechanism::HmacSha384) => (named, hmac::HMAC_SHA384),
+            Some(named @ NamedMechanism::HmacSha512) => (named, hmac::HMAC_SHA512),
+            _ => return Ok(None),
+        };
+        let expected = hmac::sign(&hmac::Key::new(hash, value), MESSAGE).as_ref().to_vec();
+        let signs = row.attributes.get(&A::SIGN) == Some(&V::Bool(true));
+        let kind = if signs { UseKind::Sign } else { UseKind::Verify(expected.clone()) };
+        let data = SecretBytes(MESSAGE.to_vec().into());
+        match self.objects.use_key(row.object, kind, named.mechanism(&[], &[]), data).await {
+            Ok((mac, _)) => Ok(Some(!signs || *mac.0 == expected)),
+            Err(ApiError { kind: FailureKind::Pkcs11 { code }, .. }) => {
+                Ok((code == cryptoki_sys::CKR_SIGNATURE_INVALID).then_some(false))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// None if the plan is out of date.
+    async fn execute(
+        &self,
+        plan: &Plan<'_>,
+        condition: &Condition,
+    ) -> Result<Option<Vec<ObjectRow>>, CommandError> {
+        if plan.new.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let refusal = match self.objects.create_together(&plan.new, condition).await {
+            Err(refusal) if refusal.kind == FailureKind::Unsupported => refusal,
+            result => return Ok(result?),
+        };
+        let (level, needed) = (self.objects.requests().status().await?.feature_level, FeatureLevel::FIFTH);
+        if level >= needed {
+            return Err(refusal.into());
+        }
+        if !self.is_conditional() && (self.may_split || plan.new.len() == 1) {
+            return Ok(Some(self.create_one_by_one(plan).await?));
+        }
+        let feature =
+            if self.is_conditional() { "--if-absent and --unique" } else { "files with several objects" };
+        Err(CommandError::new(
+            Exit::Refused,
+            format!(
+                "{feature} need feature level {needed}, and the group is at level {level}. Nothing was created"
+            ),
+            "finish the upgrade of all members: see 'keyraft status'",
+        ))
+    }
+
+    async fn create_one_by_one(&self, plan: &Plan<'_>) -> Result<Vec<ObjectRow>, ApiError> {
+        let mut rows = Vec::new();
+        for (object, attributes) in &plan.new {
+            let created = self.objects.create(object, attributes).await.map_err(|mut failure| {
+                if !rows.is_empty() {
+                    failure.message += &format!(". Imported before that:{}", output::describe_objects(&rows));
+                }
+                failure
+            })?;
+            rows.extend(created);
+        }
+        Ok(rows)
+    }
+
+    /// Conflicts and notes go to standard error, because scripts discard the table.
+    fn report(mut self, plan: &Plan<'_>, created: Vec<ObjectRow>, protected: &[ObjectId]) -> CommandOutput {
+        let new = ids_of(&created);
+        self.warnings.extend(created.iter().flat_map(|row| row.warnings.clone()));
+        let mut rows = created;
+        rows.extend(plan.present.iter().copied().cloned());
+        rows.sort_by_key(|row| row.class == ObjectClass::Certificate);
+        let is_protected =
+            |object| protected.contains(&object) || self.traits.protect && new.contains(&object);
+        let mut view =
+            output::objects_with_protection(&rows, false, is_protected).with_warnings(&self.warnings);
+        for conflict in &plan.conflicts {
+            let warning =
+                format!("{conflict}, so applications may get either. --if-absent and --unique prevent this");
+            eprintln!("warning: {}", printable(&warning));
+            self.warnings.push(warning);
+            view.json["warnings"] = json!(self.warnings);
+        }
+        plan.notes.iter().for_each(|note| eprintln!("note: {}", printable(note)));
+        view.json["notes"] = json!(plan.notes);
+        view.json["created"] = json!(new);
+        view
+    }
+}
+
+/// The block whose first bytes are the CKA_CHECK_VALUE of an AES key.
+fn encrypt_zeros(key: &[u8]) -> Option<[u8; 16]> {
+    let algorithm = match key.len() {
+        16 => &cipher::AES_128,
+        24 => &cipher::AES_192,
+        _ => &cipher::AES_256,
+    };
+    let mut block = [0; 16];
+    cipher::EncryptingKey::ecb(cipher::UnboundCipherKey::new(algorithm, key).ok()?)
+        .ok()?
+        .encrypt(&mut block)
+        .ok()?;
+    Some(block)
+}

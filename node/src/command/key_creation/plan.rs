@@ -1,0 +1,270 @@
+//! Decides which objects are created under which names, given those that exist. Pure.
+
+use super::entries::Entry;
+use crate::cli::{KeyTraits, Usage};
+use crate::command::key_selection::label_of;
+use crate::encoding::hex;
+use crate::output::describe_object;
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use keyraft_client::objects::NewObject;
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass};
+use keyraft_protocol::ObjectRow;
+use spki::SubjectPublicKeyInfoRef;
+use spki::der::Decode;
+use std::collections::BTreeSet;
+
+/// What a command does.
+#[derive(Default)]
+pub(super) struct Plan<'a> {
+    /// The objects to create.
+    pub new: Vec<(NewObject, Attributes)>,
+    /// Existing objects that take the place of new ones.
+    pub present: Vec<&'a ObjectRow>,
+    /// Those of them that were only recognized by their names, each with what it should contain.
+    pub unconfirmed: Vec<(&'a ObjectRow, &'a NewObject)>,
+    /// A sentence for each label or id that is in use.
+    pub conflicts: Vec<String>,
+    pub notes: Vec<String>,
+    /// The plan is right if all objects with one of these values were known.
+    pub depends_on: BTreeSet<(A, Vec<u8>)>,
+}
+
+/// The label and the CKA_ID of an entry. Either may be empty.
+struct Names {
+    label: Vec<u8>,
+    id: Vec<u8>,
+}
+
+impl Names {
+    fn values(&self) -> impl Iterator<Item = (A, Vec<u8>)> {
+        [(A::LABEL, self.label.clone()), (A::ID, self.id.clone())]
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty())
+    }
+
+    fn attributes(&self) -> Attributes {
+        self.values().map(|(attribute, value)| (attribute, V::Bytes(value))).collect()
+    }
+}
+
+impl<'a> Plan<'a> {
+    /// Certificates in `existing` need their CKA_PUBLIC_KEY_INFO.
+    pub fn new(entries: &'a [Entry], traits: &KeyTraits, existing: &'a [ObjectRow]) -> Self {
+        let mut plan = Self::default();
+        entries.iter().for_each(|entry| plan.add(entry, traits, existing));
+        plan
+    }
+
+    fn add(&mut self, entry: &'a Entry, traits: &KeyTraits, existing: &'a [ObjectRow]) {
+        let found = existing.iter().find(|row| traits.if_absent && is_requested_key(entry, row));
+        let public_key = entry.public_key.as_deref().or_else(|| found?.bytes(A::PUBLIC_KEY_INFO));
+        let (related, others): (Vec<_>, Vec<_>) = existing
+            .iter()
+            .partition(|row| public_key.is_some() && row.bytes(A::PUBLIC_KEY_INFO) == public_key);
+        let names = match found {
+            Some(row) => Names { label: label_of(row).to_vec(), id: id_of(row).to_vec() },
+            None => self.choose_names(entry, &related, &others),
+        };
+        self.depends_on
+            .extend(names.values().chain(public_key.map(|key| (A::PUBLIC_KEY_INFO, key.to_vec()))));
+
+        let copies = related.iter().filter(|row| found.is_none() && Some(row.class) == entry.class());
+        self.notes.extend(copies.clone().map(|row| format!("{} is the same key", describe_object(row))));
+        // What was added beside an existing key does not make it another one.
+        let rivals = others
+            .iter()
+            .filter(|row| found.is_none_or(|key| row.object != key.object && row.algorithm.is_some()));
+        if !entry.is_chain {
+            self.add_conflicts(&names, rivals.chain(copies).copied().collect());
+        }
+        match (&entry.key, found) {
+            (Some(key), Some(row)) => {
+                let is_its_public_key = |other: &&&ObjectRow| {
+                    other.class == ObjectClass::PublicKey
+                        && other.class != row.class
+                        && id_of(other) == names.id
+                };
+                self.keep(row);
+                self.present.extend(related.iter().filter(is_its_public_key));
+                self.unconfirmed.extend(entry.public_key.is_none().then_some((row, key)));
+            }
+            (Some(key), None) => self.add_key(entry, key, &names, traits, &related),
+            (None, _) => {}
+        }
+        self.add_certificates(entry, &names, traits, &related);
+    }
+
+    /// An entry takes the names of the objects with its public key, preferably those of the private key.
+    fn choose_names(&mut self, entry: &Entry, related: &[&ObjectRow], others: &[&ObjectRow]) -> Names {
+        // A second copy of a key needs an id of its own.
+        let is_of_copy =
+            |id: &[u8]| related.iter().any(|row| Some(row.class) == entry.class() && id_of(row) == id);
+        let label = entry.label.as_deref().map(str::as_bytes);
+        let relative = related.iter().rev().filter(|row| !is_of_copy(id_of(row))).max_by_key(|row| {
+            let has_id = row.bytes(A::ID).is_some();
+            (
+                Some(id_of(row)) == entry.id.as_deref(),
+                has_id,
+                row.class.is_resident(),
+                Some(label_of(row)) == label,
+            )
+        });
+        let id = entry.id.clone().or_else(|| Some(relative?.bytes(A::ID)?.to_vec())).or_else(|| {
+            let first = key_identifier(entry.public_key.as_deref()?);
+            std::iter::successors(Some(first), |id| Some(sha1(id))).find(|id| !is_of_copy(id))
+        });
+        let id = id.unwrap_or_default();
+        if let Some(row) = relative.filter(|row| !entry.is_chain && id_of(row) != id) {
+            self.notes.push(format!(
+                "{} has the same public key but another CKA_ID, so programs will not match them",
+                describe_object(row)
+            ));
+        }
+        if let Some(label) = label.or_else(|| relative?.bytes(A::LABEL)) {
+            return Names { label: label.to_vec(), id };
+        }
+        let mut label = entry.default_label.clone().unwrap_or_default().into_bytes();
+        // Java renames all certificates that share a label.
+        let is_taken = || {
+            self.depends_on.contains(&(A::LABEL, label.clone()))
+                || others.iter().any(|row| label_of(row) == label)
+        };
+        if entry.is_chain && is_taken() {
+            label.extend(format!("-{}", hex(&id[..id.len().min(4)])).bytes());
+        }
+        Names { label, id }
+    }
+
+    fn add_conflicts(&mut self, names: &Names, rivals: Vec<&ObjectRow>) {
+        for (attribute, value) in names.values() {
+            let users = rivals.iter().filter(|row| row.bytes(attribute) == Some(&value));
+            let Some(user) = users.min_by_key(|row| !row.class.is_resident()) else { continue };
+            let name = match attribute {
+                A::LABEL => format!("label '{}'", String::from_utf8_lossy(&value)),
+                _ => format!("id {}", hex(&value)),
+            };
+            self.conflicts.push(format!("the {name} is already in use by {}", describe_object(user)));
+        }
+    }
+
+    fn add_key(
+        &mut self,
+        entry: &Entry,
+        key: &NewObject,
+        names: &Names,
+        traits: &KeyTraits,
+        related: &[&'a ObjectRow],
+    ) {
+        let mut template = attributes(traits, key.class());
+        template.extend(names.attributes());
+        let subject = entry.certificates.first().map(|(_, fields)| &fields.subject[..]);
+        let subject = subject.or_else(|| related.iter().find_map(|row| row.bytes(A::SUBJECT)));
+        template.extend(subject.map(|subject| (A::SUBJECT, V::Bytes(subject.to_vec()))));
+        let public = related.iter().find(|row| {
+            row.class == ObjectClass::PublicKey && label_of(row) == names.label && id_of(row) == names.id
+        });
+        if let (NewObject::Key(algorithm, value), Some(public)) = (key, public) {
+            self.keep(public);
+            self.new.push((NewObject::PrivateKey(*algorithm, value.clone()), template));
+        } else {
+            self.new.push((key.clone(), template));
+        }
+    }
+
+    fn add_certificates(
+        &mut self,
+        entry: &Entry,
+        names: &Names,
+        traits: &KeyTraits,
+        related: &[&'a ObjectRow],
+    ) {
+        let stored = || related.iter().filter(|row| row.class == ObjectClass::Certificate);
+        let has_names =
+            |row: &ObjectRow| id_of(row) == names.id && (entry.key.is_some() || label_of(row) == names.label);
+        for (value, fields) in &entry.certificates {
+            self.depends_on.insert((A::VALUE, value.clone()));
+            // Earlier releases stored certificates without their subject, and programs do not find those.
+            let mut same =
+                stored().filter(|row| row.bytes(A::VALUE) == Some(value) && row.bytes(A::SUBJECT).is_some());
+            if let Some(row) = same.find(|row| entry.is_chain || has_names(row)) {
+                if traits.unique && entry.key.is_none() && !entry.is_chain {
+                    self.add_conflicts(names, vec![row]);
+                }
+                self.keep(row);
+                continue;
+            }
+            self.notes.extend(stored().filter(|row| id_of(row) == names.id).map(|row| {
+                format!(
+                    "{} is an earlier certificate of this key. Java needs a single one: 'keyraft key delete id:{}'",
+                    describe_object(row),
+                    row.object
+                )
+            }));
+            let mut template = attributes(traits, ObjectClass::Certificate);
+            template.extend(names.attributes().into_iter().chain(fields.names()));
+            template.extend(entry.public_key.clone().map(|key| (A::PUBLIC_KEY_INFO, V::Bytes(key))));
+            self.new.push((NewObject::Certificate(value.clone()), template));
+        }
+    }
+
+    fn keep(&mut self, row: &'a ObjectRow) {
+        self.notes.push(format!("{} already exists, and was not created again", describe_object(row)));
+        self.present.push(row);
+    }
+}
+
+/// True if `--if-absent` accepts an object as the key of an entry.
+fn is_requested_key(entry: &Entry, row: &ObjectRow) -> bool {
+    let (label, is_identified) = match (&entry.public_key, &entry.id) {
+        (Some(key), _) => (entry.label.as_ref(), row.bytes(A::PUBLIC_KEY_INFO) == Some(key)),
+        (None, Some(_)) => (entry.label.as_ref(), true),
+        (None, None) => (entry.label.as_ref().or(entry.default_label.as_ref()), !label_of(row).is_empty()),
+    };
+    is_identified
+        && entry.key.as_ref().is_some_and(|key| (key.class(), key.algorithm()) == (row.class, row.algorithm))
+        && label.is_none_or(|label| label_of(row) == label.as_bytes())
+        && entry.id.as_ref().is_none_or(|id| id_of(row) == id)
+}
+
+fn id_of(row: &ObjectRow) -> &[u8] {
+    row.bytes(A::ID).unwrap_or_default()
+}
+
+/// The usual subject key identifier (RFC 5280, 4.2.1.2), by which GnuTLS searches for an issuer.
+fn key_identifier(spki: &[u8]) -> Vec<u8> {
+    sha1(SubjectPublicKeyInfoRef::from_der(spki).map_or(spki, |info| info.subject_public_key.raw_bytes()))
+}
+
+fn sha1(bytes: &[u8]) -> Vec<u8> {
+    digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref().to_vec()
+}
+
+/// The usages of a private key, each with that of its public key.
+const USAGES: [[(Usage, A); 2]; 4] = [
+    [(Usage::Sign, A::SIGN), (Usage::Verify, A::VERIFY)],
+    [(Usage::Decrypt, A::DECRYPT), (Usage::Encrypt, A::ENCRYPT)],
+    [(Usage::Unwrap, A::UNWRAP), (Usage::Wrap, A::WRAP)],
+    [(Usage::Decapsulate, A::DECAPSULATE), (Usage::Encapsulate, A::ENCAPSULATE)],
+];
+
+/// Only the specified flags. The group adds the defaults.
+fn attributes(traits: &KeyTraits, class: ObjectClass) -> Attributes {
+    let mut flags = Vec::from_iter(traits.no_modifiable.then_some((A::MODIFIABLE, false)));
+    if class.is_resident() {
+        flags.extend(traits.extractable.then_some((A::EXTRACTABLE, true)));
+        flags.extend(traits.no_sensitive.then_some((A::SENSITIVE, false)));
+    }
+    if !traits.only.is_empty() && !matches!(class, ObjectClass::Certificate | ObjectClass::Data) {
+        flags.push((A::DERIVE, traits.only.contains(&Usage::Derive)));
+        for pair in USAGES {
+            let [private, public] = pair.map(|(usage, attribute)| (attribute, traits.only.contains(&usage)));
+            // If both are named, each key of a pair gets its own.
+            match class {
+                ObjectClass::PrivateKey if private.1 => flags.push(private),
+                ObjectClass::PublicKey if public.1 => flags.push(public),
+                _ => flags.extend([private, public]),
+            }
+        }
+    }
+    flags.into_iter().map(|(attribute, value)| (attribute, V::Bool(value))).collect()
+}
