@@ -1,8 +1,10 @@
 //! Descriptions of new keys.
 
+use crate::Error;
 use keyraft_client::domain::{
     AttributeType as A, AttributeValue, Attributes, Curve, KeyAlgorithm, MlDsa, MlKem, SlhDsa,
 };
+use std::str::FromStr;
 
 /// Describes a new key. By default it is sensitive and cannot be extracted, and it may be used for everything that
 /// its type supports.
@@ -19,6 +21,22 @@ pub struct KeySpec {
     pub(crate) key_type: KeyAlgorithm,
     pub(crate) attributes: Attributes,
     pub(crate) is_protected: bool,
+}
+
+/// Every key type by its name in `keyraft key create`, such as `ec:secp256k1`, `ec:brainpoolp256r1`, `ed448`, `x25519`
+/// or `hmac-sha384`.
+///
+/// ```
+/// let wallet = "ec:secp256k1".parse::<keyraft::KeySpec>()?.label("wallet");
+/// # let _ = wallet;
+/// # Ok::<(), keyraft::Error>(())
+/// ```
+impl FromStr for KeySpec {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self, Error> {
+        name.parse::<KeyAlgorithm>().map(Self::new).map_err(|unknown| Error::Refused(unknown.to_string()))
+    }
 }
 
 impl KeySpec {
@@ -46,7 +64,7 @@ impl KeySpec {
         Self::new(KeyAlgorithm::Ed25519)
     }
 
-    /// An RSA key pair of 2048, 3072 or 4096 bits.
+    /// An RSA key pair of 2048 to 8192 bits.
     pub fn rsa(bits: u16) -> Self {
         Self::new(KeyAlgorithm::Rsa { bits })
     }

@@ -213,8 +213,10 @@ pub enum Usage {
 /// Options of `key create`.
 #[derive(Debug, Args)]
 pub struct KeyCreate {
-    /// Key type: aes:128, aes:192, aes:256, secret:N (bytes), rsa:2048, rsa:3072, rsa:4096, ec:p256, ec:p384,
-    /// ec:p521, ed25519, ml-dsa:44, ml-dsa:65, ml-dsa:87, ml-kem:512, ml-kem:768, ml-kem:1024, or
+    /// Key type: aes:128, aes:192, aes:256, secret:N (bytes), hmac-HASH or hmac-HASH:N (such as hmac-sha256),
+    /// rsa:2048, rsa:3072, rsa:4096, rsa:N (up to 8192), ec:p256, ec:p384, ec:p521, ec:secp256k1,
+    /// ec:brainpoolp256r1, ec:brainpoolp384r1, ec:brainpoolp512r1, ed25519, ed448, x25519, x448, ml-dsa:44,
+    /// ml-dsa:65, ml-dsa:87, ml-kem:512, ml-kem:768, ml-kem:1024, or
     /// slh-dsa:HASH-SIZE with sha2 or shake, and 128s, 128f, 192s, 192f, 256s or 256f (s: smaller signatures, f:
     /// faster). Also rsa:1024 if the group's option weak_keys is allow
     #[arg(value_name = "KIND")]
@@ -315,7 +317,7 @@ pub struct KeyUse {
     /// Object id, or a label that is unique
     pub key: String,
     /// Mechanism. By default ecdsa-sha256, -384 or -512 depending on the curve, eddsa, rsa-pkcs-sha256,
-    /// ml-dsa, slh-dsa, hmac-sha256, aes-gcm or rsa-oaep
+    /// ml-dsa, slh-dsa, hmac-sha256 or an HMAC key's own hash, aes-gcm or rsa-oaep
     #[arg(long, value_parser = mechanism())]
     pub mechanism: Option<NamedMechanism>,
     /// Execute the operation on this member only (name or id)

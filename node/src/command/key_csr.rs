@@ -24,7 +24,7 @@ pub(super) async fn run(client: Requests<'_>, options: &KeyCsr) -> Result<Comman
     let public = row.bytes(AttributeType::PUBLIC_KEY_INFO).and_then(PublicKey::parse).ok_or_else(|| {
         CommandError::usage(
             format!("object {} has no public key", row.object),
-            "use an rsa, ec, ed25519, ml-dsa or slh-dsa key",
+            "use an rsa, ec, ed25519, ed448, ml-dsa or slh-dsa key",
         )
     })?;
     let named = choose_mechanism(&options.with, &row, Purpose::Sign)?;
@@ -65,11 +65,15 @@ fn signature_algorithm(key: KeyAlgorithm, named: NamedMechanism) -> Option<Algor
         (K::Rsa { .. }, M::RsaPkcsSha256) => rfc5912::SHA_256_WITH_RSA_ENCRYPTION,
         (K::Rsa { .. }, M::RsaPkcsSha384) => rfc5912::SHA_384_WITH_RSA_ENCRYPTION,
         (K::Rsa { .. }, M::RsaPkcsSha512) => rfc5912::SHA_512_WITH_RSA_ENCRYPTION,
-        (K::Ec(Curve::P256), M::EcdsaSha256) => rfc5912::ECDSA_WITH_SHA_256,
-        (K::Ec(Curve::P384), M::EcdsaSha384) => rfc5912::ECDSA_WITH_SHA_384,
-        (K::Ec(Curve::P521), M::EcdsaSha512) => rfc5912::ECDSA_WITH_SHA_512,
+        (K::Ec(Curve::P256 | Curve::Secp256k1 | Curve::BrainpoolP256r1), M::EcdsaSha256) => {
+            rfc5912::ECDSA_WITH_SHA_256
+        }
+        (K::Ec(Curve::P384 | Curve::BrainpoolP384r1), M::EcdsaSha384) => rfc5912::ECDSA_WITH_SHA_384,
+        (K::Ec(Curve::P521 | Curve::BrainpoolP512r1), M::EcdsaSha512) => rfc5912::ECDSA_WITH_SHA_512,
         // These keys and their signatures have the same identifier.
-        (K::Ed25519, M::Eddsa) | (K::MlDsa(_), M::MlDsa) | (K::SlhDsa(_), M::SlhDsa) => key.identifier()?.oid,
+        (K::Ed25519 | K::Ed448, M::Eddsa) | (K::MlDsa(_), M::MlDsa) | (K::SlhDsa(_), M::SlhDsa) => {
+            key.identifier()?.oid
+        }
         _ => return None,
     };
     Some(AlgorithmIdentifierRef { oid, parameters: matches!(key, K::Rsa { .. }).then_some(AnyRef::NULL) })

@@ -170,6 +170,14 @@ fn other_makers(s: &Shell<'_>) {
 }
 
 fn further_types(s: &Shell<'_>) {
+    s.run(
+        "openssl genpkey -algorithm x448 -out x.key; key import x448 x.key; openssl rand -hex 48 > mac.hex
+         for hash in sha384 sha3-384; do
+           key import hmac-$hash mac.hex --encoding hex --label $hash; key sign $hash --in pw --out sig
+           openssl mac -digest $hash -macopt hexkey:$(cat mac.hex) -binary -in pw HMAC | cmp - sig
+         done",
+    );
+    assert_eq!(s.json("key show x --pem")["pem"], s.run("openssl pkey -in x.key -pubout"));
     for (name, options) in [
         ("k1", "EC -pkeyopt group:secp256k1"),
         ("brainpool", "EC -pkeyopt group:brainpoolP256r1"),
@@ -211,8 +219,9 @@ fn chains(s: &Shell<'_>) {
         nss.matches("u,u,u").count() == 2 && nss.contains(":Root") && nss.contains(":ca.example"),
         "{nss}"
     );
-    let gnutls = s.run(r#"p11tool --provider "$MODULE" --export-chain 'pkcs11:object=web;type=cert'"#);
-    assert_eq!(gnutls.matches("BEGIN CERTIFICATE").count(), 3, "{gnutls}");
+    let gnutls =
+        s.run(r#"p11tool --provider "$MODULE" --login --set-pin $PIN --list-certs "pkcs11:token=$TOKEN""#);
+    assert_eq!(gnutls.matches("type=cert").count(), 2, "only these have a key: {gnutls}");
     let ssh = s.run_at(0, r#"ssh-keygen -D "$MODULE""#);
     assert!(
         ssh.stdout.contains(s.run("ssh-keygen -y -f rsa.key").trim()) && ssh.stderr.is_empty(),

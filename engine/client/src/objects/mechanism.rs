@@ -9,7 +9,7 @@ use cryptoki_sys::{
     CKM_SHA384_HMAC, CKM_SHA384_RSA_PKCS, CKM_SHA384_RSA_PKCS_PSS, CKM_SHA512, CKM_SHA512_HMAC,
     CKM_SHA512_RSA_PKCS, CKM_SHA512_RSA_PKCS_PSS, CKM_SLH_DSA,
 };
-use keyraft_core::domain::{Curve, KeyAlgorithm, Mechanism, Parameters, digest_info};
+use keyraft_core::domain::{Curve, HmacHash, KeyAlgorithm, Mechanism, Parameters, digest_info};
 use keyraft_core::limits::SIGNATURE_CONTEXT_MAX_BYTES;
 use keyraft_protocol::{ApiError, FailureKind};
 use sha2::{Digest, Sha256, Sha384, Sha512};
@@ -57,7 +57,7 @@ mechanisms! {
     EcdsaSha256 = "ecdsa-sha256", Sign, "EC";
     EcdsaSha384 = "ecdsa-sha384", Sign, "EC";
     EcdsaSha512 = "ecdsa-sha512", Sign, "EC";
-    Eddsa = "eddsa", Sign, "Ed25519";
+    Eddsa = "eddsa", Sign, "Ed25519, Ed448";
     RsaPkcsSha256 = "rsa-pkcs-sha256", Sign, "RSA";
     RsaPkcsSha384 = "rsa-pkcs-sha384", Sign, "RSA";
     RsaPkcsSha512 = "rsa-pkcs-sha512", Sign, "RSA";
@@ -73,6 +73,15 @@ mechanisms! {
     RsaOaepSha256 = "rsa-oaep-sha256", Encrypt, "RSA";
     MlDsa = "ml-dsa", Sign, "ML-DSA";
     SlhDsa = "slh-dsa", Sign, "SLH-DSA";
+    HmacMd5 = "hmac-md5", Sign, "secrets";
+    HmacSha1 = "hmac-sha1", Sign, "secrets";
+    HmacSha224 = "hmac-sha224", Sign, "secrets";
+    HmacSha512_224 = "hmac-sha512-224", Sign, "secrets";
+    HmacSha512_256 = "hmac-sha512-256", Sign, "secrets";
+    HmacSha3_224 = "hmac-sha3-224", Sign, "secrets";
+    HmacSha3_256 = "hmac-sha3-256", Sign, "secrets";
+    HmacSha3_384 = "hmac-sha3-384", Sign, "secrets";
+    HmacSha3_512 = "hmac-sha3-512", Sign, "secrets";
 }
 
 /// Length of GCM's nonce, bytes. It is random for each message, and precedes the ciphertext.
@@ -105,9 +114,10 @@ impl NamedMechanism {
             }
             (Purpose::Sign, KeyAlgorithm::Ed25519 | KeyAlgorithm::Ed448) => Some(Self::Eddsa),
             (Purpose::Sign, KeyAlgorithm::Rsa { .. }) => Some(Self::RsaPssSha256),
-            (Purpose::Sign, KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. }) => {
-                Some(Self::HmacSha256)
+            (Purpose::Sign, KeyAlgorithm::Hmac { hash, .. }) => {
+                Self::ALL.iter().copied().find(|named| named.mechanism(&[], &[]).number == hash.mechanism())
             }
+            (Purpose::Sign, KeyAlgorithm::GenericSecret { .. }) => Some(Self::HmacSha256),
             (Purpose::Sign, KeyAlgorithm::MlDsa(_)) => Some(Self::MlDsa),
             (Purpose::Sign, KeyAlgorithm::SlhDsa(_)) => Some(Self::SlhDsa),
             (Purpose::Encrypt, KeyAlgorithm::Aes { .. }) => Some(Self::AesGcm),
@@ -235,6 +245,15 @@ impl NamedMechanism {
             Self::RsaOaepSha256 => oaep(CKM_SHA256, CKG_MGF1_SHA256),
             Self::MlDsa => Mechanism::plain(CKM_ML_DSA),
             Self::SlhDsa => Mechanism::plain(CKM_SLH_DSA),
+            Self::HmacMd5 => Mechanism::plain(HmacHash::Md5.mechanism()),
+            Self::HmacSha1 => Mechanism::plain(HmacHash::Sha1.mechanism()),
+            Self::HmacSha224 => Mechanism::plain(HmacHash::Sha224.mechanism()),
+            Self::HmacSha512_224 => Mechanism::plain(HmacHash::Sha512_224.mechanism()),
+            Self::HmacSha512_256 => Mechanism::plain(HmacHash::Sha512_256.mechanism()),
+            Self::HmacSha3_224 => Mechanism::plain(HmacHash::Sha3_224.mechanism()),
+            Self::HmacSha3_256 => Mechanism::plain(HmacHash::Sha3_256.mechanism()),
+            Self::HmacSha3_384 => Mechanism::plain(HmacHash::Sha3_384.mechanism()),
+            Self::HmacSha3_512 => Mechanism::plain(HmacHash::Sha3_512.mechanism()),
         }
     }
 }
@@ -266,6 +285,15 @@ mod tests {
             ("rsa-oaep-sha256", 0x9),
             ("ml-dsa", 0x1D),
             ("slh-dsa", 0x2E),
+            ("hmac-md5", 0x211),
+            ("hmac-sha1", 0x221),
+            ("hmac-sha224", 0x256),
+            ("hmac-sha512-224", 0x49),
+            ("hmac-sha512-256", 0x4D),
+            ("hmac-sha3-224", 0x2B6),
+            ("hmac-sha3-256", 0x2B1),
+            ("hmac-sha3-384", 0x2C1),
+            ("hmac-sha3-512", 0x2D1),
         ];
         assert_eq!(table.len(), NamedMechanism::ALL.len());
         for (name, number) in table {

@@ -202,7 +202,7 @@ fn check_secret(
     if KeyAlgorithm::of_secret(kind.key_type(), value.len() as u64) != Some(kind) {
         return Err(CommandError::usage(
             format!("the value has {} bytes, so it is not a key of this type ({kind})", value.len()),
-            "check the type and --encoding. aes:N has N bits, and secret:N has N bytes",
+            "check the type and --encoding. aes:N has N bits, and secret:N and hmac-HASH:N have N bytes",
         ));
     }
     let warning = "the value is text, and the key consists of its characters: --encoding raw confirms that";

@@ -177,6 +177,8 @@ impl Creation<'_> {
                 .map(|(sum, block)| block.starts_with(sum)));
         }
         let (named, hash) = match NamedMechanism::default_for(algorithm, Purpose::Sign) {
+            Some(named @ NamedMechanism::HmacSha1) => (named, hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
+            Some(named @ NamedMechanism::HmacSha224) => (named, hmac::HMAC_SHA224),
             Some(named @ NamedMechanism::HmacSha256) => (named, hmac::HMAC_SHA256),
             Some(named @ NamedMechanism::HmacSha384) => (named, hmac::HMAC_SHA384),
             Some(named @ NamedMechanism::HmacSha512) => (named, hmac::HMAC_SHA512),
