@@ -8,6 +8,7 @@ use super::token_state::TokenInner;
 use super::{Result, TokenError};
 use cryptoki_sys::{CKK_GENERIC_SECRET, CKM_EXTRACT_KEY_FROM_KEY, CKR_MECHANISM_PARAM_INVALID};
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism, ObjectClass, Parameters};
+use keyraft_core::key_encoding::octet_string;
 use openssl::asn1::Asn1Object;
 use openssl::bn::BigNumContext;
 use openssl::derive::Deriver;
@@ -36,6 +37,10 @@ impl TokenInner {
                         CKR_MECHANISM_PARAM_INVALID,
                         "the other party's point is not on the curve of the key, or has a low order",
                     ))?;
+                    // It takes some raw points of X448 and brainpoolP512r1 for DER.
+                    if self.state.profile.is_softhsm() {
+                        *public = octet_string(public);
+                    }
                 }
             }
             // kryoptic 1.5.4 derives only keys that are as long as the data. The standard takes the leading bytes.

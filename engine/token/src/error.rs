@@ -242,6 +242,9 @@ pub enum TokenError {
     /// An error that would be a refusal if the token worked.
     #[error("the token fails its health check after this error: {0}")]
     Unhealthy(Box<TokenError>),
+    /// A function fails that the health check does not use.
+    #[error("the token fails with right data: {0}")]
+    FailsWithRightData(Box<TokenError>),
     /// The token does not respond.
     #[error("the token did not respond within {0} s")]
     Hangs(u64),
@@ -353,6 +356,7 @@ impl TokenError {
             | Self::SmkNotDestroyed(_)
             | Self::ForeignSmk(_)
             | Self::Unbound
+            | Self::FailsWithRightData(_)
             | Self::Unhealthy(_)
             | Self::Hangs(_)
             | Self::Closed => TokenErrorCause::Failed,

@@ -10,8 +10,9 @@ use super::temp_objects::TempObjects;
 use super::token_state::{TokenInner, broken};
 use super::{Result, TokenError, TokenErrorCause, key_check, key_wrap};
 use cryptoki_sys::{
-    CKM_AES_ECB, CKM_SHA256_HMAC, CKR_DEVICE_ERROR, CKR_ENCRYPTED_DATA_INVALID, CKR_FUNCTION_FAILED,
-    CKR_GENERAL_ERROR, CKR_KEY_NOT_WRAPPABLE, CKR_SIGNATURE_INVALID, CKR_WRAPPED_KEY_INVALID,
+    CKM_AES_ECB, CKM_SHA256_HMAC, CKR_DEVICE_ERROR, CKR_DEVICE_MEMORY, CKR_ENCRYPTED_DATA_INVALID,
+    CKR_FUNCTION_FAILED, CKR_GENERAL_ERROR, CKR_KEY_NOT_WRAPPABLE, CKR_SIGNATURE_INVALID,
+    CKR_WRAPPED_KEY_INVALID,
 };
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism};
 
@@ -68,8 +69,9 @@ impl Input {
     /// Fails if the token fails with a right input of this kind. The caller holds the exclusive lock.
     pub fn check_function(self, session: &Session) -> Result<()> {
         match self.try_right_data(session) {
+            Err(TokenError::Call { code: CKR_DEVICE_MEMORY, .. }) => Ok(()),
             Err(error) if error.is_ambiguous() || error.cause() == TokenErrorCause::Failed => {
-                Err(error.with_cause(TokenErrorCause::Failed))
+                Err(TokenError::FailsWithRightData(Box::new(error)))
             }
             // A token's policy may forbid the test.
             _ => Ok(()),
@@ -130,7 +132,7 @@ impl TokenInner {
         drop(fresh);
         Err(match repeated {
             // A result would keep the first session in use, so the caller has to repeat the call.
-            Ok(_) => error.with_cause(TokenErrorCause::Failed),
+            Ok(_) => TokenError::FailsWithRightData(Box::new(error)),
             Err(again) => Input::suspected_by(&again).map_or(again, Input::refusal),
         })
     }

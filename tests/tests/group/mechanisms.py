@@ -26,6 +26,7 @@ CURVES = {
     M.EC_EDWARDS_KEY_PAIR_GEN: {255: "06032b6570", 448: "06032b6571"},
     MONTGOMERY_GEN: {255: "06032b656e", 448: "06032b656f"},
 }
+ATTRIBUTES = dict(Attribute.__members__, PUBLIC_KEY_INFO=0x129, ALLOWED_MECHANISMS=0x40000600)
 READABLE = dict(CLASS=ObjectClass.SECRET_KEY, SENSITIVE=False, EXTRACTABLE=True)
 BUFFERS, PROBLEMS = [], []
 
@@ -63,7 +64,7 @@ def mechanism(number, parameter=b""):
 def template(**attributes):
     def entry(name, value):
         value = value if isinstance(value, bytes) else struct.pack("?" if isinstance(value, bool) else "L", value)
-        return structure(Attribute[name], value, len(value))
+        return structure(ATTRIBUTES[name], value, len(value))
 
     return b"".join(entry(*item) for item in attributes.items()), len(attributes)
 
@@ -90,7 +91,7 @@ def verify(how, key, data, signature):
 
 def read(key, name="VALUE"):
     buffer = ctypes.create_string_buffer(9000)
-    entry = (ctypes.c_ulong * 3)(Attribute[name], address(buffer), 9000)
+    entry = (ctypes.c_ulong * 3)(ATTRIBUTES[name], address(buffer), 9000)
     call("GetAttributeValue", SESSION, key, entry, 1)
     return buffer.raw[:entry[2]]
 
@@ -257,6 +258,12 @@ def exact_wrapping():
     both_names(b"ForPasi", bytes.fromhex("afbeb0f07dfbf5419200f2ccb50bb24f"))
     expect("C_Encrypt", kwp(b"odd"), use, "Encrypt", mechanism(PAD), secret(KEK), b"odd")
     exchange_with_cloud(True, 256)
+
+
+def earlier_format():
+    kek, blob = secret(KEK), keywrap.aes_key_wrap(KEK, KEK)
+    expect("the token's own format", KEK, lambda: read(unwrap(mechanism(PAD), kek, blob, **READABLE)))
+    expect("under the other name", WRAPPED_KEY_INVALID, unwrap, mechanism(KWP), kek, blob)
 
 
 def softhsm_limits():

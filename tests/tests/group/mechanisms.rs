@@ -40,6 +40,18 @@ async fn softhsm_member_keeps_its_promises_and_its_failure_is_no_wrong_data() {
 }
 
 #[tokio::test]
+async fn token_with_another_padded_format_writes_rfc5649_and_reads_both() {
+    let mut group = Group::prepare(&[Shim]);
+    let (profile, rules) =
+        (group.path("other.profile"), "mechanism 0x210B is 0x210A\nmechanism 0x210A is 0x2109\n");
+    std::fs::write(&profile, rules).expect("is written");
+    group.members[0].set_shim_variable("KEYRAFT_SHIM_PROFILE", &profile.display().to_string());
+    group.create_group().await;
+    set_user_pin(&group).await;
+    run(&group, 0, "wrapping earlier_format");
+}
+
+#[tokio::test]
 async fn mixed_group_wraps_at_each_member_and_after_a_loss() {
     let mut group = Group::form(&[SoftHsm, Shim, Embedded]).await;
     set_user_pin(&group).await;
