@@ -7,7 +7,9 @@ mod csr; // `key csr`
 mod dashboard; // `dashboard`
 mod diagnostics; // `status`, `explain` and `drill`
 mod domains; // `domain`
+mod durations; // arguments that are durations
 mod force_quorum; // `force-quorum`
+mod help; // tasks and examples in the help
 mod host_config; // `host-config`
 mod keys; // `key`
 mod member_roles; // roles and recovery of members
@@ -51,7 +53,7 @@ use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use keyraft_core::domain::Replication;
-use keyraft_core::limits;
+use keyraft_core::{escape, limits};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -62,9 +64,12 @@ pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
 /// The configuration file on a machine without that one.
 const LOCAL_CONFIG: &str = "keyraft.toml";
 
+/// The last words of commands that only read.
+const QUERIES: [&str; 8] = ["list", "show", "get", "status", "coverage", "explain", "verify", "authority"];
+
 /// Keeps the keys of a group of PKCS#11 tokens identical.
 #[derive(Debug, Parser)]
-#[command(name = "keyraft", version, after_help = Exit::table(), after_long_help = Exit::table())]
+#[command(name = "keyraft", version, after_help = Exit::table())]
 pub struct Cli {
     /// Options of all commands.
     #[command(flatten)]
@@ -75,6 +80,11 @@ pub struct Cli {
 }
 
 impl Cli {
+    /// The command line with its complete help.
+    pub fn with_help() -> clap::Command {
+        help::complete("keyraft", Self::command())
+    }
+
     /// Reads the command line of this process, or exits with a usage error.
     pub fn read() -> Self {
         // Templates of containers set variables without a value, which count as missing.
@@ -82,8 +92,12 @@ impl Cli {
             Some(value) if value.is_empty() => arg.env(None),
             _ => arg,
         };
-        let command = Self::command().mut_subcommand("setup", |setup| setup.mut_args(unless_empty));
-        let matches = command.try_get_matches().unwrap_or_else(|error| exit_with(&error));
+        let parse = |command: clap::Command| {
+            command.mut_subcommand("setup", |setup| setup.mut_args(unless_empty)).try_get_matches()
+        };
+        // Only a command line that may end in the help pays for its layout.
+        let matches = parse(Self::command()).or_else(|_| parse(Self::with_help()));
+        let matches = matches.unwrap_or_else(|error| exit_with(&error));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         let is_explicit = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         // A variable in the environment must not send a command for a named member to another group.
@@ -95,6 +109,8 @@ impl Cli {
             cli.global.config = default_config(Path::new(DEFAULT_CONFIG), Path::new(LOCAL_CONFIG)).into();
         }
         cli.global.has_explicit_deadline = is_explicit("deadline");
+        let words = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
+        cli.global.is_query = words.last().is_some_and(|(verb, _)| QUERIES.contains(&verb));
         cli
     }
 }
@@ -108,12 +124,16 @@ fn default_config<'a>(system: &'a Path, local: &'a Path) -> &'a Path {
 
 /// Prints the help or a usage error, and exits. With `--json` the error is JSON like all others.
 fn exit_with(error: &clap::Error) -> ! {
-    if !error.use_stderr() || !std::env::args_os().any(|argument| argument == "--json") {
+    let is_json = std::env::args_os().any(|argument| argument == "--json");
+    // clap repeats a wrong argument as it is.
+    let is_plain =
+        std::env::args_os().all(|argument| !argument.to_string_lossy().contains(escape::is_needed));
+    if !error.use_stderr() || (is_plain && !is_json) {
         error.exit();
     }
     let text = error.to_string();
     let (what, help) = text.split_once("\n\n").unwrap_or((&text, ""));
-    eprintln!("{:#}", CommandError::usage(what.trim_start_matches("error: "), help.trim()).to_json());
+    CommandError::usage(what.trim_start_matches("error: "), help.trim()).print(is_json);
     std::process::exit(Exit::Usage.code().into())
 }
 
@@ -143,12 +163,17 @@ pub struct Global {
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,
-    /// Timeout in seconds. If creating a key exceeds it, the key may still be created: check 'keyraft key
-    /// list' before you retry
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = limits::OVERALL.as_secs(),
-        value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// How long the command waits. A change that exceeds it may still happen
+    #[arg(long = "timeout", alias = "deadline", global = true, value_name = "DURATION",
+        default_value_t = limits::OVERALL.as_secs(), value_parser = durations::seconds::<u64>(1..=3600))]
     pub deadline: u64,
-    /// True if `--deadline` is on the command line.
+    /// Do not ask before a change that cannot be undone
+    #[arg(long, global = true)]
+    pub yes: bool,
+    /// True if the command only reads.
+    #[arg(skip)]
+    pub is_query: bool,
+    /// True if `--timeout` is on the command line.
     #[arg(skip)]
     pub has_explicit_deadline: bool,
 }
@@ -170,8 +195,8 @@ fn host_and_port(text: &str) -> Result<String, &'static str> {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make this machine a member of a new, an existing or a restored group: write its configuration and secrets, start it,
-    /// and configure the machine's applications. Asks on a terminal without --new-group, --join and --restore
+    /// Make this machine a member of a new, an existing or a restored group. Writes its configuration and secrets, starts
+    /// it, and configures the machine's applications. Asks on a terminal without --new-group, --join and --restore
     Setup(Box<Setup>),
     /// Create the configured token for 'setup', with the security officer's PIN from standard input
     #[command(hide = true)]
@@ -183,10 +208,12 @@ pub enum Command {
     Init(Init),
     /// Print an invitation for one new member
     Invite {
-        /// Lifetime of the invitation in seconds
-        #[arg(long, value_name = "SECONDS", default_value_t = limits::INVITE_LIFE_SECONDS,
-            value_parser = clap::value_parser!(u64).range(1..=2_592_000))]
-        life: u64,
+        /// Its lifetime.
+        #[command(flatten)]
+        options: InviteLife,
+        /// Invite a standby member, which has all keys but serves only while no active member does
+        #[arg(long)]
+        standby: bool,
         /// Include the secret of the cloning domain and the user PIN, for 'keyraft setup --join'. The output
         /// gives access to all keys
         #[arg(long)]
@@ -232,10 +259,11 @@ pub enum Command {
     /// Manage cloning domains, the secrets that a member must know to receive the keys
     #[command(subcommand)]
     Domain(DomainCommand),
-    /// Choose whether members rejoin the in-sync set automatically or only when an operator requests it
+    /// The earlier name of 'keyraft option set auto_recovery'
+    #[command(hide = true)]
     RecoveryMode(RecoveryMode),
     /// Show or set the options of the group
-    #[command(subcommand, name = "option")]
+    #[command(subcommand, name = "option", after_help = help::option_table())]
     GroupOption(Options),
     /// Compare the token of every member with the state of the group, correct differences, and report them.
     /// Warning: this reverts changes that were made directly in a member's own slot or, if the option
@@ -258,13 +286,18 @@ pub enum Command {
         #[arg(long, value_name = "MEMBER")]
         to: Option<MemberName>,
     },
-    /// Use this member's token again after it was repaired or replaced. With the offline recovery key,
-    /// restore a group that has lost all of its tokens
+    /// Use this member's token again after it was repaired or replaced
     Recover(Recover),
+    /// Continue with this member alone and the recovery key, after all tokens are lost. All members must be stopped
+    #[command(
+        mut_arg("recovery_key", |arg| arg.hide(false).required(true)),
+        mut_arg("discard_other_members", |arg| arg.hide(false)),
+    )]
+    ForceRestore(Recover),
     /// Write, verify and list backups, and restore keys or the whole group
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Start a new cluster with this member alone after a majority of the members is permanently lost. The
+    /// Continue with this member alone, after a majority of the members is permanently lost. The
     /// member must be stopped
     ForceQuorum(ForceQuorum),
     /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
@@ -318,7 +351,7 @@ pub struct Join {
     pub token: CreateToken,
 }
 
-/// Options of `recover`.
+/// Options of `recover` and `force-restore`, whose earlier name is `recover` with a recovery key.
 #[derive(Debug, Args)]
 #[command(
     mut_arg("so_pin_file", |arg| arg.requires(Resettable::<clap::Id>::Reset).help(
@@ -330,10 +363,10 @@ pub struct Recover {
     /// PEM file (mode 600) with the private recovery key. Use it if the group has lost all of its tokens: a
     /// new token receives all keys from this member's data directory. The other members must be stopped, and
     /// have to join again
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub recovery_key: Option<PathBuf>,
     /// Restore even if other members are running. The restored group continues without them
-    #[arg(long, alias = "yes-this-loses-the-others", requires = "recovery_key")]
+    #[arg(long, alias = "yes-this-loses-the-others", requires = "recovery_key", hide = true)]
     pub discard_other_members: bool,
     /// Creation of the token.
     #[command(flatten)]
@@ -347,10 +380,11 @@ pub struct CreateToken {
     #[arg(long)]
     pub create_token: bool,
     /// File (mode 600) with the security officer's PIN for the new token
-    #[arg(long, value_name = "FILE", requires = "create_token", conflicts_with = "so_pin_env")]
+    #[arg(long = "token-so-pin-file", alias = "so-pin-file")]
+    #[arg(value_name = "FILE", requires = "create_token", conflicts_with = "so_pin_env")]
     pub so_pin_file: Option<PathBuf>,
     /// Environment variable with the security officer's PIN for the new token
-    #[arg(long, value_name = "NAME", requires = "create_token")]
+    #[arg(long = "token-so-pin-env", alias = "so-pin-env", value_name = "NAME", requires = "create_token")]
     pub so_pin_env: Option<String>,
 }
 
@@ -383,15 +417,16 @@ pub struct Serve {
 pub enum Member {
     /// List the members
     List,
-    /// Print an invitation for a standby member, which has all keys but serves only while no active member
-    /// does
+    /// The earlier name of 'keyraft invite --standby'
+    #[command(hide = true)]
     AddStandby(InviteLife),
     /// Make a standby member active
     Activate(OneMember),
     /// Make a member a standby member, which has all keys but serves only while no active member does
     Standby(OneMember),
     /// Readmit a member to the in-sync set
-    Recover(OneMember),
+    #[command(alias = "recover")]
+    Readmit(OneMember),
     /// Remove a member permanently. Its id is never used again. Its places in host configurations and address
     /// orders, and its weight, go to the next member that joins with its name
     Remove {
@@ -412,14 +447,16 @@ pub enum Member {
         address: String,
     },
     /// Set the priority of a member for the selection of the primary
-    Priority {
+    #[command(alias = "priority")]
+    SetPriority {
         /// Name or id of the member
         member: MemberName,
         /// 0 to 255. The lowest value is preferred. The default is 128
         priority: u8,
     },
     /// Set a member's share of new processes in service mode 'distributed'
-    Weight {
+    #[command(alias = "weight")]
+    SetWeight {
         /// Name or id of the member
         member: MemberName,
         /// 0 to 1000. The default is 1. With 0, it gets calls only while no other member is healthy
@@ -431,18 +468,17 @@ pub enum Member {
 /// Commands for the options of the group.
 #[derive(Debug, Subcommand)]
 pub enum Options {
-    /// Show the options
-    Show,
-    /// Set an option: partial_keys refuse|allow, allow_inmemory_import true|false, isolated_service
-    /// serve|fence, allow_init_token true|false, auto_recovery ATTEMPTS or ATTEMPTS,SECONDS (0 for none, -1
-    /// for no limit), primary_override true|false (compare priority before uptime when the primary is
-    /// selected), uptime_margin_s 0 to 86400 (uptimes that differ by at most this much count as equal),
-    /// audit_uses true|false, audit_full continue|stop, audit_keep_mib MIB (0 keeps everything),
-    /// direct_changes undo|adopt, weak_keys refuse|allow (1,024-bit RSA keys), fips_mixed exclude|refuse
-    /// (keys that members in FIPS mode may not hold), service_mode
-    /// balanced|active-passive|distributed (applications select members, only the primary serves, or members
-    /// distribute calls), distribution source|fewest-connections|round-robin, session_pickup true|false,
-    /// login_for_changes required|optional, smk_rotation off or an interval such as 90d
+    /// List the options with their values and meanings
+    #[command(alias = "show")]
+    List,
+    /// Print the value of one option, as 'keyraft option set' accepts it
+    #[command(after_help = help::option_table())]
+    Get {
+        /// Name of the option
+        name: String,
+    },
+    /// Set an option
+    #[command(after_help = help::option_table())]
     Set {
         /// Name of the option
         name: String,

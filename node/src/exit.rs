@@ -111,13 +111,44 @@ impl CommandError {
         Self::new(Exit::Unexpected, format!("{doing}: {error}"), "")
     }
 
+    /// For a command that changes no keys, so that the list of keys says nothing about its outcome.
+    pub(crate) fn without_key_hint(self) -> Self {
+        Self {
+            help: self.help.replace("check 'keyraft key list'", "check its result and 'keyraft status'"),
+            ..self
+        }
+    }
+
+    /// For a command that changes nothing, and so leaves nothing in doubt.
+    pub(crate) fn of_query(self) -> Self {
+        if self.exit != Exit::TryAgain || !self.help.contains("change") {
+            return self;
+        }
+        let help = "the answer needs a majority of the voters: see 'keyraft status', or increase --timeout";
+        Self::new(self.exit, self.message.replace(". The change may still happen", ""), help)
+    }
+
+    /// Prints it on standard error.
+    pub(crate) fn print(&self, json: bool) {
+        if json { eprintln!("{:#}", self.to_json()) } else { eprintln!("error: {self}") }
+    }
+
+    /// The solution, also if it is the part of a member's message that names a command.
+    fn remedy(&self) -> &str {
+        let Some(command) = self.message.find("'keyraft ").filter(|_| self.help.is_empty()) else {
+            return &self.help;
+        };
+        let start = [". ", ": "].iter().filter_map(|end| self.message[..command].rfind(end)).max();
+        &self.message[start.map_or(0, |at| at + 2)..]
+    }
+
     /// The error for `--json`.
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::json!({"error": {
             "code": self.exit.code(),
             "meaning": self.exit.meaning(),
             "message": self.message,
-            "help": self.help,
+            "help": self.remedy(),
         }})
     }
 }
@@ -153,7 +184,7 @@ impl From<ApiError> for CommandError {
             FailureKind::Deadline | FailureKind::MemberLost => (
                 Exit::TryAgain,
                 "a change may still happen: check 'keyraft key list' before you retry. If this happens \
-                 again, increase --deadline",
+                 again, increase --timeout",
             ),
             FailureKind::Suspect => (
                 Exit::Unexpected,

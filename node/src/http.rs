@@ -84,7 +84,7 @@ fn member_page(health: &Health, is_ok: bool) -> Response {
         "member": health.member.map(|m| m.to_string()),
         "primary": health.primary.map(|m| m.to_string()),
     });
-    page_response(status, "application/json", format!("{body}\n"))
+    page_response(status, "application/json", keyraft_core::escape::lines(&format!("{body}\n")))
 }
 
 fn page_response(status: StatusCode, kind: &'static str, text: String) -> Response {

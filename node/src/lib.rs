@@ -3,11 +3,15 @@
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 
+#[macro_use]
+mod stderr; // `eprint!` and `eprintln!` that escape control characters
+
 pub mod addresses; // virtual addresses on Linux
 pub mod cli; // the command line
 mod client_folder; // keeps the list of members of this machine's applications up to date
 pub mod command; // commands that send requests to a running member
 pub mod config; // the configuration file
+mod confirmation; // asks before what cannot be undone
 pub mod dashboard; // `keyraft dashboard`
 pub mod demo; // `keyraft demo`
 pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures

@@ -10,7 +10,7 @@ use std::path::Path;
 pub(crate) fn write(dir: &Path) -> Result<(), CommandError> {
     let write = || -> std::io::Result<()> {
         std::fs::create_dir_all(dir)?;
-        clap_mangen::generate_to(Cli::command(), dir)?;
+        clap_mangen::generate_to(Cli::with_help(), dir)?;
         for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
             clap_complete::generate_to(shell, &mut Cli::command(), "keyraft", dir)?;
         }

@@ -13,8 +13,8 @@ pub fn option_warning(option: GroupOption, mut options: Options, members: usize)
         {
             Some(
                 "with isolated_service = fence, a member serves only with a lease, which needs a quorum. A pair \
-                 stops serving when either member is lost: keep at least three members ('keyraft member \
-                 add-standby'), or run 'keyraft option set isolated_service serve'",
+                 stops serving when either member is lost: keep at least three members ('keyraft invite \
+                 --standby'), or run 'keyraft option set isolated_service serve'",
             )
         }
         GroupOption::Distribution(_) | GroupOption::SessionPickup(true) if !is_distributed => {

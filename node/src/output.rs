@@ -12,7 +12,7 @@ mod member_state; // roles and recovery of members
 mod operations; // `explain`
 mod partitions; // partitions, clients and their grants
 mod quotas; // quotas of clients
-mod smk; // `smk status`
+mod smk; // `smk show`
 mod status; // `status`
 mod table; // the layout of tables
 mod vacancies; // the places of former members
@@ -29,7 +29,7 @@ pub use key_lists::{
 };
 pub use member_state::{recovery_json, recovery_text, synchronized, with_refused_keys};
 pub use operations::operations;
-pub use partitions::{changed_grants, clients, created_partition, partition, partitions, token_uri};
+pub use partitions::{changed_grants, client, clients, created_partition, partition, partitions, token_uri};
 pub use quotas::quotas;
 pub use smk::smk;
 pub use status::{Risks, SingleMember, status, status_exit, status_with_risks};
@@ -38,12 +38,15 @@ use crate::encoding::hex;
 use keyraft_client::config::ClientFile;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, Fingerprint, KeyAlgorithm, Name, OPTIONS, ObjectClass,
-    OptionValue,
+    OptionInfo, OptionValue,
 };
 use keyraft_protocol::{CoverageRow, CoverageState, GroupStatus, ObjectRow};
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
-use table::{name_value_table, table};
+use table::table;
+
+pub(crate) use keyraft_core::escape::line as printable;
+pub(crate) use table::name_value_table;
 
 #[cfg(test)]
 pub(crate) use {status::tests::report as sample_report, tests::group as sample_group};
@@ -90,11 +93,6 @@ fn hex_of(attributes: &Attributes, attribute: AttributeType) -> String {
         Some(AttributeValue::Bytes(bytes)) => hex(bytes),
         _ => String::new(),
     }
-}
-
-/// Replaces control characters, because a label with escape sequences could manipulate the terminal.
-pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
 /// `client config`: a client.toml with one group.
@@ -187,30 +185,40 @@ fn key_type_names(kinds: &[KeyAlgorithm]) -> String {
     names.join(" ")
 }
 
-/// `option show`.
+/// `option list`.
 pub fn options(status: &GroupStatus) -> CommandOutput {
-    let values = OPTIONS.iter().map(|option| (option.name, (option.value)(&status.options)));
-    let json = |value| match value {
-        OptionValue::Word(word) => json!(word),
+    let values = OPTIONS.iter().map(|option| (option, (option.value)(&status.options)));
+    let rows = values.clone().map(|(option, value)| {
+        [option.name.into(), format!("{}\n{}", option_text(value), option.meaning.replace('`', "'"))]
+    });
+    CommandOutput {
+        text: name_value_table(std::iter::once(["OPTION".into(), "VALUE AND MEANING".into()]).chain(rows)),
+        json: values
+            .map(|(option, value)| (option.name.to_string(), option_json(value)))
+            .collect::<Map<_, _>>()
+            .into(),
+    }
+}
+
+/// `option get`.
+pub fn option(option: &OptionInfo, status: &GroupStatus) -> CommandOutput {
+    let value = (option.value)(&status.options);
+    CommandOutput::line(value.to_string(), json!({option.name: option_json(value)}))
+}
+
+fn option_json(value: OptionValue) -> Value {
+    match value {
         OptionValue::Flag(flag) => json!(flag),
         OptionValue::Number(number) => json!(number),
         OptionValue::Recovery(recovery) => recovery_json(&recovery),
-        OptionValue::Interval(interval) => json!(interval.to_string()),
-    };
-    let rows = values.clone().map(|(name, value)| [name.into(), option_text(value)]);
-    CommandOutput {
-        text: name_value_table(std::iter::once(["OPTION".into(), "VALUE".into()]).chain(rows)),
-        json: values.map(|(name, value)| (name.to_string(), json(value))).collect::<Map<_, _>>().into(),
+        OptionValue::Word(_) | OptionValue::Interval(_) => json!(value.to_string()),
     }
 }
 
 fn option_text(value: OptionValue) -> String {
     match value {
-        OptionValue::Word(word) => word.to_string(),
-        OptionValue::Flag(flag) => flag.to_string(),
-        OptionValue::Number(number) => number.to_string(),
         OptionValue::Recovery(recovery) => recovery_text(&recovery),
-        OptionValue::Interval(interval) => interval.to_string(),
+        other => other.to_string(),
     }
 }
 
@@ -416,8 +424,8 @@ pub(crate) mod tests {
     fn objects_golden() {
         assert_eq!(
             objects_with_protection(&[row()], true, |_| false).text,
-            "OBJECT  CLASS   KIND     LABEL         ID\n\
-             7       secret  aes:256  pay\u{fffd}[2Jments  0a1b\n\
+            "OBJECT  CLASS   KIND     LABEL              ID\n\
+             7       secret  aes:256  pay\\u001b[2Jments  0a1b\n\
              there are more objects: increase --limit, or select a --label"
         );
     }

@@ -5,6 +5,7 @@ use crate::cli::{
     Global, GroupPins, Init, Join, Key, KeyCommand, Recover, TokenCommand,
 };
 use crate::config::{self, Config, LogSection};
+use crate::confirmation::confirm_command;
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
 use crate::exit::{CommandError, Exit};
 use crate::exit_pipe::ExitSender;
@@ -45,11 +46,12 @@ pub fn main() -> ExitCode {
     let code = match result {
         Ok(code) => code,
         Err(problem) => {
-            if cli.global.json {
-                eprintln!("{:#}", problem.to_json());
-            } else {
-                eprintln!("error: {problem}");
-            }
+            let problem = match cli.command {
+                _ if cli.global.is_query => problem.of_query(),
+                Command::Key(_) | Command::Backup(BackupCommand::Restore { .. }) => problem,
+                _ => problem.without_key_hint(),
+            };
+            problem.print(cli.global.json);
             problem.exit.code()
         }
     };
@@ -103,7 +105,9 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::SetupToken => engine::create_first_token(&prepare_offline_command(cli)?),
         Command::SetupRestore => setup::restore_member(&prepare_offline_command(cli)?, &runtime(true)?),
         Command::Setup(options) => setup::run(cli, options, runtime(false)?),
-        Command::Invite { life, with_secrets: true } => invite_with_secrets(cli, *life),
+        Command::Invite { options, standby, with_secrets: true } => {
+            invite_with_secrets(cli, options.life, *standby)
+        }
         Command::Manuals { dir } => manuals::write(dir),
         Command::Init(options) => init(cli, options),
         Command::Join(options) => join(cli, options),
@@ -115,12 +119,16 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             print(cli, &command::backup_objects::inspect(file, true)?)
         }
         Command::Check if !is_member_running(cli)? => check(cli),
-        Command::Recover(options) if !is_member_running(cli)? => recover(cli, options),
-        Command::Recover(options) if options.recovery_key.is_some() => Err(CommandError::usage(
-            "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
-            "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this \
+        Command::Recover(options) | Command::ForceRestore(options) if !is_member_running(cli)? => {
+            recover(cli, options)
+        }
+        Command::Recover(options) | Command::ForceRestore(options) if options.recovery_key.is_some() => {
+            Err(CommandError::usage(
+                "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
+                "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this \
              command again",
-        )),
+            ))
+        }
         Command::Recover(options) if options.token.create_token => Err(CommandError::usage(
             "--create-token creates a new token, but the member is still running with its old one",
             "stop the member, then run this command again. To continue with the old token, omit \
@@ -132,7 +140,13 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         )),
         Command::ForceQuorum(options) => {
             let config = prepare_offline_command(cli)?;
-            print(cli, &runtime(true)?.block_on(command::force_quorum::run(&config, options))?)
+            print(
+                cli,
+                &runtime(true)?.block_on(command::force_quorum::run(
+                    &config,
+                    options.discard_other_members || cli.global.yes,
+                ))?,
+            )
         }
         Command::Migrate(options) => {
             let config = prepare_offline_command(cli)?;
@@ -154,6 +168,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             ))
         }
         _ => runtime(false)?.block_on(async {
+            confirm_command(cli)?;
             match command::run(Requests::new(&*connect(cli).await?, cli.global.deadline()), cli).await? {
                 Some(output) => print(cli, &output),
                 None => Ok(()),
@@ -176,6 +191,7 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             | Command::SetupRestore
             | Command::Invite { with_secrets: true, .. }
             | Command::ForceQuorum(_)
+            | Command::ForceRestore(_)
             | Command::Migrate(_)
             | Command::Token(_)
             | Command::Backup(BackupCommand::Restore { keys: None, .. }),
@@ -243,6 +259,8 @@ fn load_stopped_member_config(cli: &Cli) -> Result<Config, CommandError> {
 /// The same, with a log that only shows warnings.
 fn prepare_offline_command(cli: &Cli) -> Result<Config, CommandError> {
     let config = load_stopped_member_config(cli)?;
+    // Not earlier, because the process may have executed itself again.
+    confirm_command(cli)?;
     serve::start_log(&LogSection { json: false, filter: "warn".into() })?;
     Ok(config)
 }
@@ -330,7 +348,7 @@ fn new_token_so_pin(options: &CreateToken) -> Result<Option<Zeroizing<String>>, 
     let source = so_pin_source(options).ok_or_else(|| {
         CommandError::usage(
             "a new token requires a security officer's PIN",
-            "use --so-pin-file or --so-pin-env, and keep the PIN in a safe place",
+            "use --token-so-pin-file or --token-so-pin-env, and keep the PIN in a safe place",
         )
     })?;
     source.read(SecretPurpose::NewTokenSoPin).map(Some)
@@ -408,15 +426,19 @@ fn client_config(cli: &Cli, sockets: &[PathBuf]) -> Result<(), CommandError> {
     print(cli, &output::client_config(&absolute))
 }
 
-fn invite_with_secrets(cli: &Cli, life: u64) -> Result<(), CommandError> {
+fn invite_with_secrets(cli: &Cli, life: u64, is_standby: bool) -> Result<(), CommandError> {
     let config = Config::load(&cli.global.config)?;
     // The device's library needs its environment.
     let config = if config.domain_secret.is_sealed() { load_member_config(cli)? } else { config };
     runtime(false)?.block_on(async {
         print(
             cli,
-            &setup::invite(Requests::new(&*connect(cli).await?, cli.global.deadline()), &config, life)
-                .await?,
+            &setup::invite(
+                Requests::new(&*connect(cli).await?, cli.global.deadline()),
+                &config,
+                command::invite(life, is_standby),
+            )
+            .await?,
         )
     })
 }
@@ -440,7 +462,7 @@ fn join(cli: &Cli, options: &Join) -> Result<(), CommandError> {
     engine::clear_attempt(&config)
 }
 
-/// Only an explicit `--deadline` limits a join, because testing a slow token takes longer than the default.
+/// Only an explicit `--timeout` limits a join, because testing a slow token takes longer than the default.
 fn run_join<T>(
     global: &Global,
     join: impl Future<Output = Result<T, CommandError>>,

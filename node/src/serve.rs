@@ -12,6 +12,7 @@ use crate::supervisor;
 use keyraft_core::events::Event;
 use keyraft_engine::member::{Examination, TokenProbe};
 use keyraft_token::Token;
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
@@ -21,13 +22,27 @@ pub fn start_log(log: &LogSection) -> Result<(), CommandError> {
     let filter = EnvFilter::try_new(&log.filter).map_err(|e| {
         CommandError::new(Exit::Config, format!("log.filter: {e}"), "use a level, such as info")
     })?;
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| LogWriter);
     let lines = if log.json { lines.json().boxed() } else { lines.with_ansi(false).boxed() };
     let started = tracing_subscriber::registry()
         .with(lines.with_filter(filter))
         .with(event_recorder::layer())
         .try_init();
     started.map_err(|e| CommandError::unexpected(format!("the log cannot start: {e}")))
+}
+
+/// Receives one event at a time, and keeps it on one line, so that a label cannot forge another event.
+struct LogWriter;
+
+impl Write for LogWriter {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let line = keyraft_core::escape::line(String::from_utf8_lossy(event).trim_end_matches('\n')) + "\n";
+        io::stderr().write_all(line.as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
 }
 
 /// Locks the member's memory before any secret is read, or logs why it cannot.

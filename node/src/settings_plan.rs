@@ -113,13 +113,7 @@ fn translate(
 }
 
 fn to_option(info: &OptionInfo, value: OptionValue) -> Option<GroupOption> {
-    match value {
-        OptionValue::Word(word) => (info.parse)(word),
-        OptionValue::Flag(flag) => (info.parse)(&flag.to_string()),
-        OptionValue::Number(number) => (info.parse)(&number.to_string()),
-        OptionValue::Interval(interval) => (info.parse)(&interval.to_string()),
-        OptionValue::Recovery(recovery) => Some(GroupOption::AutoRecovery(recovery)),
-    }
+    (info.parse)(&value.to_string())
 }
 
 #[cfg(test)]

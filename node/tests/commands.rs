@@ -1,6 +1,8 @@
 //! Tests all commands of the program with one member and an embedded token, with valid and invalid input.
 //! Invalid input must cause the documented exit code and an error with a solution, and change nothing.
 
+#[path = "commands/conventions.rs"]
+mod conventions;
 #[path = "commands/key_safety.rs"]
 mod key_safety;
 #[path = "commands/openssl.rs"]
@@ -202,7 +204,7 @@ fn single_member_works_from_init_to_shutdown() {
 fn check_commands_without_a_group(member: &Member) {
     member.expect_error("serve", 4, "keyraft init");
     assert!(!member.path("data").exists(), "a refused serve creates no directory");
-    member.expect_error("init --create-token", 2, "--so-pin-file");
+    member.expect_error("init --create-token", 2, "--token-so-pin-file");
     fs::set_permissions(member.path("pin"), fs::Permissions::from_mode(0o644)).expect("sets the mode");
     member.expect_error("init --create-token --so-pin-file so-pin", 3, "chmod 600");
     fs::set_permissions(member.path("pin"), fs::Permissions::from_mode(0o600)).expect("sets the mode");
@@ -226,7 +228,7 @@ fn check_missing_inputs_are_reported_together(member: &Member) {
     ] {
         let output = member.run(&line, b"");
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let missing = ["token.pin_file", "domain.secret_file", "--so-pin-file", own];
+        let missing = ["token.pin_file", "domain.secret_file", "--token-so-pin-file", own];
         assert!(missing.iter().all(|name| stderr.contains(name)), "{stderr}");
         assert!(stderr.contains("openssl rand -hex 32 > "), "{stderr}");
         assert!(!member.path("data").exists(), "{line} creates no directory");

@@ -67,6 +67,9 @@ shut_down() {
     eventually test ! -e "/proc/$pid"
 }
 
+# On a terminal, commands that cannot be undone would ask.
+if [ -t 0 ]; then exec </dev/null; fi
+
 # Runs a command line as root on a machine, in root's home directory.
 on() {
     local pid init

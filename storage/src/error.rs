@@ -67,7 +67,7 @@ pub enum StorageError {
 const REJOIN: &str = "Let this member join as a new one: run 'keyraft member remove mN' on another member, \
                       move the data directory away (keep it, but put the directory 'token' of an embedded \
                       token back), then run 'keyraft join' here. If the tokens of all members are lost, run \
-                      'keyraft recover --recovery-key' with another member's data directory, or \
+                      'keyraft force-restore --recovery-key' with another member's data directory, or \
                       'keyraft backup restore'";
 
 impl StorageError {

@@ -146,7 +146,7 @@ fn all_data_is_present_after_reopening() {
     assert!(error.contains("entry 9 was appended where 8 was expected"), "{error}");
 }
 
-/// `force-quorum`, `recover --recovery-key` and `check` read the store with this function.
+/// `force-quorum`, `force-restore` and `check` read the store with this function.
 #[tokio::test]
 async fn a_log_whose_checkpoint_is_missing_is_refused() {
     let dir = tempfile::tempdir().expect("a folder");

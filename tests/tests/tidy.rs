@@ -4,12 +4,16 @@
 mod builds; // release builds
 #[path = "tidy/code.rs"]
 mod code; // source code
+#[path = "tidy/command_line.rs"]
+mod command_line; // names, help and durations of the commands
 #[path = "tidy/configuration.rs"]
 mod configuration; // the reference of keys and options
 #[path = "tidy/docs.rs"]
 mod docs; // documentation
 #[path = "tidy/documented_commands.rs"]
 mod documented_commands; // the commands in the documentation
+#[path = "tidy/event_sentences.rs"]
+mod event_sentences; // the events on the dashboard
 #[path = "tidy/licences.rs"]
 mod licences; // licences of dependencies
 #[path = "tidy/released_commands.rs"]

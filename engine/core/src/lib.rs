@@ -8,6 +8,8 @@ pub mod atomic_file; // atomic file replacement
 pub mod clock; // the only place that reads the clock
 pub mod codec; // encoding and decoding
 pub mod domain; // objects, attributes, members, options
+pub mod duration; // durations as text
+pub mod escape; // control characters in outputs
 pub mod events; // events in the log
 pub mod key_encoding; // keys in DER
 pub mod limits; // limits of the whole system

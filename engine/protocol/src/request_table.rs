@@ -88,22 +88,24 @@ impl ClientRequest {
             Self::CompareAndSet(_) => row(Primary, Modification),
 
             Self::Invite { life_seconds } => change().audited("invite", format!("for {life_seconds} s")),
-            Self::InviteStandby { life_seconds } => {
-                change().audited("member add-standby", format!("for {life_seconds} s"))
-            }
+            Self::InviteStandby { life_seconds } => change()
+                .audited("member add-standby", format!("for {life_seconds} s"))
+                .shown_as("invite --standby"),
             Self::RemoveMember(member) => change().audited("member remove", member),
-            Self::RecoverMember(member) => change().audited("member recover", member),
+            Self::RecoverMember(member) => {
+                change().audited("member recover", member).shown_as("member readmit")
+            }
             Self::SetServingRole { member, serving_role } => change()
                 .audited("member role", format!("{member} {serving_role}"))
                 .shown_as(match serving_role {
                     ServingRole::Active => "member activate",
                     ServingRole::Standby => "member standby",
                 }),
-            Self::SetPriority { member, priority } => {
-                change().audited("member priority", format!("{member} {priority}"))
-            }
+            Self::SetPriority { member, priority } => change()
+                .audited("member priority", format!("{member} {priority}"))
+                .shown_as("member set-priority"),
             Self::SetWeight { member, weight } => {
-                change().audited("member weight", format!("{member} {weight}"))
+                change().audited("member weight", format!("{member} {weight}")).shown_as("member set-weight")
             }
             Self::StepDown { to } => {
                 change().audited("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
@@ -346,7 +348,7 @@ fn command_of(change: &ManagementChange) -> &'static str {
         HostConfigEdit::RemoveCluster(_) => "host-config remove-cluster",
         HostConfigEdit::AddServer { .. } => "host-config add-server",
         HostConfigEdit::RemoveServer { .. } => "host-config remove-server",
-        HostConfigEdit::RemoveClusters => "host-config remove-clusters",
-        HostConfigEdit::RemoveServers => "host-config remove-servers",
+        HostConfigEdit::RemoveClusters => "host-config clear-clusters",
+        HostConfigEdit::RemoveServers => "host-config clear-servers",
     }
 }

@@ -56,7 +56,7 @@ impl Writer {
             head.seq = head.seq.saturating_add(1);
             (record.seq, record.prev) = (head.seq, HEXLOWER.encode(&head.hash));
             let start = bytes.len();
-            serde_json::to_writer(&mut bytes, record)?;
+            bytes.extend(keyraft_core::escape::line(&serde_json::to_string(record)?).into_bytes());
             bytes.push(b'\n');
             head.hash = hash_line(&bytes[start..]);
         }

@@ -16,7 +16,7 @@ impl Keyring {
     pub fn envelope_key(&self, generation: Generation) -> ApiResult<EnvelopeKey> {
         self.keys.get_even_if_retired(generation).ok_or_else(|| {
             let text = format!(
-                "{} does not have generation {generation} of the SMK: see 'keyraft smk status'",
+                "{} does not have generation {generation} of the SMK: see 'keyraft smk show'",
                 self.cx.named(self.cx.me)
             );
             ApiError::new(FailureKind::NotInSync, text)
@@ -47,7 +47,7 @@ impl Keyring {
             }
         }
         let text = format!(
-            "{} waits for a new generation of the SMK: see 'keyraft smk status'",
+            "{} waits for a new generation of the SMK: see 'keyraft smk show'",
             self.cx.named(self.cx.me)
         );
         Err(ApiError::new(FailureKind::NotInSync, text))

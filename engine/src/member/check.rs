@@ -113,7 +113,7 @@ pub async fn examine(config: &MemberConfig, certificates: &StoredCertificates) -
         Err(error) => {
             findings.errors.push(error.to_string());
             if identity.is_some() && !error.is_pin_refused() {
-                let hint = "if this member's token is lost, 'keyraft recover --create-token --so-pin-file \
+                let hint = "if this member's token is lost, 'keyraft recover --create-token --token-so-pin-file \
                             FILE' creates a new one with the group's keys";
                 findings.notes.push(hint.to_string());
             }

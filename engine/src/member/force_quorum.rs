@@ -139,7 +139,7 @@ fn missing_generations(identity: &Identity, state: &keyraft_state::State) -> Vec
             let objects = state.contents().filter(|content| content.generation == generation).count();
             format!(
                 "{me} lacks generation {generation} of the SMK, so {objects} objects cannot be used, and logins and \
-                 changes may fail. Continue with another member, or with 'keyraft recover --recovery-key'"
+                 changes may fail. Continue with another member, or with 'keyraft force-restore --recovery-key'"
             )
         })
         .collect()

@@ -162,7 +162,7 @@ pub enum StartError {
     /// No other member can return the keys.
     #[error(
         "{0} is the group's only member, so no other member can restore the keys to its token. If the token \
-         is permanently lost, use the offline recovery key: run 'keyraft recover --recovery-key FILE' with \
+         is permanently lost, use the offline recovery key: run 'keyraft force-restore --recovery-key FILE' with \
          the private key"
     )]
     NoOtherMember(MemberId),
@@ -228,7 +228,7 @@ pub enum StartError {
     /// The identity and the store in the data directory belong to different cluster epochs.
     #[error(
         "the identity in this data directory is from cluster epoch {identity}, but its store is from epoch \
-         {store}: 'keyraft force-quorum' or 'keyraft recover --recovery-key' was interrupted, or a part of \
+         {store}: 'keyraft force-quorum' or 'keyraft force-restore --recovery-key' was interrupted, or a part of \
          the directory is an old copy. Run that command again to finish it, or restore the matching part"
     )]
     ClusterEpoch {
@@ -249,7 +249,7 @@ pub enum StartError {
     /// The group replicates by cloning, and this member's token is too new to have all keys.
     #[error(
         "the group's keys were not yet cloned for the token of {0}. Run force-quorum at a member that was in sync, \
-         or 'keyraft recover --recovery-key' here"
+         or 'keyraft force-restore --recovery-key' here"
     )]
     KeysNotCloned(MemberId),
     /// A majority is alive.

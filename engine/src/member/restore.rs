@@ -1,4 +1,4 @@
-//! `recover --recovery-key`: for a group that lost all of its tokens. The replicated state in one member's
+//! `force-restore`: for a group that lost all of its tokens. The replicated state in one member's
 //! data directory and the offline recovery key give a new token the group's keys. A new cluster epoch starts
 //! with this member alone.
 
@@ -55,7 +55,7 @@ impl<L: LogStorage> Restore<L> {
         }
         let running = running.into_iter().map(|(member, _)| member).collect();
         let check = check_recovery(&identity, &surviving_log, group.epoch, &running);
-        let command = "keyraft recover --recovery-key";
+        let command = "keyraft force-restore --recovery-key";
         let plan = RecoveryPlan { identity, surviving_log, check, command, info: None, log, store };
         Ok(Self { plan, group, recovery: Arc::new(recovery) })
     }

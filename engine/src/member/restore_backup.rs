@@ -1,5 +1,5 @@
 //! `backup restore`: creates the first member of a new cluster epoch from a backup file and the offline
-//! recovery key. It differs from `recover --recovery-key` in where the state comes from.
+//! recovery key. It differs from `force-restore` in where the state comes from.
 
 use super::restore::{RestoredMember, envelope_key};
 use super::{Identity, MemberConfig, StartError, data_dir, open_token};

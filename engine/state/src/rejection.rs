@@ -115,7 +115,7 @@ pub enum Rejection {
     TooManyAddresses,
     /// Too many generations of the SMK are live.
     #[error(
-        "too many generations of the SMK are not retired yet: 'keyraft smk status' shows what they wait for"
+        "too many generations of the SMK are not retired yet: 'keyraft smk show' shows what they wait for"
     )]
     TooManyGenerations,
     /// A generation is not encrypted to the keys that a member has now.

@@ -45,7 +45,7 @@ pub struct AuditExport {
 /// The formats of `audit export`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum AuditFormat {
-    /// JSON lines, exactly as they are stored
+    /// JSON lines, as they are stored
     Json,
     /// Common Event Format
     Cef,

@@ -9,9 +9,9 @@ pub struct Status {
     /// Show the status again and again, also while the member is stopped. With --json, one object on each line
     #[arg(long)]
     pub watch: bool,
-    /// Pause between two updates in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, requires = "watch",
-        value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// Pause between two updates
+    #[arg(long, value_name = "DURATION", default_value_t = 2, requires = "watch",
+        value_parser = super::durations::seconds::<u64>(1..=3600))]
     pub interval: u64,
 }
 
@@ -31,8 +31,9 @@ pub struct Explain {
 /// Options of `drill`.
 #[derive(Debug, Args)]
 pub struct Drill {
-    /// Duration of the load in seconds. The primary changes after a third of it
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=600))]
+    /// Duration of the load. The primary changes after a third of it
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value_t = 10,
+        value_parser = super::durations::seconds::<u64>(2..=600))]
     pub seconds: u64,
     /// Proceed even if members are down
     #[arg(long)]

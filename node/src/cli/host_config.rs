@@ -1,8 +1,8 @@
 //! Command line for host configurations.
 
+use super::durations::timeout;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use humantime::parse_duration;
 use keyraft_core::domain::{HostSettingsUpdate, Name};
 use std::time::Duration;
 
@@ -53,12 +53,14 @@ pub enum HostConfigCommand {
     /// Remove a server
     RemoveServer(HostServer),
     /// Remove all clusters with their servers
-    RemoveClusters {
+    #[command(alias = "remove-clusters")]
+    ClearClusters {
         /// Name of the host configuration
         name: Name,
     },
     /// Remove all servers without a cluster
-    RemoveServers {
+    #[command(alias = "remove-servers")]
+    ClearServers {
         /// Name of the host configuration
         name: Name,
     },
@@ -92,13 +94,13 @@ pub struct HostSettingsArgs {
     #[arg(long, value_name = "on|off", value_parser = PossibleValuesParser::new(["on", "off"]).map(|word| word == "on"))]
     enable_failover: Option<bool>,
     /// How long a server may be silent before a call moves to the next one. Initially 2s
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = timeout)]
     request_timeout: Option<Duration>,
     /// Total timeout of an application's call. Initially 20s
-    #[arg(long = "deadline", value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, alias = "deadline", value_name = "DURATION", value_parser = timeout)]
     call_deadline: Option<Duration>,
     /// How long an earlier cluster must have reached its threshold before it serves again. Initially 0s
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = timeout)]
     failback_delay: Option<Duration>,
     /// Maximum number of connections of a process to a server. Initially 20
     #[arg(long, value_name = "N")]
@@ -109,9 +111,10 @@ pub struct HostSettingsArgs {
     /// Number of connections that are opened when all are in use. Initially 1
     #[arg(long, value_name = "N")]
     connections_step: Option<u16>,
-    /// Timeout of this command in seconds, which other commands call --deadline
-    // It has the id of the global option, so clap uses it in place of that one.
-    #[arg(long = "command-deadline", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// How long the command waits
+    // It has the id of the global option, so clap uses it in place of that one, whose alias is taken here.
+    #[arg(long = "timeout", alias = "command-deadline", value_name = "DURATION",
+        value_parser = super::durations::seconds::<u64>(1..=3600))]
     deadline: Option<u64>,
 }
 

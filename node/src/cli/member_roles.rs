@@ -7,9 +7,9 @@ use keyraft_core::limits;
 /// The lifetime of an invitation.
 #[derive(Debug, Args)]
 pub struct InviteLife {
-    /// Lifetime of the invitation in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = limits::INVITE_LIFE_SECONDS,
-        value_parser = clap::value_parser!(u64).range(1..=2_592_000))]
+    /// Lifetime of the invitation
+    #[arg(long, value_name = "DURATION", default_value_t = limits::INVITE_LIFE_SECONDS,
+        value_parser = super::durations::seconds::<u64>(1..=2_592_000))]
     pub life: u64,
 }
 
@@ -25,7 +25,7 @@ pub struct OneMember {
 pub enum RecoveryKind {
     /// The group, automatically
     Auto,
-    /// An operator, with 'keyraft recover' or 'keyraft member recover'
+    /// An operator, with 'keyraft recover' or 'keyraft member readmit'
     Manual,
 }
 
@@ -39,8 +39,8 @@ pub struct RecoveryMode {
     #[arg(long, default_value_t = -1, allow_negative_numbers = true,
         value_parser = clap::value_parser!(i32).range(-1..=i64::from(limits::AUTO_RECOVERY_RETRIES_MAX)))]
     pub retries: i32,
-    /// Pause between two attempts in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = limits::AUTO_RECOVERY_INTERVAL_SECONDS,
-        value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::AUTO_RECOVERY_INTERVAL_MAX_SECONDS)))]
+    /// Pause between two attempts
+    #[arg(long, value_name = "DURATION", default_value_t = limits::AUTO_RECOVERY_INTERVAL_SECONDS,
+        value_parser = super::durations::seconds::<u32>(1..=u64::from(limits::AUTO_RECOVERY_INTERVAL_MAX_SECONDS)))]
     pub interval: u32,
 }

@@ -50,7 +50,7 @@ pub enum PartitionCommand {
 pub struct PartitionOptions {
     /// How long keys that are deleted from now on can be restored, such as 30d, or 'off'. A new partition has the
     /// time of 'default'
-    #[arg(long, value_name = "TIME", value_parser = parse_keep_deleted)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_keep_deleted)]
     pub keep_deleted: Option<u64>,
     /// Token objects in it, or 'unlimited'. A key pair is two objects
     #[arg(long, value_name = "N", value_parser = |text: &str| parse_quota(Resource::Objects, text))]
@@ -77,7 +77,7 @@ fn parse_keep_deleted(text: &str) -> Result<u64, String> {
     if text == "off" {
         return Ok(0);
     }
-    let seconds = humantime::parse_duration(text).ok().map(|time| time.as_secs());
+    let seconds = keyraft_core::duration::parse(text).ok().map(|time| time.as_secs());
     seconds
         .filter(|seconds| (1..=KEEP_DELETED_MAX_SECONDS).contains(seconds))
         .ok_or_else(|| format!("expected a time from 1s to {}d, or 'off'", KEEP_DELETED_MAX_SECONDS / 86_400))

@@ -48,7 +48,7 @@ pub struct PinSet {
     #[arg(long, value_name = "NAME")]
     pub partition: Option<Name>,
     /// Keep the old PIN and its logins valid for this time, such as 24h
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = keyraft_core::duration::parse)]
     pub keep_old: Option<Duration>,
     /// File (mode 600) with the new PIN
     #[arg(long, value_name = "FILE", group = "pin")]
@@ -145,6 +145,12 @@ pub enum ClientCommand {
     Quota(QuotaCommand),
     /// List applications with a certificate, and the grants of all clients
     List,
+    /// Show a client's key, login method, host configuration, grants and quotas
+    Show {
+        /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
+        #[arg(value_parser = super::names::client)]
+        client: Principal,
+    },
     /// Revoke the access of an application, and close its connections
     Remove {
         /// Name of the application

@@ -8,7 +8,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 
 #[test]
 fn the_command_line_is_consistent() {
-    Cli::command().debug_assert();
+    Cli::with_help().debug_assert();
     assert!(Cli::command().render_help().to_string().contains("no member answers"));
 }
 
@@ -114,14 +114,14 @@ fn invalid_command_lines_are_usage_errors_with_advice() {
         ("key list --limit 0", "1..=1000000"),
         ("recovery-mode never", "possible values"),
         ("recovery-mode auto --retries -2", "-1..=500"),
-        ("recovery-mode auto --interval 0", "1..=86400"),
+        ("recovery-mode auto --interval 0", "1s to 1d"),
         ("demo --members 2", "3..=7"),
         ("demo --pin 12", "4 to 255"),
         ("init --so-pin-file x", "--create-token"),
         ("init --group-pin-file x --group-pin-env Y", "cannot be used with"),
         ("pin set --role user", "--pin-file"),
-        ("invite --life 0", "1..="),
-        ("status --deadline 0", "1..=3600"),
+        ("invite --life 0", "1s to 30d"),
+        ("status --deadline 0", "1s to 1h"),
         ("check --via m2", "not an address"),
         ("fly", "unrecognized"),
     ] {

@@ -32,7 +32,8 @@ pub(crate) fn export(global: &Global, options: &AuditExport) -> Result<(), Comma
                 (Some(record), AuditFormat::Syslog) => text.extend(output::syslog_line(&record).bytes()),
             }
         }
-        write_out(&text)?;
+        // Earlier releases stored some of these characters as they are.
+        write_out(keyraft_core::escape::lines(&String::from_utf8_lossy(&text)).as_bytes())?;
     }
     if damaged == 0 {
         return Ok(());

@@ -5,7 +5,7 @@ use super::partition;
 use crate::cli::ClientCommand;
 use crate::client_folder::{CONFIG, committed_topology};
 use crate::encoding::authority_pem;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use keyraft_client::config::ClientFile;
@@ -67,6 +67,7 @@ pub(super) async fn run(
             let partitions = client.request_if_allowed(&client.status().await?, typed::partitions()).await?;
             Ok(output::clients(&clients, partitions.as_deref()))
         }
+        ClientCommand::Show { client: who } => show(client, who).await,
         ClientCommand::Remove { name } => {
             client.change(ClientRequest::RemoveClient(name.clone())).await?;
             Ok(CommandOutput::done(format!("the client {name} was removed: members refuse it from now on")))
@@ -74,6 +75,17 @@ pub(super) async fn run(
         // `run` in the crate root handles this command.
         ClientCommand::Config { .. } => Err(CommandError::usage("this command needs no running member", "")),
     }
+}
+
+async fn show(client: Requests<'_>, who: &Principal) -> Result<CommandOutput, CommandError> {
+    let clients = client.request(typed::clients()).await?;
+    let row = clients.iter().find(|row| Principal::of_application(&row.name) == *who);
+    if let (None, Some(name)) = (row, who.application_name()) {
+        let what = format!("there is no client '{name}'");
+        return Err(CommandError::new(Exit::NotFound, what, "see 'keyraft client list'"));
+    }
+    let partitions = client.request_if_allowed(&client.status().await?, typed::partitions()).await?;
+    Ok(output::client(who, row, partitions.as_deref(), &client.request(typed::quotas()).await?))
 }
 
 async fn authority(client: Requests<'_>) -> Result<CommandOutput, CommandError> {

@@ -1,7 +1,6 @@
 //! `force-quorum`: shows what will be lost, asks for confirmation, and starts a new cluster epoch with one
 //! survivor.
 
-use crate::cli::ForceQuorum;
 use crate::config::Config;
 use crate::engine::{self, RecoveryCheck};
 use crate::exit::{CommandError, Exit};
@@ -10,10 +9,10 @@ use serde_json::{Value, json};
 use std::io::BufRead;
 
 /// Works with the store of the configured member, which must not be running.
-pub async fn run(config: &Config, options: &ForceQuorum) -> Result<CommandOutput, CommandError> {
+pub async fn run(config: &Config, is_confirmed: bool) -> Result<CommandOutput, CommandError> {
     let survivor = engine::examine_survivor(config).await?;
     let check = survivor.check().clone();
-    if options.discard_other_members {
+    if is_confirmed {
         eprint!("{check}");
     } else {
         eprint!("If you continue, {check}");

@@ -4,7 +4,8 @@ use super::dependencies::dependencies;
 use super::member_lookup::{find_member, find_optional_member};
 use super::member_roles;
 use super::places::{forget_member, remove_member};
-use crate::cli::{Command, Member, Options, PinCommand, PinRole};
+use crate::cli::{Command, Global, Member, Options, PinCommand, PinRole};
+use crate::confirmation::should_ask;
 use crate::exit::CommandError;
 use crate::member_client::Requests;
 use crate::option_warning::option_warning;
@@ -13,8 +14,8 @@ use crate::secret;
 use crate::time_format::format_utc;
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{
-    DirectChanges, GroupOption, Name, OPTIONS, ObjectId, PartialKeys, PartitionId, Role, ServiceMode,
-    ServingRole, WeakKeys,
+    DirectChanges, GroupOption, Name, OPTIONS, ObjectId, OptionInfo, PartialKeys, PartitionId, Role,
+    ServiceMode, ServingRole, WeakKeys,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
@@ -28,8 +29,8 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        Command::Invite { life, .. } => {
-            Ok(member_roles::invitation(&client.request(typed::invite(*life)).await?))
+        Command::Invite { options, standby, .. } => {
+            Ok(member_roles::invitation(&client.request(member_roles::invite(options.life, *standby)).await?))
         }
         Command::Check => check(client, json).await,
         Command::Synchronize => {
@@ -157,7 +158,11 @@ pub(crate) async fn coverage(client: Requests<'_>, json: bool) -> Result<Vec<Cov
     }
 }
 
-pub(super) async fn member(client: Requests<'_>, command: &Member) -> Result<CommandOutput, CommandError> {
+pub(super) async fn member(
+    client: Requests<'_>,
+    command: &Member,
+    global: &Global,
+) -> Result<CommandOutput, CommandError> {
     match command {
         Member::List => {
             let (group, mut reports) = (client.status().await?, None);
@@ -166,9 +171,9 @@ pub(super) async fn member(client: Requests<'_>, command: &Member) -> Result<Com
             }
             Ok(output::members(&output::with_refused_keys(group, &reports.unwrap_or_default())))
         }
-        Member::Remove { member } => remove_member(client, member).await,
+        Member::Remove { member } => remove_member(client, member, should_ask(global.yes, global.json)).await,
         Member::Forget { member } => forget_member(client, member).await,
-        Member::Priority { member, priority } => {
+        Member::SetPriority { member, priority } => {
             let member = find_member(client, member).await?;
             let change = ClientRequest::SetPriority { member, priority: *priority };
             client.change(change).await?;
@@ -179,7 +184,7 @@ pub(super) async fn member(client: Requests<'_>, command: &Member) -> Result<Com
             let warnings = client.request(typed::set_member_address(member, address.clone())).await?;
             Ok(CommandOutput::done(format!("{member} is looked for at {address}")).with_warnings(&warnings))
         }
-        Member::Weight { member, weight } => {
+        Member::SetWeight { member, weight } => {
             let member = find_member(client, member).await?;
             client.change(ClientRequest::SetWeight { member, weight: *weight }).await?;
             Ok(CommandOutput::done(format!("{member} has weight {weight}")))
@@ -203,7 +208,7 @@ pub(super) async fn member(client: Requests<'_>, command: &Member) -> Result<Com
                 "{member} is a standby: it serves only while no active member does"
             )))
         }
-        Member::Recover(one) => {
+        Member::Readmit(one) => {
             let member = find_member(client, &one.member).await?;
             client.change(ClientRequest::RecoverMember(member)).await?;
             Ok(CommandOutput::done(format!("{member} rejoins as soon as it is reachable and has caught up")))
@@ -213,7 +218,8 @@ pub(super) async fn member(client: Requests<'_>, command: &Member) -> Result<Com
 
 pub(super) async fn option(client: Requests<'_>, command: &Options) -> Result<CommandOutput, CommandError> {
     match command {
-        Options::Show => Ok(output::options(&client.status().await?)),
+        Options::Get { name } => Ok(output::option(find_option(name)?, &client.status().await?)),
+        Options::List => Ok(output::options(&client.status().await?)),
         Options::Set { name, value } => {
             let option = parse_option(name, value)?;
             let group = client.status().await?;
@@ -314,14 +320,18 @@ fn option_note(option: GroupOption) -> &'static str {
     }
 }
 
-fn parse_option(name: &str, value: &str) -> Result<GroupOption, CommandError> {
-    let Some(option) = OPTIONS.iter().find(|option| option.name == name) else {
+fn find_option(name: &str) -> Result<&'static OptionInfo, CommandError> {
+    OPTIONS.iter().find(|option| option.name == name).ok_or_else(|| {
         let names: Vec<&str> = OPTIONS.iter().map(|option| option.name).collect();
-        return Err(CommandError::usage(
+        CommandError::usage(
             format!("there is no option '{name}'"),
             format!("the options are {}", names.join(", ")),
-        ));
-    };
+        )
+    })
+}
+
+fn parse_option(name: &str, value: &str) -> Result<GroupOption, CommandError> {
+    let option = find_option(name)?;
     (option.parse)(value).ok_or_else(|| {
         CommandError::usage(format!("{name} cannot be '{value}'"), format!("use {}", option.values))
     })
@@ -340,7 +350,7 @@ mod tests {
             ("allow_inmemory_import", "1", "true or false"),
             ("isolated_service", "x", "serve or fence"),
             ("primary_override", "yes", "true or false"),
-            ("uptime_margin_s", "86401", "from 0 to 86400"),
+            ("uptime_margin_s", "86401", "from 0s to 86400s"),
             ("direct_changes", "keep", "undo or adopt"),
             ("weak_keys", "true", "refuse or allow"),
             ("service_mode", "passive", "balanced, active-passive or distributed"),

@@ -60,8 +60,8 @@ pub(super) async fn run(
             };
             (name, HostConfigEdit::RemoveServer { cluster: cluster.clone(), server })
         }
-        HostConfigCommand::RemoveClusters { name } => (name, HostConfigEdit::RemoveClusters),
-        HostConfigCommand::RemoveServers { name } => (name, HostConfigEdit::RemoveServers),
+        HostConfigCommand::ClearClusters { name } => (name, HostConfigEdit::RemoveClusters),
+        HostConfigCommand::ClearServers { name } => (name, HostConfigEdit::RemoveServers),
     };
     change_and_show(client, name, ManagementChange::EditHostConfig { name: name.clone(), edit }).await
 }

@@ -8,6 +8,11 @@ use keyraft_core::domain::{AutoRecovery, GroupOption};
 use keyraft_protocol::{ClientRequest, typed};
 use serde_json::json;
 
+/// The request for an invitation.
+pub(crate) fn invite(life: u64, is_standby: bool) -> typed::TypedRequest<String> {
+    if is_standby { typed::invite_standby(life) } else { typed::invite(life) }
+}
+
 /// The output of an invitation.
 pub(super) fn invitation(text: &str) -> CommandOutput {
     CommandOutput::line(text, json!({"invitation": text}))
@@ -21,7 +26,7 @@ pub(super) async fn recovery_mode(
     let retries = match options.mode {
         RecoveryKind::Manual => 0,
         RecoveryKind::Auto if options.retries == 0 => {
-            let remedy = "use another number, or 'keyraft recovery-mode manual'";
+            let remedy = "use another number, or 'keyraft option set auto_recovery 0'";
             return Err(CommandError::usage("recovery-mode auto cannot have --retries 0", remedy));
         }
         RecoveryKind::Auto => options.retries,

@@ -29,7 +29,7 @@ mod operator; // operators with a certificate
 mod partition; // `partition`, `client grant` and `client revoke`
 mod places; // `member remove` and `member forget`
 mod quotas; // quotas of clients
-pub(crate) mod restore; // `recover --recovery-key`
+pub(crate) mod restore; // `force-restore`
 mod settings; // `settings push`
 mod smk; // `smk`
 pub(crate) mod status; // `status`
@@ -37,12 +37,14 @@ mod streams; // reads and writes files
 
 pub(crate) use client::{add as add_client, certify as certify_client};
 pub(crate) use key_lookup::with_label;
+pub(crate) use member_roles::invite;
 pub(crate) use operator::replace as replace_operator;
 
 use crate::cli::{AuditCommand, BackupCommand, Cli, Command};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
+use keyraft_core::escape;
 use keyraft_protocol::typed;
 use std::io::Write;
 
@@ -54,7 +56,7 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         Command::Key(command) => key::run(client, command, cli.global.json).await,
         Command::Status(_) => status::show(client, &cli.global).await.map(|()| None),
         Command::Smk(command) => smk::run(client, command).await.map(Some),
-        Command::Member(command) => group::member(client, command).await.map(Some),
+        Command::Member(command) => group::member(client, command, &cli.global).await.map(Some),
         Command::Client(command) => client::run(client, command).await.map(Some),
         Command::Partition(command) => partition::run(client, command).await.map(Some),
         Command::HostConfig(command) => host_config::run(client, command).await.map(Some),
@@ -85,10 +87,10 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
     }
 }
 
-/// Prints a result.
+/// Prints a result. No text in it can manipulate the terminal.
 pub fn print(view: &CommandOutput, json: bool) -> Result<(), CommandError> {
     let text = if json { format!("{:#}\n", view.json) } else { format!("{}\n", view.text) };
-    write_out(text.as_bytes())
+    write_out(escape::lines(&text).as_bytes())
 }
 
 /// Writes to standard output. If the reader has closed it, this is not an error.

@@ -4,25 +4,31 @@ use super::dependencies::warn_if_last;
 use super::force_quorum::confirm;
 use super::member_lookup::find_member;
 use crate::cli::MemberName;
+use crate::confirmation;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput, SingleMember};
 use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, Places};
 use keyraft_protocol::{ClientRequest, typed};
-use std::io::{IsTerminal, stderr, stdin};
+use std::io::stdin;
 
 /// `member remove`.
 pub(super) async fn remove_member(
     client: Requests<'_>,
     member: &MemberName,
+    should_ask: bool,
 ) -> Result<CommandOutput, CommandError> {
     let member = find_member(client, member).await?;
     let mut rest = client.status().await?;
     let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
     let mut warnings = warn_if_last(client, &rest, member).await;
-    if !warnings.is_empty() && stdin().is_terminal() && stderr().is_terminal() {
+    if should_ask && !warnings.is_empty() {
         eprintln!("If you continue, {member} is removed from group {}.", rest.group);
         confirm(&rest.group.to_string(), stdin().lock())?;
+    } else if let Some(name) = name.as_ref().filter(|_| should_ask) {
+        confirmation::confirm(&format!(
+            "This removes {member} ('{name}'). It can return only as a new member."
+        ))?;
     }
     // Asked before the removal, because this member may be the removed one.
     let mut places = client.places(&rest).await?;
@@ -32,7 +38,7 @@ pub(super) async fn remove_member(
     client.change(ClientRequest::RemoveMember(member)).await?;
 
     let mut view = CommandOutput::done(format!(
-        "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk status'"
+        "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk show'"
     ));
     warnings.extend(output::domain_warnings(&rest));
     let left = places.of(member);

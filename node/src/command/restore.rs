@@ -1,4 +1,4 @@
-//! `recover --recovery-key`: restores the keys of a group that has lost all of its tokens from a member's
+//! `force-restore`: restores the keys of a group that has lost all of its tokens from a member's
 //! data directory.
 
 use super::force_quorum::new_epoch_output;

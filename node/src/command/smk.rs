@@ -11,7 +11,7 @@ use keyraft_protocol::{ClientRequest, SmkStatus, typed};
 /// Executes the commands of `smk`.
 pub(super) async fn run(client: Requests<'_>, command: &SmkCommand) -> Result<CommandOutput, CommandError> {
     let smk = match command {
-        SmkCommand::Status => client.status().await?.smk,
+        SmkCommand::Show => client.status().await?.smk,
         SmkCommand::Rotate { wait } => rotate(client, *wait).await?,
     };
     Ok(output::smk(&smk))
@@ -31,7 +31,7 @@ async fn rotate(client: Requests<'_>, wait: bool) -> Result<SmkStatus, CommandEr
             return Err(CommandError::new(
                 Exit::CheckFailed,
                 what,
-                "the rotation continues: see 'keyraft smk status'. 'keyraft check' names deleted keys that \
+                "the rotation continues: see 'keyraft smk show'. 'keyraft check' names deleted keys that \
                  hold it up until 'keyraft key purge'",
             ));
         }

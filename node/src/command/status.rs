@@ -7,6 +7,7 @@ use crate::member_client::{MemberClient, Requests};
 use crate::output::{self, CommandOutput};
 use crate::time_format::format_utc;
 use keyraft_core::clock::Clock;
+use keyraft_core::escape;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::time::Duration;
 
@@ -44,9 +45,9 @@ pub(crate) async fn watch(
         let time = format_utc(Clock.unix());
         view.json["time"] = time.as_str().into();
         let text = match (global.json, out.is_terminal()) {
-            (true, _) => format!("{}\n", view.json),
-            (false, true) => format!("{CLEAR_SCREEN}{time}\n{}\n", view.text),
-            (false, false) => format!("{time}\n{}\n\n", view.text),
+            (true, _) => format!("{}\n", escape::line(&view.json.to_string())),
+            (false, true) => format!("{CLEAR_SCREEN}{time}\n{}\n", escape::lines(&view.text)),
+            (false, false) => format!("{time}\n{}\n\n", escape::lines(&view.text)),
         };
         match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
             Ok(()) => tokio::time::sleep(interval).await,

@@ -1,5 +1,6 @@
 //! The configuration file as it is written.
 
+use keyraft_core::duration::millis;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -56,10 +57,15 @@ pub(super) struct TokenFile {
     pub initialize_args: Option<String>,
     pub sessions: Option<usize>,
     pub session_copies: Option<bool>,
+    #[serde(default, deserialize_with = "millis")]
     pub use_timeout_ms: Option<u64>,
+    #[serde(default, deserialize_with = "millis")]
     pub write_timeout_ms: Option<u64>,
+    #[serde(default, deserialize_with = "millis")]
     pub generate_timeout_ms: Option<u64>,
+    #[serde(default, deserialize_with = "millis")]
     pub open_timeout_ms: Option<u64>,
+    #[serde(default, deserialize_with = "millis")]
     pub health_interval_ms: Option<u64>,
     #[serde(default)]
     pub dialect: DialectFile,
@@ -93,7 +99,10 @@ pub(super) struct LogFile {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TimingsFile {
+    #[serde(default, deserialize_with = "millis")]
     pub heartbeat_ms: Option<u64>,
+    #[serde(default, deserialize_with = "millis")]
     pub election_min_ms: Option<u64>,
+    #[serde(default, deserialize_with = "millis")]
     pub election_max_ms: Option<u64>,
 }

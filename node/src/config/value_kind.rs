@@ -37,7 +37,9 @@ impl ValueKind {
             Self::Text => "text in quotes".into(),
             Self::Path => "a path in quotes".into(),
             Self::OneOf(texts) => format!("one of \"{}\"", texts.join("\", \"")),
-            Self::Millis(from, to) => format!("a number of milliseconds from {from} to {to}"),
+            Self::Millis(from, to) => {
+                format!("a number of milliseconds from {from} to {to}, or a duration like \"2s\"")
+            }
             Self::Count(from, to) => format!("a number from {from} to {to}"),
             Self::Flag => "true or false".into(),
             Self::Number => "a number that is not negative".into(),
@@ -60,6 +62,8 @@ impl ValueKind {
             (Self::Millis(from, to) | Self::Count(from, to), Value::Integer(number)) => {
                 (from..=to).contains(number)
             }
+            (Self::Millis(from, to), Value::String(text)) => keyraft_core::duration::parse(text)
+                .is_ok_and(|time| i64::try_from(time.as_millis()).is_ok_and(|ms| (from..=to).contains(&ms))),
             (Self::UserIds, Value::Array(list)) => {
                 list.iter().all(|v| v.as_integer().is_some_and(|n| u32::try_from(n).is_ok()))
             }

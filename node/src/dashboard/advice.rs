@@ -66,7 +66,7 @@ fn member_step(member: &MemberStatus, report: Option<&MemberHealthReport>) -> Op
             format!("Check the token of {named} on its machine. The member rejoins once the token works.");
         (text, "keyraft check".into(), Some(Event::TokenFailed))
     } else if member.awaits_operator {
-        (format!("Check {named}, then let it rejoin."), format!("keyraft member recover {id}"), None)
+        (format!("Check {named}, then let it rejoin."), format!("keyraft member readmit {id}"), None)
     } else if report.audit_problem.is_some() {
         let text = format!("Check the disk with the audit log of {named}.");
         (text, "keyraft check".into(), Some(Event::AuditNotWritten))

@@ -4,19 +4,26 @@ const EVENTS: &str = include_str!("../../../docs/EVENTS.md");
 
 /// None for an unknown code.
 pub(super) fn page(code: &str) -> Option<String> {
-    EVENTS.lines().filter(|line| line.starts_with("| KR")).find_map(|line| {
-        let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let [listed, name, meaning, remedy] = cells[..] else { return None };
-        (listed == code).then(|| {
-            format!(
-                include_str!("page/event.html"),
-                code = listed,
-                name = name,
-                meaning = html(meaning),
-                remedy = html(remedy)
-            )
-        })
-    })
+    let [code, name, meaning, remedy] = row(code)?;
+    Some(format!(
+        include_str!("page/event.html"),
+        code = code,
+        name = name,
+        meaning = html(meaning),
+        remedy = html(remedy)
+    ))
+}
+
+/// The first sentence of an event's meaning, without its full stop.
+pub(super) fn summary(code: &str) -> Option<String> {
+    let [_, _, meaning, _] = row(code)?;
+    Some(meaning.split(". ").next()?.trim_end_matches('.').replace('`', ""))
+}
+
+fn row(code: &str) -> Option<[&'static str; 4]> {
+    let start = format!("| {code} |");
+    let line = EVENTS.lines().find(|line| line.starts_with("| KR") && line.starts_with(&start))?;
+    line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>().try_into().ok()
 }
 
 /// Converts the Markdown that the table uses: code and links. Codes of other events become links.

@@ -4,6 +4,7 @@
 mod access; // the one-time link and the session (pure)
 mod advice; // what to do about problems (pure)
 mod explanation; // the page that explains an event (pure)
+pub mod sentence; // log lines as sentences (pure)
 mod server; // HTTP
 mod snapshot; // asks the member
 mod view; // what the page shows (pure)

@@ -65,9 +65,10 @@ impl Server {
             return (*status, body.clone());
         }
         let (status, body) = match Snapshot::fetch(&*self.client).await {
-            Ok(snapshot) => (StatusCode::OK, view::view(&snapshot).to_string()),
-            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, json!({"error": error.message}).to_string()),
+            Ok(snapshot) => (StatusCode::OK, view::view(&snapshot)),
+            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, json!({"error": error.message})),
         };
+        let body = view::escaped(body).to_string();
         *latest = Some((Clock.now(), status, body.clone()));
         (status, body)
     }

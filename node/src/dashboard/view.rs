@@ -2,6 +2,7 @@
 //! disagree. Pure.
 
 use super::advice;
+use super::sentence::sentence;
 use super::snapshot::Snapshot;
 use crate::output;
 use keyraft_core::domain::{MemberId, Resource, ServingRole, pkcs11_names};
@@ -13,9 +14,6 @@ use keyraft_protocol::{
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Equal events within this time are shown as one, milliseconds.
-const SAME_EVENT_MS: u64 = 2_000;
 
 pub(super) fn view(snapshot: &Snapshot) -> Value {
     let Snapshot { now, status, reports, addresses, risks, .. } = snapshot;
@@ -61,6 +59,16 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         "applications": applications(snapshot),
         "events": events(snapshot),
     })
+}
+
+/// The data as it is sent. The page shows each text as it is, so the texts themselves are escaped.
+pub(super) fn escaped(value: Value) -> Value {
+    match value {
+        Value::String(text) => output::printable(&text).into(),
+        Value::Array(items) => items.into_iter().map(escaped).collect(),
+        Value::Object(fields) => fields.into_iter().map(|(name, value)| (name, escaped(value))).collect(),
+        other => other,
+    }
 }
 
 /// The partitions that are closest to a quota, then the largest.
@@ -199,26 +207,25 @@ fn last_errors<'a>(parts: &[&'a ClientActivity]) -> Vec<&'a Operation> {
     errors
 }
 
-/// The latest events of all members, newest first.
+/// An event's latest occurrence, its sentence, and how often each member has logged it.
+type EventRow<'a> = (&'a LoggedEvent, String, BTreeMap<MemberId, usize>);
+
+/// The different events of all members, newest first.
 fn events(snapshot: &Snapshot) -> Value {
     let mut all: Vec<(MemberId, &LoggedEvent)> = snapshot
         .activities()
         .flat_map(|(member, activity)| activity.events.iter().map(move |event| (member, event)))
         .collect();
     all.sort_by_key(|(_, event)| event.at);
-    let mut rows: Vec<(&LoggedEvent, BTreeSet<MemberId>)> = Vec::new();
-    for (member, event) in all {
-        let recent = rows.iter_mut().rev();
-        let same =
-            recent.take_while(|(first, _)| event.at.0 - first.at.0 <= SAME_EVENT_MS).find(|(first, _)| {
-                (&first.code, &first.message, &first.fields) == (&event.code, &event.message, &event.fields)
-            });
-        match same {
-            Some((_, members)) => members.extend([member]),
-            None => rows.push((event, [member].into())),
+    let mut rows: Vec<EventRow> = Vec::new();
+    for (member, event) in all.into_iter().rev() {
+        let text = sentence(member, event);
+        match rows.iter_mut().find(|(latest, known, _)| latest.code == event.code && *known == text) {
+            Some((.., counts)) => *counts.entry(member).or_default() += 1,
+            None => rows.push((event, text, [(member, 1)].into())),
         }
     }
-    let row = |(event, members): (&LoggedEvent, BTreeSet<MemberId>)| {
+    let row = |(event, text, counts): EventRow| {
         json!({
             "at": event.at.0,
             "code": event.code,
@@ -227,12 +234,12 @@ fn events(snapshot: &Snapshot) -> Value {
                 EventLevel::Warning => "warning",
                 EventLevel::Error => "error",
             },
-            "members": members.iter().map(ToString::to_string).collect::<Value>(),
-            "message": event.message,
-            "fields": event.fields,
+            "members": counts.keys().map(ToString::to_string).collect::<Value>(),
+            "message": text,
+            "times": counts.values().max(),
         })
     };
-    rows.into_iter().rev().take(limits::RECENT_EVENTS_MAX).map(row).collect()
+    rows.into_iter().take(limits::RECENT_EVENTS_MAX).map(row).collect()
 }
 
 #[cfg(test)]

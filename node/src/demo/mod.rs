@@ -44,7 +44,7 @@ pub async fn run(options: &Demo, json: bool) -> Result<(), CommandError> {
     }
     let summary = report.summary();
     if json {
-        crate::command::write_out(format!("{summary:#}\n").as_bytes())?;
+        crate::command::write_out(keyraft_core::escape::lines(&format!("{summary:#}\n")).as_bytes())?;
     }
     if options.keep {
         keep_running(group, &report);

@@ -41,6 +41,7 @@ impl DemoReport {
 
     /// Prints a line without the time.
     pub fn print_line(&self, line: &str) {
+        let line = keyraft_core::escape::lines(line);
         // If the reader has closed its end (`| head`), the demo must still end its processes.
         let _ = if self.json {
             writeln!(std::io::stderr(), "{line}")

@@ -116,7 +116,7 @@ async fn create_group(
     report: &mut DemoReport,
 ) -> Result<Vec<MemberId>, CommandError> {
     let so_pin = group.dir().join("so-pin").display().to_string();
-    let token = ["--create-token", "--so-pin-file", &so_pin];
+    let token = ["--create-token", "--token-so-pin-file", &so_pin];
     let pin = group.dir().join("pin").display().to_string();
     let pins = ["--group-pin-file", &pin, "--group-so-pin-file", &so_pin];
     let arguments = [&["init", "--label", &options.label][..], &token, &pins].concat();

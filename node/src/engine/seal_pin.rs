@@ -55,12 +55,12 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput, Co
                 "the token exists, and its security officer's PIN opens it too, so both PINs are replaced";
             return Err(CommandError::usage(
                 what,
-                "add --so-pin-file. 'keyraft setup' calls that file token-so-pin",
+                "add --token-so-pin-file. 'keyraft setup' calls that file token-so-pin",
             ));
         }
         (false, Some(_)) => {
             let what = format!("there is no token in {}", dir.display());
-            return Err(CommandError::usage(what, "omit --so-pin-file to create one"));
+            return Err(CommandError::usage(what, "omit --token-so-pin-file to create one"));
         }
         _ => {
             let (pin, so_pin) = (random_pin()?, so_pin.as_ref().map(|pin| Pin::new(pin.to_string())));
@@ -89,7 +89,7 @@ fn check_sealed_pin(config: &Config, pin: &str) -> Result<(), CommandError> {
         TokenError::WrongPin | TokenError::PinLocked => CommandError::new(
             Exit::Token,
             "the token refuses the sealed PIN. Nothing was changed",
-            "if this command was interrupted, the old PINs still hold: add --so-pin-file. If token.sql was put back, \
+            "if this command was interrupted, the old PINs still hold: add --token-so-pin-file. If token.sql was put back, \
              rename its sealed-pin.old-N to sealed-pin",
         ),
         error => start_error(error.into()),
@@ -126,7 +126,7 @@ fn prepare_database(
         TokenError::WrongPin | TokenError::PinLocked => CommandError::new(
             Exit::Token,
             "the token refuses the security officer's PIN. Nothing was changed",
-            "correct --so-pin-file, or omit it if the PIN is already sealed",
+            "correct --token-so-pin-file, or omit it if the PIN is already sealed",
         ),
         error => start_error(error.into()),
     };

@@ -22,7 +22,7 @@ pub fn with_refused_keys(mut status: GroupStatus, reports: &[MemberHealth]) -> G
 /// Whether a member is in sync. If not, why, and what it waits for.
 pub(super) fn sync_state(member: &MemberStatus) -> String {
     let hint = if member.awaits_operator {
-        format!("; waits for 'keyraft member recover {}'", member.member)
+        format!("; waits for 'keyraft member readmit {}'", member.member)
     } else {
         String::new()
     };
@@ -36,12 +36,12 @@ pub(super) fn sync_state(member: &MemberStatus) -> String {
 /// The recovery mode in one line.
 pub fn recovery_text(recovery: &AutoRecovery) -> String {
     match recovery.retries {
-        0 => "manual: a member that has left the in-sync set rejoins only after 'keyraft member recover'"
+        0 => "manual: a member that has left the in-sync set rejoins only after 'keyraft member readmit'"
             .into(),
         -1 => format!("automatic, without limit, every {} s", recovery.interval_seconds),
         retries => format!(
             "automatic, up to {retries} attempts, one every {} s; then an operator must run 'keyraft member \
-             recover'",
+             readmit'",
             recovery.interval_seconds
         ),
     }
@@ -149,10 +149,10 @@ mod tests {
         let view = synchronized(&rows, &totals, false);
         assert_eq!(
             view.text,
-            "MEMBER  OBJECT  LABEL  ACTION\n\
-             m3                     failed: m3 does not answer\n\
-             m2      7       pay\u{fffd}   failed: full\n\
-             m2      8       y      imported\n\
+            "MEMBER  OBJECT  LABEL      ACTION\n\
+             m3                         failed: m3 does not answer\n\
+             m2      7       pay\\u001b  failed: full\n\
+             m2      8       y          imported\n\
              \n\
              MEMBER  IMPORTED  DROPPED  KEPT  FAILED\n\
              m1      0         0        1     0\n\

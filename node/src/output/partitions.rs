@@ -1,15 +1,12 @@
 //! Partitions, clients and their grants.
 
-use super::{CommandOutput, name_value_table, printable, table};
+use super::{CommandOutput, name_value_table, printable, quotas, table};
 use crate::encoding::{hex, percent_encode};
 use keyraft_core::domain::{ClientRole, Name, PartitionId, Principal, Resource};
 use keyraft_core::limits::PARTITION_NAME_MAX_BYTES;
-use keyraft_protocol::{ClientRow, PartitionRow};
+use keyraft_protocol::{ClientRow, PartitionRow, QuotaRow};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-const DAY_SECONDS: u64 = 86_400;
 
 /// The roles of one client by partition, or those in one partition by client.
 type Roles = Vec<(String, ClientRole)>;
@@ -139,6 +136,38 @@ pub fn clients(clients: &[ClientRow], partitions: Option<&[PartitionRow]>) -> Co
     CommandOutput { text, json: json!({"clients": json, "socket_users": users}) }
 }
 
+/// `client show`. A user of sockets has no `row`.
+pub fn client(
+    who: &Principal,
+    row: Option<&ClientRow>,
+    partitions: Option<&[PartitionRow]>,
+    all_quotas: &[QuotaRow],
+) -> CommandOutput {
+    let roles = partitions.map_or(Some(vec![initial_role()]), |rows| roles_by_client(rows).remove(who));
+    // No answer tells a user of sockets who has lost all grants from one whose grants were never changed.
+    let roles = roles.or(row.map(|_| Vec::new()));
+    let oldest = partitions.into_iter().flatten().find(|partition| partition.oldest_grant_of.contains(who));
+    let mut json = json!({
+        "client": row.map_or(who.to_string(), |row| row.name.to_string()),
+        "key": row.map(|row| hex(&row.tls.0)),
+        "login": row.map_or("pin".into(), |row| row.login.to_string()),
+        "host_config": row.and_then(|row| row.host_config.as_ref()),
+        "oldest_grant": oldest.map(|partition| &partition.name),
+        "grants": roles.as_ref().map(roles_json),
+    });
+    let line = |name: &str| [name.replace('_', " "), json[name].as_str().unwrap_or("-").into()];
+    let mut lines = Vec::from(["client", "key", "login", "host_config", "oldest_grant"].map(line));
+    let roles = roles.as_ref().map_or("default (officer), unless that was revoked".into(), roles_text);
+    lines.push(["partitions".into(), roles]);
+    let quotas_of =
+        |wanted| all_quotas.iter().find(|row| row.client.as_ref().map(|(client, _)| client) == wanted);
+    if let Some(own) = quotas_of(Some(who)).or_else(|| quotas_of(None)) {
+        lines.extend(Resource::ALL.map(|resource| [resource.to_string(), quotas::cell(own, resource)]));
+        json["quotas"] = quotas::row_json(own);
+    }
+    CommandOutput { text: name_value_table(lines), json }
+}
+
 /// The PKCS#11 URI of a partition's token (RFC 7512). A group's label can be longer than a token's.
 pub fn token_uri(row: &PartitionRow) -> String {
     let label = &row.label[..row.label.floor_char_boundary(PARTITION_NAME_MAX_BYTES)];
@@ -173,9 +202,7 @@ fn slot(row: &PartitionRow) -> Option<u64> {
 fn keep_deleted(row: &PartitionRow) -> String {
     match row.keep_deleted_seconds {
         0 => "off".into(),
-        // humantime would write 90 days as months, days, hours and minutes.
-        seconds if seconds.is_multiple_of(DAY_SECONDS) => format!("{}d", seconds / DAY_SECONDS),
-        seconds => humantime::format_duration(Duration::from_secs(seconds)).to_string(),
+        seconds => keyraft_core::duration::format_seconds(seconds),
     }
 }
 

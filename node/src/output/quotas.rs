@@ -19,7 +19,7 @@ fn name(row: &QuotaRow) -> String {
     row.client.as_ref().map_or("default".into(), |(client, _)| client.to_string())
 }
 
-fn cell(row: &QuotaRow, resource: Resource) -> String {
+pub(super) fn cell(row: &QuotaRow, resource: Resource) -> String {
     let quota = quota(row, resource).map_or("unlimited".into(), |quota| quota.to_string());
     match (&row.client, resource) {
         (Some((_, used)), Resource::Objects) => format!("{} of {quota}", used.objects),
@@ -28,7 +28,7 @@ fn cell(row: &QuotaRow, resource: Resource) -> String {
     }
 }
 
-fn row_json(row: &QuotaRow) -> Value {
+pub(super) fn row_json(row: &QuotaRow) -> Value {
     let quotas = Resource::ALL.map(|resource| (resource.to_string(), json!(quota(row, resource))));
     let used = row.client.as_ref().map(|(_, used)| ("used".to_string(), json!(used)));
     Value::Object(quotas.into_iter().chain(used).collect())

@@ -1,4 +1,4 @@
-//! `smk status`, and the line about the SMK in `status`.
+//! `smk show`, and the line about the SMK in `status`.
 
 use super::{CommandOutput, table};
 use crate::time_format::format_utc;
@@ -6,7 +6,7 @@ use keyraft_core::domain::Replication;
 use keyraft_protocol::{GenerationStatus, SmkStatus};
 use serde_json::{Value, json};
 
-/// `smk status`.
+/// `smk show`.
 pub fn smk(status: &SmkStatus) -> CommandOutput {
     let rows = status.generations.iter().map(|row| {
         vec![row.generation.to_string(), row.objects.to_string(), members(row).join(" "), state(status, row)]

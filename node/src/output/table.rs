@@ -1,5 +1,6 @@
 //! Lays out tables in 80 columns, whatever the terminal's width is. Nothing is cut off.
 
+use super::printable;
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
 use std::collections::BTreeSet;
 use unicode_width::UnicodeWidthStr;
@@ -33,7 +34,8 @@ impl Column<'_> {
 /// A table with a header. Columns without values are left out. If it is too wide, the longest values are
 /// printed below their rows, so that names and ids stay in one piece and can be searched and copied.
 pub(super) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let rows: Vec<Vec<String>> = rows.into_iter().collect();
+    let rows: Vec<Vec<String>> =
+        rows.into_iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     if rows.is_empty() {
         return header.join(&" ".repeat(GAP));
     }
@@ -50,7 +52,7 @@ pub(super) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>
 }
 
 /// Rows of a short name and a value. Long values continue on the next lines.
-pub(super) fn name_value_table(rows: impl IntoIterator<Item = [String; 2]>) -> String {
+pub(crate) fn name_value_table(rows: impl IntoIterator<Item = [String; 2]>) -> String {
     wrapped(rows, GAP as u16)
 }
 

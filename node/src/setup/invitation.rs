@@ -72,7 +72,7 @@ impl SetupInvitation {
 pub(crate) async fn invite(
     client: Requests<'_>,
     config: &Config,
-    life_seconds: u64,
+    request: typed::TypedRequest<String>,
 ) -> Result<CommandOutput, CommandError> {
     let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
     let path = config.path.with_file_name(USER_PIN);
@@ -84,7 +84,7 @@ pub(crate) async fn invite(
         }
         Err(error) => return Err(CommandError::io(format_args!("reading {}", path.display()), &error)),
     };
-    let invitation = &client.request(typed::invite(life_seconds)).await?;
+    let invitation = &client.request(request).await?;
     if std::io::stdout().is_terminal() {
         eprintln!("warning: this line gives access to all keys, and the secrets in it do not expire");
     }

@@ -72,7 +72,7 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
     }
     if plan.token_pin.is_none() {
         if !matches!(plan.group, Group::Restored { .. }) {
-            command.args(["--create-token", "--so-pin-env", TOKEN_SO_PIN_VARIABLE]);
+            command.args(["--create-token", "--token-so-pin-env", TOKEN_SO_PIN_VARIABLE]);
         }
         command.env(TOKEN_SO_PIN_VARIABLE, installation.read(files::TOKEN_SO_PIN)?.as_str());
     }

@@ -157,7 +157,9 @@ impl Observer for Progress {
     fn report(&self, finding: Finding) {
         if !self.is_json {
             // The keys have to be removed anyway. Printing the result fails in the same way.
-            let _ = command::write_out(format!("{}\n", report::line(&finding)).as_bytes());
+            let _ = command::write_out(
+                format!("{}\n", keyraft_core::escape::lines(&report::line(&finding))).as_bytes(),
+            );
         } else if self.is_watching.get() {
             eprintln!("{}", report::line(&finding));
         }

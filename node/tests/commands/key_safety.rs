@@ -43,7 +43,7 @@ fn texts(member: &Member, line: &str) -> [String; 2] {
 }
 
 /// The exit code of a command on a pseudo-terminal, and whether it has asked.
-fn on_terminal(member: &Member, line: &str, typed: &str) -> (Option<i32>, bool) {
+pub(super) fn on_terminal(member: &Member, line: &str, typed: &str) -> (Option<i32>, bool) {
     fs::write(member.path("typed"), typed).expect("writes");
     let line = format!("'{}' --socket sock {line}", env!("CARGO_BIN_EXE_keyraft"));
     let mut script = Command::new("script");

@@ -74,7 +74,7 @@ fn check_tables(member: &Member) {
     member.run_ok("recovery-mode auto --retries 500", b"");
     let show = format!("key show {label}");
     let lists = ["member", "key", "client", "client quota", "operator", "host-config", "domain"];
-    let others = ["status", "coverage", "explain", "option show", "smk status", &show];
+    let others = ["status", "coverage", "explain", "option show", "smk show", &show];
     for line in lists.map(|list| format!("{list} list")).into_iter().chain(others.map(String::from)) {
         let text = wait_for_exit(member, &line, 0);
         // Sentences are left to the terminal, so that each is one line for grep.

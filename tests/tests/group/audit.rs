@@ -181,7 +181,7 @@ async fn logins_changes_and_uses_are_recorded(group: &Group) {
     let syslog = export(group, 1, &["--format", "syslog", "--after", &(sign.seq - 1).to_string()]).await;
     let line = syslog.lines().next().expect("a line");
     for part in
-        ["<110>1 20", "Z m2 keyraft - audit - CEF:0|", "|sign|sign|3|", " cs2=web\\\\ suser\\=root\u{fffd}x "]
+        ["<110>1 20", "Z m2 keyraft - audit - CEF:0|", "|sign|sign|3|", " cs2=web\\\\ suser\\=root\\\\nx "]
     {
         assert!(line.contains(part), "no '{part}' in {line}");
     }

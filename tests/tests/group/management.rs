@@ -70,7 +70,7 @@ async fn host_configuration_is_managed_with_commands() {
   cluster 2, paris: m1 ('a')
   plain servers: lb:1,2,3
   clients: shop
-warning: the servers without a cluster are unused until 'keyraft host-config remove-clusters'
+warning: the servers without a cluster are unused until 'keyraft host-config clear-clusters'
 "#;
     assert_eq!(group.run(1, &["host-config", "show", "web"]).await.stdout, expected);
 

@@ -64,7 +64,7 @@ async fn sealed_member_opens_only_with_its_device_and_recovers_from_its_loss() {
     let database = fs::read(token.join("token.sql")).expect("is there");
     let seal = async |so_pin| group.run(2, &[&SEAL_PIN[..], &["--so-pin-file", so_pin]].concat()).await;
     group.run(2, &["serve"]).await.assert_error(Exit::Config, "keyraft token seal-pin");
-    group.run(2, &SEAL_PIN).await.assert_error(Exit::Usage, "--so-pin-file");
+    group.run(2, &SEAL_PIN).await.assert_error(Exit::Usage, "--token-so-pin-file");
     seal("domain-secret").await.assert_error(Exit::Token, "refuses the security officer's PIN");
     member.set_token_faults("C_DecryptInit fail 0x70");
     seal("so-pin").await.assert_error(Exit::Token, "does not decrypt");

@@ -44,7 +44,9 @@ async fn offline_key_restores_every_key_without_a_token() {
     let first = group.members[0].id;
     check_usable(&group.members[0].socket, &web, first, &[first]).await;
     assert_eq!(encrypted(&group, &secret).await, before, "the restored key differs");
-    assert!(group.members[0].log().contains("this epoch was started by 'keyraft recover --recovery-key'"));
+    assert!(
+        group.members[0].log().contains("this epoch was started by 'keyraft force-restore --recovery-key'")
+    );
 
     // The others join again.
     fs::remove_dir_all(group.members[1].data()).expect("is cleared");

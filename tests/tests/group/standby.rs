@@ -78,7 +78,7 @@ async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
     let meanwhile = create_at(&group.members[0].socket, "meanwhile", KIND).await.expect("is created");
     group.start(1).await;
     let status = group.run(0, &["status"]).await.stdout;
-    assert!(status.contains("waits for 'keyraft member recover m2'"), "{status}");
+    assert!(status.contains("waits for 'keyraft member readmit m2'"), "{status}");
     group.json(1, &["recover"]).await;
     group.wait_in_sync().await;
 

@@ -45,7 +45,7 @@ async fn page_follows_the_group_through_failures() {
     browser.wait_for("#tolerance", &["cannot be created or deleted now", "0 If one more fails"]).await;
     browser.wait_for("#members [data-key=m2]", &["no answer"]).await;
     browser.wait_for("#keys", &[HOSTILE_LABEL, "No answer from m2, m3"]).await;
-    browser.wait_for("#events", &["KR1604 m1", "to=m2"]).await;
+    browser.wait_for("#events", &["KR1604 m1", "(to m2)"]).await;
     check_layout(&browser, "no-quorum");
 
     group.pause(0);

@@ -1,7 +1,7 @@
 //! docs/CONFIGURATION.md is generated from the code, and the other pages name only keys and options that exist.
 
 use super::source::{files, inline_code, production, quoted, root, split_fences, text};
-use keyraft_core::domain::{OPTIONS, OptionValue, Options};
+use keyraft_core::domain::{OPTIONS, Options};
 use std::collections::BTreeSet;
 
 const PAGE: &str = "docs/CONFIGURATION.md";
@@ -32,21 +32,12 @@ fn client_rows() -> String {
 }
 
 fn option_rows() -> String {
-    let mut fields = fields("engine/core/src/domain/options.rs", "Options");
-    assert_eq!(fields.len(), OPTIONS.len());
-    fields.sort();
-    let row = |(name, meaning): (String, String)| {
-        let option = OPTIONS.iter().find(|option| option.name == name).expect("has the name of its field");
-        let default = match (option.value)(&Options::default()) {
-            OptionValue::Word(word) => word.to_string(),
-            OptionValue::Flag(flag) => flag.to_string(),
-            OptionValue::Number(number) => number.to_string(),
-            OptionValue::Recovery(recovery) => format!("{},{}", recovery.retries, recovery.interval_seconds),
-            OptionValue::Interval(interval) => interval.to_string(),
-        };
-        format!("| `{name}` | {} | `{default}` | {meaning} |\n", option.values)
-    };
-    fields.into_iter().map(row).collect()
+    assert_eq!(serde_json::json!(Options::default()).as_object().expect("has fields").len(), OPTIONS.len());
+    let rows = OPTIONS.iter().map(|option| {
+        let default = (option.value)(&Options::default());
+        format!("| `{}` | {} | `{default}` | {} |\n", option.name, option.values, option.meaning)
+    });
+    rows.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 #[test]

@@ -37,8 +37,9 @@ pub(super) struct GroupTable {
     /// The slot's number. By default it is derived from the first member in the section, so set it if a program
     /// refers to the slot by number.
     pub slot: Option<u64>,
-    /// The deadline of a call with all its attempts: 100 to 600000 milliseconds. By default that of the host
-    /// configuration, or 20000.
+    /// The deadline of a call with all its attempts: 100 to 600000 milliseconds, or a duration like "5s". By default
+    /// that of the host configuration, or 20000.
+    #[serde(default, deserialize_with = "keyraft_core::duration::millis")]
     pub timeout_ms: Option<u64>,
     /// Which member gets a call. `"least-busy"` (the default): by response time and waiting calls.
     /// `"round-robin"`: each in turn. `"fewest-sessions"`: the one with the fewest open calls of this

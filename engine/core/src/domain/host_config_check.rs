@@ -78,7 +78,7 @@ pub enum HostConfigWarning {
     #[display("the cluster '{_0}' has no server, so it is never chosen")]
     EmptyCluster(Name),
     /// There are servers without a cluster beside servers in clusters.
-    #[display("the servers without a cluster are unused until 'keyraft host-config remove-clusters'")]
+    #[display("the servers without a cluster are unused until 'keyraft host-config clear-clusters'")]
     UnusedServers,
     /// There is no server at all.
     #[display("no server is named, so the whole group serves")]

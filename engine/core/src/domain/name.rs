@@ -1,6 +1,6 @@
 //! Names that operators give to applications, operators, host configurations and clusters.
 
-use crate::limits::APPLICATION_NAME_MAX_BYTES;
+use crate::limits::{APPLICATION_NAME_MAX_BYTES, PARTITION_NAME_MAX_BYTES};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -19,9 +19,11 @@ impl FromStr for Name {
     type Err = BadName;
 
     fn from_str(text: &str) -> Result<Self, BadName> {
-        let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-        if text.is_empty() || text.len() > APPLICATION_NAME_MAX_BYTES || !text.bytes().all(allowed) {
-            return Err(BadName);
+        if let Some(wrong) = text.chars().find(|c| !matches!(c, 'a'..='z' | '0'..='9' | '-')) {
+            return Err(BadName::Character(wrong));
+        }
+        if text.is_empty() || text.len() > APPLICATION_NAME_MAX_BYTES {
+            return Err(BadName::Length);
         }
         Ok(Self(text.into()))
     }
@@ -49,8 +51,16 @@ impl fmt::Debug for Name {
 
 /// The text is not a valid name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a name consists of 1 to {APPLICATION_NAME_MAX_BYTES} characters: a to z, 0 to 9 and '-'")]
-pub struct BadName;
+pub enum BadName {
+    /// It contains this character.
+    #[error("a name cannot contain {0:?}: use only the lowercase letters a to z, 0 to 9 and '-'")]
+    Character(char),
+    /// It is empty or too long.
+    #[error(
+        "a name has 1 to {APPLICATION_NAME_MAX_BYTES} characters, and a partition's at most {PARTITION_NAME_MAX_BYTES}"
+    )]
+    Length,
+}
 
 #[cfg(test)]
 mod tests {
@@ -61,8 +71,11 @@ mod tests {
         for valid in ["a", "web-1", &"x".repeat(64)] {
             assert_eq!(valid.parse::<Name>().map(String::from), Ok(valid.to_string()));
         }
-        for invalid in ["", "Web", "a b", "a/b", "a.b", "ä", "a\n", &"x".repeat(65)] {
-            assert_eq!(invalid.parse::<Name>(), Err(BadName), "{invalid}");
+        for wrong in ['W', ' ', '/', '.', 'ä', '\n'] {
+            assert_eq!(format!("a{wrong}").parse::<Name>(), Err(BadName::Character(wrong)));
+        }
+        for invalid in ["", &"x".repeat(65)] {
+            assert_eq!(invalid.parse::<Name>(), Err(BadName::Length), "{invalid}");
         }
     }
 }

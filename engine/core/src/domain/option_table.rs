@@ -9,8 +9,8 @@ use super::options::{
 use super::roles::AutoRecovery;
 use super::rotation::RotationInterval;
 
-/// The value of an option, as commands show it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The value of an option, as commands show and accept it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum OptionValue {
     /// One of several words.
     Word(&'static str),
@@ -19,6 +19,7 @@ pub enum OptionValue {
     /// A number.
     Number(u32),
     /// How members rejoin.
+    #[display("{},{}s", _0.retries, _0.interval_seconds)]
     Recovery(AutoRecovery),
     /// The time between rotations.
     Interval(RotationInterval),
@@ -28,6 +29,8 @@ pub enum OptionValue {
 pub struct OptionInfo {
     /// Its name.
     pub name: &'static str,
+    /// What it does, for the help and for docs/CONFIGURATION.md.
+    pub meaning: &'static str,
     /// The values that it accepts, for error messages.
     pub values: &'static str,
     /// Reads a value. None if it is not one of `values`.
@@ -40,6 +43,8 @@ pub struct OptionInfo {
 pub const OPTIONS: &[OptionInfo] = &[
     OptionInfo {
         name: "partial_keys",
+        meaning: "Whether a key is created although the token of an in-sync member does not support its \
+                  type. With `allow`, only the other members hold and use it.",
         values: "refuse or allow",
         parse: |text| match text {
             "refuse" => Some(GroupOption::PartialKeys(PartialKeys::Refuse)),
@@ -55,12 +60,17 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "allow_inmemory_import",
+        meaning: "Lets members import keys by value if a token cannot unwrap their type. Such keys pass \
+                  through the members' memory in clear, and the SMK does not protect their stored record. \
+                  They stay when this is turned off.",
         values: "true or false",
         parse: |text| text.parse().ok().map(GroupOption::AllowInmemoryImport),
         value: |options| OptionValue::Flag(options.allow_inmemory_import),
     },
     OptionInfo {
         name: "isolated_service",
+        meaning: "What a member without a quorum does. With `serve` it keeps using its keys. With `fence` it \
+                  stops when its lease ends, so that no key is used after its deletion was acknowledged.",
         values: "serve or fence",
         parse: |text| match text {
             "serve" => Some(GroupOption::IsolatedService(IsolatedService::Serve)),
@@ -76,32 +86,43 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "allow_init_token",
+        meaning: "Lets the security officer call C_InitToken, which deletes every key of the group.",
         values: "true or false",
         parse: |text| text.parse().ok().map(GroupOption::AllowInitToken),
         value: |options| OptionValue::Flag(options.allow_init_token),
     },
     OptionInfo {
         name: "auto_recovery",
-        values: "the number of attempts (0 for none, -1 for no limit), and the seconds between two: 5,60",
+        meaning: "How often a member that has returned tries to get back in sync. After the last attempt it \
+                  waits for `keyraft member readmit`.",
+        values: "the number of attempts (0 for none, -1 for no limit), and the time between two: 5,60s",
         parse: |text| AutoRecovery::parse(text).map(GroupOption::AutoRecovery),
         value: |options| OptionValue::Recovery(options.auto_recovery),
     },
     OptionInfo {
         name: "primary_override",
+        meaning: "Compares priority before uptime when the primary is selected, so a preferred member \
+                  becomes primary again when it returns.",
         values: "true or false",
         parse: |text| text.parse().ok().map(GroupOption::PrimaryOverride),
         value: |options| OptionValue::Flag(options.primary_override),
     },
     OptionInfo {
         name: "uptime_margin_s",
-        values: "a number of seconds from 0 to 86400",
+        meaning: "When the primary is selected, uptimes that differ by at most this many seconds count as \
+                  equal.",
+        values: "a duration from 0s to 86400s",
         parse: |text| {
-            text.parse().ok().map(GroupOption::UptimeMargin).filter(|option| option.check().is_ok())
+            crate::duration::parse_seconds(text)
+                .map(GroupOption::UptimeMargin)
+                .filter(|option| option.check().is_ok())
         },
         value: |options| OptionValue::Number(options.uptime_margin_s),
     },
     OptionInfo {
         name: "direct_changes",
+        meaning: "What `keyraft synchronize` does with objects that were created or deleted in one member's \
+                  own slot: it undoes these changes, or applies them to the group.",
         values: "undo or adopt",
         parse: |text| match text {
             "undo" => Some(GroupOption::DirectChanges(DirectChanges::Undo)),
@@ -117,6 +138,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "weak_keys",
+        meaning: "Whether RSA keys of 1,024 bits can be generated, imported and unwrapped. Existing ones can \
+                  always be used.",
         values: "refuse or allow",
         parse: |text| match text {
             "refuse" => Some(GroupOption::WeakKeys(WeakKeys::Refuse)),
@@ -132,6 +155,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "fips_mixed",
+        meaning: "What happens to a new key that a member in FIPS mode may not hold: it is created on the \
+                  other members with a warning, or refused.",
         values: "exclude or refuse",
         parse: |text| match text {
             "exclude" => Some(GroupOption::FipsMixed(FipsMixed::Exclude)),
@@ -147,6 +172,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "login_for_changes",
+        meaning: "Whether creating, changing and destroying public token objects needs a login. For private \
+                  ones it always does.",
         values: "required or optional",
         parse: |text| match text {
             "required" => Some(GroupOption::LoginForChanges(LoginForChanges::Required)),
@@ -162,12 +189,15 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "audit_uses",
+        meaning: "The audit log also records every use of a key.",
         values: "true or false",
         parse: |text| text.parse().ok().map(GroupOption::AuditUses),
         value: |options| OptionValue::Flag(options.audit_uses),
     },
     OptionInfo {
         name: "audit_full",
+        meaning: "What a member does while it cannot write its audit log: it serves and reports the problem, \
+                  or refuses the requests that it would have to record.",
         values: "continue or stop",
         parse: |text| {
             let all = [AuditFull::Continue, AuditFull::Stop];
@@ -177,12 +207,16 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "audit_keep_mib",
+        meaning: "How much of its audit log each member keeps. Older files are deleted.",
         values: "a number of MiB, or 0 to keep everything",
         parse: |text| text.parse().ok().map(AuditKeep).map(GroupOption::AuditKeepMib),
         value: |options| OptionValue::Number(options.audit_keep_mib.0),
     },
     OptionInfo {
         name: "service_mode",
+        meaning: "Which members use keys: all active ones (`balanced`), or only the primary \
+                  (`active-passive`). With `distributed`, the member that is asked also spreads the calls of \
+                  applications that know only one address.",
         values: "balanced, active-passive or distributed",
         parse: |text| {
             let all = [ServiceMode::Balanced, ServiceMode::ActivePassive, ServiceMode::Distributed];
@@ -192,6 +226,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "distribution",
+        meaning: "How the service mode `distributed` selects a member: one for each process, the one with \
+                  the fewest calls in progress, or each in turn.",
         values: "source, fewest-connections or round-robin",
         parse: |text| {
             let all = [Distribution::Source, Distribution::FewestConnections, Distribution::RoundRobin];
@@ -201,6 +237,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "session_pickup",
+        meaning: "With distribution by source, members tell each other which process they send where, so \
+                  that it keeps its member when an address or the leadership moves.",
         values: "true or false",
         parse: |text| match text {
             "true" | "on" => Some(GroupOption::SessionPickup(true)),
@@ -211,7 +249,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "smk_rotation",
-        values: "off, or a number of days, hours or seconds: 90d, 12h, 30s",
+        meaning: "The time between automatic rotations of the SMK.",
+        values: "off, or a duration such as 90d",
         parse: |text| RotationInterval::parse(text).map(GroupOption::SmkRotation),
         value: |options| OptionValue::Interval(options.smk_rotation),
     },
@@ -254,6 +293,8 @@ mod tests {
             assert_ne!((info.value)(&options), before, "{}", info.name);
             assert_eq!((info.parse)("x"), None, "{}", info.name);
         }
-        assert!(OPTIONS.iter().any(|info| info.values.ends_with(&format!("to {UPTIME_MARGIN_MAX_SECONDS}"))));
+        assert!(
+            OPTIONS.iter().any(|info| info.values.ends_with(&format!("to {UPTIME_MARGIN_MAX_SECONDS}s")))
+        );
     }
 }

@@ -114,56 +114,27 @@ impl Distribution {
     }
 }
 
-/// The options of a group. The comments of the fields are their text in docs/CONFIGURATION.md.
+/// The options of a group. [`OPTIONS`](super::OPTIONS) has their meanings.
+#[expect(missing_docs, reason = "the table of the options explains each field")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// Whether a key is created although the token of an in-sync member does not support its type. With `allow`,
-    /// only the other members hold and use it.
     pub partial_keys: PartialKeys,
-    /// Lets members import keys by value if a token cannot unwrap their type. Such keys pass through the members'
-    /// memory in clear, and the SMK does not protect their stored record. They stay when this is turned off.
     pub allow_inmemory_import: bool,
-    /// What a member without a quorum does. With `serve` it keeps using its keys. With `fence` it stops when its
-    /// lease ends, so that no key is used after its deletion was acknowledged.
     pub isolated_service: IsolatedService,
-    /// Lets the security officer call C_InitToken, which deletes every key of the group.
     pub allow_init_token: bool,
-    /// How often a member that has returned tries to get back in sync. After the last attempt it waits for
-    /// `keyraft member recover`.
     pub auto_recovery: AutoRecovery,
-    /// Compares priority before uptime when the primary is selected, so a preferred member becomes primary again
-    /// when it returns.
     pub primary_override: bool,
-    /// When the primary is selected, uptimes that differ by at most this many seconds count as equal.
     pub uptime_margin_s: u32,
-    /// What `keyraft synchronize` does with objects that were created or deleted in one member's own slot: it
-    /// undoes these changes, or applies them to the group.
     pub direct_changes: DirectChanges,
-    /// Whether RSA keys of 1,024 bits can be generated, imported and unwrapped. Existing ones can always be used.
     pub weak_keys: WeakKeys,
-    /// The audit log also records every use of a key.
     pub audit_uses: bool,
-    /// What a member does while it cannot write its audit log: it serves and reports the problem, or refuses the
-    /// requests that it would have to record.
     pub audit_full: AuditFull,
-    /// How much of its audit log each member keeps. Older files are deleted.
     pub audit_keep_mib: AuditKeep,
-    /// Which members use keys: all active ones (`balanced`), or only the primary (`active-passive`). With
-    /// `distributed`, the member that is asked also spreads the calls of applications that know only one address.
     pub service_mode: ServiceMode,
-    /// How the service mode `distributed` selects a member: one for each process, the one with the fewest calls
-    /// in progress, or each in turn.
     pub distribution: Distribution,
-    /// With distribution by source, members tell each other which process they send where, so that it keeps its
-    /// member when an address or the leadership moves.
     pub session_pickup: bool,
-    /// The time between automatic rotations of the SMK.
     pub smk_rotation: RotationInterval,
-    /// What happens to a new key that a member in FIPS mode may not hold: it is created on the other members with
-    /// a warning, or refused.
     pub fips_mixed: FipsMixed,
-    /// Whether creating, changing and destroying public token objects needs a login. For private ones it always
-    /// does.
     pub login_for_changes: LoginForChanges,
 }
 

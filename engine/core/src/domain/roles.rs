@@ -47,7 +47,7 @@ impl AutoRecovery {
             text.split_once(',').map_or((text, None), |(retries, seconds)| (retries, Some(seconds)));
         let mut recovery = Self { retries: retries.trim().parse().ok()?, ..Self::default() };
         if let Some(seconds) = seconds {
-            recovery.interval_seconds = seconds.trim().parse().ok()?;
+            recovery.interval_seconds = crate::duration::parse_seconds(seconds.trim())?;
         }
         recovery.is_valid().then_some(recovery)
     }

@@ -48,8 +48,11 @@ impl RotationInterval {
         if text == "off" {
             return Some(Self(0));
         }
-        let seconds = |(unit, seconds)| text.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(seconds);
-        UNITS.into_iter().find_map(seconds).filter(|seconds| *seconds > 0).map(Self)
+        // A bare 90 is more likely meant as days than as seconds.
+        text.parse::<u64>().err()?;
+        crate::duration::parse_seconds::<u32>(text.trim_start_matches('+'))
+            .filter(|seconds| *seconds > 0)
+            .map(Self)
     }
 
     /// The interval in milliseconds. None without a schedule.
@@ -77,7 +80,7 @@ mod tests {
             assert_eq!(RotationInterval::parse(text), Some(RotationInterval(seconds)));
             assert_eq!(RotationInterval(seconds).to_string(), text);
         }
-        for text in ["", "90", "0d", "-1d", "3m", "d", "99999d"] {
+        for text in ["", "90", "0d", "-1d", "3ms", "d", "99999d"] {
             assert_eq!(RotationInterval::parse(text), None, "{text}");
         }
     }

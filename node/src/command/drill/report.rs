@@ -120,7 +120,7 @@ impl DrillReport {
             return Some(CommandError::new(
                 Exit::CheckFailed,
                 "the drill sent no requests",
-                "increase --seconds",
+                "increase --duration",
             ));
         }
         None

@@ -229,14 +229,14 @@ function applications(state) {
 }
 
 function events(state) {
-  const item = ({ at, code, level, members, message, fields }) =>
+  const item = ({ at, code, level, members, message, times }) =>
     element(
       "li",
-      { "data-key": `${at} ${code} ${members[0]}` },
+      { "data-key": `${code} ${message}` },
       h("span.muted", age(at, state.now)),
       eventLink(code, code),
       h("span.muted", members.join(", ")),
-      h("div", level !== "info" && [badge(level === "error" ? "bad" : "warning", level), " "], h("bdi", message), detail(fields)),
+      h("div", level !== "info" && [badge(level === "error" ? "bad" : "warning", level), " "], h("bdi", message), times > 1 && detail(`${times} times`)),
     );
   const list = (rows) => h("ol.events", rows.map(item));
   const older = state.events.slice(EVENTS_SHOWN);

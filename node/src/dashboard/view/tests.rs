@@ -62,7 +62,7 @@ fn each_problem_has_a_step() {
     group.reports[1].report = None;
     group.reports[2].report = Some(sample_report(TokenHealth::Failed("gone".into()), &[]));
     (group.status.members[3].in_sync, group.status.members[3].awaits_operator) = (false, true);
-    assert_eq!(commands(&group), ["systemctl start keyraft", "keyraft check", "keyraft member recover m4"]);
+    assert_eq!(commands(&group), ["systemctl start keyraft", "keyraft check", "keyraft member readmit m4"]);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn relayed_load_counts_for_the_member_that_executes_it() {
 }
 
 #[test]
-fn an_event_that_several_members_log_is_shown_once() {
+fn repeated_event_is_shown_once() {
     let event = |at, code: &str| LoggedEvent {
         at: UnixMillis(at),
         code: code.into(),
@@ -94,9 +94,21 @@ fn an_event_that_several_members_log_is_shown_once() {
         activity(2, vec![event(200, "KR1002")]),
     ]);
     let events = events(&snapshot);
-    let rows: Value =
-        events.as_array().expect("a list").iter().map(|row| json!([row["code"], row["members"]])).collect();
-    assert_eq!(rows, json!([["KR1002", ["m1"]], ["KR1103", ["m1"]], ["KR1002", ["m1", "m2"]]]));
+    let rows: Value = events
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|row| json!([row["code"], row["members"], row["times"], row["at"]]))
+        .collect();
+    assert_eq!(rows, json!([["KR1002", ["m1", "m2"], 2, 5_000], ["KR1103", ["m1"], 1, 150]]));
+}
+
+#[test]
+fn every_text_is_escaped() {
+    assert_eq!(
+        escaped(json!({"rows": [{"label": "a\u{202e}"}, 1]})),
+        json!({"rows": [{"label": "a\\u202e"}, 1]})
+    );
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn status_of_a_healthy_group_and_a_failed_token() {
     assert_eq!(
         view.json["findings"],
         json!([
-            "the token of m1 ('a') failed: gone\u{fffd}",
+            "the token of m1 ('a') failed: gone\\u0007",
             "m2 ('b') does not answer at b:1: check its process and the network"
         ])
     );
@@ -247,7 +247,7 @@ fn removed_members_and_frequent_leader_changes_are_shown() {
         group.leader_changes = 30;
     };
     let notes = "OK, no redundancy: 2 of 2 members in sync; if one fails, keys cannot be changed\n  - the primary changed 30 \
-                 times in 5 min: look for an overloaded machine, disk or network\n  - m3 ('c\u{fffd}') \
+                 times in 5 min: look for an overloaded machine, disk or network\n  - m3 ('c\\u0007') \
                  was removed from the group at 2024-02-29T23:59:59.000Z\n\n";
     let two = view(2, &[], change);
     assert!(two.text.starts_with(notes), "{}", two.text);
@@ -286,15 +286,8 @@ fn members_with_an_older_version_are_named() {
 fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
     use DependencyKind::{Creation, Keys, Mechanisms, Unused};
     for (kind, members, lost, end, spare, note) in [
-        (
-            Unused,
-            &[1][..],
-            0,
-            "the primary is m2 ('n2')",
-            (1, 2),
-            "not needed by any existing key: x\u{fffd}",
-        ),
-        (Keys, &[], 0, "2 keys cannot be used now", (1, 0), "no member can use 2 keys: x\u{fffd} and 1 more"),
+        (Unused, &[1][..], 0, "the primary is m2 ('n2')", (1, 2), "not needed by any existing key: x\\u001b"),
+        (Keys, &[], 0, "2 keys cannot be used now", (1, 0), "no member can use 2 keys: x\\u001b and 1 more"),
         (Keys, &[1, 3], 0, "the primary is m2 ('n2')", (1, 1), "only m1, m3 can use 2 keys (1 may fail)"),
         (Mechanisms, &[1], 0, "if m1 fails, 2 mechanisms cannot be used", (1, 0), "(none may fail)"),
         (

@@ -1,0 +1,26 @@
+//! Escapes the characters with which a label could manipulate a terminal, forge a line, or reverse the text around it.
+//! The escapes are those of JSON, so serialized JSON keeps its value. Escaping twice changes nothing.
+
+/// True for control characters (C0, DEL, C1), bidirectional controls, and Unicode's line separators.
+pub fn is_needed(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes a text that has to stay on one line.
+pub fn line(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\n' => escaped.push_str("\\n"),
+            _ if is_needed(c) => escaped.push_str(&format!("\\u{:04x}", u32::from(c))),
+            _ => escaped.push(c),
+        }
+    }
+    escaped
+}
+
+/// Escapes a complete output, which keeps its line breaks.
+pub fn lines(text: &str) -> String {
+    text.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}

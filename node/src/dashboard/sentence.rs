@@ -1,0 +1,119 @@
+//! Turns a log line into a sentence for the page. It needs only the line's text, so it also works for members of other
+//! releases. Pure.
+
+use super::explanation::summary;
+use keyraft_core::domain::MemberId;
+use keyraft_core::events::Event;
+use keyraft_protocol::LoggedEvent;
+use std::net::SocketAddr;
+
+/// Their messages are for developers, so the page has the words of docs/EVENTS.md.
+const REWORDED: &[Event] = &[
+    Event::CaughtUp,
+    Event::ConnectFailed,
+    Event::HandlerPanicked,
+    Event::JoinedInSync,
+    Event::JoiningInSync,
+    Event::LeftInSync,
+    Event::LogMemberAdded,
+    Event::LogMemberRemoved,
+    Event::LogWriterFailed,
+    Event::MemberReady,
+    Event::MemberStopping,
+    Event::MetricsServed,
+    Event::UnfinishedTokenNotRemoved,
+];
+/// Their causes are dumps of the program's data.
+const WITHOUT_CAUSE: &[Event] = &[Event::BackgroundTaskFailed, Event::RaftStopFailed];
+/// The fields that say why.
+const CAUSES: &[&str] = &["error", "failure", "reason", "why"];
+/// The fields that an operator understands. All others are only in the log.
+const DETAILS: &[&str] = &[
+    "address",
+    "algorithm",
+    "client",
+    "count",
+    "dir",
+    "domains",
+    "epoch",
+    "file",
+    "from",
+    "generation",
+    "holder",
+    "import_failures",
+    "label",
+    "level",
+    "mechanism",
+    "member",
+    "name",
+    "object",
+    "objects",
+    "operator",
+    "partition",
+    "role",
+    "to",
+];
+
+/// What the member `author` has logged, as a sentence without internal names.
+pub fn sentence(author: MemberId, event: &LoggedEvent) -> String {
+    let is_in = |events: &[Event]| events.iter().any(|listed| listed.code() == event.code);
+    let mut text = summary(&event.code).filter(|_| is_in(REWORDED)).unwrap_or_else(|| event.message.clone());
+    let (mut details, mut cause) = (Vec::new(), None);
+    for (name, value) in fields(&event.fields) {
+        let value = match name {
+            // A change of the in-sync set, such as `LeaveInSync m2 (unreachable)`.
+            "command" => {
+                text = text.replacen("A member", value.split(' ').nth(1).unwrap_or("A member"), 1);
+                cause = value.split_once('(').and_then(|(_, why)| why.strip_suffix(')')).map(String::from);
+                continue;
+            }
+            _ if CAUSES.contains(&name) && !is_in(WITHOUT_CAUSE) => {
+                cause = Some(value);
+                continue;
+            }
+            "member" | "objects" | "domains" => without_type_names(&value),
+            // A caller's port differs each time, which would hide that the event repeats.
+            "from" if !is_in(&[Event::MemberMoved]) => {
+                value.parse::<SocketAddr>().map_or(value, |from| from.ip().to_string())
+            }
+            _ => value,
+        };
+        let is_known = name == "member" && (value == author.to_string() || text.contains(&value));
+        if DETAILS.contains(&name) && !is_known && !value.is_empty() {
+            details.push(format!(
+                "{} {value}",
+                if name == "dir" { "in".into() } else { name.replace('_', " ") }
+            ));
+        }
+    }
+    // Ids and the names of settings keep their spelling.
+    if text.split([' ', ':']).next().is_some_and(|word| word.bytes().all(|byte| byte.is_ascii_lowercase()))
+        && let Some(first) = text.get_mut(..1)
+    {
+        first.make_ascii_uppercase();
+    }
+    let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+    let cause = cause.map(|why| format!(" Reason: {}.", why.trim_end_matches('.'))).unwrap_or_default();
+    format!("{}{details}.{cause}", text.trim_end_matches('.'))
+}
+
+/// Splits `name=value` pairs whose values may contain spaces.
+fn fields(text: &str) -> Vec<(&str, String)> {
+    let is_name =
+        |name: &str| !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_'));
+    let mut fields: Vec<(&str, String)> = Vec::new();
+    for word in text.split(' ') {
+        if let Some((name, value)) = word.split_once('=').filter(|(name, _)| is_name(name)) {
+            fields.push((name, value.into()));
+        } else if let Some((_, value)) = fields.last_mut() {
+            value.extend([" ", word]);
+        }
+    }
+    fields
+}
+
+/// `m2` for `Some(m2)`, and `7, 8` for `[ObjectId(7), ObjectId(8)]`.
+fn without_type_names(value: &str) -> String {
+    let items = value.split(", ").filter(|item| *item != "None").filter_map(|item| item.rsplit('(').next());
+    items.map(|item| item.trim_matches(['[', ']', '{', '}', ')', '"'])).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,102 @@
+//! All commands follow the rules of docs/COMMAND_LINE.md.
+
+use super::source::{inline_code, text};
+use clap::{Command, Parser};
+use keyraft_node::cli::Cli;
+
+/// Actions that only one noun has. A synonym of a documented verb does not belong here.
+const OWN_VERBS: &str = "activate adopt authority check config copy csr decapsulate decrypt encapsulate encrypt \
+    example export forget grant import move protect purge push quota readmit refresh release revoke rotate seal sign \
+    standby unprotect verify";
+
+fn visible(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|below| !below.is_hide_set())
+}
+
+fn all_commands() -> Vec<(String, Command)> {
+    let (mut all, mut open) = (Vec::new(), vec![("keyraft".to_string(), Cli::with_help())]);
+    while let Some((path, command)) = open.pop() {
+        open.extend(visible(&command).map(|below| (format!("{path} {}", below.get_name()), below.clone())));
+        all.push((path, command));
+    }
+    assert!(all.len() > 100);
+    all
+}
+
+#[test]
+fn every_help_has_a_valid_example_and_lists_each_subcommand_once() {
+    for (path, mut command) in all_commands() {
+        let names: Vec<String> =
+            visible(&command).map(|below| format!("\n  {} ", below.get_name())).collect();
+        for help in [command.render_help(), command.render_long_help()].map(|help| help.to_string()) {
+            let (lists, examples) = help.split_once("Examples:\n").expect(&path);
+            assert!(examples.starts_with(&format!("  {path}")), "{help}");
+            names.iter().for_each(|name| assert_eq!(lists.matches(name).count(), 1, "{name}: {help}"));
+        }
+    }
+    for line in text("node/src/cli/examples.txt").lines() {
+        Cli::try_parse_from(format!("keyraft {line}").split(' '))
+            .unwrap_or_else(|error| panic!("{line}: {error}"));
+    }
+}
+
+#[test]
+fn one_action_has_one_verb() {
+    let page = text("docs/COMMAND_LINE.md");
+    let rows = page.lines().skip_while(|line| !line.starts_with("| verb |"));
+    let mut known: Vec<String> = rows.map_while(|row| row.split('|').nth(1)).flat_map(inline_code).collect();
+    known.extend(OWN_VERBS.split(' ').map(String::from));
+    let all = all_commands();
+    for (path, command) in all.iter().filter(|(path, _)| path != "keyraft") {
+        let has = |name| visible(command).any(|below| below.get_name() == name);
+        let families = [["create", "delete"], ["add", "remove"]];
+        assert!(!families.into_iter().all(|verbs| verbs.into_iter().any(has)), "{path} mixes both pairs");
+        for name in visible(command).map(Command::get_name) {
+            assert!(known.iter().any(|verb| name.split('-').next() == Some(verb)), "{path} {name}");
+            assert!(
+                !visible(command).any(|other| other.get_name().strip_suffix('s') == Some(name)),
+                "{name}"
+            );
+        }
+    }
+    assert_eq!(all.iter().filter(|(path, _)| path.contains("recover")).count(), 1);
+}
+
+#[test]
+fn every_duration_is_written_in_the_same_way() {
+    let mut count = 0;
+    for (path, command) in all_commands() {
+        for arg in command.get_arguments() {
+            let is_named = |name: &str| arg.get_value_names().is_some_and(|names| names == [name]);
+            assert!(!is_named("SECONDS") && !is_named("TIME"), "{path}: {}", arg.get_id());
+            if is_named("DURATION") {
+                count += 1;
+                let alone =
+                    Command::new("x").arg(clap::Arg::new("x").value_parser(arg.get_value_parser().clone()));
+                let accepts = |value| alone.clone().try_get_matches_from(["x", value]).is_ok();
+                assert!(["90s", "5m", "1m30s", "3000ms"].into_iter().all(accepts), "{path}");
+                assert!(!["", "soon", "5x", "99999999999999999999d"].into_iter().any(accepts), "{path}");
+            }
+        }
+    }
+    assert!(count > 10, "{count}");
+}
+
+#[test]
+fn earlier_spellings_mean_the_same() {
+    let parse =
+        |line| format!("{:?}", Cli::try_parse_from(format!("keyraft {line}").split(' ')).expect(line));
+    for (earlier, present) in [
+        ("smk status --deadline 120", "smk show --timeout 2m"),
+        ("member recover m2", "member readmit m2"),
+        ("invite --life 5400", "invite --life 1h30m"),
+        ("drill --seconds 60", "drill --duration 1m"),
+        ("recover --so-pin-file f", "recover --token-so-pin-file f"),
+        (
+            "host-config set a --deadline 7s --command-deadline 5",
+            "host-config set a --call-deadline 7 --timeout 5s",
+        ),
+    ] {
+        assert_eq!(parse(earlier), parse(present));
+    }
+}
