@@ -76,7 +76,16 @@ fn with_files(group: &Group, steps: &[fn(&Shell<'_>)]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_of_each_form_are_imported_and_sign() {
-    with_files(&Group::form(&[TokenKind::Embedded]).await, &[forms, other_makers, further_types]);
+    with_files(&Group::form(&[TokenKind::Embedded]).await, &[forms, other_makers]);
+}
+
+/// The primary's token lacks some of the curves, so it delegates these imports.
+#[tokio::test(flavor = "multi_thread")]
+async fn further_key_types_are_imported_and_sign() {
+    let group = Group::form(&[TokenKind::Embedded, TokenKind::SoftHsm]).await;
+    group.json(0, &["option", "set", "partial_keys", "allow"]).await;
+    group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
+    with_files(&group, &[further_types]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -219,9 +228,15 @@ fn chains(s: &Shell<'_>) {
         nss.matches("u,u,u").count() == 2 && nss.contains(":Root") && nss.contains(":ca.example"),
         "{nss}"
     );
-    let gnutls =
-        s.run(r#"p11tool --provider "$MODULE" --login --set-pin $PIN --list-certs "pkcs11:token=$TOKEN""#);
-    assert_eq!(gnutls.matches("type=cert").count(), 2, "only these have a key: {gnutls}");
+    let gnutls = s.run(
+        r#"p11tool --provider "$MODULE" --login --set-pin $PIN --list-all "pkcs11:token=$TOKEN;id=%0a""#,
+    );
+    assert!(
+        ["private", "public", "cert"]
+            .iter()
+            .all(|class| gnutls.contains(&format!("object=mail;type={class}"))),
+        "{gnutls}"
+    );
     let ssh = s.run_at(0, r#"ssh-keygen -D "$MODULE""#);
     assert!(
         ssh.stdout.contains(s.run("ssh-keygen -y -f rsa.key").trim()) && ssh.stderr.is_empty(),
