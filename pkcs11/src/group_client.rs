@@ -33,6 +33,11 @@ impl BlockingGroupClient {
         Ok(run_blocking(self.0.call_once(request(call), class))?.try_into()?)
     }
 
+    /// The setting of client.toml.
+    pub fn replay_bytes_max(&self) -> usize {
+        self.0.replay_bytes_max()
+    }
+
     /// Closes the idle connections that a forked child has inherited.
     pub fn close_idle_in_child(&self) {
         self.0.io().close_idle_in_child();

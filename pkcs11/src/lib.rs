@@ -1,4 +1,4 @@
-//! A PKCS#11 module in which each partition of a group of keyraft members is a single slot. Partial data, buffer
+//! A PKCS#11 module in which each partition of a group of keyraft members is a single slot. Buffer
 //! lengths and similar details are never sent to a member.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
@@ -11,6 +11,7 @@ mod group_client; // sends calls to the members of a group
 mod hash; // hashes, which need no member
 mod mechanism; // the mechanisms of the slot
 mod member_slot; // a slot for a single member
+mod member_stream; // long MACs and AES-GCM
 mod multipart_message; // messages in several parts
 mod object; // session objects
 mod operation; // operations with a key

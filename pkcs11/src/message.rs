@@ -9,12 +9,10 @@ use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
 use crate::session::Session;
 use cryptoki_sys::{
-    CK_FLAGS, CKF_END_OF_MESSAGE, CKM_AES_GCM, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR,
-    CKR_ENCRYPTED_DATA_LEN_RANGE, CKR_FUNCTION_NOT_SUPPORTED, CKR_GENERAL_ERROR, CKR_MECHANISM_INVALID,
-    CKR_MECHANISM_PARAM_INVALID,
+    CK_FLAGS, CKF_END_OF_MESSAGE, CKM_AES_GCM, CKR_DEVICE_ERROR, CKR_ENCRYPTED_DATA_LEN_RANGE,
+    CKR_FUNCTION_NOT_SUPPORTED, CKR_GENERAL_ERROR, CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID,
 };
-use keyraft_client::domain::Mechanism;
-use keyraft_client::limits;
+use keyraft_client::domain::{Mechanism, SupportedMechanism};
 use zeroize::Zeroizing;
 
 /// An encrypted message.
@@ -104,15 +102,17 @@ pub(crate) fn begin_multipart(
     gcm: Option<(GcmParameters, Vec<u8>)>,
 ) -> Result<()> {
     session.message_operation(kind)?;
+    if let Some((gcm, aad)) = &gcm {
+        let mechanism = Mechanism { number: CKM_AES_GCM, parameters: gcm.parameters(aad) };
+        SupportedMechanism::check(&mechanism, kind.flag()).map_err(|error| Rv(error.code()))?;
+    }
     session.put_multipart(MultipartMessage { kind, gcm, data: Zeroizing::default() })
 }
 
 /// Adds a part that is not the last one.
 fn add_part(session: &Session, kind: OperationKind, part: &[u8]) -> Result<()> {
     let mut message = session.take_multipart(kind)?;
-    if message.data.len() + part.len() > limits::OPERATION_DATA_MAX_BYTES {
-        return Err(Rv(CKR_DATA_LEN_RANGE));
-    }
+    session.message_operation(kind)?.check_collectable(message.data.len() + part.len())?;
     message.data.extend_from_slice(part);
     session.put_multipart(message)
 }
@@ -145,9 +145,7 @@ pub(crate) fn next(
     work: impl FnOnce(&GcmParameters, &[u8], &[u8]) -> Result<Zeroizing<Vec<u8>>>,
 ) -> Result<Output> {
     if flags & CKF_END_OF_MESSAGE == 0 {
-        if buffer != OutputBuffer::LengthQuery {
-            add_part(session, kind, part)?;
-        }
+        add_part(session, kind, if buffer == OutputBuffer::LengthQuery { &[] } else { part })?;
         return Ok(buffer.length_answer(0).unwrap_or(Output::Bytes(Zeroizing::default())));
     }
     finish_multipart(session, kind, part, |message, whole| {

@@ -131,16 +131,13 @@ impl Module {
     /// C_CloseAllSessions.
     pub fn close_all(&self, slot: u64) -> Result<()> {
         let slot = self.slot(slot)?;
-        let mut closed = Vec::new();
-        self.sessions.write().retain(|handle, session| {
-            let is_affected = session.slot.id == slot.id;
-            if is_affected {
-                session.close();
-                closed.push(*handle);
-            }
-            !is_affected
-        });
-        closed.into_iter().for_each(|handle| slot.session_objects.remove_of_session(handle));
+        // They are dropped without the lock, because that may call a member.
+        let closed: Vec<_> =
+            self.sessions.write().extract_if(|_, session| session.slot.id == slot.id).collect();
+        for (handle, session) in closed {
+            session.close();
+            slot.session_objects.remove_of_session(handle);
+        }
         slot.clear_login();
         Ok(())
     }
@@ -497,7 +494,7 @@ pub(crate) fn verify(
 
 /// C_SignUpdate, C_VerifyUpdate and C_VerifySignatureUpdate.
 pub(crate) fn update(session: &Session, kind: OperationKind, part: &[u8]) -> Result<()> {
-    run_step(session, kind, Result::is_ok, |operation| operation.update(&session.slot, part).map(|_| ()))
+    run_step(session, kind, Result::is_ok, |operation| operation.update(&session.slot, part, 0).map(|_| ()))
 }
 
 /// C_EncryptUpdate and C_DecryptUpdate.
@@ -507,13 +504,7 @@ pub(crate) fn update_cipher(
     part: &[u8],
     buffer: OutputBuffer,
 ) -> Result<Output> {
-    run_step(session, kind, Result::is_ok, |operation| {
-        let length = operation.update_length(part.len());
-        match buffer.length_answer(length) {
-            Some(length) => Ok(length),
-            None => operation.update(&session.slot, part).map(Output::Bytes),
-        }
-    })
+    run_step(session, kind, Result::is_ok, |operation| operation.update_cipher(&session.slot, part, buffer))
 }
 
 /// C_DigestEncryptUpdate and the similar functions. `work` adds the plaintext to the second operation, unless

@@ -30,8 +30,7 @@ impl GcmParameters {
     }
 }
 
-/// A message that consists of several parts. They are collected, because a message needs a single call to a
-/// member.
+/// A message that consists of several parts. They are collected until the last one.
 pub(crate) struct MultipartMessage {
     /// The operation.
     pub kind: OperationKind,

@@ -1,14 +1,16 @@
 //! Operations with a key. Their data is collected here and sent to a member as a whole, so that any member
-//! can execute the operation, and the loss of a member is not noticed. The result is kept until the caller's
-//! buffer is large enough.
+//! can execute the operation, and the loss of a member is not noticed. Only long MACs and AES-GCM are
+//! streamed. The result is kept until the caller's buffer is large enough.
 
 mod kind; // the kinds of operations
+mod multipart; // the Update and Final functions
 
 pub(crate) use kind::OperationKind;
 
-use crate::cipher_stream::{CipherStream, Direction, StreamPiece};
+use crate::cipher_stream::{CipherStream, Direction};
 use crate::hash::{HashAndSign, Hasher, split_mechanism};
 use crate::mechanism;
+use crate::member_stream::MemberStream;
 use crate::object::Object;
 use crate::output::{Output, OutputBuffer};
 use crate::precheck;
@@ -19,13 +21,15 @@ use cryptoki_sys::{
     CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID, CKR_OPERATION_NOT_INITIALIZED,
     CKR_SIGNATURE_LEN_RANGE, CKR_USER_NOT_LOGGED_IN,
 };
+use keyraft_client::domain::input_lengths::{can_stream, mac_bytes};
 use keyraft_client::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue, KeyAlgorithm, Mechanism, Parameters, UseKind,
-    is_slow_signature,
+    AttributeRecord, AttributeType as A, AttributeValue, CKM_KEYRAFT_AES_GCM, KeyAlgorithm, Mechanism,
+    Parameters, UseKind, is_slow_signature,
 };
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{SecretBytes, SlotAnswer, SlotRequest};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -40,12 +44,14 @@ pub(crate) type ReturnIv = Arc<dyn Fn(&[u8]) -> Result<()> + Send + Sync>;
 enum CollectedData {
     /// No data.
     Empty,
-    /// All data, at most [`OperationKind::data_max_bytes`].
+    /// All data, within [`KeyedOperation::check_collectable`].
     Buffered(Zeroizing<Vec<u8>>),
     /// Its digest.
     Digest(HashAndSign, Box<Hasher>),
     /// The remaining data of a multi-part encryption.
     Stream(CipherStream),
+    /// A member has the data.
+    AtMember(Arc<Mutex<MemberStream>>),
 }
 
 /// A result that did not fit in the caller's buffer yet.
@@ -156,6 +162,29 @@ impl KeyedOperation {
         buffer.length_answer(self.signature_bytes()?)
     }
 
+    /// The length of the output of a MAC or of AES-GCM for this much data. None for other mechanisms.
+    fn streamed_length(&self, data_bytes: usize) -> Option<usize> {
+        let Parameters::Gcm { iv, tag_bits, .. } = &self.mechanism.parameters else {
+            return mac_bytes(&self.mechanism);
+        };
+        let tag_bytes = *tag_bits as usize / 8;
+        match self.direction() {
+            Direction::Decrypt => data_bytes.checked_sub(tag_bytes),
+            Direction::Encrypt if self.mechanism.number == CKM_KEYRAFT_AES_GCM => {
+                Some(iv.len() + data_bytes + tag_bytes)
+            }
+            Direction::Encrypt => Some(data_bytes + tag_bytes),
+        }
+    }
+
+    /// Like [`KeyedOperation::known_length`] for data that would be streamed, and is too long to keep a copy of.
+    fn known_length_for(&self, data: &[u8], buffer: OutputBuffer) -> Option<Output> {
+        if data.len() <= self.kind.data_max_bytes() {
+            return None;
+        }
+        buffer.length_answer(self.streamed_length(data.len())?)
+    }
+
     /// Refuses a signature that cannot be valid because of its length, before it is copied.
     fn check_signature_length(&self, signature: &[u8]) -> Result<()> {
         let is_possible = match self.signature_bytes() {
@@ -171,7 +200,7 @@ impl KeyedOperation {
             return Err(Rv(CKR_OPERATION_NOT_INITIALIZED));
         }
         self.check_authenticated()?;
-        if let Some(length) = self.known_length(buffer) {
+        if let Some(length) = self.known_length(buffer).or_else(|| self.known_length_for(data, buffer)) {
             return Ok(length);
         }
         let bytes = match self.pending_output.take() {
@@ -226,9 +255,6 @@ impl KeyedOperation {
             let output = self.update_stream(slot, &mut stream, data)?;
             let last = self.finish_stream(slot, &mut stream)?;
             return Ok(Zeroizing::new([output.as_slice(), &last].concat()));
-        }
-        if data.len() > self.kind.data_max_bytes() {
-            return Err(Rv(CKR_DATA_LEN_RANGE));
         }
         let run = || self.run(slot, &self.mechanism, data, signature);
         let (Some(return_iv), Parameters::Gcm { iv, .. }) = (&self.return_iv, &self.mechanism.parameters)
@@ -304,15 +330,8 @@ impl KeyedOperation {
         }
     }
 
-    /// One call to a member.
-    fn run(
-        &self,
-        slot: &Slot,
-        mechanism: &Mechanism,
-        data: &[u8],
-        signature: Option<&[u8]>,
-    ) -> Result<Zeroizing<Vec<u8>>> {
-        let kind = match self.kind {
+    fn use_kind(&self, mechanism: &Mechanism, signature: Option<&[u8]>) -> Result<UseKind> {
+        Ok(match self.kind {
             OperationKind::Sign => UseKind::Sign,
             OperationKind::SignRecover => UseKind::SignRecover,
             OperationKind::Verify | OperationKind::VerifySignature => {
@@ -323,7 +342,24 @@ impl KeyedOperation {
             OperationKind::VerifyRecover => UseKind::VerifyRecover,
             OperationKind::Encrypt => UseKind::Encrypt,
             OperationKind::Decrypt => UseKind::Decrypt,
-        };
+        })
+    }
+
+    /// One call to a member, or a stream if the data is too long for that.
+    fn run(
+        &self,
+        slot: &Slot,
+        mechanism: &Mechanism,
+        data: &[u8],
+        signature: Option<&[u8]>,
+    ) -> Result<Zeroizing<Vec<u8>>> {
+        let kind = self.use_kind(mechanism, signature)?;
+        if data.len() > self.kind.data_max_bytes() {
+            if !can_stream(mechanism) {
+                return Err(Rv(CKR_DATA_LEN_RANGE));
+            }
+            return MemberStream::new(slot, &self.key, kind, mechanism).run(slot, data);
+        }
         let data = self.padded(mechanism, data);
         let class = self.call_class(&kind, data.len());
         let answer = slot.request_with_keys(class, &[&self.key], |mut keys| SlotRequest::Use {
@@ -352,9 +388,6 @@ impl KeyedOperation {
         signature: Option<&[u8]>,
     ) -> Result<Zeroizing<Vec<u8>>> {
         self.check_authenticated()?;
-        if data.len() > self.kind.data_max_bytes() {
-            return Err(Rv(CKR_DATA_LEN_RANGE));
-        }
         let mechanism = Mechanism { number: self.mechanism.number, parameters };
         self.run(slot, &mechanism, data, signature)
     }
@@ -362,120 +395,6 @@ impl KeyedOperation {
     /// The mechanism of the Init function.
     pub fn mechanism(&self) -> &Mechanism {
         &self.mechanism
-    }
-
-    /// The length of the output if this many bytes are added.
-    pub fn update_length(&self, more: usize) -> usize {
-        match &self.collected {
-            CollectedData::Stream(stream) => stream.update_length(more),
-            CollectedData::Empty if matches!(self.kind, OperationKind::Encrypt | OperationKind::Decrypt) => {
-                CipherStream::new(&self.mechanism, self.direction(), self.plain_cbc)
-                    .map_or(0, |stream| stream.update_length(more))
-            }
-            _ => 0,
-        }
-    }
-
-    /// Adds data. Encryption and decryption may return output, with the length of
-    /// [`KeyedOperation::update_length`].
-    pub fn update(&mut self, slot: &Slot, part: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
-        self.check_authenticated()?;
-        // A kept result is outdated if there is more data.
-        self.pending_output = None;
-        if !self.is_multipart() {
-            self.collected = match (self.kind, self.hash_and_sign()) {
-                (
-                    OperationKind::Sign | OperationKind::Verify | OperationKind::VerifySignature,
-                    Some(parts),
-                ) => CollectedData::Digest(parts, Box::new(parts.hash.begin())),
-                (OperationKind::Encrypt | OperationKind::Decrypt, _) => {
-                    CipherStream::new(&self.mechanism, self.direction(), self.plain_cbc)
-                        .map_or_else(|| CollectedData::Buffered(Zeroizing::default()), CollectedData::Stream)
-                }
-                _ => CollectedData::Buffered(Zeroizing::default()),
-            };
-        }
-        let mut collected = std::mem::replace(&mut self.collected, CollectedData::Empty);
-        let output = match &mut collected {
-            CollectedData::Digest(_, hasher) => {
-                hasher.update(part);
-                Ok(Zeroizing::default())
-            }
-            CollectedData::Stream(stream) => self.update_stream(slot, stream, part),
-            CollectedData::Buffered(data) if data.len() + part.len() <= self.kind.data_max_bytes() => {
-                data.extend_from_slice(part);
-                Ok(Zeroizing::default())
-            }
-            CollectedData::Buffered(_) | CollectedData::Empty => Err(Rv(CKR_DATA_LEN_RANGE)),
-        };
-        self.collected = collected;
-        output
-    }
-
-    /// Ends a multi-part operation. The result is kept if it does not fit in the buffer.
-    pub fn finish(&mut self, slot: &Slot, buffer: OutputBuffer) -> Result<Output> {
-        self.check_authenticated()?;
-        if let Some(length) = self.known_length(buffer) {
-            return Ok(length);
-        }
-        let bytes = match self.pending_output.take() {
-            Some(pending) if pending.input.is_none() => pending.bytes,
-            // The collected data is kept until the result was returned, because more data may be added after
-            // a query for the length.
-            _ => self.finish_collected(slot, None)?,
-        };
-        Ok(self.return_or_keep(bytes, None, buffer))
-    }
-
-    /// The end of a multi-part verification. Without a signature, the kept one is verified.
-    pub fn finish_verify(&mut self, slot: &Slot, signature: Option<&[u8]>) -> Result<()> {
-        self.check_authenticated()?;
-        self.finish_collected(slot, signature).map(|_| ())
-    }
-
-    fn finish_collected(&mut self, slot: &Slot, signature: Option<&[u8]>) -> Result<Zeroizing<Vec<u8>>> {
-        match self.collected.clone() {
-            CollectedData::Empty => self.run_complete(slot, &[], signature),
-            CollectedData::Buffered(data) => self.run_complete(slot, &data, signature),
-            CollectedData::Digest(parts, hasher) => self.run_digest(slot, parts, *hasher, signature),
-            CollectedData::Stream(mut stream) => self.finish_stream(slot, &mut stream),
-        }
-    }
-
-    fn update_stream(
-        &self,
-        slot: &Slot,
-        stream: &mut CipherStream,
-        part: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>> {
-        if !stream.has_room_for(part.len()) {
-            return Err(Rv(CKR_DATA_LEN_RANGE));
-        }
-        let mut output = Zeroizing::new(Vec::with_capacity(stream.update_length(part.len())));
-        for chunk in part.chunks(limits::OPERATION_DATA_MAX_BYTES / 2) {
-            if let Some(piece) = stream.update(chunk) {
-                output.extend_from_slice(&self.run_piece(slot, stream, &piece)?);
-            }
-        }
-        Ok(output)
-    }
-
-    fn finish_stream(&self, slot: &Slot, stream: &mut CipherStream) -> Result<Zeroizing<Vec<u8>>> {
-        match stream.finish() {
-            Some(piece) => self.run_piece(slot, stream, &piece),
-            None => Ok(Zeroizing::default()),
-        }
-    }
-
-    fn run_piece(
-        &self,
-        slot: &Slot,
-        stream: &mut CipherStream,
-        piece: &StreamPiece,
-    ) -> Result<Zeroizing<Vec<u8>>> {
-        let output = self.run(slot, &piece.mechanism, &piece.data, None)?;
-        stream.advance(&piece.data, &output);
-        Ok(output)
     }
 }
 

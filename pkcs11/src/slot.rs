@@ -46,7 +46,7 @@ pub(crate) struct Slot {
     /// Additional state if this is the slot of a single member.
     pub member_slot: Option<MemberSlot>,
     /// Shared by all partitions of the group.
-    group: Arc<BlockingGroupClient>,
+    pub group: Arc<BlockingGroupClient>,
     /// When the last request for information timed out. Shared too, so that a program does not wait for each slot.
     last_info_timeout: Arc<Mutex<Option<Instant>>>,
     /// How much of the next such timeout lists of slots have used up, and when. Shared too.

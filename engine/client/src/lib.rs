@@ -16,6 +16,7 @@ pub mod health; // health of each member, as a client sees it
 pub mod objects; // token objects, for programs without the PKCS#11 module
 pub mod operator_folder; // the files of `keyraft operator add`
 pub mod session; // request ids, the seen index and the login of a client
+pub mod stream; // operations that are too long for one call
 pub mod tcp; // socket options
 pub mod tls; // TLS configurations
 pub mod topology; // host configurations that the group publishes

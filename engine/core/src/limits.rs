@@ -8,6 +8,7 @@ mod discovery;
 mod kmip;
 mod partitions;
 mod rotation;
+mod streams;
 
 pub use audit::*;
 pub use availability::*;
@@ -17,6 +18,7 @@ pub use discovery::*;
 pub use kmip::*;
 pub use partitions::*;
 pub use rotation::*;
+pub use streams::*;
 
 use std::time::Duration;
 
@@ -116,8 +118,8 @@ pub const OPERATION_DATA_MAX_BYTES: usize = 1024 * 1024;
 pub const CIPHER_OVERHEAD_MAX_BYTES: usize = 16;
 /// Data passed to one decryption, bytes: whatever an encryption can return.
 pub const CIPHERTEXT_MAX_BYTES: usize = OPERATION_DATA_MAX_BYTES + CIPHER_OVERHEAD_MAX_BYTES;
-/// The input of `key decrypt`, bytes. It has space for the longest ciphertext in hexadecimal, with white space.
-pub const CIPHERTEXT_FILE_MAX_BYTES: usize = 4 * OPERATION_DATA_MAX_BYTES;
+/// The input of `key decrypt` as a multiple of the longest data. That is enough for hexadecimal, with white space.
+pub const CIPHERTEXT_FILE_FACTOR: usize = 4;
 /// Invalid certificate objects that one `keyraft check` names.
 pub const CHECK_CERTIFICATES_MAX: usize = 1000;
 /// One byte string in a mechanism's parameter (additional data, salt, label), bytes.

@@ -261,7 +261,8 @@ impl Key {
         self.data.spki.as_deref()
     }
 
-    /// Signs a message of at most 1 MiB with the usual mechanism of its type: ECDSA with the hash of the curve's size, Ed25519, RSA-PSS
+    /// Signs a message of at most 1 MiB, or of any length by HMAC,
+    /// with the usual mechanism of its type: ECDSA with the hash of the curve's size, Ed25519, RSA-PSS
     /// with SHA-256, HMAC with SHA-256, or ML-DSA or SLH-DSA with an empty context. ECDSA signatures are in DER, as X.509 and TLS
     /// use them.
     ///
@@ -335,7 +336,7 @@ impl Key {
         self.verify_input(token_mechanism, input, signature)
     }
 
-    /// Encrypts data with AES-GCM or RSA-OAEP. AES encrypts any amount up to 1 MiB, with a random nonce in front of the
+    /// Encrypts data with AES-GCM or RSA-OAEP. AES encrypts up to 256 MiB, with a random nonce in front of the
     /// result. RSA encrypts a short value such as another key.
     ///
     /// # Errors

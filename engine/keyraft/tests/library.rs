@@ -64,11 +64,12 @@ async fn what_was_encrypted_around_the_limit_is_decrypted() {
     const LIMIT: usize = keyraft_client::limits::OPERATION_DATA_MAX_BYTES;
     let (_dir, member) = one_member().await;
     let key = member.group().generate(KeySpec::aes(256)).await.expect("generates");
-    for length in [0, 1, LIMIT - 16, LIMIT - 15, LIMIT - 1, LIMIT] {
+    for length in [0, 1, LIMIT - 16, LIMIT - 15, LIMIT - 1, LIMIT, LIMIT + 1, 2 * LIMIT] {
         let encrypted = key.encrypt(vec![7; length]).await.expect("encrypts");
         assert!(**key.decrypt(encrypted).await.expect("decrypts") == vec![7; length], "{length} bytes");
     }
-    assert!(matches!(key.encrypt(vec![7; LIMIT + 1]).await, Err(Error::Refused(_))));
+    let undecryptable = vec![0; keyraft_client::limits::WHOLE_MESSAGE_MAX_BYTES + 1];
+    assert!(matches!(key.encrypt(undecryptable).await, Err(Error::Refused(_))));
 }
 
 #[tokio::test]

@@ -189,6 +189,15 @@ pub enum ClientRequest {
 }
 
 impl ClientRequest {
+    /// The stream that it continues or closes.
+    pub fn stream(&self) -> Option<super::StreamId> {
+        match self {
+            Self::Slot(call) => call.request.stream(),
+            Self::Operator(call) => call.request.stream(),
+            _ => None,
+        }
+    }
+
     /// The `client` with which Explain asks what depends on some of the members. The answer is Findings. No client has
     /// this name, so older releases answer with no operations.
     pub const DEPENDENCIES: &str = "\0dependencies";

@@ -29,6 +29,7 @@ mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
 mod slot; // requests to the virtual slot
+mod stream; // operations that are too long for one call
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
 pub mod typed; // requests with the type of their answer
@@ -69,6 +70,7 @@ pub use slot::{
     Change, CreatedObject, GrantedPartition, OperatorCall, PinMark, PinProof, PinState, Principal, Role,
     SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
+pub use stream::{StreamAction, StreamId, StreamStep};
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
 };

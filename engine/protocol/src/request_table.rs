@@ -277,7 +277,9 @@ fn key_adoption_row(step: &KeyAdoptionRequest) -> RequestInfo {
 }
 
 fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
-    if matches!(request, SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Batch(_))) {
+    if matches!(request, SlotRequest::Stream { .. })
+        || matches!(request, SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Batch(_)))
+    {
         return row(Route::Here, request.in_doubt()).since(FeatureLevel::FIFTH);
     }
     let has_partitions = matches!(slot, SlotName::Partition(_))

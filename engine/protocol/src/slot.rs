@@ -6,6 +6,7 @@ use super::create::{CreateMethod, Persistence};
 use super::failure::InDoubt;
 use super::key_ref::{KeyRef, Sealed};
 use super::secret_bytes::SecretBytes;
+use super::stream::{StreamId, StreamStep};
 use super::topology::TopologyHint;
 use super::{CallTarget, DeletedObject, KeyManagement, SlotName};
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
@@ -96,6 +97,7 @@ impl SlotCall {
         let is_use = matches!(
             self.request,
             SlotRequest::Use { .. }
+                | SlotRequest::Stream { .. }
                 | SlotRequest::Wrap { .. }
                 | SlotRequest::Create { keep: Persistence::Session, .. }
         );
@@ -304,6 +306,17 @@ pub enum SlotRequest {
     Partitions,
     /// A call that only operators may make. Needs feature level 4.
     Manage(KeyManagement),
+    /// A step of an operation that is too long for Use. Needs feature level 5.
+    Stream {
+        /// The key.
+        key: KeyRef,
+        /// The operation.
+        kind: UseKind,
+        /// The mechanism.
+        mechanism: Mechanism,
+        /// The step.
+        step: StreamStep,
+    },
 }
 
 impl SlotRequest {
@@ -330,6 +343,7 @@ impl SlotRequest {
             | Self::Create { keep: Persistence::Session, .. }
             | Self::SetAttributes { key: KeyRef::Session { .. }, .. }
             | Self::Use { .. }
+            | Self::Stream { .. }
             | Self::Wrap { .. }
             | Self::Reseal { .. }
             | Self::Partitions
@@ -338,10 +352,17 @@ impl SlotRequest {
         }
     }
 
+    /// The stream that it continues or closes.
+    pub fn stream(&self) -> Option<StreamId> {
+        if let Self::Stream { step, .. } = self { step.id() } else { None }
+    }
+
     /// The mechanism in the request.
     pub fn mechanism(&self) -> Option<u64> {
         match self {
-            Self::Use { mechanism, .. } | Self::Wrap { mechanism, .. } => Some(mechanism.number),
+            Self::Use { mechanism, .. } | Self::Stream { mechanism, .. } | Self::Wrap { mechanism, .. } => {
+                Some(mechanism.number)
+            }
             Self::Create { by, .. } => match &**by {
                 CreateMethod::Generate { mechanism, .. }
                 | CreateMethod::GeneratePair { mechanism, .. }
@@ -373,7 +394,9 @@ impl SlotRequest {
     /// The mechanism that a key is used with, and the function (CKF_). None if no key is used.
     pub fn key_use(&self) -> Option<(&Mechanism, u64)> {
         match self {
-            Self::Use { kind, mechanism, .. } => Some((mechanism, kind.function())),
+            Self::Use { kind, mechanism, .. } | Self::Stream { kind, mechanism, .. } => {
+                Some((mechanism, kind.function()))
+            }
             Self::Wrap { mechanism, .. } => Some((mechanism, CKF_WRAP)),
             Self::Create { by, .. } => match &**by {
                 CreateMethod::Unwrap { mechanism, .. } => Some((mechanism, CKF_UNWRAP)),
@@ -454,6 +477,8 @@ pub enum SlotAnswer {
         /// True if there are further ones.
         more: bool,
     },
+    /// The answer to [`StreamStep::Begin`].
+    Stream(StreamId),
 }
 
 /// A created object.

@@ -115,6 +115,7 @@ impl ValueRequest {
             | SlotAnswer::Ticket(_)
             | SlotAnswer::Found { .. }
             | SlotAnswer::Output(_)
+            | SlotAnswer::Stream(_)
             | SlotAnswer::Partitions(_)
             | SlotAnswer::Deleted { .. }
             | SlotAnswer::SendSealed(_)

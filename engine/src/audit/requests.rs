@@ -14,6 +14,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{
     AdoptionOutcome, Answer, BackupAnswer, ClientRequest, CreateMethod, KeyAdoptionAnswer, KeyCopyAnswer,
     KeyCopyRequest, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotAnswer, SlotCall, SlotRequest,
+    StreamAction, StreamStep,
 };
 use std::fmt::Display;
 
@@ -76,7 +77,7 @@ pub fn called_partition(request: &ClientRequest) -> PartitionId {
 /// The action and the key that are recorded if the caller has no grant. A module asks for Info by itself.
 pub fn attempted_use(request: &ClientRequest) -> Option<(&'static str, Option<ObjectId>)> {
     let ClientRequest::Slot(call) = request else { return None };
-    if let SlotRequest::Use { key, kind, .. } = &call.request {
+    if let SlotRequest::Use { key, kind, .. } | SlotRequest::Stream { key, kind, .. } = &call.request {
         return Some((use_name(kind), if let KeyRef::Object(object) = key { Some(*object) } else { None }));
     }
     (!matches!(call.request, SlotRequest::Info)).then_some(("access", None))
@@ -187,6 +188,11 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])
         }
         SlotRequest::Use { key, kind, .. } => with_keys(Class::Use, use_name(kind), &[key]),
+        SlotRequest::Stream { key, kind, step, .. } => {
+            let detail = stream_detail(step)?;
+            with_keys(Class::Use, use_name(kind), &[key])
+                .map(|(class, record)| (class, record.with_detail(detail)))
+        }
         SlotRequest::Wrap { wrapping, key: key @ KeyRef::Object(_), .. } => {
             with_keys(Class::Change, "wrap", &[key, wrapping])
         }
@@ -209,6 +215,17 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         | SlotRequest::Read(_)
         | SlotRequest::ReadAhead { .. }
         | SlotRequest::Random { .. } => None,
+    }
+}
+
+/// The beginning is recorded too, because an encryption has output even if it never ends.
+fn stream_detail(step: &StreamStep) -> Option<String> {
+    match step {
+        StreamStep::Begin { .. } => Some("stream begins".into()),
+        StreamStep::Continue { offset, action: StreamAction::Finish { from: 0 }, .. } => {
+            Some(format!("stream ends after {offset} bytes"))
+        }
+        StreamStep::Continue { .. } | StreamStep::Close(_) => None,
     }
 }
 

@@ -97,7 +97,7 @@ impl Objects {
     }
 
     /// The key for the token, if the operation is permitted and its inputs fit.
-    fn permitted_key(
+    pub(super) fn permitted_key(
         &self,
         key: &KeyRef,
         kind: &UseKind,
@@ -193,7 +193,7 @@ impl Objects {
 
     /// Limits the time of a token's operation. A token that exceeds it counts as failed only if no other
     /// operation completes either.
-    async fn with_timeout<T>(
+    pub(super) async fn with_timeout<T>(
         &self,
         limit: Duration,
         work: impl Future<Output = Result<T, TokenError>>,
@@ -214,7 +214,7 @@ impl Objects {
     }
 
     /// The current version of a finalized key.
-    fn version_of(&self, partition: PartitionId, key: &KeyRef) -> Option<ContentKey> {
+    pub(super) fn version_of(&self, partition: PartitionId, key: &KeyRef) -> Option<ContentKey> {
         match key {
             KeyRef::Object(object) => self.cx.active_content(partition, *object),
             KeyRef::Session { .. } => None,
@@ -222,7 +222,7 @@ impl Objects {
     }
 
     /// Refuses the result if the key was deleted, or its permission was removed, after the token started.
-    fn check_still_allowed(
+    pub(super) fn check_still_allowed(
         &self,
         key: &KeyRef,
         before: Option<ContentKey>,

@@ -107,7 +107,7 @@ impl Objects {
         Err(delegates.end())
     }
 
-    async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
+    pub(super) async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
         if member == self.cx.me {
             return Box::pin(self.execute_delegated(&call)).await;
         }
@@ -176,6 +176,7 @@ impl Objects {
             SlotRequest::Use { key, kind, mechanism, data } => {
                 self.slot_use(key, kind, mechanism, &data.0, caller).await
             }
+            SlotRequest::Stream { .. } => Box::pin(self.slot_stream(call, caller)).await,
             SlotRequest::Wrap { mechanism, wrapping, key } => {
                 self.slot_wrap(mechanism, wrapping, key, caller).await
             }
@@ -219,7 +220,7 @@ pub(super) fn has_same_kind(state: &State, one: MemberId, other: MemberId) -> bo
 /// The keys that a token needs for a request.
 fn used_keys(request: &SlotRequest) -> Vec<&KeyRef> {
     match request {
-        SlotRequest::Use { key, .. } => vec![key],
+        SlotRequest::Use { key, .. } | SlotRequest::Stream { key, .. } => vec![key],
         SlotRequest::Wrap { wrapping, key, .. } => vec![wrapping, key],
         SlotRequest::Create { by, .. } => match &**by {
             CreateMethod::Unwrap { unwrapping: key, .. }

@@ -94,6 +94,7 @@ impl Objects {
     pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
         tasks.spawn(self.clone().age_kept_objects());
         tasks.spawn(self.clone().erase_purged_objects());
+        tasks.spawn(self.clone().expire_streams());
     }
 
     /// Every member measures the time since the timer's last step, so a change of the primary loses none.

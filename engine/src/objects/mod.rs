@@ -16,6 +16,8 @@ mod find; // searches and reads objects
 mod forwarding; // calls that this member cannot execute
 mod key_owner; // gives registered keys their owner
 mod replication; // replicates new objects
+mod stream_table; // the limits and lifetimes of streams (pure)
+mod streams; // operations that are too long for one call
 
 pub(crate) use create::{ObjectSource, set_storage_attributes};
 pub(crate) use replication::Destination;
@@ -48,13 +50,15 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyManagement, KeyRef, Sealed, SlotAnswer, SlotCall,
-    SlotReply, SlotRequest,
+    SlotReply, SlotRequest, StreamAction, StreamStep,
 };
 use keyraft_state::{Author, DeletionKind};
-use keyraft_token::{Token, TokenTimeouts};
+use keyraft_token::{Token, TokenStream, TokenTimeouts};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use stream_table::StreamTable;
+use tokio::sync::Notify;
 use tracing::warn;
 
 /// The object that a call refers to.
@@ -101,6 +105,11 @@ pub(crate) fn attempt_limit(request: &SlotRequest, timeouts: TokenTimeouts) -> D
     match request {
         SlotRequest::Create { .. } => timeouts.generate,
         SlotRequest::Use { kind, mechanism, .. } => use_limit(kind, mechanism, timeouts),
+        SlotRequest::Stream {
+            kind: UseKind::Decrypt,
+            step: StreamStep::Continue { action: StreamAction::Finish { from: 0 }, .. },
+            ..
+        } => timeouts.generate,
         _ => timeouts.use_key,
     }
 }
@@ -134,6 +143,10 @@ pub(crate) struct Objects {
     /// Recently decrypted session objects of applications.
     #[new(default)]
     session_objects: Mutex<DecryptedSessionObjects>,
+    #[new(value = "Mutex::new(StreamTable::new())")]
+    streams: Mutex<StreamTable<Arc<TokenStream>>>,
+    #[new(default)]
+    stream_begun: Notify,
 }
 
 impl Objects {
@@ -228,6 +241,7 @@ impl Objects {
             SlotRequest::Wrap { mechanism, wrapping, key } => {
                 to_slot_result(self.slot_wrap(mechanism, wrapping, key, caller).await)
             }
+            SlotRequest::Stream { .. } => to_slot_result(Box::pin(self.slot_stream(call, caller)).await),
             SlotRequest::Random { bytes } => self.slot_random(*bytes).await,
             SlotRequest::Reseal { name, sealed } => {
                 Box::pin(self.rotation.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)

@@ -156,7 +156,7 @@ impl OwnSlot {
     fn with_local_keys(&self, request: &SlotRequest) -> ApiResult<SlotRequest> {
         let mut request = request.clone();
         match &mut request {
-            SlotRequest::Use { key, kind, .. } => {
+            SlotRequest::Use { key, kind, .. } | SlotRequest::Stream { key, kind, .. } => {
                 self.resolve_local_key(key, KeyUsage::from(&*kind).bad_handle())?
             }
             SlotRequest::Wrap { wrapping, key, .. } => {

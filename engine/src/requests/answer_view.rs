@@ -46,6 +46,7 @@ impl AnswerView<'_> {
             SlotAnswer::Ticket(_)
             | SlotAnswer::Created(_)
             | SlotAnswer::Output(_)
+            | SlotAnswer::Stream(_)
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Resealed(_) => *answer = SlotAnswer::Done,
         }

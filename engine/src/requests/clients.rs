@@ -69,6 +69,10 @@ impl Dispatcher {
         if call.is_to_member_slot() {
             return self.own_slot.execute_on_member_slot(call).await;
         }
+        if let Some(id) = call.request.stream() {
+            *by = id.member;
+            return Box::pin(self.objects.continue_stream(id.member, call)).await;
+        }
         if !is_change(&call.request) {
             return self.distributor.execute_by_service_mode(call, by).await;
         }

@@ -152,10 +152,12 @@ impl Handler for Service {
         self.0.audit.forget_login(connection);
         self.0.admission.forget_join(connection);
         self.0.operation_log.forget_dependence(connection);
+        self.0.objects.disconnect_streams(connection);
     }
 
     fn observe(&self, connection: ConnectionId, caller: &Caller, level: FeatureLevel, request: &Request) {
         self.0.operation_log.record_dependence(connection, caller, level, request);
+        self.0.objects.record_stream_connection(connection, request);
     }
 
     fn admits(&self, bearer: &CertSubject) -> bool {

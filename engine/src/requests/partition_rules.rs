@@ -58,6 +58,7 @@ impl PartitionAccess {
                 user.with(&KeyRef::Object(*object))
             }
             SlotRequest::Use { key, .. }
+            | SlotRequest::Stream { key, .. }
             | SlotRequest::SetAttributes { key: key @ KeyRef::Session { .. }, .. } => user.with(key),
             SlotRequest::Wrap { wrapping, key, .. } => user.with(wrapping).with(key),
             SlotRequest::Reseal { name, .. } => user.with(&KeyRef::Session { name: *name, sealed: None }),
@@ -164,6 +165,7 @@ impl PartitionAccess {
             | SlotAnswer::Ticket(_)
             | SlotAnswer::Record(_)
             | SlotAnswer::Output(_)
+            | SlotAnswer::Stream(_)
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Resealed(_)
             | SlotAnswer::Partitions(_)

@@ -1,4 +1,4 @@
-//! The interface to PKCS#11 libraries, and the only file here with `unsafe`. The rest of the module uses
+//! The interface to PKCS#11 libraries, and the only module here with `unsafe`. The rest of the module uses
 //! sessions, handles, templates and errors.
 
 #![allow(unsafe_code, reason = "the calls of PKCS#11 libraries")]
@@ -75,6 +75,8 @@ macro_rules! call {
         }
     }};
 }
+
+mod multipart; // after the macro, which it uses
 
 impl Module {
     /// Loads a vendor's library, not initialised yet. The error describes the problem.

@@ -53,6 +53,8 @@ mod slot; // finds and opens tokens
 mod smk; // the SMK, and the member's RSA keys
 #[cfg(feature = "embedded")]
 mod sqlite_sync; // makes the writes of the embedded token durable
+mod stream; // operations whose data arrives in parts
+mod stream_state; // what is kept between their steps
 mod tag; // identifies keyraft's objects in a token
 mod task; // passes tasks to the threads
 mod temp_objects; // temporary session objects
@@ -88,6 +90,7 @@ pub use session_object_cache::{KeySource, UsedKey};
 pub use settings::{TokenSettings, TokenTimeouts};
 pub use slot::{identify, try_operations};
 pub use smk::check_recovery_key;
+pub use stream::TokenStream;
 #[cfg(feature = "test-hooks")]
 pub use tag::Tag;
 pub use task::Token;

@@ -77,6 +77,7 @@ pub(super) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
         calls: Arc::new(RunningCalls::new(config.settings.timeouts)),
     });
     Ok(TokenInner {
+        streams: Default::default(),
         owner_session,
         object_lock: RwLock::new(()),
         uses: AtomicU64::new(0),

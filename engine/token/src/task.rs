@@ -55,7 +55,7 @@ impl Token {
 
     /// Runs a task on the token's threads. While a call hangs, tasks are refused and waiting ones are
     /// aborted, except for the health check.
-    async fn run_task<T: Send + 'static>(
+    pub(super) async fn run_task<T: Send + 'static>(
         &self,
         kind: Work,
         work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T> + Send + 'static,
@@ -489,7 +489,7 @@ impl Token {
         }
     }
 
-    async fn generating<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn generating<T>(&self, work: impl Future<Output = T>) -> T {
         /// Decremented even if the caller gives up.
         struct Guard<'a>(&'a AtomicUsize);
         impl Drop for Guard<'_> {

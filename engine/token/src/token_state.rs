@@ -6,6 +6,7 @@ use super::error::{Fault, retry};
 use super::finding::Finding;
 use super::session::{Device, Role, Session};
 use super::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
+use super::stream_state::OpenStreams;
 use super::tag::Tag;
 use super::watchdog::RunningCalls;
 use super::{Result, TokenError, TokenErrorCause, key_check};
@@ -172,6 +173,7 @@ impl Drop for SlotLock {
 
 /// An open token. Owned by its threads only: its sessions are closed when the last of them ends.
 pub(super) struct TokenInner {
+    pub streams: OpenStreams,
     /// Owns all permanent session objects. Only used while `object_lock` is locked exclusively.
     pub owner_session: Session,
     /// Operations take the shared lock, changes of objects the exclusive one. Otherwise SoftHSM returns

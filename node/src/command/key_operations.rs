@@ -11,6 +11,7 @@ use crate::member_client::Requests;
 use crate::output::CommandOutput;
 use crate::secret::fill_random;
 use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
+use keyraft_core::domain::input_lengths::can_stream;
 use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{ObjectRow, SecretBytes};
@@ -74,6 +75,15 @@ pub(super) fn choose_mechanism(
     }
 }
 
+/// The longest input, which is read into memory.
+fn data_max_bytes(named: NamedMechanism) -> usize {
+    if can_stream(&named.mechanism(&[], &[])) {
+        limits::WHOLE_MESSAGE_MAX_BYTES
+    } else {
+        limits::OPERATION_DATA_MAX_BYTES
+    }
+}
+
 /// How a signature is made.
 pub(super) struct SignatureMethod<'a> {
     pub named: NamedMechanism,
@@ -129,7 +139,7 @@ pub(super) async fn sign(
 ) -> Result<Option<CommandOutput>, CommandError> {
     let row = KeyLookup::new(&client.objects()?).find(&sign.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&sign.with, &row, Purpose::Sign)?;
-    let data = streams::read(sign.streams.input.as_deref())?;
+    let data = streams::read_up_to(sign.streams.input.as_deref(), data_max_bytes(named))?;
     let context = sign.context.as_deref().unwrap_or_default().as_bytes();
     let method = SignatureMethod { named, context, format: sign.format };
     let (bytes, by) = signature(client, &sign.with, &row, method, &data).await?;
@@ -148,7 +158,7 @@ pub(super) async fn verify(
     if named.is_ecdsa() && verify.format == Format::Der {
         signature = mechanism::signature_from_der(&signature, row.algorithm)?;
     }
-    let data = streams::read(verify.input.as_deref())?;
+    let data = streams::read_up_to(verify.input.as_deref(), data_max_bytes(named))?;
     let context = verify.context.as_deref().unwrap_or_default().as_bytes();
     let operation = KeyOperation {
         object: row.object,
@@ -197,7 +207,7 @@ pub(crate) fn decryption(
         |what| CommandError::usage(what, "use the output of 'keyraft key encrypt', with the same --encoding");
     let parts = input.split_at_checked(named.prefix_bytes());
     let (prefix, ciphertext) = parts.ok_or_else(|| refuse("the ciphertext is too short"))?;
-    if ciphertext.len() > limits::CIPHERTEXT_MAX_BYTES {
+    if ciphertext.len() > data_max_bytes(named) + limits::CIPHER_OVERHEAD_MAX_BYTES {
         return Err(refuse("the ciphertext is too long"));
     }
     let mechanism = named.mechanism(prefix, aad);
@@ -218,7 +228,7 @@ pub(super) async fn encrypt(
     let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Public).await?;
     let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
     check_aad(named, cipher)?;
-    let data = streams::read(cipher.streams.input.as_deref())?;
+    let data = streams::read_up_to(cipher.streams.input.as_deref(), data_max_bytes(named))?;
     let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
     let (operation, mut prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
     let (ciphertext, by) = operation.encrypt(client, &mut prefix).await?;
@@ -235,7 +245,10 @@ pub(super) async fn decrypt(
     let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
     check_aad(named, cipher)?;
-    let input = streams::read_up_to(cipher.streams.input.as_deref(), limits::CIPHERTEXT_FILE_MAX_BYTES)?;
+    let input = streams::read_up_to(
+        cipher.streams.input.as_deref(),
+        limits::CIPHERTEXT_FILE_FACTOR * data_max_bytes(named),
+    )?;
     let ciphertext = cipher.encoding.decode(&input, "the ciphertext")?;
     let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
     let operation = decryption(row.object, named, &ciphertext, cipher.aad.as_bytes(), at)?;

@@ -277,7 +277,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Count(*TokenSettings::SESSIONS.start() as i64, *TokenSettings::SESSIONS.end() as i64),
         OPTIONAL,
         "9",
-        "The most sessions that stay open, by default 9. Each call that fails opens one more for a moment.",
+        "The most sessions that stay open, by default 9. Each call that fails opens one more for a moment. \
+         Each MAC or AES-GCM of more than 1 MiB opens one while it lasts.",
     ),
     key(
         "token",

@@ -2,7 +2,7 @@
 
 use super::Slot;
 use crate::object::{Object, ObjectContent};
-use crate::rv::{Result, debug_log};
+use crate::rv::debug_log;
 use keyraft_client::health::CallClass;
 use keyraft_client::protocol::{ApiError, KeyRef, RetryAdvice, SlotRequest};
 use keyraft_client::session::Reply;
@@ -10,11 +10,11 @@ use keyraft_client::session::Reply;
 impl Slot {
     /// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
     /// if the member does not have them.
-    pub(super) fn with_key_refs(
+    pub fn with_key_refs<E>(
         &self,
         keys: &[&Object],
-        call: impl Fn(Vec<KeyRef>) -> Result<Reply>,
-    ) -> Result<Reply> {
+        call: impl Fn(Vec<KeyRef>) -> Result<Reply, E>,
+    ) -> Result<Reply, E> {
         let key_refs = |with_sealed| keys.iter().map(|key| key.key_ref(with_sealed)).collect::<Vec<_>>();
         let answer = call(key_refs(false))?;
         keys.iter().for_each(|key| self.reseal_if_outdated(key));

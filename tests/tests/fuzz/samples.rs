@@ -202,3 +202,23 @@ pub fn status() -> GroupStatus {
         feature_level: FeatureLevel::FIRST,
     }
 }
+
+pub const STREAM: keyraft_protocol::StreamId = keyraft_protocol::StreamId { member: MEMBER, name: [4; 16] };
+
+pub fn stream_steps() -> [keyraft_protocol::SlotRequest; 4] {
+    use keyraft_core::domain::{Mechanism, UseKind};
+    use keyraft_protocol::{KeyRef, SecretBytes, SlotRequest, StreamAction, StreamStep};
+    let next = |action| StreamStep::Continue { id: STREAM, offset: 300, can_replay: true, action };
+    let steps = [
+        StreamStep::Begin { ciphertext_bytes: 300 },
+        next(StreamAction::Update(SecretBytes(vec![1; 4].into()))),
+        next(StreamAction::Finish { from: 1 }),
+        StreamStep::Close(STREAM),
+    ];
+    steps.map(|step| SlotRequest::Stream {
+        key: KeyRef::Object(OBJECT),
+        kind: UseKind::Sign,
+        mechanism: Mechanism::plain(0x251),
+        step,
+    })
+}

@@ -113,6 +113,7 @@ fn slot_calls() -> Vec<SlotCall> {
         mechanism,
         data: secret(b"data"),
     }));
+    requests.extend(crate::samples::stream_steps());
     let call = |request| SlotCall {
         who: Principal("uid:5".into()),
         ticket: Some(ticket()),
@@ -140,6 +141,7 @@ fn slot_replies() -> Vec<SlotReply> {
         SlotAnswer::Created(vec![created(), created()]),
         SlotAnswer::Output(secret(&[1; 64])),
         SlotAnswer::Resealed(sealed()),
+        SlotAnswer::Stream(crate::samples::STREAM),
         SlotAnswer::SendSealed(SessionObjectId([6; 16])),
         SlotAnswer::Records(vec![(OBJECT, content().record), (OBJECT, content().record)]),
     ];

@@ -50,8 +50,9 @@ pub(super) struct GroupTable {
     /// member with weight 0 is used only when no other one of its cluster is healthy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub weights: BTreeMap<String, u32>,
-    /// A call with more data, not counting a tag or padding, is not repeated on another member, and returns
-    /// CKR_DEVICE_ERROR when its member is lost. The default and the maximum is 1048576.
+    /// An operation with more data, not counting a tag or padding, is not repeated on another member, and returns
+    /// CKR_DEVICE_ERROR when its member is lost. The module keeps up to this much of each long MAC or
+    /// AES-GCM in memory. The default is 1048576, and the maximum 268435456.
     pub replay_bytes_max: Option<usize>,
     /// With `false`, each member also has a slot of its own. The default is `true`.
     pub ha_only: Option<bool>,

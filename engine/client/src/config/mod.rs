@@ -357,9 +357,8 @@ fn ranking(name: Option<&str>) -> Result<Ranking, String> {
 }
 
 fn replay_bytes_max(bytes: Option<usize>) -> Result<usize, String> {
-    // No call contains more data than that.
-    let max = limits::OPERATION_DATA_MAX_BYTES;
-    match bytes.unwrap_or(max) {
+    let max = limits::REPLAY_MAX_BYTES;
+    match bytes.unwrap_or(limits::OPERATION_DATA_MAX_BYTES) {
         bytes if bytes <= max => Ok(bytes),
         bytes => Err(format!("group.replay_bytes_max: {bytes} is not within 0 to {max}")),
     }

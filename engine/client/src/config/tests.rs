@@ -88,7 +88,7 @@ fn errors_name_the_invalid_key() {
         (group("timeout_ms = 1"), "group.timeout_ms"),
         (group("colour = 1"), "colour"),
         (group("ranking = 'best'"), "group.ranking"),
-        (group("replay_bytes_max = 9999999"), "group.replay_bytes_max"),
+        (group("replay_bytes_max = 268435457"), "group.replay_bytes_max"),
         (group("weights = { '/run/b' = 1 }"), "group.weights"),
         (group("weights = { '/run/a' = 1001 }"), "group.weights"),
         (group("weights = { '/run/a' = 0 }"), "group.weights"),

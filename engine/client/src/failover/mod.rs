@@ -25,9 +25,12 @@ pub use pending_call::GroupCallResult;
 
 use crate::health::{CallClass, HealthState};
 use keyraft_core::clock::Clock;
-use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotCall};
+use keyraft_core::domain::MemberId;
+use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotAnswer, SlotCall};
+use parking_lot::Mutex;
 use pending_call::{PendingCall, UnconfirmedSearch};
 use refresh::CurrentServers;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +46,8 @@ pub struct GroupClient<I> {
     replay_bytes_max: usize,
     /// Lets members tell the processes of an application apart.
     process: u64,
+    /// The server through which the last stream of each member began. Any other one would pass its steps on.
+    stream_servers: Mutex<BTreeMap<MemberId, usize>>,
 }
 
 impl<I: Io> GroupClient<I> {
@@ -51,7 +56,17 @@ impl<I: Io> GroupClient<I> {
         let replay_bytes_max = options.replay_bytes_max;
         // Without random numbers, members count all processes as one, which is harmless.
         let process = getrandom::u64().unwrap_or_default();
-        Self { servers: CurrentServers::new(io, options), replay_bytes_max, process }
+        Self {
+            servers: CurrentServers::new(io, options),
+            replay_bytes_max,
+            process,
+            stream_servers: Mutex::default(),
+        }
+    }
+
+    /// See [`ClientOptions::replay_bytes_max`].
+    pub fn replay_bytes_max(&self) -> usize {
+        self.replay_bytes_max
     }
 
     /// The transport to the servers that are used now.
@@ -136,7 +151,10 @@ impl<I: Io> GroupClient<I> {
         {
             call.process = self.process;
         }
-        PendingCall::new(request, class, self.servers.get().timeout.min(limit), self.replay_bytes_max)
+        let first_member =
+            request.stream().and_then(|id| self.stream_servers.lock().get(&id.member).copied());
+        let timeout = self.servers.get().timeout.min(limit);
+        PendingCall { first_member, ..PendingCall::new(request, class, timeout, self.replay_bytes_max) }
     }
 
     /// One attempt at each server, and again if the group has replaced them.
@@ -145,6 +163,11 @@ impl<I: Io> GroupClient<I> {
             let servers = self.servers.get();
             match servers.try_members(call).await {
                 Ok((server, answer)) => {
+                    if let Answer::Slot(reply) | Answer::Operator { reply, .. } = &answer
+                        && let SlotAnswer::Stream(id) = reply.answer
+                    {
+                        self.stream_servers.lock().insert(id.member, server);
+                    }
                     if let Answer::Slot(reply) | Answer::Operator { reply, .. } = &answer
                         && let Some(hint) = reply.topology
                     {

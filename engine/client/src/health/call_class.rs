@@ -42,6 +42,7 @@ impl CallClass {
             | SlotRequest::Read(_)
             | SlotRequest::ReadAhead { .. } => Self::Search,
             SlotRequest::Use { kind, mechanism, .. } if is_slow_signature(kind, mechanism) => Self::Heavy,
+            SlotRequest::Stream { .. } => Self::Heavy,
             SlotRequest::Create { keep: Persistence::Session, by, .. } => match **by {
                 CreateMethod::Encapsulate { .. } | CreateMethod::Decapsulate { .. } => Self::Signing,
                 _ => Self::Slow,

@@ -7,6 +7,7 @@ mod encapsulation; // ML-KEM
 mod encryption; // IVs that tokens generate
 mod key_copy; // copies between groups
 mod key_release; // gives a registered key to its client
+mod long_data; // MACs and AES-GCM in parts
 mod management; // host configurations
 mod mechanism; // mechanisms by name
 mod partitions; // partitions, and protected and deleted objects
@@ -22,6 +23,7 @@ pub use template::NewObject;
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;
 use crate::session::{CallResult, Reply, Session, Transport};
+use keyraft_core::domain::input_lengths::{can_stream, data_max_bytes};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, Attributes, ClientId, Mechanism, MemberId, ObjectClass, ObjectId,
     PartitionId, UseKind,
@@ -266,6 +268,9 @@ impl<R: SendRequest> ObjectClient<R> {
         mechanism: Mechanism,
         data: SecretBytes,
     ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
+        if data.0.len() > data_max_bytes(&kind) && can_stream(&mechanism) {
+            return Box::pin(self.use_key_in_parts(object, kind, mechanism, &data.0)).await;
+        }
         let request = SlotRequest::Use { key: KeyRef::Object(object), kind, mechanism, data };
         let reply = self.call(request).await?;
         let by = reply.by;

@@ -302,12 +302,18 @@ fn signature(key: KeyAlgorithm, mechanism: &Mechanism) -> Lengths {
     Lengths::exactly(bytes.unwrap_or_default())
 }
 
-fn mac_bytes(mechanism: &Mechanism) -> Option<usize> {
+/// True for the mechanisms whose data may be longer than one call: MACs and AES-GCM.
+pub fn can_stream(mechanism: &Mechanism) -> bool {
+    Mechanism::standard_number(mechanism.number) == CKM_AES_GCM || mac_bytes(mechanism).is_some()
+}
+
+/// The length of a MAC. None for other mechanisms.
+pub fn mac_bytes(mechanism: &Mechanism) -> Option<usize> {
     match (mechanism.number, &mechanism.parameters) {
         (_, Parameters::Number(bytes)) => Some(*bytes as usize),
         (CKM_AES_MAC, _) => Some(BLOCK / 2),
         // The next number is always the _GENERAL form of a MAC, whose longest output is that of the MAC.
-        (number, _) => match SupportedMechanism::find(number + 1)?.parameter {
+        (number, _) => match SupportedMechanism::find(number.checked_add(1)?)?.parameter {
             ParameterShape::MacLength(bytes) => Some(bytes as usize),
             _ => None,
         },

@@ -109,7 +109,9 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         SlotRequest::Create { by, .. } => (creation_kind(by), None),
         SlotRequest::SetAttributes { key, .. } => (Kind::Change, object_of(key)),
         SlotRequest::Destroy { object, .. } => (Kind::Delete, Some(*object)),
-        SlotRequest::Use { key, kind, .. } => (kind_of_use(kind), object_of(key)),
+        SlotRequest::Use { key, kind, .. } | SlotRequest::Stream { key, kind, .. } => {
+            (kind_of_use(kind), object_of(key))
+        }
         SlotRequest::Wrap { key, .. } => (Kind::Wrap, object_of(key)),
         SlotRequest::Random { .. } => (Kind::Random, None),
         SlotRequest::Reseal { .. } => (Kind::Read, None),

@@ -5,7 +5,7 @@ use super::super::ffi;
 use super::super::raw::RawMechanism;
 use super::super::template::Template;
 use super::session::{ModelModule, ModelSession};
-use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
+use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo, UseKind};
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -81,7 +81,7 @@ impl Module {
     }
 }
 
-/// Only the embedded token's operations are run in two halves, and only its PINs are changed.
+/// Only the embedded token's operations are run in two halves, and only its PINs are changed. Streams are not simulated.
 impl Session {
     const NOT_SIMULATED: Fault = Fault { call: "C_SignInit", code: cryptoki_sys::CKR_FUNCTION_NOT_SUPPORTED };
 
@@ -95,6 +95,21 @@ impl Session {
     pub fn begin(&self, operation: Operation, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
         let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
         library.begin(operation, mechanism, key)
+    }
+
+    pub fn begin_parts(&self, kind: &UseKind, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
+        let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
+        library.begin_parts(kind, mechanism, key)
+    }
+
+    pub fn add_part(&self, kind: &UseKind, part: &[u8]) -> CallResult<Zeroizing<Vec<u8>>> {
+        let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
+        library.add_part(kind, part)
+    }
+
+    pub fn finish_parts(&self, kind: &UseKind) -> CallResult<Zeroizing<Vec<u8>>> {
+        let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };
+        library.finish_parts(kind)
     }
 
     pub fn finish(

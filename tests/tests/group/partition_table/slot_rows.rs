@@ -97,6 +97,11 @@ pub fn encrypt(key: &KeyRef) -> S {
     }
 }
 
+fn mac(key: &KeyRef) -> S {
+    let step = keyraft_protocol::StreamStep::Begin { ciphertext_bytes: 0 };
+    S::Stream { key: key.clone(), kind: UseKind::Sign, mechanism: Mechanism::plain(CKM_AES_CMAC), step }
+}
+
 impl Keys {
     pub fn create(setup: &Setup) -> Self {
         let one = |keep, flags: &[u64]| setup.create(keep, aes(keep, flags)).remove(0).key;
@@ -197,6 +202,7 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
             (encrypt(&keys.session), uses(NO_OBJECT)),
             (encrypt(&KeyRef::Session { name, sealed: None }), uses(NO_OBJECT)),
         ];
+        S::Stream { .. } => [(mac(&keys.aes), uses(Code(CKR_KEY_HANDLE_INVALID))), (mac(&keys.session), uses(NO_OBJECT))];
         S::Wrap { .. } => [
             (wrap(&keys.wrapping, &keys.aes), uses(Code(CKR_WRAPPING_KEY_HANDLE_INVALID))),
             (wrap(&keys.wrapping, &keys.session), uses(NO_OBJECT)),

@@ -1,0 +1,171 @@
+//! Sends a MAC or AES-GCM with more data than fits in one call to one member, in parts. If that member is lost, the
+//! parts are sent to another one, as long as all of them were kept.
+
+use crate::failover::GroupCallError;
+use crate::session::{CallResult, Reply, UnexpectedAnswer};
+use cryptoki_sys::CKR_DATA_LEN_RANGE;
+use keyraft_core::domain::input_lengths::mac_bytes;
+use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, UseKind};
+use keyraft_core::limits::{CIPHER_OVERHEAD_MAX_BYTES, STREAM_PART_BYTES};
+use keyraft_protocol::{ApiError, FailureKind, SecretBytes, SlotAnswer, StreamAction, StreamId, StreamStep};
+use zeroize::Zeroizing;
+
+/// Sends the steps of a stream, with its key and mechanism.
+pub trait SendStep {
+    /// Sends a step, and repeats it if that can help.
+    fn send_step(&self, kind: UseKind, step: StreamStep) -> impl Future<Output = CallResult>;
+}
+
+/// An operation in progress. An error ends it. Its owner sends [`StreamStep::Close`] in any case.
+pub struct Stream {
+    kind: UseKind,
+    ciphertext_bytes: usize,
+    /// Its progress at the present member.
+    at: Option<Progress>,
+    /// All parts so far. None once they exceed `replay_bytes_max`.
+    kept: Option<Vec<SecretBytes>>,
+    replay_bytes_max: usize,
+    /// The length of the output that the caller has. After a replay, as much is dropped.
+    returned: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Progress {
+    id: StreamId,
+    sent: usize,
+    received: usize,
+}
+
+impl Stream {
+    /// A stream that begins at a member with its first part. A decryption has to use [`Stream::run`].
+    pub fn new(mut kind: UseKind, mechanism: &Mechanism, replay_bytes_max: usize) -> Self {
+        if let UseKind::Verify(mac) = &mut kind {
+            // The MAC is known only at the end, but members check its length in each step.
+            *mac = vec![0; mac_bytes(mechanism).unwrap_or_default()];
+        }
+        let tag_bytes = if kind == UseKind::Decrypt { CIPHER_OVERHEAD_MAX_BYTES } else { 0 };
+        let replay_bytes_max = replay_bytes_max.saturating_add(tag_bytes);
+        // Another token would generate another IV.
+        let kept = (mechanism.number != CKM_KEYRAFT_AES_GCM).then(Vec::new);
+        Self { kind, ciphertext_bytes: 0, at: None, kept, replay_bytes_max, returned: 0 }
+    }
+
+    /// None unless it has begun at a member.
+    pub fn id(&self) -> Option<StreamId> {
+        self.at.map(|at| at.id)
+    }
+
+    /// Executes the whole operation.
+    pub async fn run(
+        &mut self,
+        to: &impl SendStep,
+        kind: UseKind,
+        data: &[u8],
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
+        self.ciphertext_bytes = if kind == UseKind::Decrypt { data.len() } else { 0 };
+        let mut output = Zeroizing::new(Vec::new());
+        if matches!(kind, UseKind::Encrypt | UseKind::Decrypt) {
+            // A buffer that grows leaves copies that are not wiped.
+            output.reserve(GENERATED_IV_BYTES + data.len() + CIPHER_OVERHEAD_MAX_BYTES);
+        }
+        self.update(to, data, &mut output).await?;
+        self.finish(to, kind, &mut output).await?;
+        Ok(output)
+    }
+
+    /// Adds data. An encryption appends its ciphertext to `output`.
+    pub async fn update(&mut self, to: &impl SendStep, data: &[u8], output: &mut Vec<u8>) -> CallResult<()> {
+        for part in data.chunks(STREAM_PART_BYTES) {
+            self.advance(to, Some(part), output).await?;
+            self.kept.take_if(|_| self.at.is_some_and(|at| at.sent > self.replay_bytes_max));
+            self.kept.iter_mut().for_each(|kept| kept.push(SecretBytes(part.to_vec().into())));
+        }
+        Ok(())
+    }
+
+    /// Appends the rest of the result to `output`. `kind` has the MAC of a verification.
+    pub async fn finish(
+        &mut self,
+        to: &impl SendStep,
+        kind: UseKind,
+        output: &mut Vec<u8>,
+    ) -> CallResult<()> {
+        self.kind = kind;
+        self.advance(to, None, output).await
+    }
+
+    /// Frees the stream at its member. If that fails, it expires.
+    pub async fn close(&mut self, to: &impl SendStep) {
+        if let Some(at) = self.at.take() {
+            let _ = to.send_step(self.kind.clone(), StreamStep::Close(at.id)).await;
+        }
+    }
+
+    /// Sends a part, or else the end. It goes to at most two members, because it may be what ends them.
+    async fn advance(
+        &mut self,
+        to: &impl SendStep,
+        part: Option<&[u8]>,
+        output: &mut Vec<u8>,
+    ) -> CallResult<()> {
+        match self.try_advance(to, part, self.kept.is_some(), output).await {
+            Err(GroupCallError::Failed(failure)) if failure.is_stream_lost() && self.kept.is_some() => {
+                self.close(to).await;
+                self.try_advance(to, part, false, output).await
+            }
+            result => result,
+        }
+    }
+
+    async fn try_advance(
+        &mut self,
+        to: &impl SendStep,
+        part: Option<&[u8]>,
+        can_replay: bool,
+        output: &mut Vec<u8>,
+    ) -> CallResult<()> {
+        let (mut at, replayed) = match self.at {
+            Some(at) => (at, &[][..]),
+            None => (self.begin(to).await?, self.kept.as_deref().unwrap_or_default()),
+        };
+        self.at = Some(at);
+        let (mut replayed, mut from) = (replayed.iter(), 0);
+        loop {
+            let old = replayed.next();
+            let next = old.map(|old| old.0.as_slice()).or(part);
+            let action = next.map_or(StreamAction::Finish { from }, |next| {
+                StreamAction::Update(SecretBytes(next.to_vec().into()))
+            });
+            let step = StreamStep::Continue { id: at.id, offset: at.sent as u64, can_replay, action };
+            let bytes = lost_if_temporary(to.send_step(self.kind.clone(), step).await)?.output()?.0;
+            output.extend_from_slice(bytes.get(self.returned - at.received..).unwrap_or_default());
+            at.sent += next.map_or(0, <[u8]>::len);
+            at.received += bytes.len();
+            (self.at, self.returned) = (Some(at), self.returned.max(at.received));
+            match (old, part) {
+                (Some(_), _) => {}
+                (None, None) if bytes.len() == STREAM_PART_BYTES && at.received <= at.sent => {
+                    from += bytes.len() as u64
+                }
+                (None, _) => return Ok(()),
+            }
+        }
+    }
+
+    async fn begin(&self, to: &impl SendStep) -> CallResult<Progress> {
+        let step = StreamStep::Begin { ciphertext_bytes: self.ciphertext_bytes as u64 };
+        match to.send_step(self.kind.clone(), step).await.map(|reply| reply.body.answer) {
+            Ok(SlotAnswer::Stream(id)) => Ok(Progress { id, sent: 0, received: 0 }),
+            Ok(_) => Err(UnexpectedAnswer.into()),
+            Err(GroupCallError::Failed(failure)) if failure.kind == FailureKind::Unsupported => {
+                let text = format!("the data is too long for one call, and {failure}");
+                Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text).into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn lost_if_temporary(result: CallResult) -> CallResult<Reply> {
+    result.map_err(|error| if error.is_temporary() { ApiError::stream_lost(error).into() } else { error })
+}

@@ -1,0 +1,161 @@
+//! MACs and AES-GCM with more data than fits in one call. A stream begins wherever a single call would be executed,
+//! and stays at that member. Each of its steps passes the checks of a single call.
+
+use super::stream_table::StreamUse;
+use super::{Objects, SlotError, attempt_limit};
+use crate::context::internal;
+use crate::transport::{ConnectionId, random_bytes};
+use crate::virtual_slot::policy::{CallerContext, KeyUsage};
+use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_ENCRYPTED_DATA_LEN_RANGE};
+use keyraft_core::domain::input_lengths::can_stream;
+use keyraft_core::domain::{MemberId, UseKind};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, CallerKind, FailureKind, KeyRef, Request, RetryAdvice, SecretBytes,
+    SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamId, StreamStep,
+};
+use std::sync::Arc;
+
+/// Stands for a stream's data in the checks of lengths. Every mechanism that is streamed accepts it.
+const SOME_DATA: [u8; limits::CIPHER_OVERHEAD_MAX_BYTES] = [0; _];
+
+impl Objects {
+    /// Lets the member of a stream execute a step after the first one.
+    pub async fn continue_stream(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
+        if self.cx.state.read(|state| state.member(member).is_none()) {
+            return Err(ApiError::stream_lost(format!("{member} is not in the group")));
+        }
+        let waits = matches!(
+            call.request,
+            SlotRequest::Stream { step: StreamStep::Continue { can_replay: false, .. }, .. }
+        );
+        let result = self.delegate_to(member, SlotCall { members_lost: 0, ..call }).await;
+        result.map_err(|failure| match failure.kind {
+            _ if failure.retry_advice() == RetryAdvice::Fail => failure,
+            // The caller repeats the step after this kind, and does not count it against this member.
+            FailureKind::Busy | FailureKind::Deadline | FailureKind::NotInSync | FailureKind::NoQuorum
+                if waits =>
+            {
+                ApiError { kind: FailureKind::Deadline, ..failure }
+            }
+            _ => ApiError::stream_lost(failure),
+        })
+    }
+
+    /// Executes a step here.
+    pub(super) async fn slot_stream(
+        &self,
+        call: &SlotCall,
+        caller: CallerContext,
+    ) -> Result<SlotAnswer, SlotError> {
+        let SlotRequest::Stream { key, kind, mechanism, step } = &call.request else {
+            return Err(internal("the call is no step of a stream").into());
+        };
+        let of = StreamUse {
+            who: call.who.clone(),
+            partition: caller.partition,
+            key: match key {
+                KeyRef::Session { name, .. } => KeyRef::Session { name: *name, sealed: None },
+                KeyRef::Object(_) => key.clone(),
+            },
+            function: kind.function(),
+            mechanism: mechanism.clone(),
+        };
+        let (id, offset, action) = match step {
+            StreamStep::Begin { ciphertext_bytes } => {
+                // KMIP's requests have no room for the ciphertext of their longest data.
+                if !can_stream(mechanism) || call.caller_kind() == CallerKind::Kmip {
+                    let text =
+                        format!("more than {} bytes in one operation", limits::OPERATION_DATA_MAX_BYTES);
+                    return Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text).into());
+                }
+                return self.begin_stream(of, key, kind, *ciphertext_bytes as usize, caller).await;
+            }
+            StreamStep::Close(id) => {
+                self.streams.lock().remove(*id, &call.who);
+                return Ok(SlotAnswer::Done);
+            }
+            StreamStep::Continue { id, offset, action, .. } => (*id, *offset, action),
+        };
+        let used = self.permitted_key(key, kind, mechanism, &SOME_DATA, caller)?;
+        let before = self.version_of(caller.partition, key);
+        let stream = self.streams.lock().get(id, &of, self.cx.clock.now()).ok_or_else(|| {
+            ApiError::stream_lost(format!(
+                "{} was restarted, or has waited too long",
+                self.cx.named(self.cx.me)
+            ))
+        })?;
+        let limit = attempt_limit(&call.request, self.token.timeouts());
+        let output = match action {
+            StreamAction::Update(part) => {
+                self.with_timeout(limit, stream.update(kind.clone(), offset, part.0.clone())).await?
+            }
+            StreamAction::Finish { .. } if offset < SOME_DATA.len() as u64 => {
+                return Err(
+                    ApiError::new(FailureKind::BadRequest, "the data is too short for a stream").into()
+                );
+            }
+            StreamAction::Finish { from } => {
+                self.with_timeout(limit, stream.finish(used, kind.clone(), offset, *from)).await?
+            }
+        };
+        self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, caller)?;
+        Ok(SlotAnswer::Output(SecretBytes(output)))
+    }
+
+    async fn begin_stream(
+        &self,
+        of: StreamUse,
+        key: &KeyRef,
+        kind: &UseKind,
+        ciphertext_bytes: usize,
+        caller: CallerContext,
+    ) -> Result<SlotAnswer, SlotError> {
+        if ciphertext_bytes > limits::WHOLE_CIPHERTEXT_MAX_BYTES {
+            let text = format!("one decryption returns at most {} bytes", limits::WHOLE_MESSAGE_MAX_BYTES);
+            return Err(ApiError::pkcs11(CKR_ENCRYPTED_DATA_LEN_RANGE, text).into());
+        }
+        if let KeyRef::Object(object) = key {
+            self.linearizable_lookup(caller.partition, *object, KeyUsage::from(kind).bad_handle()).await?;
+        }
+        let used = self.permitted_key(key, kind, &of.mechanism, &SOME_DATA, caller)?;
+        let begin = self.token.begin_stream(used, kind.clone(), of.mechanism.clone(), ciphertext_bytes);
+        let stream = Arc::new(self.with_timeout(self.token.timeouts().use_key, begin).await?);
+        let id = StreamId { member: self.cx.me, name: random_bytes().map_err(internal)? };
+        if !self.streams.lock().insert(id, stream, of, ciphertext_bytes, self.cx.clock.now()) {
+            let me = self.cx.named(self.cx.me);
+            let text = format!("{me} has no room for another long operation: run fewer of them at a time");
+            // Callers repeat the call after this kind, and do not count it against this member.
+            return Err(ApiError::new(FailureKind::NotPrimary { primary: None }, text).into());
+        }
+        self.stream_begun.notify_one();
+        Ok(SlotAnswer::Stream(id))
+    }
+
+    /// Notes on which connection a client continues a stream.
+    pub fn record_stream_connection(&self, connection: ConnectionId, request: &Request) {
+        if let Request::Client(request) = request
+            && let Some(id) = request.stream()
+        {
+            self.streams.lock().record_connection(id, connection);
+        }
+    }
+
+    /// The streams of a closed connection end soon, unless another one continues them.
+    pub fn disconnect_streams(&self, connection: ConnectionId) {
+        self.streams.lock().disconnect(connection, self.cx.clock.now());
+    }
+
+    /// The token's session of a stream has a copy of the key, which must not outlast a deletion.
+    pub(super) async fn expire_streams(self: Arc<Self>) {
+        let has_key = |of: &StreamUse| {
+            matches!(of.key, KeyRef::Session { .. }) || self.version_of(of.partition, &of.key).is_some()
+        };
+        loop {
+            self.stream_begun.notified().await;
+            while self.streams.lock().expire(self.cx.clock.now(), has_key) {
+                tokio::time::sleep(limits::STREAM_CHECK_INTERVAL).await;
+            }
+        }
+    }
+}
