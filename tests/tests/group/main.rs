@@ -46,6 +46,7 @@ mod secrets; // no plaintext keys
 mod service_modes; // active-passive and distributed
 mod standby; // standby members and recovery
 mod store_attacks; // altered and rolled back stores
+mod streams; // long MACs and AES-GCM
 mod telemetry; // diagnostics
 mod token_check; // `token check`
 mod token_outage; // tokens that go away, and refused PINs
