@@ -88,16 +88,9 @@ pub fn authority_pem(topology: &keyraft_protocol::Topology) -> String {
         + &keyraft_client::trust::KnownMembers::from(topology).pem_lines()
 }
 
-const PEM_BEGIN: &str = "-----BEGIN ";
-
-/// The number of blocks in a PEM file.
-pub fn count_pem_blocks(file: &[u8]) -> usize {
-    text::decode(file).matches(PEM_BEGIN).count()
-}
-
 /// True if a file has a private key in PEM, of any kind.
 pub fn has_pem_private_key(file: &[u8]) -> bool {
-    text::decode(file).lines().any(|line| line.contains(PEM_BEGIN) && line.contains("PRIVATE KEY"))
+    text::decode(file).lines().any(|line| line.contains("-----BEGIN ") && line.contains("PRIVATE KEY"))
 }
 
 /// The first block of a PEM file: its label and content. None if it is not PEM.

@@ -5,7 +5,7 @@ use super::contents::{Content, KeyFile};
 use super::problem::{Problem, Result, shown};
 use const_oid::{ObjectIdentifier, db::rfc5912};
 use der::asn1::{AnyRef, BitStringRef, OctetStringRef, UintRef};
-use der::{Decode, Encode, Sequence};
+use der::{Decode, Encode, Sequence, Tag, TagNumber, Tagged};
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 use keyraft_protocol::SecretBytes;
@@ -40,6 +40,13 @@ pub(super) fn multi_prime() -> Problem {
 }
 
 pub(super) fn pkcs8(der: &[u8], file: &mut KeyFile) -> Result<Content> {
+    let mut fields = Vec::<AnyRef<'_>>::from_der(der)?;
+    // Before version 0.17, the library ring gave the public key an explicit tag.
+    let tag = |constructed| Tag::ContextSpecific { constructed, number: TagNumber(1) };
+    if let Some(public) = fields.last_mut().filter(|field| field.tag() == tag(true)) {
+        *public = AnyRef::new(tag(false), AnyRef::from_der(public.value())?.value())?;
+    }
+    let der = &Zeroizing::new(fields.to_der()?);
     let info = PrivateKeyInfoRef::from_der(der)?;
     let (algorithm, inner) = (algorithm(info.algorithm, file)?, info.private_key.as_bytes());
     let key = match algorithm {

@@ -39,6 +39,9 @@ pub fn read(
     if bytes.len() > FILE_MAX_BYTES {
         return Err(Problem::TooLarge(FILE_MAX_BYTES).into());
     }
+    if bytes.is_empty() {
+        return Err(Problem::Empty.into());
+    }
     let mut file = KeyFile::default();
     read_any(bytes, &mut Passwords::new(password), &mut file)?;
     if file.items.is_empty() {

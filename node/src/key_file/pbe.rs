@@ -112,7 +112,7 @@ enum Cipher {
 
 impl Cipher {
     fn named(name: &str) -> Result<Self> {
-        let is_known = ["AES-", "DES-EDE3-", "CAMELLIA-"].iter().any(|family| name.starts_with(family))
+        let is_known = ["AES-", "DES-EDE3-"].iter().any(|family| name.starts_with(family))
             && ["-CBC", "-CFB", "-OFB"].iter().any(|mode| name.ends_with(mode));
         let cipher = match name {
             "DES-CBC" => Some(Self::Des),

@@ -13,6 +13,8 @@ const NAME_SHOWN_MAX: usize = 48;
 pub(super) enum Problem {
     #[error("the file is larger than {0} bytes, the maximum for keys and certificates")]
     TooLarge(usize),
+    #[error("the file is empty")]
+    Empty,
     #[error("the file has more than {0} objects")]
     TooMany(usize),
     #[error("the file has no key or certificate in a known format")]
@@ -64,7 +66,7 @@ impl From<Problem> for CommandError {
             Problem::NoPassword(error) => return error,
             Problem::Format(_, advice) => advice,
             Problem::TooLarge(_) | Problem::TooMany(_) => "check that it is the right file, or split it",
-            Problem::Unrecognized | Problem::NothingToImport(_) => {
+            Problem::Empty | Problem::Unrecognized | Problem::NothingToImport(_) => {
                 "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, or a JWK"
             }
             Problem::KeyType(_) => "use another key: 'keyraft key create --help' lists the types",

@@ -27,6 +27,9 @@ plain() {
         openssl pkey -in $k.pem -text -out $k.described.pem
         openssl pkey -in $k.pem -pubout -out ${k}_pub.pem
     done
+    # Version 2 of PKCS#8 as in RFC 5958, and as the library ring wrote it.
+    (printf '\x30\x51\2\1\1' && tail -c +6 ed.pkcs8.der && printf '\x81' && tail -c 34 ed_pub.der) >ed.v2.der
+    (printf '\x30\x53\2\1\1' && tail -c +6 ed.pkcs8.der && printf '\xA1\x23' && tail -c 35 ed_pub.der) >ed.ring.der
     openssl rsa -in rsa.pem -traditional -out rsa.pkcs1.pem
     openssl rsa -in rsa.pem -RSAPublicKey_out -out rsa_pub.pkcs1.pem
     openssl rsa -in rsa.pem -RSAPublicKey_out -outform DER -out rsa_pub.pkcs1.der

@@ -113,6 +113,7 @@ fn refusals_name_their_cause() {
         assert_refused(bytes, cause);
         assert!(key_file::is_recognized(bytes), "{cause}");
     }
+    assert_refused(b"", "empty");
     assert_refused(b"\xFE\xED\xFE\xED\0\0\0\x02", "Java keystore");
     assert_refused(&files.0["ec_crt.pem"].repeat(key_file::OBJECTS_MAX + 1), "more than 512 objects");
     // PBES1 with 2^31 - 1 iterations.
