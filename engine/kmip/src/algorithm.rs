@@ -4,7 +4,7 @@ use crate::Tag;
 use crate::failure::{Reason, Result, unsupported};
 use crate::ttlv::Item;
 use cryptoki_sys::{CKK_AES, CKK_EC, CKK_EC_EDWARDS, CKK_GENERIC_SECRET, CKK_RSA};
-use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::domain::{Curve, HmacHash, KeyAlgorithm};
 
 pub(crate) const AES: u32 = 0x03;
 pub(crate) const HMAC_SHA256: u32 = 0x09;
@@ -41,14 +41,28 @@ pub(crate) fn key_type(number: u32) -> Result<u64> {
 
 /// The Cryptographic Algorithm of a key type. None if KMIP has none.
 pub(crate) fn number(algorithm: KeyAlgorithm) -> Option<u32> {
-    ALGORITHMS.iter().find(|(_, key_type)| *key_type == algorithm.key_type()).map(|(number, _)| *number)
+    use HmacHash::{Md5, Sha1, Sha224, Sha256, Sha384, Sha512};
+    match algorithm {
+        KeyAlgorithm::Ed448 => Some(0x38),
+        KeyAlgorithm::Hmac { hash, .. } => (0x07..)
+            .zip([Sha1, Sha224, Sha256, Sha384, Sha512, Md5])
+            .find_map(|(number, known)| (known == hash).then_some(number)),
+        _ => ALGORITHMS
+            .iter()
+            .find(|(_, key_type)| *key_type == algorithm.key_type())
+            .map(|(number, _)| *number),
+    }
 }
 
 /// The Cryptographic Length of a key type.
 pub(crate) fn bits(algorithm: KeyAlgorithm) -> Option<usize> {
     match algorithm {
         KeyAlgorithm::Aes { bits } | KeyAlgorithm::Rsa { bits } => Some(bits.into()),
-        KeyAlgorithm::GenericSecret { bytes } => Some(usize::from(bytes) * 8),
+        KeyAlgorithm::Ec(curve) => Some(curve.bits()),
+        KeyAlgorithm::Ed448 => Some(456),
+        KeyAlgorithm::GenericSecret { bytes } | KeyAlgorithm::Hmac { bytes, .. } => {
+            Some(usize::from(bytes) * 8)
+        }
         _ => CURVES.iter().find(|(known, ..)| *known == algorithm).map(|(.., bits)| *bits),
     }
 }

@@ -10,7 +10,7 @@ impl Response {
     #[must_use]
     pub fn at_level(mut self, level: FeatureLevel) -> Self {
         let hide = |algorithm: &mut Option<KeyAlgorithm>| {
-            algorithm.take_if(|algorithm| algorithm.feature_level() > level).is_some()
+            algorithm.take_if(|algorithm| algorithm.record_level() > level).is_some()
         };
         let restrict = |record: &mut AttributeRecord| {
             if hide(&mut record.algorithm) {
@@ -27,7 +27,8 @@ impl Response {
                 SlotAnswer::Records(records) => {
                     records.iter_mut().for_each(|(_, record)| restrict(record));
                 }
-                SlotAnswer::Created(created) => {
+                SlotAnswer::Deleted { objects, .. } => { objects.iter_mut().for_each(|object| restrict(&mut object.record)); }
+SlotAnswer::Created(created) => {
                     let records = created.iter_mut().filter_map(|object| object.record.as_mut());
                     records.for_each(restrict);
                 }
@@ -70,6 +71,9 @@ mod tests {
             }
         };
         assert!(shown("ed25519", FeatureLevel::FIRST) && shown("ml-dsa:65", FeatureLevel::POST_QUANTUM));
-        assert!(!shown("ml-dsa:65", FeatureLevel::FIRST));
+        assert!(!shown("ml-dsa:65", FeatureLevel::FIRST) && shown("rsa:8192", FeatureLevel::FIRST));
+        for name in ["ec:secp256k1", "x448", "hmac-sha256"] {
+            assert!(!shown(name, FeatureLevel::PARTITIONS) && shown(name, FeatureLevel::FIFTH));
+        }
     }
 }

@@ -170,7 +170,7 @@ fn find_rows(
         };
         let users: BTreeSet<_> =
             classes.iter().filter(|class| class.needs(ability)).map(|class| &class.holders).collect();
-        if users.is_empty() {
+        if users.is_empty() && !matches!(ability, Ability::Creates(key) if key.is_optional_curve()) {
             add(DependencyKind::Unused, &able, &|| name.clone());
         }
         // A call needs the key and the mechanism on one member. If all holders have it, the key's row says enough.

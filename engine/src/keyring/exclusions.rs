@@ -3,8 +3,10 @@
 use crate::context::quoted_label;
 use crate::virtual_slot::Entry;
 use keyraft_core::domain::{
-    FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys, TokenCapabilities, UnsupportedReason,
+    AttributeRecord, AttributeType, FeatureLevel, FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys,
+    TokenCapabilities, UnsupportedReason,
 };
+use keyraft_core::key_encoding::bit_length;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Refusal, State};
 use std::collections::BTreeMap;
@@ -25,9 +27,26 @@ fn has_only_embedded_tokens(state: &State) -> bool {
     state.members().all(|(_, row)| row.info.profile.is_embedded())
 }
 
-/// Refuses a key type that a member of an older release could not decode.
-pub(super) fn check_feature_level(state: &State, algorithm: KeyAlgorithm) -> ApiResult<()> {
-    let (needed, level) = (algorithm.feature_level(), state.feature_level());
+/// Refuses the record of a key that a member of an older release could not decode, or not hold.
+pub(super) fn check_record_level(state: &State, record: &AttributeRecord) -> ApiResult<()> {
+    /// Older releases cannot check the signatures of RSA keys with a longer exponent.
+    const OLDER_EXPONENT_MAX_BITS: u64 = 33;
+    match record.algorithm {
+        None => Ok(()),
+        Some(key) if !record.class.is_resident() => check_feature_level(state, key, key.record_level()),
+        Some(key) if bit_length(record.bytes(AttributeType::PUBLIC_EXPONENT)) > OLDER_EXPONENT_MAX_BITS => {
+            check_feature_level(state, format!("{key} with this exponent"), FeatureLevel::FIFTH)
+        }
+        Some(key) => check_feature_level(state, key, key.feature_level()),
+    }
+}
+
+fn check_feature_level(
+    state: &State,
+    algorithm: impl std::fmt::Display,
+    needed: FeatureLevel,
+) -> ApiResult<()> {
+    let level = state.feature_level();
     if level >= needed {
         return Ok(());
     }
@@ -45,7 +64,7 @@ pub(crate) fn excluded_members(
     state: &State,
     algorithm: KeyAlgorithm,
 ) -> ApiResult<BTreeMap<MemberId, Refusal>> {
-    check_feature_level(state, algorithm)?;
+    check_feature_level(state, algorithm, algorithm.feature_level())?;
     if let Some((member, row)) =
         state.members().find(|(_, row)| row.info.profile.has_not_announced(algorithm))
     {
@@ -62,10 +81,13 @@ pub(crate) fn excluded_members(
         .map(|(id, row)| (id, &row.info.name, row.info.profile.supports(algorithm, by_value)))
         .collect();
     let has_holder = support.iter().any(|(_, _, support)| support.is_ok());
+    let is_unknown = support.iter().all(|(_, _, support)| *support == Err(UnsupportedReason::Kind));
+    let add_member = format!("add a member that supports it, such as one with {}", algorithm.known_tokens());
     let mut excluded = BTreeMap::new();
     for (member, name, support) in support {
         let Err(reason) = support else { continue };
         let advice = match reason {
+            _ if is_unknown => add_member.as_str(),
             _ if !has_holder => "add a member that supports it",
             UnsupportedReason::NotApproved if options.fips_mixed == FipsMixed::Exclude => continue,
             UnsupportedReason::NotApproved => {
@@ -81,6 +103,9 @@ pub(crate) fn excluded_members(
             "{member} ('{name}') does not support keys of type {algorithm}: {reason}. Nothing was created. \
              Choose another type, or {advice}"
         );
+        if is_unknown && algorithm.is_optional_curve() {
+            return Err(ApiError::pkcs11(cryptoki_sys::CKR_CURVE_NOT_SUPPORTED, text));
+        }
         return Err(ApiError::new(FailureKind::Refused, text));
     }
     Ok(excluded)
@@ -158,8 +183,7 @@ pub(super) mod tests {
     use crate::virtual_slot::index::EntryHasher;
     use keyraft_core::domain::WrapAlgorithm::{self, Cloned, InEnvelope, Rfc5649};
     use keyraft_core::domain::{
-        AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, MechanismInfo, Version,
-        WrappedKey,
+        AttributeType as A, AttributeValue as V, EnvelopeContent, MechanismInfo, Version, WrappedKey,
     };
 
     /// A key that may only sign. Its label is its type and a line break.

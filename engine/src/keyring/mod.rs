@@ -16,7 +16,7 @@ use crate::telemetry::LogThrottle;
 use crate::transport::random_bytes;
 use crate::virtual_slot::index::EntryHasher;
 use crate::virtual_slot::{Entry, key_owner, sealed};
-use exclusions::check_feature_level;
+use exclusions::check_record_level;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, ContentKey, Envelope, EnvelopeContent, Generation, ObjectId,
     SessionObjectId,
@@ -88,8 +88,7 @@ impl Keyring {
         if content.record.attributes.contains_key(&AttributeType::OWNER) {
             key_owner::check_feature_level(self.cx.feature_level())?;
         }
-        let check = |algorithm| self.cx.state.read(|state| check_feature_level(state, algorithm));
-        content.record.algorithm.map_or(Ok(()), check)
+        self.cx.state.read(|state| check_record_level(state, &content.record))
     }
 
     /// Decrypts a session object. An invalid one is reported with `code`.

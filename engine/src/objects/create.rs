@@ -301,8 +301,7 @@ impl Objects {
                 ImportedObject::Plain(mut record) => {
                     certificate::fill_in_names(&mut record);
                     self.cx.state.read(|state| {
-                        let mechanisms = state.members().map(|(_, row)| &row.info.profile.mechanisms[..]);
-                        check_usable(&record, mechanisms)
+                        check_usable(&record, state.members().map(|(_, row)| &row.info.profile))
                     })?;
                     let content = Box::new(EnvelopeContent { record, wrapped: None });
                     ObjectSource::Record { generation: None, content }

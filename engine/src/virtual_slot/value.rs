@@ -7,13 +7,18 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, MechanismInfo,
-    ObjectClass,
+    ObjectClass, RSA_NUMBERS, TokenCapabilities,
 };
+use keyraft_core::key_encoding::bit_length;
 use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_token::{PrivateKey, PublicKey, key_math, trim};
 use zeroize::Zeroizing;
 
-const RSA_SIZES: &str = "RSA keys have 2048, 3072 or 4096 bits, weak ones 1024";
+const RSA_SIZES: &str = "RSA keys have 2048 to 8192 bits, weak ones at least 1024";
+pub(super) const UNKNOWN_TYPE: &str =
+    "the group has no keys of this class and type. DES, DSA and DH are not supported";
+/// FIPS 186-5, A.1.1.
+const GENERATED_EXPONENT_MAX_BITS: u64 = 256;
 
 type Value = Zeroizing<Vec<u8>>;
 
@@ -40,7 +45,7 @@ pub(super) fn number(template: &Attributes, attribute: A) -> ApiResult<u64> {
 /// The type of a secret of this length.
 pub(super) fn secret_kind(key_type: u64, bytes: u64) -> ApiResult<KeyAlgorithm> {
     if KeyAlgorithm::of_type(key_type).is_none_or(KeyAlgorithm::is_pair) {
-        return Err(invalid(A::KEY_TYPE, "the group supports no secret keys of this type"));
+        return Err(invalid(A::KEY_TYPE, UNKNOWN_TYPE));
     }
     KeyAlgorithm::of_secret(key_type, bytes)
         .ok_or_else(|| ApiError::pkcs11(CKR_KEY_SIZE_RANGE, format!("no key of this type has {bytes} bytes")))
@@ -51,10 +56,31 @@ pub(super) fn rsa_kind(bits: u64) -> ApiResult<KeyAlgorithm> {
     KeyAlgorithm::of_rsa(bits).ok_or_else(|| ApiError::pkcs11(CKR_KEY_SIZE_RANGE, RSA_SIZES))
 }
 
-/// The type that CKA_EC_PARAMS defines: a curve by its OID, or Ed25519 by OID or name.
+/// The CKA_PUBLIC_EXPONENT for a new RSA key, without leading zeros.
+pub(super) fn new_exponent(given: &[u8]) -> ApiResult<V> {
+    if !is_odd(given) || !(2..=GENERATED_EXPONENT_MAX_BITS).contains(&bit_length(given)) {
+        return Err(invalid(A::PUBLIC_EXPONENT, "it must be odd, at least 3, and below 2^256"));
+    }
+    Ok(V::Bytes(trim(given).to_vec()))
+}
+
+fn is_odd(number: &[u8]) -> bool {
+    number.last().is_some_and(|last| last & 1 == 1)
+}
+
+/// True if an application may ask for a key by this CKK_ type. Those that were written for SoftHSM take X25519 and X448
+/// for Edwards curves.
+pub(super) fn has_type(algorithm: KeyAlgorithm, key_type: u64) -> bool {
+    algorithm.key_type() == key_type || algorithm.is_montgomery() && key_type == cryptoki_sys::CKK_EC_EDWARDS
+}
+
+/// The type that CKA_EC_PARAMS defines: a curve by its OID, its name or its explicit parameters.
 pub(super) fn curve_kind(params: &[u8]) -> ApiResult<KeyAlgorithm> {
-    KeyAlgorithm::of_ec_params(params).ok_or_else(|| {
-        let text = "the curve is none of P-256, P-384, P-521 and Ed25519, named by its OID";
+    let explicit = || key_math::curve_of_parameters(params).map(KeyAlgorithm::Ec);
+    KeyAlgorithm::of_ec_params(params).or_else(explicit).ok_or_else(|| {
+        let names: Vec<_> =
+            KeyAlgorithm::supported().filter_map(|key| key.curve_names().first().copied()).collect();
+        let text = format!("the curve is none of {}", names.join(", "));
         ApiError::pkcs11(CKR_CURVE_NOT_SUPPORTED, text)
     })
 }
@@ -79,7 +105,7 @@ fn pair_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
             | KeyAlgorithm::X448,
         ) => {
             let algorithm = curve_kind(required_bytes(template, A::EC_PARAMS)?)?;
-            if algorithm.key_type() == key_type {
+            if has_type(algorithm, key_type) {
                 return Ok(algorithm);
             }
             let text = "CKA_KEY_TYPE and CKA_EC_PARAMS name different key types";
@@ -89,7 +115,7 @@ fn pair_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
             parameter_set_kind(key_type, template)
         }
         Some(KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. })
-        | None => Err(invalid(A::KEY_TYPE, "the group supports no key pairs of this type")),
+        | None => Err(invalid(A::KEY_TYPE, UNKNOWN_TYPE)),
     }
 }
 
@@ -97,25 +123,38 @@ fn pair_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
 pub(super) fn secret(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgorithm, Value)> {
     let value = required_bytes(template, A::VALUE)?;
     let algorithm = secret_kind(key_type, value.len() as u64)
-        .map_err(|_| invalid(A::VALUE, "no secret key of this type has this length"))?;
+        .map_err(|error| ApiError::pkcs11(CKR_ATTRIBUTE_VALUE_INVALID, error.message))?;
     Ok((algorithm, Zeroizing::new(value.to_vec())))
 }
 
 /// A private key's PKCS#8 from its attributes.
 pub(super) fn private(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgorithm, Value)> {
     let algorithm = match pair_kind(key_type, template)? {
-        KeyAlgorithm::Rsa { .. } => KeyAlgorithm::of_rsa(bits(required_bytes(template, A::MODULUS)?))
-            .ok_or_else(|| invalid(A::MODULUS, RSA_SIZES))?,
+        KeyAlgorithm::Rsa { .. } => return rsa_private(template),
         other if other.is_post_quantum() => return Ok((other, post_quantum_private(other, template)?)),
         other => other,
     };
-    let value = |attribute: &A| {
-        let value = required_bytes(template, *attribute)?;
-        private_value(algorithm, *attribute, value)
-    };
-    let values = algorithm.value_attributes().iter().map(value).collect::<ApiResult<_>>()?;
+    let values = vec![private_value(algorithm, required_bytes(template, A::VALUE)?)?];
     let pkcs8 = PrivateKey { algorithm, values }.pkcs8();
     Ok((algorithm, pkcs8.ok_or_else(|| invalid(A::VALUE, "no private key of this type"))?))
+}
+
+/// The PKCS#8 of an RSA key. All numbers after the private exponent are optional.
+fn rsa_private(template: &Attributes) -> ApiResult<(KeyAlgorithm, Value)> {
+    let given = RSA_NUMBERS.map(|part| required_bytes(template, part).map(trim));
+    let [n, e, d, p, q, ..] = given.clone();
+    let n = n?;
+    let algorithm = KeyAlgorithm::of_rsa(bit_length(n)).ok_or_else(|| invalid(A::MODULUS, RSA_SIZES))?;
+    let key = match (p, q) {
+        (Ok(p @ [_, ..]), Ok(q @ [_, ..])) => key_math::rsa_from_primes([n, e?, d?, p, q]),
+        _ => key_math::complete_rsa(n, e?, d?),
+    };
+    let has_given = |key: &PrivateKey| {
+        given.iter().flatten().all(|part| part.is_empty() || key.values.iter().any(|own| own[..] == **part))
+    };
+    let pkcs8 = key.filter(has_given).and_then(|key| key.pkcs8());
+    let why = "it and the other numbers do not form an RSA key with two primes";
+    Ok((algorithm, pkcs8.ok_or_else(|| invalid(A::PRIVATE_EXPONENT, why))?))
 }
 
 /// The PKCS#8 of a post-quantum key, from its CKA_SEED or its CKA_VALUE or both.
@@ -128,21 +167,20 @@ fn post_quantum_private(algorithm: KeyAlgorithm, template: &Attributes) -> ApiRe
     pkcs8.ok_or_else(|| invalid(A::VALUE, &format!("it or CKA_SEED has the wrong length for {algorithm}")))
 }
 
-/// One of the values of a private key, with the length that PKCS#8 requires.
-fn private_value(algorithm: KeyAlgorithm, attribute: A, value: &[u8]) -> ApiResult<Value> {
+/// The value of a private key on a curve, with the length that PKCS#8 requires.
+fn private_value(algorithm: KeyAlgorithm, value: &[u8]) -> ApiResult<Value> {
     match algorithm {
-        KeyAlgorithm::Rsa { bits } if trim(value).len() > usize::from(bits.div_ceil(8)) => {
-            Err(invalid(attribute, "it is longer than the modulus"))
-        }
         KeyAlgorithm::Ec(curve) => {
             let scalar = trim(value);
             let padding = curve
                 .coordinate_bytes()
                 .checked_sub(scalar.len())
-                .ok_or_else(|| invalid(attribute, "the scalar is longer than the curve's order"))?;
+                .ok_or_else(|| invalid(A::VALUE, "the scalar is longer than the curve's order"))?;
             Ok(Zeroizing::new([&vec![0; padding], scalar].concat()))
         }
-        KeyAlgorithm::Ed25519 if value.len() != 32 => Err(invalid(attribute, "an Ed25519 key has 32 bytes")),
+        _ if algorithm.point_bytes() != Some(value.len()) => {
+            Err(invalid(A::VALUE, &format!("no {algorithm} key has {} bytes", value.len())))
+        }
         _ => Ok(Zeroizing::new(value.to_vec())),
     }
 }
@@ -157,7 +195,7 @@ pub(super) fn public(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgo
         }
     };
     let key = key
-        .filter(|key| key.algorithm().key_type() == key_type)
+        .filter(|key| has_type(key.algorithm(), key_type))
         .ok_or_else(|| invalid(A::KEY_TYPE, "the attributes do not form a public key of this type"))?;
     check_numbers(&key)?;
     if template.contains_key(&A::PARAMETER_SET) && parameter_set_kind(key_type, template)? != key.algorithm()
@@ -170,7 +208,6 @@ pub(super) fn public(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgo
 /// Refuses values that are invalid for every token: numbers that no RSA key has, and points that are not on
 /// their curve.
 fn check_numbers(key: &PublicKey) -> ApiResult<()> {
-    let is_odd = |number: &[u8]| number.last().is_some_and(|last| last & 1 == 1);
     if let Some([modulus, exponent]) = key.rsa_numbers() {
         if !is_odd(modulus) {
             return Err(invalid(A::MODULUS, "it is even"));
@@ -187,31 +224,32 @@ fn check_numbers(key: &PublicKey) -> ApiResult<()> {
     Ok(())
 }
 
-/// Refuses an RSA public key of a size that no member's token supports.
+/// Refuses a public key of a size or on a curve that no member's token supports.
 ///
 /// # Errors
-/// ATTRIBUTE_VALUE_INVALID.
+/// ATTRIBUTE_VALUE_INVALID or CURVE_NOT_SUPPORTED.
 pub fn check_usable<'a>(
     record: &AttributeRecord,
-    mut members: impl Iterator<Item = &'a [MechanismInfo]>,
+    mut members: impl Iterator<Item = &'a TokenCapabilities>,
 ) -> ApiResult<()> {
     const RSA: [u64; 4] = [CKM_RSA_PKCS, CKM_RSA_X_509, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS];
+    if let Some(key) = record.algorithm.filter(|key| key.is_optional_curve())
+        && !members.any(|token| token.supports(key, true).is_ok())
+    {
+        let text =
+            format!("no member's token has keys of type {key}: add a member with {}", key.known_tokens());
+        return Err(ApiError::pkcs11(CKR_CURVE_NOT_SUPPORTED, text));
+    }
     let (ObjectClass::PublicKey, Some(KeyAlgorithm::Rsa { bits })) = (record.class, record.algorithm) else {
         return Ok(());
     };
     let supports = |info: &MechanismInfo| {
         RSA.contains(&info.number) && (info.min_key..=info.max_key).contains(&u64::from(bits))
     };
-    if members.any(|mechanisms| mechanisms.iter().any(supports)) {
+    if members.any(|token| token.mechanisms.iter().any(supports)) {
         return Ok(());
     }
     Err(invalid(A::MODULUS, &format!("no member's token uses RSA keys of {bits} bits")))
-}
-
-/// The length of a modulus, bits.
-pub(super) fn bits(modulus: &[u8]) -> u64 {
-    let digits = trim(modulus);
-    digits.first().map_or(0, |first| digits.len() as u64 * 8 - u64::from(first.leading_zeros()))
 }
 
 #[cfg(test)]
@@ -269,7 +307,11 @@ pub(super) mod tests {
         let record =
             AttributeRecord { class: ObjectClass::PublicKey, algorithm: Some(algorithm), attributes };
         let mechanism = |number, min_key, max_key| MechanismInfo { number, min_key, max_key, flags: 0 };
-        let check = |members: &[&[MechanismInfo]]| check_usable(&record, members.iter().copied());
+        let check = |members: &[&[MechanismInfo]]| {
+            let tokens: Vec<_> =
+                members.iter().map(|listed| super::super::mechanisms::tests::token(listed, false)).collect();
+            check_usable(&record, tokens.iter())
+        };
         let (large, other, small) =
             ([mechanism(1, 1024, 4096)], [mechanism(2, 0, 9999)], [mechanism(1, 512, 4096)]);
         assert_eq!(code(check(&[])), CKR_ATTRIBUTE_VALUE_INVALID);
@@ -299,6 +341,6 @@ pub(super) mod tests {
         );
         assert_eq!(code(curve_kind(&[6, 1, 1])), CKR_CURVE_NOT_SUPPORTED);
         assert_eq!(code(rsa_kind(512)), CKR_KEY_SIZE_RANGE);
-        assert_eq!((bits(&[0, 1, 0]), bits(&[])), (9, 0));
+        assert_eq!((bit_length(&[0, 1, 0]), bit_length(&[])), (9, 0));
     }
 }

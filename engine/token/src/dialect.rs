@@ -4,15 +4,16 @@
 use super::tag::PUBLIC_SUFFIX;
 use super::template::Template;
 use cryptoki_sys::{
-    CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKK_EC, CKK_EC_EDWARDS, CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD,
-    CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKM_SHA256, CKO_PUBLIC_KEY,
+    CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKK_EC, CKK_EC_EDWARDS, CKK_EC_MONTGOMERY, CKM_AES_KEY_WRAP_KWP,
+    CKM_AES_KEY_WRAP_PAD, CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_MONTGOMERY_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP,
+    CKM_SHA_1, CKM_SHA256, CKO_PUBLIC_KEY,
 };
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, KeyAlgorithm, Mechanism, Parameters, pkcs11_names,
 };
 use keyraft_core::key_encoding::octet_string;
-use spki::der::Decode;
-use spki::der::asn1::OctetStringRef;
+use spki::der::asn1::{OctetStringRef, PrintableStringRef};
+use spki::der::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
@@ -42,7 +43,7 @@ pub enum Adaptation {
     RawPoints,
     /// Points for ECDH are sent with it.
     DerPoints,
-    /// Ed25519 is named by the string "edwards25519".
+    /// Ed25519 is named by the string "edwards25519", and Ed448, X25519 and X448 likewise.
     Ed25519Name,
     /// Ed25519 is named by the OID 1.3.6.1.4.1.11591.15.1.
     Ed25519LegacyOid,
@@ -61,9 +62,11 @@ pub enum Adaptation {
     ImportByUnwrapping,
     /// This attribute is not sent. The token's default for it is read back.
     Omit(A),
+    /// X25519 and X448 keys have the type and the generator of Edwards keys, as in SoftHSM.
+    MontgomeryAsEdwards,
 }
 
-const NAMES: [(Adaptation, &str); 13] = [
+const NAMES: [(Adaptation, &str); 14] = [
     (Adaptation::ValueLen, "value-len"),
     (Adaptation::PrivatePublicKeys, "private-public-keys"),
     (Adaptation::OpenPublicKeys, "open-public-keys"),
@@ -77,6 +80,7 @@ const NAMES: [(Adaptation, &str); 13] = [
     (Adaptation::SensitiveOnly, "sensitive-only"),
     (Adaptation::ProtectAndCopy, "protect-and-copy"),
     (Adaptation::ImportByUnwrapping, "import-by-unwrapping"),
+    (Adaptation::MontgomeryAsEdwards, "montgomery-as-edwards"),
 ];
 
 /// The attributes that a template can do without, those that tokens refuse most often first.
@@ -259,7 +263,7 @@ pub(super) fn adapt_template(form: &Form, scope: Scope, template: &Template) -> 
     const CKA_NSS_DB: A = A(0xD5A0_DB00);
     let (class, key_type) = (template.get_number(A::CLASS), template.get_number(A::KEY_TYPE));
     let is_public = class == Some(CKO_PUBLIC_KEY);
-    let names_ed25519 = key_type == Some(CKK_EC_EDWARDS) && template.get_bytes(A::EC_PARAMS).is_some();
+    let curve = || template.get_bytes(A::EC_PARAMS).and_then(KeyAlgorithm::of_ec_params);
     let is_imported_ec = !is_public && key_type == Some(CKK_EC) && scope.creation != Creation::Generate;
     let bytes = |attribute, value: &[u8]| Some((attribute, V::Bytes(value.to_vec())));
     form.iter().fold(template.clone(), |adapted, adaptation| {
@@ -273,8 +277,13 @@ pub(super) fn adapt_template(form: &Form, scope: Scope, template: &Template) -> 
             Adaptation::RawPoints => {
                 template.get_bytes(A::EC_POINT).and_then(|point| bytes(A::EC_POINT, raw_point(point)))
             }
-            Adaptation::Ed25519Name if names_ed25519 => bytes(A::EC_PARAMS, b"\x13\x0Cedwards25519"),
-            Adaptation::Ed25519LegacyOid if names_ed25519 => {
+            Adaptation::MontgomeryAsEdwards if key_type == Some(CKK_EC_MONTGOMERY) => {
+                Some((A::KEY_TYPE, V::Number(CKK_EC_EDWARDS)))
+            }
+            Adaptation::Ed25519Name => curve().filter(|key| key.is_rfc8410()).and_then(|key| {
+                bytes(A::EC_PARAMS, &PrintableStringRef::new(key.curve_names().last()?).ok()?.to_der().ok()?)
+            }),
+            Adaptation::Ed25519LegacyOid if curve() == Some(KeyAlgorithm::Ed25519) => {
                 bytes(A::EC_PARAMS, b"\x06\x09\x2B\x06\x01\x04\x01\xDA\x47\x0F\x01")
             }
             // Any value does for a key that is only used. A wrapped key has it as its public key.
@@ -294,12 +303,20 @@ pub(super) fn adapt_template(form: &Form, scope: Scope, template: &Template) -> 
 /// The same for a mechanism.
 pub(super) fn adapt_mechanism(form: &Form, mechanism: &Mechanism) -> Mechanism {
     let mut adapted = mechanism.clone();
+    let as_edwards = form.contains(&Adaptation::MontgomeryAsEdwards);
+    if as_edwards && adapted.number == CKM_EC_MONTGOMERY_KEY_PAIR_GEN {
+        adapted.number = CKM_EC_EDWARDS_KEY_PAIR_GEN;
+    }
     if let Parameters::Ecdh { public, .. } = &mut adapted.parameters {
-        if form.contains(&Adaptation::RawPoints) {
-            *public = raw_point(public).to_vec();
-        } else if form.contains(&Adaptation::DerPoints) {
-            *public = octet_string(raw_point(public));
-        }
+        let raw = raw_point(public);
+        // SoftHSM takes some raw points of X448 and brainpoolP512r1 for DER.
+        *public = match raw.len() {
+            56 if as_edwards => octet_string(raw),
+            32 | 56 => raw.to_vec(),
+            _ if form.contains(&Adaptation::RawPoints) => raw.to_vec(),
+            length if length == 129 || form.contains(&Adaptation::DerPoints) => octet_string(raw),
+            _ => public.clone(),
+        };
     }
     adapted
 }
@@ -307,7 +324,7 @@ pub(super) fn adapt_mechanism(form: &Form, mechanism: &Mechanism) -> Mechanism {
 /// Both forms begin with the byte 4, so only the length tells them apart.
 fn raw_point(point: &[u8]) -> &[u8] {
     let is_point =
-        |bytes: &&[u8]| KeyAlgorithm::classical().iter().any(|key| key.point_bytes() == Some(bytes.len()));
+        |bytes: &&[u8]| KeyAlgorithm::supported().any(|key| key.point_bytes() == Some(bytes.len()));
     <&OctetStringRef>::from_der(point).ok().map(OctetStringRef::as_bytes).filter(is_point).unwrap_or(point)
 }
 

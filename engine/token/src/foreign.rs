@@ -142,7 +142,7 @@ impl Token {
                 key_wrap::create(session, incoming.template(), algorithm, &value)?
             };
             temporary.add(copy);
-            if (algorithm == KeyAlgorithm::Ed25519 || algorithm.is_post_quantum())
+            if (algorithm.is_rfc8410() || algorithm.is_post_quantum())
                 && let Some(public) = find_public_key(session, copy, algorithm)?
             {
                 incoming.requested.insert(A::PUBLIC_KEY_INFO, V::Bytes(public.spki().to_vec()));
@@ -276,6 +276,12 @@ fn read_record(session: &Session, handle: Handle, class: ObjectClass) -> Result<
             Some(value) => attributes.extend([(attribute, value)]),
             None => unreadable = Some(attribute),
         }
+    }
+    // SoftHSM gives X25519 and X448 keys the type of Edwards keys.
+    if let Some(V::Bytes(params)) = attributes.get(&A::EC_PARAMS)
+        && let Some(curve) = KeyAlgorithm::of_ec_params(params).filter(|key| key.is_montgomery())
+    {
+        attributes.insert(A::KEY_TYPE, V::Number(curve.key_type()));
     }
     Ok(ForeignRecord { record: AttributeRecord { class, algorithm: None, attributes }, unreadable })
 }

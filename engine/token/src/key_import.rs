@@ -1,14 +1,14 @@
 //! Keys that applications import, unwrap or derive. The token creates them as temporary session objects, this module
 //! determines their type, and they are wrapped by the SMK like any new key. Their value is only read if the
 //! application wants a readable key, if the type has to be imported by value, or to compute the public key of an
-//! Ed25519 key in the embedded token.
+//! Edwards key in the embedded token.
 
 use super::backend::Handle;
 use super::cloning_key::ecdh;
 use super::crypto_ops::check_modulus_length;
 use super::fips::check_mechanism;
 use super::key_wrap::{self, GeneratedKey};
-use super::keys::is_sensitive;
+use super::keys::{is_sensitive, may_be_read};
 use super::known_key::{KnownKey, generate_object_key};
 use super::public_key::read_public;
 use super::session::Session;
@@ -19,13 +19,13 @@ use super::watchdog::Work;
 use super::{Result, Token, TokenError, TransferMode, UsedKey, WrappedNewKey, key_check, key_math};
 use cryptoki_sys::{
     CKF_DERIVE, CKF_UNWRAP, CKK_AES, CKK_GENERIC_SECRET, CKM_AES_KEY_WRAP, CKM_AES_KEY_WRAP_KWP,
-    CKM_AES_KEY_WRAP_PAD, CKM_SHA256,
+    CKM_AES_KEY_WRAP_PAD, CKM_SHA256, CKR_TEMPLATE_INCOMPLETE, CKR_WRAPPED_KEY_INVALID,
 };
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass,
     UnsupportedReason, WrapAlgorithm,
 };
-use keyraft_core::key_encoding::{self, PublicKey};
+use keyraft_core::key_encoding::{self, PrivateKey, PublicKey};
 use keyraft_core::limits;
 use zeroize::Zeroizing;
 
@@ -106,7 +106,7 @@ impl Token {
         let (transfer, requested) = (transfer.into(), attributes.clone());
         let value = Zeroizing::new(value.to_vec());
         self.with_session(Work::Write, move |inner, session| {
-            inner.check_supported(algorithm, transfer.by_value(algorithm))?;
+            inner.check_supported(algorithm, may_be_read(&transfer, algorithm, &requested))?;
             let _exclusive = inner.object_lock.write();
             let mut temporary = TempObjects::new(session);
             // A readable key that is imported by its seed also shows the value that the token computes from it.
@@ -148,19 +148,20 @@ impl Token {
             incoming.check()?;
             check_mechanism(&inner.state.profile, &mechanism, CKF_UNWRAP, &[])?;
             let _exclusive = inner.object_lock.write();
-            inner
-                .create_and_wrap_incoming(session, incoming, |incoming| {
-                    inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
-                        check_modulus_length(session, &mechanism, unwrapping)?;
-                        inner.unwrap_for_application(
-                            session,
-                            &mechanism,
-                            unwrapping,
-                            &wrapped,
-                            &incoming.template(),
-                        )
-                    })
+            let unwrap = |template: &Template| {
+                inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
+                    check_modulus_length(session, &mechanism, unwrapping)?;
+                    inner.unwrap_for_application(session, &mechanism, unwrapping, &wrapped, template)
                 })
+            };
+            let is_read = |key: KeyAlgorithm| {
+                key.is_rfc8410() && key.key_type() == key_type && incoming.transfer.by_value(key)
+            };
+            if inner.state.profile.by_value_types().any(is_read) {
+                return inner.unwrap_by_value(session, &incoming, unwrap);
+            }
+            inner
+                .create_and_wrap_incoming(session, incoming, |incoming| unwrap(&incoming.template()))
                 .map_err(|error| inner.blame_wrapped_key(error))
         })
         .await
@@ -249,6 +250,31 @@ impl Token {
 }
 
 impl TokenInner {
+    /// Unwraps a private key that this token takes only by value: its PKCS#8 becomes a readable secret.
+    fn unwrap_by_value(
+        &self,
+        session: &Session,
+        incoming: &IncomingKey,
+        unwrap: impl Fn(&Template) -> Result<Handle>,
+    ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
+        const INVALID: TokenError =
+            TokenError::InvalidData(CKR_WRAPPED_KEY_INVALID, "the wrapped bytes hold no key of this type");
+        let IncomingKey { transfer, requested, key_type, .. } = incoming;
+        let mut template = key_wrap::checkable(KeyAlgorithm::ODD_SECRET, false, true);
+        template.length = None;
+        let mut temporary = TempObjects::new(session);
+        let bytes = session.read(temporary.add(unwrap(&template)?), A::VALUE)?;
+        let pkcs8 = key_wrap::without_padding(&bytes).ok_or(INVALID)?;
+        let algorithm = PrivateKey::parse(pkcs8).map(|key| key.algorithm);
+        let algorithm = algorithm.filter(|key| key.key_type() == *key_type).ok_or(INVALID)?;
+        self.check_supported(algorithm, transfer.by_value(algorithm))?;
+        let key = key_wrap::from_value(session, &mut temporary, algorithm, pkcs8, true)?;
+        Ok((
+            algorithm,
+            self.wrap_for_replication(session, transfer, algorithm, requested, &key, Some(pkcs8))?,
+        ))
+    }
+
     /// Creates the temporary key. If its value has to be read, which is only known once the type is, creates
     /// it again as a readable one.
     pub fn create_and_wrap_incoming(
@@ -304,7 +330,7 @@ impl TokenInner {
             incoming.force(A::SENSITIVE, true);
         }
         let algorithm = self.algorithm_of(session, &incoming, key)?;
-        self.check_supported(algorithm, incoming.transfer.by_value(algorithm))?;
+        self.check_supported(algorithm, may_be_read(&incoming.transfer, algorithm, &incoming.requested))?;
         let public = if algorithm.is_pair() {
             Some(self.public_of(session, &incoming, key, algorithm)?)
         } else {
@@ -418,12 +444,11 @@ impl TokenInner {
                 let read = if incoming.is_hidden() { key_wrap::read_copy } else { key_wrap::read_value };
                 key_math::public_of(&key_wrap::standard_value(algorithm, &read(session, key, algorithm)?)?)
             }
-            _ => None,
+            _ => session.read(key, A::PUBLIC_KEY_INFO).ok().and_then(|spki| PublicKey::parse(&spki)),
         };
-        public.ok_or(TokenError::BadInput(
-            "this token does not return the public part of the private key: add its CKA_PUBLIC_KEY_INFO to the \
-             template",
-        ))
+        let text = "this token does not return the public part of the private key: add its CKA_PUBLIC_KEY_INFO to the \
+                    template";
+        public.ok_or_else(|| TokenError::Lacks(CKR_TEMPLATE_INCOMPLETE, text.into()))
     }
 }
 

@@ -9,7 +9,6 @@ use openssl::ecdsa::EcdsaSig;
 use openssl::error::ErrorStack;
 use openssl::nid::Nid;
 use openssl::pkey::{Id, PKey};
-use openssl::rsa::{Padding, Rsa};
 use openssl::sign::Verifier;
 use spki::der::{Decode, asn1::AnyRef};
 use zeroize::Zeroizing;
@@ -194,10 +193,12 @@ pub(super) fn is_signature(public: &PublicKey, data: &[u8], signature: &[u8]) ->
     let number = |bytes| BigNum::from_slice(bytes).ok();
     let verify = || match public.algorithm() {
         KeyAlgorithm::Rsa { .. } => {
-            let key = Rsa::public_key_from_der_pkcs1(public.key()).ok()?;
-            let mut signed = vec![0; key.size() as usize];
-            let length = key.public_decrypt(signature, &mut signed, Padding::PKCS1).ok()?;
-            Some(signature.len() == signed.len() && signed[..length] == *data)
+            // OpenSSL's own function refuses long exponents for large keys, which tokens sign with.
+            let [modulus, exponent] = public.rsa_numbers()?;
+            let (n, e, s) = (number(modulus)?, number(exponent)?, number(signature)?);
+            let padding = vec![0xFF; modulus.len().checked_sub(data.len() + 3)?];
+            let signed = compute(|r, cx| r.mod_exp(&s, &e, &n, cx))?.to_vec();
+            Some(signature.len() == modulus.len() && signed == [&[1], &padding[..], &[0], data].concat())
         }
         KeyAlgorithm::Ec(curve) => {
             let (group, (r, s)) = (group(curve)?, signature.split_at_checked(curve.coordinate_bytes())?);
@@ -211,4 +212,26 @@ pub(super) fn is_signature(public: &PublicKey, data: &[u8], signature: &[u8]) ->
         }
     };
     verify() == Some(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::known_answers::{RSA, fixed_value};
+
+    #[test]
+    fn rsa_key_is_refused_if_any_number_is_changed() {
+        let original = || PrivateKey::parse(fixed_value(RSA)).unwrap();
+        let completed = |key: &PrivateKey| complete_rsa(&key.values[0], &key.values[1], &key.values[2]);
+        assert!(completed(&original()).unwrap().values[3..5].contains(&original().values[3]));
+        for changed in 0..8 {
+            let mut key = original();
+            *key.values[changed].last_mut().unwrap() ^= 2;
+            assert_eq!(public_of(&key.pkcs8().unwrap()), None, "{changed}");
+            assert_eq!(completed(&key).is_none(), changed < 3, "{changed}");
+        }
+        for (e, d) in [(0, 0), (1, 1), (3, 0), (3, 1)] {
+            assert!(complete_rsa(&original().values[0], &[e], &[d]).is_none());
+        }
+    }
 }

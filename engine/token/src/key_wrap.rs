@@ -9,10 +9,12 @@ use super::session::{Role, Session};
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::{Result, TokenError, key_math};
+use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass,
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
+use spki::der::{Reader, SliceReader};
 use zeroize::Zeroizing;
 
 /// A temporary session key: its handle, and for key pairs its public attributes.
@@ -51,7 +53,7 @@ pub(super) fn checkable(algorithm: KeyAlgorithm, sensitive: bool, extractable: b
         .usages(algorithm.resident_class(), |usage| usage == key_check::usage(algorithm))
 }
 
-/// Generates a secret or a pair, with the template of the secret or private key.
+/// Generates a secret or a pair, with the template of the secret or private key. That may choose CKA_PUBLIC_EXPONENT.
 pub(super) fn generate_as(
     session: &Session,
     temporary: &mut TempObjects<'_>,
@@ -63,13 +65,32 @@ pub(super) fn generate_as(
         let key = session.generate(&mechanism, &base.extend(algorithm.size_attributes()))?;
         return Ok(GeneratedKey { key: temporary.add(key), public: None });
     }
+    let usage = match key_check::usage(algorithm) {
+        A::DECAPSULATE => Some(A::ENCAPSULATE),
+        A::SIGN => Some(A::VERIFY),
+        _ => None,
+    };
+    let exponent = base.get_bytes(A::PUBLIC_EXPONENT).map(<[u8]>::to_vec);
     let public = template::object(ObjectClass::PublicKey, algorithm.key_type(), false)
-        .flag(if key_check::usage(algorithm) == A::DECAPSULATE { A::ENCAPSULATE } else { A::VERIFY }, true)
-        .extend(algorithm.size_attributes());
-    let (public, key) = session.generate_pair(&mechanism, &public, &base)?;
+        .extend(usage.map(|usage| (usage, V::Bool(true))))
+        .extend(algorithm.size_attributes())
+        .extend(exponent.clone().map(|exponent| (A::PUBLIC_EXPONENT, V::Bytes(exponent))));
+    let (public, key) = session.generate_pair(&mechanism, &public, &base.without(A::PUBLIC_EXPONENT))?;
     temporary.add(public);
     temporary.add(key);
-    let public = read_public(session, public, algorithm)?;
+    // Tokens silently round a size down, and cut off a long exponent.
+    let public = read_public(session, public, algorithm).map_err(|error| match error {
+        TokenError::Differs(_) if algorithm != algorithm.representative() => {
+            let text =
+                format!("the token does not generate {algorithm} exactly: choose a multiple of 64 bits");
+            TokenError::Lacks(CKR_KEY_SIZE_RANGE, text)
+        }
+        error => error,
+    })?;
+    if exponent.zip(public.rsa_numbers()).is_some_and(|(wanted, [_, actual])| wanted != actual) {
+        let text = "the token generates no keys with this public exponent, as the embedded token does";
+        return Err(TokenError::Lacks(CKR_ATTRIBUTE_VALUE_INVALID, text.into()));
+    }
     Ok(GeneratedKey { key, public: Some(public) })
 }
 
@@ -231,7 +252,10 @@ pub(super) fn standard_value(algorithm: KeyAlgorithm, value: &[u8]) -> Result<Ze
 
 /// The public key of a classical key in PKCS#8.
 pub(super) fn public_of(algorithm: KeyAlgorithm, value: &[u8]) -> Result<PublicKey> {
-    const INVALID: TokenError = TokenError::BadInput("the value is no PKCS#8 private key of this type");
+    const INVALID: TokenError = TokenError::InvalidData(
+        CKR_ATTRIBUTE_VALUE_INVALID,
+        "the value is no private key of this type, or its numbers contradict each other",
+    );
     key_math::public_of(value).filter(|key| key.algorithm() == algorithm).ok_or(INVALID)
 }
 
@@ -256,6 +280,11 @@ pub(super) fn read_value(
     let numbers = algorithm.value_attributes().iter().map(|number| session.read(key, *number));
     let values = numbers.collect::<Result<_, _>>()?;
     PrivateKey { algorithm, values }.pkcs8().ok_or(INVALID)
+}
+
+/// The PKCS#8 in what a token has wrapped. SoftHSM 2.6 appends zeros, which other tokens ignore.
+pub(super) fn without_padding(bytes: &[u8]) -> Option<&[u8]> {
+    SliceReader::new(bytes).and_then(|mut all| all.tlv_bytes()).ok()
 }
 
 /// The value of a sensitive key that is extractable.

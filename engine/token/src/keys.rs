@@ -9,12 +9,12 @@ use super::tag::Tag;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::{Copies, TokenInner};
-use super::{Result, TokenError, TokenErrorCause, TransferMode, WrappedNewKey, key_check};
+use super::{Result, TokenError, TokenErrorCause, TransferMode, UsedKey, WrappedNewKey, key_check};
 use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_DEVICE_ERROR, CKR_GENERAL_ERROR, CKR_KEY_INDIGESTIBLE};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, Generation,
-    KeyAlgorithm, ObjectId, Residency, UnsupportedReason, WrapAlgorithm, WrappedKey,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
+    Generation, KeyAlgorithm, ObjectId, Residency, UnsupportedReason, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::key_encoding::{PublicKey, trim};
 use keyraft_core::limits;
@@ -30,13 +30,16 @@ impl TokenInner {
         algorithm: KeyAlgorithm,
         requested: &Attributes,
     ) -> Result<WrappedNewKey> {
-        self.check_exported(algorithm, transfer.by_value(algorithm))?;
+        self.check_exported(algorithm, may_be_read(transfer, algorithm, requested))?;
         let sensitive = is_sensitive(requested) && !transfer.by_value(algorithm);
+        let exponent =
+            requested.get(&A::PUBLIC_EXPONENT).map(|exponent| (A::PUBLIC_EXPONENT, exponent.clone()));
+        let template = || key_wrap::checkable(algorithm, sensitive, true).extend(exponent.clone());
         let mut temporary = TempObjects::new(session);
         // Generating an RSA or SLH-DSA key takes long, but creates only a session object: other operations may continue.
         let generated = if algorithm.is_slow_to_generate() {
             let _shared = self.object_lock.read();
-            Some(key_wrap::generate(session, &mut temporary, algorithm, sensitive)?)
+            Some(key_wrap::generate_as(session, &mut temporary, algorithm, template())?)
         } else {
             None
         };
@@ -44,7 +47,7 @@ impl TokenInner {
         let result = (|| {
             let generated = match generated {
                 Some(generated) => generated,
-                None => key_wrap::generate(session, &mut temporary, algorithm, sensitive)?,
+                None => key_wrap::generate_as(session, &mut temporary, algorithm, template())?,
             };
             self.wrap_for_replication(session, transfer, algorithm, requested, &generated, None)
         })();
@@ -79,6 +82,30 @@ impl TokenInner {
     pub fn check_exported(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<()> {
         self.check_supported(algorithm, in_memory)?;
         if self.state.profile.generates(algorithm) { Ok(()) } else { Err(TokenError::NotExported(algorithm)) }
+    }
+
+    /// A temporary secret that holds the PKCS#8 of a key which this token cannot wrap, and whose value this member
+    /// has anyway. None for other keys. The caller holds the exclusive lock.
+    pub fn pkcs8_as_secret(&self, session: &Session, key: &UsedKey) -> Result<Option<Handle>> {
+        let source = self.state.index.lock().key_source.clone();
+        let content = match key {
+            UsedKey::Replicated(object) => {
+                source.and_then(|source| source.load(*object)).map(|(_, content)| content.into())
+            }
+            UsedKey::Session { content: Some((_, content)), .. } => Some(content.clone()),
+            _ => None,
+        };
+        let Some(EnvelopeContent { record, wrapped }) = content.as_deref() else { return Ok(None) };
+        let value = match wrapped {
+            Some(WrappedKey { algorithm: WrapAlgorithm::InEnvelope, bytes }) => bytes.as_slice(),
+            Some(_) => return Ok(None),
+            None => record.bytes(A::VALUE),
+        };
+        let algorithm = record.algorithm.filter(|key| key.is_rfc8410() && record.flag(A::EXTRACTABLE));
+        let Some(algorithm) = algorithm else { return Ok(None) };
+        let pkcs8 = key_wrap::standard_value(algorithm, value)?;
+        let secret = KeyAlgorithm::GenericSecret { bytes: pkcs8.len() as u16 };
+        key_wrap::create(session, key_wrap::checkable(secret, true, true), secret, &pkcs8).map(Some)
     }
 
     /// Refuses a key type that is not approved, if this token is in FIPS mode.
@@ -329,6 +356,11 @@ impl TokenInner {
 /// True unless CKA_SENSITIVE=false was requested.
 pub(super) fn is_sensitive(attributes: &Attributes) -> bool {
     attributes.get(&A::SENSITIVE) != Some(&V::Bool(false))
+}
+
+/// True if a new key need not be wrapped: its type travels by value, or it is a secret that applications can read.
+pub(super) fn may_be_read(transfer: &TransferMode, algorithm: KeyAlgorithm, requested: &Attributes) -> bool {
+    transfer.by_value(algorithm) || !algorithm.is_pair() && !is_sensitive(requested)
 }
 
 /// The public attributes of a secret key: its length, and for AES its check value.

@@ -172,7 +172,9 @@ impl TokenInner {
         let algorithm = public.algorithm();
         self.check_approved(algorithm)?;
         // Every member has the public key of a partial pair. This error lets another member use it.
-        if algorithm.is_post_quantum() && !self.state.profile.generates(algorithm) {
+        if algorithm.is_post_quantum() && !self.state.profile.generates(algorithm)
+            || algorithm.is_optional_curve() && self.state.profile.supports(algorithm, true).is_err()
+        {
             return Err(TokenError::UnsupportedReason { algorithm, why: UnsupportedReason::Kind });
         }
         self.evict_if_full()?;

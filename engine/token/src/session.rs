@@ -116,8 +116,9 @@ impl Session {
         public: &Template,
         private: &Template,
     ) -> Result<(Handle, Handle)> {
-        let function: Function<'_, 2> =
-            &|_, [public, private]| self.raw.generate_pair(mechanism, public, private).map(Into::into);
+        let function: Function<'_, 2> = &|form, [public, private]| {
+            self.raw.generate_pair(&adapt_mechanism(form, mechanism), public, private).map(Into::into)
+        };
         self.make(Creation::Generate, Some(mechanism), [public, private], function).map(Into::into)
     }
 

@@ -25,7 +25,7 @@ const KEYS: [(&str, &str, &str, &str); 11] = [
     ("fixed-aes", "--keygen --key-type aes:32 --id 12 --sensitive", "member-only", "CKA_EXTRACTABLE"),
     ("weak", "--keypairgen --key-type rsa:1024 --id 13 --extractable", "member-only", "weak_keys"),
     ("taken", "--keygen --key-type generic:32 --sensitive --extractable", "member-only", "another key"),
-    ("curve", "--keypairgen --key-type EC:secp256k1 --id 21 --extractable", "skipped", "type or size"),
+    ("curve", "--keypairgen --key-type EC:prime192v1 --id 21 --extractable", "skipped", "type or size"),
     ("pin", "--keypairgen --key-type EC:prime256v1 --id 22 --always-auth", "skipped", "token's PIN"),
 ];
 /// Operations whose result depends only on the key.

@@ -35,7 +35,7 @@ pub async fn softhsm_and_the_embedded_token_have_equal_keys() {
     assert_eq!(
         supported.len(),
         KeyAlgorithm::classical().len() - 1,
-        "all but ed25519 and the post-quantum types are supported: {unsupported:?}"
+        "all but ed25519, the optional curves and the post-quantum types are supported: {unsupported:?}"
     );
 
     let mut count = 0;
@@ -118,7 +118,7 @@ async fn keys_softhsm_cannot_unwrap_use_memory_import_if_allowed() {
     let unsupported_classical_types = async |group: &Group| {
         group.wait_applied().await;
         let cannot = group.status(1).await.members.into_iter().flat_map(|member| member.cannot);
-        cannot.filter(|(kind, _)| !kind.is_post_quantum()).collect::<Vec<_>>()
+        cannot.filter(|(kind, _)| KeyAlgorithm::classical().contains(kind)).collect::<Vec<_>>()
     };
     let check_refused = async |group: &Group| {
         for (member, kind) in group.members.iter().zip(kinds) {

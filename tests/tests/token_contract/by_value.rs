@@ -74,7 +74,11 @@ case!(keys_imported_by_value_are_equal_on_all_tokens, |bench: Bench| async move 
     let Group { tokens, .. } = group(bench.all()).await;
     for token in &tokens {
         let soft = token.profile().identity.manufacturer.contains("SoftHSM");
-        let expected = if soft { vec![ODD, ED] } else { KeyAlgorithm::post_quantum().collect() };
+        let expected = if soft {
+            vec![ODD, ED, KeyAlgorithm::Ed448, KeyAlgorithm::X25519, KeyAlgorithm::X448]
+        } else {
+            KeyAlgorithm::post_quantum().collect()
+        };
         assert_eq!(token.profile().supported_in_memory.iter().copied().collect::<Vec<_>>(), expected);
     }
     let transfer_mode = transfer_mode(&tokens);

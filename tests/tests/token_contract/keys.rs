@@ -85,11 +85,13 @@ async fn check_equal_on_all_tokens(
 case!(keys_of_all_types_are_equal_on_all_tokens, |bench: Bench| async move {
     let Group { tokens, .. } = group(bench.all()).await;
     let mut object = 0;
-    for algorithm in KeyAlgorithm::classical() {
+    let sizes = ["rsa:2050", "secret:4096", "hmac-sha256"].map(|name| name.parse().expect("is a key type"));
+    for algorithm in KeyAlgorithm::classical().into_iter().chain(KeyAlgorithm::optional_curves()).chain(sizes)
+    {
         let supporting_tokens: Vec<&Token> =
             tokens.iter().filter(|t| t.profile().supports(algorithm, false).is_ok()).collect();
-        let is_embedded_only = algorithm == KeyAlgorithm::Ed25519;
-        assert_eq!(supporting_tokens.len(), if is_embedded_only { 2 } else { 4 }, "{algorithm}");
+        let has_one_make = algorithm == KeyAlgorithm::Ed25519 || algorithm.is_optional_curve();
+        assert_eq!(supporting_tokens.len(), if has_one_make { 2 } else { 4 }, "{algorithm}");
         // Generating large RSA keys takes seconds, so only one token generates them.
         let creator_count = if matches!(algorithm, KeyAlgorithm::Rsa { bits } if bits > 2048) {
             1

@@ -3,7 +3,7 @@
 use super::cloning_domain::DomainId;
 use super::fips;
 use super::ids::Fingerprint;
-use super::key_types::KeyAlgorithm;
+use super::key_types::{KeyAlgorithm, RSA_MAX_BITS};
 use super::mechanism::MechanismInfo;
 use super::mechanism_table::SupportedMechanism;
 use super::object::WrapAlgorithm;
@@ -11,6 +11,17 @@ use super::release::{FeatureLevel, Release};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+
+/// An entry among the mechanisms, which all releases decode. It has one bit for each of the [`fifth_level_types`]: in
+/// `min_key` if the token unwraps it, and in `max_key` if it imports it by value. So a group knows these types of a
+/// member that is joining, or that was away when the level was raised.
+pub(super) const FIFTH_LEVEL_TYPES: u64 = u64::MAX - 1;
+
+/// With their bits, which are the log format.
+fn fifth_level_types() -> impl Iterator<Item = (KeyAlgorithm, u64)> {
+    let types = KeyAlgorithm::optional_curves().chain([KeyAlgorithm::Rsa { bits: RSA_MAX_BITS }]);
+    types.enumerate().map(|(at, key)| (key, 1 << at))
+}
 
 /// The identity that a token reports (CK_TOKEN_INFO, without padding).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +121,7 @@ impl TokenCapabilities {
     pub fn supports(&self, algorithm: KeyAlgorithm, in_memory: bool) -> Result<(), UnsupportedReason> {
         self.check_approved(algorithm)?;
         let reason = match self.can_unwrap(algorithm) {
-            Err(reason) if self.supported_in_memory.contains(&algorithm.representative()) => reason,
+            Err(reason) if self.by_value_types().any(|key| key == algorithm.representative()) => reason,
             result => return result,
         };
         match reason {
@@ -133,6 +144,16 @@ impl TokenCapabilities {
     /// Without the key types that members at this level cannot decode.
     pub fn at_level(&self, level: FeatureLevel) -> Self {
         let mut profile = self.clone();
+        let [min_key, max_key] = [&self.supported_key_types, &self.supported_in_memory].map(|types| {
+            fifth_level_types().filter(|(key, _)| types.contains(key)).map(|(_, bit)| bit).sum::<u64>()
+        });
+        if level < FeatureLevel::FIFTH
+            && min_key | max_key != 0
+            && self.mechanisms.len() < crate::limits::TOKEN_MECHANISMS_MAX
+        {
+            profile.mechanisms.push(MechanismInfo { number: FIFTH_LEVEL_TYPES, min_key, max_key, flags: 0 });
+            profile.mechanisms.sort_unstable();
+        }
         profile.supported_key_types.retain(|key| key.feature_level() <= level);
         profile.supported_in_memory.retain(|key| key.feature_level() <= level);
         profile
@@ -152,6 +173,16 @@ impl TokenCapabilities {
         algorithm.is_post_quantum()
             && self.feature_level() < algorithm.feature_level()
             && listed.any(|row| row.key_type == algorithm.key_type())
+    }
+
+    /// The key types that it imports only by value.
+    pub fn by_value_types(&self) -> impl Iterator<Item = KeyAlgorithm> {
+        self.supported_in_memory.iter().copied().chain(self.types_in_bits(|info| info.max_key))
+    }
+
+    fn types_in_bits(&self, field: fn(MechanismInfo) -> u64) -> impl Iterator<Item = KeyAlgorithm> {
+        let bits = self.mechanism(FIFTH_LEVEL_TYPES).map_or(0, field);
+        fifth_level_types().filter(move |(_, bit)| bits & bit != 0).map(|(key, _)| key)
     }
 
     fn key_types(&self) -> impl Iterator<Item = KeyAlgorithm> {
@@ -178,7 +209,10 @@ impl TokenCapabilities {
                 }
                 self.supported_key_types.iter().any(|k| matches!(k, KeyAlgorithm::GenericSecret { .. }))
             }
-            other => self.supported_key_types.contains(&other),
+            other => {
+                self.supported_key_types.contains(&other)
+                    || self.types_in_bits(|info| info.min_key).any(|key| key == other)
+            }
         };
         if supported { Ok(()) } else { Err(UnsupportedReason::Kind) }
     }
@@ -234,6 +268,15 @@ mod tests {
                 "{kind}"
             );
         }
+        let mut newer = profile.clone();
+        newer
+            .supported_key_types
+            .extend(["ec:secp256k1", "rsa:8192"].map(|name| name.parse::<KeyAlgorithm>().unwrap()));
+        newer.supported_in_memory.insert(KeyAlgorithm::X25519);
+        let older = newer.at_level(FeatureLevel::PARTITIONS);
+        assert_eq!(older.feature_level(), FeatureLevel::FIRST);
+        assert_eq!((older.mechanisms[0].min_key, older.mechanisms[0].max_key), (0b1000_0001, 0b10_0000));
+        assert!(fifth_level_types().all(|(key, _)| older.supports(key, false) == newer.supports(key, false)));
         profile.supported_in_memory.clear();
         assert_eq!(profile.supports(secret(7), true), Err(UnsupportedReason::Length));
         profile.wrap_formats.clear();

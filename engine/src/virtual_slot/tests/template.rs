@@ -88,7 +88,7 @@ fn public_and_private_key_templates_are_kept_apart() {
     assert!(record.flag(A::VERIFY_RECOVER) && record.flag(A::LOCAL) && !record.flag(A::DERIVE));
 
     assert_eq!(code(generate_pair(0, &Attributes::new(), &private)), CKR_TEMPLATE_INCOMPLETE);
-    let even = template(&[(A::MODULUS_BITS, V::Number(2048)), (A::PUBLIC_EXPONENT, V::Bytes(vec![3]))]);
+    let even = template(&[(A::MODULUS_BITS, V::Number(2048)), (A::PUBLIC_EXPONENT, V::Bytes(vec![4]))]);
     assert_eq!(code(generate_pair(0, &even, &private)), CKR_ATTRIBUTE_VALUE_INVALID);
     assert_eq!(code(generate_pair(0x1040, &public, &private)), CKR_TEMPLATE_INCONSISTENT);
 }
@@ -252,8 +252,8 @@ fn key_has_only_the_usages_of_its_key_type() {
 fn length_of_unwrapped_and_derived_keys_is_checked() {
     for (key_type, length, good) in [
         (0x10, 32, true),
-        (0x10, 1024, true),
-        (0x10, 1025, false),
+        (0x10, 4096, true),
+        (0x10, 4097, false),
         (0x10, 1 << 62, false),
         (0x10, 0, false),
         (0x1F, 32, true),

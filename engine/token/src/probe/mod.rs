@@ -1,5 +1,6 @@
 //! Learns the dialect of a token and tests its capabilities, because the advertised flags are unreliable.
 
+mod optional_curves; // the curves that many tokens lack
 mod steps; // the tests
 
 use super::dialect::{Adaptation, DialectOverrides, OaepHash, wrap_mechanisms};
@@ -18,8 +19,8 @@ use cryptoki_sys::{
     CKR_DEVICE_ERROR, CKR_MECHANISM_INVALID,
 };
 use keyraft_core::domain::{
-    AttributeType as A, Curve, KeyAlgorithm, MechanismInfo, RSA_BITS, Residency, SlhDsa, SupportedMechanism,
-    TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm, fips, pkcs11_names,
+    AttributeType as A, Curve, KeyAlgorithm, MechanismInfo, RSA_BITS, RSA_MAX_BITS, Residency, SlhDsa,
+    SupportedMechanism, TokenCapabilities, TokenIdentity, WEAK_RSA_BITS, WrapAlgorithm, fips, pkcs11_names,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,6 +76,7 @@ pub(super) fn probe(
     probe.mark_only_imported();
     probe.test_post_quantum();
     probe.test_other_calls();
+    probe.test_optional_curves();
     let Probe { mut profile, findings, outage, .. } = probe;
     if is_fips {
         profile.mechanisms = profile.mechanisms.into_iter().filter_map(fips::approved_part).collect();
@@ -355,7 +357,7 @@ fn rsa_keys(
     let smallest = [WEAK_RSA_BITS, RSA_BITS[0]].into_iter().filter(is_generated);
     let smallest = smallest.into_iter().find(|bits| is_supported(KeyAlgorithm::Rsa { bits: *bits }));
     let Some(smallest) = smallest else { return Vec::new() };
-    let all = [WEAK_RSA_BITS].into_iter().chain(RSA_BITS);
+    let all = [WEAK_RSA_BITS].into_iter().chain(RSA_BITS).chain([RSA_MAX_BITS]);
     let sizes = all.filter(|bits| *bits >= smallest && is_generated(bits));
     sizes.map(|bits| KeyAlgorithm::Rsa { bits }).collect()
 }
@@ -408,7 +410,7 @@ mod tests {
             let bits = |key: KeyAlgorithm| if let KeyAlgorithm::Rsa { bits } = key { bits } else { 0 };
             rsa_keys(sizes, works).into_iter().map(bits).collect()
         };
-        assert_eq!(supported(Some((512, 16384)), &[1024]), [1024, 2048, 3072, 4096]);
+        assert_eq!(supported(Some((512, 16384)), &[1024]), [1024, 2048, 3072, 4096, 8192]);
         assert_eq!(
             supported(Some((1024, 3072)), &[2048]),
             [2048, 3072],

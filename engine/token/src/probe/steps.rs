@@ -18,7 +18,6 @@ use keyraft_core::domain::{
     AttributeType as A, Attributes, CloningKey, Curve, KeyAlgorithm, Mechanism, ObjectClass,
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, octet_string};
-use spki::der::{Reader, SliceReader};
 
 const NOT_STANDARD: TokenError =
     TokenError::Differs("it wraps such keys in a form that other tokens do not read");
@@ -91,6 +90,10 @@ impl Step<'_> {
     }
 
     fn verifies(&mut self, private: Handle, public: &PublicKey) -> Result<()> {
+        if public.algorithm().is_montgomery() {
+            // No token ever gets such a public key.
+            return Ok(());
+        }
         let usages =
             if public.rsa_numbers().is_some() { &[A::VERIFY, A::VERIFY_RECOVER][..] } else { &[A::VERIFY] };
         let created = self.temporary.add(create_public(self.session, public, usages)?);
@@ -125,9 +128,7 @@ impl Step<'_> {
 
     fn export_pair(&self, pair: &GeneratedKey) -> Result<PrivateKey> {
         let written = self.known.export(self.session, pair.key)?;
-        // SoftHSM 2.6 appends zeros, which other tokens ignore.
-        let pkcs8 =
-            SliceReader::new(&written).and_then(|mut all| all.tlv_bytes()).map_err(|_| NOT_STANDARD)?;
+        let pkcs8 = key_wrap::without_padding(&written).ok_or(NOT_STANDARD)?;
         let key = PrivateKey::parse(pkcs8).ok_or(NOT_STANDARD)?;
         let is_same =
             key.algorithm.is_post_quantum() || key_wrap::public_of(key.algorithm, pkcs8).ok() == pair.public;

@@ -315,7 +315,7 @@ fn eddsa(at: &TestContext<'_>) -> Outcome {
 }
 
 fn unusable_public_keys(at: &TestContext<'_>) -> Outcome {
-    const SECP256K1: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x0a];
+    const SECP224R1: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x21];
     let create = |kind, parts: &[AttributeTemplate<'_>]| {
         let key = [(CKA_CLASS, Value::Number(CKO_PUBLIC_KEY)), (CKA_KEY_TYPE, Value::Number(kind))];
         at.module.create(at.session, &[&key, parts].concat())
@@ -328,7 +328,7 @@ fn unusable_public_keys(at: &TestContext<'_>) -> Outcome {
         CKR_ATTRIBUTE_VALUE_INVALID,
         "a point that is not on the curve",
     )?;
-    expect_error(create(CKK_EC, &point(SECP256K1)), CKR_CURVE_NOT_SUPPORTED, "an unsupported curve")?;
+    expect_error(create(CKK_EC, &point(SECP224R1)), CKR_CURVE_NOT_SUPPORTED, "an unsupported curve")?;
     for bytes in [64, 4096] {
         let modulus = vec![0xff; bytes];
         let exponent = (CKA_PUBLIC_EXPONENT, Value::Bytes(&[1, 0, 1]));

@@ -216,6 +216,20 @@ impl KeyAlgorithm {
         weierstrass.chain([Self::Ed448, Self::X25519, Self::X448])
     }
 
+    /// True for one of the [`KeyAlgorithm::optional_curves`].
+    pub fn is_optional_curve(self) -> bool {
+        Self::optional_curves().any(|curve| curve == self)
+    }
+
+    /// The tested tokens that have this type, for messages.
+    pub const fn known_tokens(self) -> &'static str {
+        match self {
+            Self::Ec(curve) if !curve.is_nist() => "SoftHSM",
+            _ if self.is_post_quantum() || self.is_rfc8410() => "the embedded token",
+            _ => "the embedded token or SoftHSM",
+        }
+    }
+
     /// The HMAC key of the usual length: that of the hash, rounded up so that every token can unwrap it.
     pub const fn hmac(hash: HmacHash) -> Self {
         Self::Hmac { hash, bytes: hash.bytes().next_multiple_of(8) }
@@ -400,6 +414,11 @@ impl KeyAlgorithm {
     /// True for keys that are only created if the group's option `weak_keys` allows it.
     pub fn is_weak(self) -> bool {
         matches!(self, Self::Rsa { bits } if bits < RSA_BITS[0])
+    }
+
+    /// True if generating a key can take minutes.
+    pub const fn is_large_rsa(self) -> bool {
+        matches!(self, Self::Rsa { bits: 4097.. })
     }
 
     /// True if generating a key can take a second or more.

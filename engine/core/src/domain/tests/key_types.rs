@@ -7,7 +7,19 @@ fn key_type_names_round_trip() {
     }
     assert_eq!("rsa:1024".parse(), Ok(KeyAlgorithm::Rsa { bits: WEAK_RSA_BITS }));
     assert_eq!("secret:21".parse(), Ok(KeyAlgorithm::ODD_SECRET));
-    for invalid in ["", "aes", "aes:129", "secret:0", "secret:99999", "rsa:512", "ec:p999", "ed25519:1"] {
+    for invalid in [
+        "",
+        "aes",
+        "aes:129",
+        "secret:0",
+        "secret:99999",
+        "rsa:512",
+        "rsa:8193",
+        "hmac-sha256:0",
+        "hmac-des",
+        "ec:p999",
+        "ed25519:1",
+    ] {
         assert!(invalid.parse::<KeyAlgorithm>().is_err(), "{invalid}");
     }
     let text = UnknownAlgorithm("des".into()).to_string();
@@ -45,4 +57,25 @@ fn ml_kem_public_keys_have_only_numbers_below_the_modulus() {
     assert!(MlKem::passes_modulus_check(&key([0x00, 0x0D, 0xD0])));
     assert!(!MlKem::passes_modulus_check(&key([0x01, 0x0D, 0xD0])));
     assert!(!MlKem::passes_modulus_check(&key([0x00, 0x1D, 0xD0])));
+}
+
+#[test]
+fn other_names_and_sizes_have_their_levels() {
+    for (name, shown, record_level, level) in [
+        ("EC:prime256v1", "ec:p256", 1, 1),
+        ("brainpoolp384r1", "ec:brainpoolP384r1", 5, 5),
+        ("curve25519", "x25519", 5, 5),
+        ("HMAC-SHA1", "hmac-sha1:24", 5, 5),
+        ("hmac-sha3-256:7", "hmac-sha3-256:7", 5, 5),
+        ("rsa:2049", "rsa:2049", 5, 5),
+        ("rsa:8192", "rsa:8192", 1, 5),
+        ("secret:1024", "secret:1024", 1, 1),
+        ("secret:4096", "secret:4096", 1, 5),
+    ] {
+        let key: KeyAlgorithm = name.parse().expect(name);
+        assert_eq!(
+            (&*key.to_string(), key.record_level().0, key.feature_level().0),
+            (shown, record_level, level)
+        );
+    }
 }

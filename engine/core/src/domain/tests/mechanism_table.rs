@@ -16,7 +16,12 @@ fn table_is_sorted_and_generates_all_supported_key_types() {
         TABLE.is_sorted_by_key(|row| row.number) && TABLE.windows(2).all(|two| two[0].number < two[1].number)
     );
     let generates = |row: &&SupportedMechanism| row.functions & (CKF_GENERATE | CKF_GENERATE_KEY_PAIR) != 0;
-    let generated: Vec<u64> = TABLE.iter().filter(generates).map(|row| row.number).collect();
+    let generated: Vec<u64> = TABLE
+        .iter()
+        .filter(generates)
+        .filter(|row| crate::domain::HmacHash::of_type(row.key_type).is_none())
+        .map(|row| row.number)
+        .collect();
     let mut supported = KeyAlgorithm::supported().map(KeyAlgorithm::generator).collect::<Vec<_>>();
     supported.sort_unstable();
     supported.dedup();

@@ -1,0 +1,54 @@
+//! The less common curves, sizes and HMAC keys. key_types.py compares their results with OpenSSL.
+
+use crate::mechanisms::run_script;
+use keyraft_tests::Group;
+use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::clients::set_user_pin;
+use keyraft_tests::commands::make_primary;
+use keyraft_tests::keys::create_at;
+use keyraft_tests::rotation::wait_for_rotation;
+
+fn run(group: &Group, member: usize, functions: &str) {
+    run_script("key_types.py", group, member, functions);
+}
+
+async fn rotate(group: &Group) {
+    group.json(0, &["smk", "rotate"]).await;
+    wait_for_rotation(group, 0).await;
+}
+
+#[tokio::test]
+async fn embedded_members_have_their_types_and_name_the_token_for_others() {
+    let group = Group::form(&[Embedded; 2]).await;
+    set_user_pin(&group).await;
+    run(&group, 0, "rfc8410 rsa_shapes secrets");
+    rotate(&group).await;
+    run(&group, 1, "use_all");
+    let refused = create_at(&group.members[0].socket, "k", "secp256k1".parse().expect("is a type")).await;
+    assert!(refused.is_err_and(|error| error.message.ends_with("such as one with SoftHSM")));
+    assert!(group.status(0).await.members.iter().all(|member| member.cannot.is_empty()));
+}
+
+#[tokio::test]
+async fn softhsm_alone_wraps_and_unwraps_the_keys_that_it_takes_by_value() {
+    let group = Group::form(&[SoftHsm]).await;
+    set_user_pin(&group).await;
+    run(&group, 0, "odd_agreement secrets");
+    group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
+    run(&group, 0, "rfc8410 use_all");
+}
+
+#[tokio::test]
+async fn keys_of_either_make_work_at_every_member_after_a_rotation() {
+    let group = Group::form(&[SoftHsm, Embedded, SoftHsm]).await;
+    set_user_pin(&group).await;
+    group.json(0, &["option", "set", "partial_keys", "allow"]).await;
+    run(&group, 0, "rfc8410 rsa_shapes secrets");
+    group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
+    make_primary(&group, 1).await;
+    run(&group, 1, "weierstrass rfc8410");
+    rotate(&group).await;
+    for member in [1, 2] {
+        run(&group, member, "use_all");
+    }
+}
