@@ -19,6 +19,7 @@ mod key_adoption; // `key adopt`
 mod key_copy; // copies between groups
 mod key_management; // what only operators do with objects
 mod key_ref; // how requests refer to objects
+mod large_keys; // requests that may take minutes
 mod management; // host configurations and operators
 mod member; // requests between members
 mod older_releases; // answers for callers of an older release

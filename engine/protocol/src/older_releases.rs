@@ -27,8 +27,10 @@ impl Response {
                 SlotAnswer::Records(records) => {
                     records.iter_mut().for_each(|(_, record)| restrict(record));
                 }
-                SlotAnswer::Deleted { objects, .. } => { objects.iter_mut().for_each(|object| restrict(&mut object.record)); }
-SlotAnswer::Created(created) => {
+                SlotAnswer::Deleted { objects, .. } => {
+                    objects.iter_mut().for_each(|object| restrict(&mut object.record));
+                }
+                SlotAnswer::Created(created) => {
                     let records = created.iter_mut().filter_map(|object| object.record.as_mut());
                     records.for_each(restrict);
                 }

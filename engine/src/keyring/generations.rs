@@ -94,8 +94,7 @@ impl Keyring {
     /// How new keys are exported from this member's token, so that every member that can import them does.
     pub fn transfer_mode(&self, generation: Generation) -> ApiResult<TransferMode> {
         let in_memory = self.cx.state.read(|state| {
-            let listed =
-                state.members().flat_map(|(_, row)| row.info.profile.supported_in_memory.iter().copied());
+            let listed = state.members().flat_map(|(_, row)| row.info.profile.by_value_types());
             let listed: BTreeSet<_> = listed.collect();
             listed.into_iter().filter(|algorithm| may_pass_by_value(state, *algorithm)).collect()
         });

@@ -219,8 +219,12 @@ impl Objects {
         source: &ObjectSource,
     ) -> ApiResult<(Generation, Vec<EnvelopeContent>)> {
         let generation = self.keyring.writable_generation().await?;
-        let creation =
-            tokio::time::timeout(self.token.timeouts().generate, self.create_on_token(source, generation));
+        let limit = if source.key_algorithm().is_some_and(KeyAlgorithm::is_large_rsa) {
+            self.token.timeouts().generate_large()
+        } else {
+            self.token.timeouts().generate
+        };
+        let creation = tokio::time::timeout(limit, self.create_on_token(source, generation));
         let text = format!("the token of {} did not answer in time", self.cx.me);
         Ok((generation, creation.await.map_err(|_| ApiError::new(FailureKind::TokenFailed, text))??))
     }
@@ -231,11 +235,13 @@ impl Objects {
         partition: PartitionId,
         source: &ObjectSource,
     ) -> ApiResult<Vec<CreatedObject>> {
-        self.check_session_key_type(source.key_algorithm())?;
+        let is_readable = matches!(source, ObjectSource::Key { plan, .. } | ObjectSource::Value { plan, .. }
+            if plan.attributes.get(&A::SENSITIVE) == Some(&V::Bool(false)));
+        self.check_session_key_type(source.key_algorithm(), is_readable)?;
         let (generation, contents) = self.create_local_objects(source).await?;
         // The type of an unwrapped or derived key is only known now.
         for content in contents.iter().filter(|content| content.record.class.is_resident()) {
-            self.check_session_key_type(content.record.algorithm)?;
+            self.check_session_key_type(content.record.algorithm, content.wrapped.is_none())?;
         }
         let seal = |mut content: EnvelopeContent| {
             let unique = self.new_session_name(partition)?;
@@ -251,13 +257,14 @@ impl Objects {
     }
 
     /// Like [`Objects::check_key_type`], but one member that supports the type is enough, because the others delegate
-    /// the uses of a session key. `fips_mixed` still applies.
-    fn check_session_key_type(&self, algorithm: Option<KeyAlgorithm>) -> ApiResult<()> {
+    /// the uses of a session key. `fips_mixed` still applies. A readable secret is never wrapped, so any length will do.
+    fn check_session_key_type(&self, algorithm: Option<KeyAlgorithm>, is_readable: bool) -> ApiResult<()> {
         let has_holder = |key: KeyAlgorithm| {
             self.cx.state.read(|state| {
                 let tokens = || state.members().map(|(_, row)| &row.info.profile);
+                let by_value = may_pass_by_value(state, key) || is_readable && !key.is_pair();
                 state.feature_level() >= key.feature_level()
-                    && tokens().any(|token| token.supports(key, may_pass_by_value(state, key)).is_ok())
+                    && tokens().any(|token| token.supports(key, by_value).is_ok())
                     && (state.options().fips_mixed == FipsMixed::Exclude
                         || tokens().all(|token| token.check_approved(key).is_ok()))
             })

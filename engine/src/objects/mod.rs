@@ -103,6 +103,7 @@ pub(crate) fn is_change(request: &SlotRequest) -> bool {
 /// The timeout of one attempt at another member.
 pub(crate) fn attempt_limit(request: &SlotRequest, timeouts: TokenTimeouts) -> Duration {
     match request {
+        _ if request.generates_large_key() => timeouts.generate_large(),
         SlotRequest::Create { .. } => timeouts.generate,
         SlotRequest::Use { kind, mechanism, .. } => use_limit(kind, mechanism, timeouts),
         SlotRequest::Stream {

@@ -45,7 +45,7 @@ impl Router {
         here: impl Fn(ClientRequest) -> F,
     ) -> ApiResult<Answer> {
         let started = self.cx.clock.now();
-        let deadline = started + self.cx.timeouts.change();
+        let deadline = started + request.timeout(self.cx.timeouts.change());
         let waits_until = started + request.time_left();
         let last_try = waits_until.min(started + patience);
 

@@ -542,7 +542,11 @@ impl Session {
         let capacity = match SupportedMechanism::find(mechanism) {
             Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
             // NSS refuses a larger buffer.
-            _ if mechanism == CKM_EDDSA => 64,
+            _ if mechanism == CKM_EDDSA => {
+                let (input, mut count) = (data.as_ptr().cast_mut(), 0);
+                call!(self.module, C_Sign(self.handle, input, length(data), null_mut(), &raw mut count))?;
+                to_usize(count).min(OUTPUT_OVERHEAD_BYTES)
+            }
             _ => data.len() + OUTPUT_OVERHEAD_BYTES,
         };
         // A token never receives the caller's own buffer: if it is too short, kryoptic terminates the

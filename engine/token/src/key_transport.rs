@@ -77,10 +77,19 @@ impl TokenInner {
                     }
                 };
             if composed.is_none() {
-                return self.with_keys([wrapping, key], wrap);
+                match self.with_keys([wrapping, key], wrap) {
+                    Err(TokenError::Call { code: CKR_KEY_NOT_WRAPPABLE, .. }) => {}
+                    result => return result,
+                }
             }
             let _exclusive = self.object_lock.write();
-            self.with_keys_exclusively([wrapping, key], wrap)
+            let mut temporary = TempObjects::new(session);
+            self.with_keys_exclusively([wrapping, key], |handles| match wrap(handles) {
+                Err(error @ TokenError::Call { code: CKR_KEY_NOT_WRAPPABLE, .. }) => {
+                    wrap([handles[0], temporary.add(self.pkcs8_as_secret(session, key)?.ok_or(error)?)])
+                }
+                result => result,
+            })
         })
     }
 

@@ -120,6 +120,11 @@ impl TokenTimeouts {
         }
     }
 
+    /// The time to generate an RSA key of more than 4,096 bits.
+    pub fn generate_large(self) -> Duration {
+        self.generate.max(limits::CALLER_WAITS_MAX)
+    }
+
     /// The time for a change of the group: one token generates a key, then all import it.
     pub fn change(self) -> Duration {
         limits::OVERALL.max(self.generate + self.write)

@@ -247,7 +247,11 @@ impl Token {
     ) -> Result<WrappedNewKey> {
         let (transfer, attributes) = (transfer.into(), attributes.clone());
         let slow = algorithm.is_slow_to_generate();
-        let kind = if slow { Work::Generate } else { Work::Write };
+        let kind = match slow {
+            true if algorithm.is_large_rsa() => Work::GenerateLarge,
+            true => Work::Generate,
+            false => Work::Write,
+        };
         let new_key = self.with_session(kind, move |inner, session| {
             inner.generate_and_wrap(session, &transfer, algorithm, &attributes)
         });
@@ -459,6 +463,7 @@ impl Token {
         let busy = self.workers.generating.load(Ordering::Relaxed) > 0;
         let (timeouts, kept_alive) = (self.timeouts(), self.workers.owner_kept_alive.clone());
         let limit = timeouts.health_check().max(if busy { timeouts.generate } else { Duration::ZERO });
+        let limit = self.workers.state.calls.limit_of_running(Work::GenerateLarge).unwrap_or(limit);
         let check = self.run_task(Work::HealthCheck, move |inner, worker| {
             worker.with(inner, |session| {
                 let _shared = inner.object_lock.read();

@@ -17,6 +17,8 @@ pub(super) enum Work {
     Write,
     /// Generating keys, and signatures that take as long.
     Generate,
+    /// Generating an RSA key of more than 4,096 bits.
+    GenerateLarge,
     /// Searching the whole token.
     Search,
     /// A sequence of calls that are counted separately.
@@ -30,6 +32,7 @@ impl Work {
             Self::HealthCheck => Some(timeouts.health_check()),
             Self::Write => Some(timeouts.write),
             Self::Generate => Some(timeouts.generate),
+            Self::GenerateLarge => Some(timeouts.generate_large()),
             Self::Search => Some(timeouts.open.max(limits::TOKEN_SEARCH)),
             Self::Batch => None,
         }
@@ -130,6 +133,11 @@ impl RunningCalls {
             changed
         });
         overdue
+    }
+
+    /// The timeout of this kind of call, if one is in progress.
+    pub fn limit_of_running(&self, work: Work) -> Option<Duration> {
+        self.inner.lock().running.iter().find(|call| call.work == work)?.limit
     }
 
     /// Refuses new calls while one hangs, because they would hang too.

@@ -19,6 +19,7 @@ mod invalid_input; // invalid input
 mod isolation; // force-quorum
 mod kept; // deleted keys on disks and in backups
 mod key_adoption; // keys that a token already holds
+mod key_types; // the less common curves, sizes and HMAC keys
 mod kmip; // the KMIP port
 mod lagging; // applications at members that are not up to date
 mod limits; // quotas, and attacks on logins

@@ -7,12 +7,16 @@ use keyraft_tests::clients::{PIN, Target, finish_within, module, set_user_pin, t
 use std::process::Command;
 use std::time::Duration;
 
-/// Runs functions of the script as an application that knows only one member.
 fn run(group: &Group, member: usize, functions: &str) {
+    run_script("mechanisms.py", group, member, functions);
+}
+
+/// Runs functions of a script as an application that knows only one member.
+pub fn run_script(name: &str, group: &Group, member: usize, functions: &str) {
     let keys = if functions == "outage" { "timeout_ms = 2000" } else { "" };
     let target = Target::group_as("mechanisms", group, "client.toml", member..member + 1, keys);
     let mut script = Command::new(tool("python/bin/python"));
-    script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/group/mechanisms.py"));
+    script.arg("-B").arg(format!("{}/tests/group/{name}", env!("CARGO_MANIFEST_DIR")));
     script.arg(module()).arg(PIN).args(functions.split(' '));
     script.envs(target.environment).env("XDG_CACHE_HOME", group.path("cache"));
     finish_within(script, Duration::from_secs(300)).expect("ends").assert_success();

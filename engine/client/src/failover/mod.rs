@@ -151,9 +151,13 @@ impl<I: Io> GroupClient<I> {
         {
             call.process = self.process;
         }
+        // Any other timeout than the default was chosen on purpose.
+        let timeout = match self.servers.get().timeout.min(limit) {
+            keyraft_core::limits::OVERALL => request.timeout(keyraft_core::limits::OVERALL),
+            chosen => chosen,
+        };
         let first_member =
             request.stream().and_then(|id| self.stream_servers.lock().get(&id.member).copied());
-        let timeout = self.servers.get().timeout.min(limit);
         PendingCall { first_member, ..PendingCall::new(request, class, timeout, self.replay_bytes_max) }
     }
 

@@ -57,11 +57,11 @@ impl PendingCall {
         Self {
             repeatable: data_bytes(&request) <= replay_bytes_max,
             in_doubt: request.in_doubt(),
+            attempt_timeout: request.timeout(class.attempt()),
             request,
             class,
             started,
             deadline: started + timeout,
-            attempt_timeout: class.attempt(),
             answer_lost: false,
             refusals: 0,
             rounds: 0,

@@ -3,7 +3,7 @@
 use super::key_types::KeyAlgorithm;
 use super::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
 use super::mechanism_table::SupportedMechanism;
-use super::member::TokenCapabilities;
+use super::member::{FIFTH_LEVEL_TYPES, TokenCapabilities};
 use super::object::WrapAlgorithm;
 use crate::limits::TOKEN_MECHANISMS_MAX;
 use cryptoki_sys::*;
@@ -175,7 +175,12 @@ impl TokenCapabilities {
     /// True if both tokens can be expected to refuse the same calls.
     pub fn is_same_kind(&self, other: &Self) -> bool {
         let are_tested = self.has_tested_parameters() && other.has_tested_parameters();
-        let is_known = |info: &&MechanismInfo| are_tested || info.number != REFUSED_PARAMETERS;
+        let is_known = |info: &&MechanismInfo| match info.number {
+            REFUSED_PARAMETERS => are_tested,
+            // Equal tokens differ in these during an upgrade.
+            FIFTH_LEVEL_TYPES | CKM_EC_MONTGOMERY_KEY_PAIR_GEN => false,
+            _ => true,
+        };
         self.identity.manufacturer == other.identity.manufacturer
             && self.identity.model == other.identity.model
             && (self.fips, self.exact_lengths) == (other.fips, other.exact_lengths)
