@@ -229,7 +229,7 @@ case!(unwrapped_secrets_keep_their_length_or_are_refused, |bench: Bench| async m
                     .unwrap_and_rewrap(G1, &pkcs1, private.clone(), &ciphertext, class, 0x10, &attributes)
                     .await;
                 let kind = KeyAlgorithm::GenericSecret { bytes };
-                if token.profile().supports(kind, false).is_err() {
+                if token.profile().supports(kind, !sensitive).is_err() {
                     assert_eq!(
                         error_cause(new_key),
                         TokenErrorCause::Refused,
