@@ -52,7 +52,7 @@ use crate::exit::{CommandError, Exit};
 use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use keyraft_core::domain::Replication;
+use keyraft_core::domain::{KeyAlgorithm, Replication};
 use keyraft_core::{escape, limits};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -109,6 +109,13 @@ impl Cli {
             cli.global.config = default_config(Path::new(DEFAULT_CONFIG), Path::new(LOCAL_CONFIG)).into();
         }
         cli.global.has_explicit_deadline = is_explicit("deadline");
+        // The search for such primes can take minutes.
+        if let Command::Key(KeyCommand { action: Key::Create(key), .. }) = &cli.command
+            && matches!(key.algorithm, KeyAlgorithm::Rsa { bits: 4097.. })
+            && !cli.global.has_explicit_deadline
+        {
+            cli.global.deadline = limits::CALLER_WAITS_MAX.as_secs();
+        }
         let words = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
         cli.global.is_query = words.last().is_some_and(|(verb, _)| QUERIES.contains(&verb));
         cli
@@ -324,7 +331,7 @@ pub struct Init {
     /// Label of the group's virtual token
     #[arg(long, default_value = "keyraft", value_parser = label)]
     pub label: String,
-    /// PEM file with an RSA public key. Its private key, which should be kept offline, can decrypt all keys
+    /// File with an RSA public key. Its private key, which should be kept offline, can decrypt all keys
     /// of the group
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
@@ -360,7 +367,7 @@ pub struct Join {
     mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("The same in an environment variable")),
 )]
 pub struct Recover {
-    /// PEM file (mode 600) with the private recovery key. Use it if the group has lost all of its tokens: a
+    /// File (mode 600) with the private recovery key. Use it if the group has lost all of its tokens: a
     /// new token receives all keys from this member's data directory. The other members must be stopped, and
     /// have to join again
     #[arg(long, value_name = "FILE", hide = true)]

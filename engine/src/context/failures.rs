@@ -155,7 +155,7 @@ pub fn truncated(text: &str) -> String {
 
 /// A label for a message: in quotes, truncated, and without control characters.
 pub(crate) fn quoted_label(label: &str) -> String {
-    format!("'{}'", truncated(label).replace(char::is_control, "\u{fffd}"))
+    format!("'{}'", keyraft_core::escape::line(&truncated(label)))
 }
 
 /// The error for an answer that does not belong to its request.

@@ -130,7 +130,7 @@ pub enum TokenError {
     NeedsPin,
     /// The token has locked its PIN.
     #[error(
-        "the token has locked its PIN: its security officer must set a new one. 'keyraft recover --so-pin-file FILE' \
+        "the token has locked its PIN: its security officer must set a new one. 'keyraft recover --token-so-pin-file FILE' \
          sets the configured PIN, and keeps all keys"
     )]
     PinLocked,
@@ -225,7 +225,7 @@ pub enum TokenError {
     #[error("{0}")]
     Foreign(&'static str),
     /// A cloned key was wrapped for other tokens.
-    #[error("the key is not cloned for this token yet: see 'keyraft smk status'")]
+    #[error("the key is not cloned for this token yet: see 'keyraft smk show'")]
     NotARecipient,
     /// The group is not known yet.
     #[error("the token is not bound to a group yet")]

@@ -40,7 +40,7 @@ pub enum BackupCommand {
 pub struct BackupFile {
     /// File written by 'keyraft backup create'
     pub file: PathBuf,
-    /// PEM file (mode 600) with the private recovery key
+    /// File (mode 600) with the private recovery key
     #[arg(long, value_name = "FILE")]
     pub recovery_key: PathBuf,
 }
@@ -50,7 +50,7 @@ pub struct BackupFile {
 pub struct BackupRestore {
     /// File written by 'keyraft backup create'
     pub file: PathBuf,
-    /// PEM file (mode 600) with the private recovery key
+    /// File (mode 600) with the private recovery key
     #[arg(long, value_name = "FILE")]
     pub recovery_key: PathBuf,
     /// Creation of the token.

@@ -41,7 +41,7 @@ pub struct Setup {
     /// Label of a new group's virtual token. By default keyraft
     #[arg(long, env = "KEYRAFT_LABEL", value_parser = super::label)]
     pub label: Option<String>,
-    /// PEM file with the public recovery key of a new group. By default setup creates a key pair. With --restore, the
+    /// File with the public recovery key of a new group. By default setup creates a key pair. With --restore, the
     /// private key (mode 600)
     #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,

@@ -3,8 +3,9 @@
 use super::key_lookup::KeyLookup;
 use super::key_selection::ids_of;
 use crate::cli::{KeyDelete, KeyPurge};
+use crate::confirmation::{confirm, should_ask};
 use crate::exit::{CommandError, Exit};
-use crate::member_client::{Objects, on_thread};
+use crate::member_client::Objects;
 use crate::output::{self, CommandOutput, describe_object, describe_objects};
 use crate::time_format::format_utc;
 use futures::future::join_all;
@@ -12,8 +13,6 @@ use keyraft_core::domain::{AttributeType, AttributeValue, Name, ObjectClass, Obj
 use keyraft_core::limits;
 use keyraft_protocol::ObjectRow;
 use serde_json::json;
-use std::io::{self, IsTerminal};
-use std::time::Duration;
 
 pub(super) async fn delete(
     objects: &Objects<'_>,
@@ -39,7 +38,7 @@ pub(super) async fn delete(
             view.json["deleted"] = json!([]);
             return Ok(CommandOutput::line(format!("would delete {plan}"), view.json));
         }
-        confirm(&format!("This deletes {plan}")).await?;
+        confirm(&format!("This deletes {plan}"))?;
     }
     delete_together(objects, &rows, obstacle.is_some()).await?;
     for (index, row) in rows.iter().enumerate() {
@@ -107,8 +106,7 @@ pub(super) async fn purge(
     if should_ask(options.yes, is_json) {
         confirm(&format!(
             "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
-        ))
-        .await?;
+        ))?;
     }
     for part in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
         objects.change_partition(partition, PartitionChange::Purge(part.to_vec())).await?;
@@ -147,7 +145,7 @@ async fn describe_deletion(
     let own = objects.requests().partition_rows().await?.into_iter().find(|row| row.name == *partition);
     let kept = match own.map_or(0, |row| row.keep_deleted_seconds) {
         0 => "no deleted keys: only a backup can restore them".into(),
-        seconds => format!("deleted keys for {}", humantime::format_duration(Duration::from_secs(seconds))),
+        seconds => format!("deleted keys for {}", keyraft_core::duration::format_seconds(seconds)),
     };
     Ok(format!("from the partition '{partition}':{}\nThe partition keeps {kept}.", describe_objects(rows)))
 }
@@ -166,24 +164,4 @@ async fn find_deleted_keys(
         keys.push(key);
     }
     Ok(keys)
-}
-
-/// A question that nobody sees would make a script hang.
-fn should_ask(yes: bool, json: bool) -> bool {
-    !yes && !json && io::stdout().is_terminal() && io::stdin().is_terminal() && io::stderr().is_terminal()
-}
-
-async fn confirm(plan: &str) -> Result<(), CommandError> {
-    eprint!("{plan}\nContinue? [y/N] ");
-    // On another thread, so that Ctrl-C still ends the command.
-    let answer =
-        on_thread(|| Ok(io::stdin().lines().next().and_then(Result::ok).unwrap_or_default())).await?;
-    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(CommandError::new(
-        Exit::Refused,
-        "this was not confirmed. Nothing was changed",
-        "answer y, or use --yes",
-    ))
 }
