@@ -232,7 +232,7 @@ pub(super) mod tests {
             (token(), "ed25519", Rfc5649, Some("stored wrapped")),
             (token(), "ed25519", Cloned, Some("stored wrapped")),
             (token(), "secret:21", Rfc5649, Some("multiple of 8")),
-            (token(), "ec:p521", Rfc5649, Some("'ec:p521\u{fffd}' (object 7)")),
+            (token(), "ec:p521", Rfc5649, Some("'ec:p521\\n' (object 7)")),
             (token(), "ml-dsa:65", Rfc5649, None),
             (embedded, "ml-dsa:65", Rfc5649, Some("stored wrapped")),
             (TokenCapabilities { fips: true, ..token() }, "rsa:1024", Rfc5649, None),
