@@ -104,7 +104,7 @@ fn check_move_and_protection(member: &Member) {
     member.json(&format!("key protect {} --partition ca", pair[1]));
     assert_eq!(member.json("key show root --partition ca")["protected"], false);
     member.expect_error("key delete root --partition ca", 4, "--force");
-    assert!(texts(member, "key delete root --partition ca --force --dry-run")[0].contains("for 1day"));
+    assert!(texts(member, "key delete root --partition ca --force --dry-run")[0].contains("for 1d."));
     assert_eq!(column(member, "key list --partition ca", "label"), ["root", "root"]);
 }
 
