@@ -60,10 +60,18 @@ impl MemberStream {
             key: key.clone(),
             kind,
             mechanism: mechanism.clone(),
-            unsent: Vec::with_capacity(STREAM_PART_BYTES).into(),
+            unsent: Zeroizing::default(),
             ready: VecDeque::new(),
             outstanding: 0,
         }
+    }
+
+    /// Continues a multi-part operation whose parts were collected so far.
+    pub fn after(mut self, collected: &[u8]) -> Self {
+        self.unsent.reserve(collected.len().max(STREAM_PART_BYTES));
+        self.unsent.extend_from_slice(collected);
+        self.outstanding = collected.len();
+        self
     }
 
     /// A single-part operation.
@@ -78,7 +86,7 @@ impl MemberStream {
 
     /// Adds data. Returns as much ciphertext as there is `room` for.
     pub fn update(&mut self, slot: &Slot, part: &[u8], room: usize) -> Result<Zeroizing<Vec<u8>>> {
-        match part.split_at_checked(STREAM_PART_BYTES - self.unsent.len()) {
+        match part.split_at_checked(STREAM_PART_BYTES.saturating_sub(self.unsent.len())) {
             None => self.unsent.extend_from_slice(part),
             Some((first, rest)) => {
                 self.unsent.extend_from_slice(first);

@@ -336,7 +336,7 @@ impl Key {
         self.verify_input(token_mechanism, input, signature)
     }
 
-    /// Encrypts data with AES-GCM or RSA-OAEP. AES encrypts up to 256 MiB, with a random nonce in front of the
+    /// Encrypts data with AES-GCM or RSA-OAEP. AES encrypts up to 128 MiB, with a random nonce in front of the
     /// result. RSA encrypts a short value such as another key.
     ///
     /// # Errors

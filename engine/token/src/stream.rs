@@ -12,6 +12,7 @@ use super::{Result, Token, TokenError, UsedKey};
 use cryptoki_sys::{
     CKM_AES_GCM, CKR_BUFFER_TOO_SMALL, CKR_DATA_LEN_RANGE, CKR_FUNCTION_NOT_SUPPORTED, CKR_SESSION_COUNT,
 };
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Mechanism, UseKind};
 use keyraft_core::limits::STREAM_PART_BYTES;
 use parking_lot::Mutex;
@@ -196,7 +197,7 @@ struct CloseStream(u64);
 
 impl TokenJob for CloseStream {
     fn kind(&self) -> Work {
-        Work::Write
+        Work::Batch
     }
 
     fn has_waiting_caller(&self) -> bool {
@@ -205,8 +206,9 @@ impl TokenJob for CloseStream {
 
     fn run(self: Box<Self>, inner: &TokenInner, _: &mut WorkerSession) {
         let Some(state) = inner.streams.lock().remove(&self.0) else { return };
-        // Wiping a long plaintext must not hold up other operations.
+        // Wiping a long plaintext must not hold up other operations, or count as a call that hangs.
         state.lock().last = LastStep::Failed(OUT_OF_ORDER);
+        let _call = inner.state.calls.begin(Work::Write, Clock.now());
         let _exclusive = inner.object_lock.write();
         drop(state);
     }

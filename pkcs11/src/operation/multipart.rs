@@ -91,8 +91,7 @@ impl KeyedOperation {
             && self.streams_parts(slot, data.len() + part.len())?
         {
             let kind = self.use_kind(&self.mechanism, None)?;
-            let mut stream = MemberStream::new(slot, &self.key, kind, &self.mechanism);
-            stream.update(slot, data, 0)?;
+            let stream = MemberStream::new(slot, &self.key, kind, &self.mechanism).after(data);
             self.collected = CollectedData::AtMember(Arc::new(stream.into()));
         }
         let mut collected = std::mem::replace(&mut self.collected, CollectedData::Empty);

@@ -106,7 +106,7 @@ def check_results(aes, secret):
         assert encrypt.begin().feed(DATA, size, room) + encrypt.output("Final") == CIPHERTEXT
     assert decrypt.feed(CIPHERTEXT) == b"" and decrypt.output("Final") == DATA
     assert not any(decrypt.begin().output("", CIPHERTEXT + b".", code=ENCRYPTED_DATA_INVALID))
-    decrypt.begin().output("", bytes(256 * MIB + 17), room=256 * MIB + 1, code=ENCRYPTED_DATA_LEN_RANGE)
+    decrypt.begin().output("", bytes(128 * MIB + 17), room=128 * MIB + 1, code=ENCRYPTED_DATA_LEN_RANGE)
 
 
 def check_memory(aes):

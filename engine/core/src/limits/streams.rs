@@ -6,7 +6,7 @@ use std::time::Duration;
 /// The data, or the output, of one step of a stream, bytes.
 pub const STREAM_PART_BYTES: usize = 256 * 1024;
 /// A message that has to be in memory as a whole, such as a plaintext until its tag is checked, bytes.
-pub const WHOLE_MESSAGE_MAX_BYTES: usize = 256 * 1024 * 1024;
+pub const WHOLE_MESSAGE_MAX_BYTES: usize = 128 * 1024 * 1024;
 /// The ciphertext of such a message, bytes. Also the sum of those that a member holds for one client.
 pub const WHOLE_CIPHERTEXT_MAX_BYTES: usize = WHOLE_MESSAGE_MAX_BYTES + CIPHER_OVERHEAD_MAX_BYTES;
 /// The ciphertexts that a member holds for all clients, bytes.
