@@ -122,7 +122,7 @@ fn bounding_keys(row: &SupportedMechanism) -> Vec<(KeyAlgorithm, u64)> {
     let pairs = KeyAlgorithm::supported().filter(|key| key.is_pair() && row.takes(key.key_type()));
     let size = |key: KeyAlgorithm| match (key, key.parameter_set()) {
         (_, Some(set)) => set.public_bytes as u64,
-        (KeyAlgorithm::Ec(curve), _) => (8 * curve.coordinate_bytes() as u64).min(521),
+        (KeyAlgorithm::Ec(curve), _) => curve.bits() as u64,
         _ if key.point_bytes() == Some(32) => 255,
         _ => 448,
     };

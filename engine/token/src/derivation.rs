@@ -5,14 +5,11 @@ use super::session::Session;
 use super::temp_objects::TempObjects;
 use super::template::Template;
 use super::token_state::TokenInner;
-use super::{Result, TokenError};
+use super::{Result, TokenError, key_math};
 use cryptoki_sys::{CKK_GENERIC_SECRET, CKM_EXTRACT_KEY_FROM_KEY, CKR_MECHANISM_PARAM_INVALID};
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism, ObjectClass, Parameters};
 use keyraft_core::key_encoding::octet_string;
-use openssl::asn1::Asn1Object;
-use openssl::bn::BigNumContext;
 use openssl::derive::Deriver;
-use openssl::ec::{EcGroup, EcPoint, PointConversionForm};
 use openssl::pkey::{Id, PKey};
 use spki::der::Decode;
 use spki::der::asn1::OctetStringRef;
@@ -71,21 +68,14 @@ impl TokenInner {
 fn peer_point(key: KeyAlgorithm, given: &[u8]) -> Option<Vec<u8>> {
     let in_der = <&OctetStringRef>::from_der(given).ok().map(OctetStringRef::as_bytes);
     [Some(given), in_der].into_iter().flatten().find_map(|point| match key {
-        KeyAlgorithm::Ec(_) => uncompressed(key, point),
+        KeyAlgorithm::Ec(curve) => key_math::point_on(curve, point).map(|public| public.key().to_vec()),
         _ => montgomery_point(point).filter(|point| key.point_bytes() == Some(point.len())),
     })
 }
 
-fn uncompressed(key: KeyAlgorithm, point: &[u8]) -> Option<Vec<u8>> {
-    let curve = Asn1Object::from_str(&key.identifier()?.parameters_oid().ok()?.to_string()).ok()?;
-    let (group, mut context) = (EcGroup::from_curve_name(curve.nid()).ok()?, BigNumContext::new().ok()?);
-    let point =
-        EcPoint::from_bytes(&group, point, &mut context).ok().filter(|point| !point.is_infinity(&group))?;
-    point.to_bytes(&group, PointConversionForm::UNCOMPRESSED, &mut context).ok()
-}
-
 /// With a point of low order, every private key agrees on zeros (RFC 7748, 6), which OpenSSL refuses.
 fn montgomery_point(point: &[u8]) -> Option<Vec<u8>> {
+    key_math::init();
     let id = if point.len() == 32 { Id::X25519 } else { Id::X448 };
     let peer = PKey::public_key_from_raw_bytes(point, id).ok()?;
     let any = PKey::private_key_from_raw_bytes(&vec![1; point.len()], id).ok()?;
