@@ -4,17 +4,18 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The program and the module without test hooks.
 SHIPPED := $(TARGET)/shipped
 # The other scripts predate these checks.
-CHECKED_SHELL := dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh packaging/test/manual.sh
-CHECKED_PYTHON := tests/tests/group/kmip_owner.py tests/tests/group/round_trips.py
+CHECKED_SHELL := dev/conformance-tools.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh packaging/test/manual.sh
+CHECKED_PYTHON := tests/tests/conformance/barbican_plugin.py tests/tests/group/kmip_owner.py tests/tests/group/round_trips.py
 
 .PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
-.PHONY: packages image test-packages test-outside test-tokens soak-upgrade deps-rest deps-long
+.PHONY: packages image test-packages test-outside test-tokens soak-upgrade deps-rest deps-long conformance
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
 	@echo "make test    format, lints, and the tests that every change needs"
 	@echo "make test-all  the same and everything else: all programs, network faults, more simulated seeds, recipes, packages, builds from a git URL, documentation"
 	@echo "make test-tokens  groups with NSS, openCryptoki, SoftHSM and emulated HSMs, and a software TPM (as root)"
+	@echo "make conformance  pkcs11-check, Barbican and OpenDNSSEC on embedded and on SoftHSM members"
 	@echo "make packages  the Debian packages keyraft and keyraft-pkcs11, in $(TARGET)/packages"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
@@ -69,7 +70,15 @@ test: deps-test lint
 	dev/test.sh quick
 	$(TARGET)/debug/jepsen-lite run --rung sim --nemesis all --time 5 --seed 1..4 --out $(TARGET)/simulated
 
-test-all: test test-rest test-long test-outside test-tokens
+test-all: test test-rest test-long test-outside test-tokens conformance
+
+# ONLY selects tests by name, such as `embedded` or `barbican`, and FILES selects files of pkcs11-check.
+conformance:
+	@dev/deps.sh build conformance
+	@dev/conformance-tools.sh
+# The test `commands` makes cargo build the program.
+	cargo test --workspace --test commands --test conformance --no-run
+	KEYRAFT_CONFORMANCE_FILES='$(FILES)' cargo test --workspace --test conformance -- --nocapture $(ONLY)
 
 # A member's life on each token, some of them in a Debian system of their own. Requires root.
 test-tokens: deps-test

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the packages for building and testing as root on Debian or Ubuntu. Otherwise prints the command that does.
-# Arguments: groups of packages: build, test, test-rest, test-long, test-tokens, git, bench, fresh, packages, image, test-packages.
-# No group includes another.
+# Arguments: groups of packages: build, test, test-rest, test-long, test-tokens, conformance, git, bench, fresh, packages,
+# image, test-packages. No group includes another.
 set -euo pipefail
 
 if ! command -v cargo >/dev/null 2>&1; then
@@ -40,6 +40,7 @@ for group in "${@:-build}"; do
             packages+=(mmdebstrap)
             ;;
         test-tokens) packages+=(mmdebstrap libnss3-tools) ;;
+        conformance) packages+=(softhsm2 openssl libhsm-bin) ;;
         git) packages+=(git) ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
         fresh) packages+=(mmdebstrap git) ;;
