@@ -60,7 +60,7 @@ fn print_warnings(warnings: &[String]) {
     let _ = writeln!(
         std::io::stderr(),
         "keyraft-pkcs11: warning: {}. This is printed only once: 'keyraft coverage' shows all such objects",
-        keyraft_core::escape::line(&warnings.join("; "))
+        keyraft_client::escape::line(&warnings.join("; "))
     );
 }
 

@@ -43,6 +43,6 @@ pub(crate) fn enable_debug() {
 /// prints a secret.
 pub(crate) fn debug_log(message: &dyn std::fmt::Display) {
     if DEBUG.load(Ordering::Relaxed) {
-        eprintln!("keyraft-pkcs11: {}", keyraft_core::escape::line(&message.to_string()));
+        eprintln!("keyraft-pkcs11: {}", keyraft_client::escape::line(&message.to_string()));
     }
 }
