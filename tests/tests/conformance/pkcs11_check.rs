@@ -41,12 +41,12 @@ enum Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_embedded_members() {
-    check(TokenKind::Embedded, "embedded", 2400).await;
+    check(TokenKind::Embedded, "embedded", 2480).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_softhsm_members() {
-    check(TokenKind::SoftHsm, "softhsm", 1480).await;
+    check(TokenKind::SoftHsm, "softhsm", 1570).await;
 }
 
 /// `passed_min` notices lost mechanisms, whose tests the suite skips.
