@@ -152,8 +152,8 @@ fn trusted_pair_of_the_group_has_to_name_rsa_aes_key_wrap() {
     let attributes = [trusted, local, named];
     let key = secret(&[(A::EXTRACTABLE, V::Bool(true)), (A::WRAP_WITH_TRUSTED, V::Bool(true))]);
     let wraps = |count: usize| {
-        let (class, algorithm) = (ObjectClass::PublicKey, Some(KeyAlgorithm::Rsa { bits: 2048 }));
-        let public = AttributeRecord { class, algorithm, ..secret(&attributes[..count]) };
+        let mut public = secret(&attributes[..count]);
+        (public.class, public.algorithm) = (ObjectClass::PublicKey, Some(KeyAlgorithm::Rsa { bits: 2048 }));
         may_wrap(&public, &key, CKM_RSA_AES_KEY_WRAP, USER).is_ok()
     };
     assert_eq!([0, 1, 2, 3].map(wraps), [false, true, false, true]);
