@@ -55,7 +55,7 @@ pub enum Key {
         #[arg(long)]
         pem: bool,
     },
-    /// Delete a key. A label selects a pair with its certificates, an id only one object
+    /// Delete a key. A label selects a pair and the certificate imported with it, an id only one object
     Delete(KeyDelete),
     /// Bring back a deleted key that its partition still keeps. It gets a new object id
     Restore {
@@ -130,6 +130,9 @@ pub enum Key {
 pub struct KeyDelete {
     /// Object id, or a label that is unique. The prefix id: or label: says which
     pub key: String,
+    /// Also the pair's certificates with this label that were stored separately
+    #[arg(long)]
+    pub with_certificates: bool,
     /// Only show what would be deleted
     #[arg(long)]
     pub dry_run: bool,

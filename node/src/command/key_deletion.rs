@@ -20,7 +20,7 @@ pub(super) async fn delete(
     options: &KeyDelete,
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
-    let rows = KeyLookup::new(objects).find_object_or_pair(&options.key).await?;
+    let rows = KeyLookup::new(objects).find_to_delete(&options.key, options.with_certificates).await?;
     let (ids, protected) = (ids_of(&rows), objects.protected().await?);
     let obstacle = rows.iter().find_map(|row| why_force_is_needed(row, &protected));
     if let Some(why) = obstacle.as_ref().filter(|_| !options.force) {

@@ -1,6 +1,8 @@
 //! Finds a key by its object id, or by its label if that is unique.
 
-use super::key_selection::{are_duplicates, is_key_with_own_certificates, is_one_key, label_of};
+use super::key_selection::{
+    are_duplicates, is_key_with_own_certificates, is_one_key, label_of, was_imported_with,
+};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{Objects, Requests};
 use crate::output::{self, printable};
@@ -90,7 +92,25 @@ impl<'a> KeyLookup<'a, '_> {
         self.select(name, is_key_with_own_certificates).await
     }
 
-    /// The same, with all certificates that have the pair's label.
+    /// The same, but a certificate that was stored separately makes the label ambiguous, unless `with_certificates`.
+    pub async fn find_to_delete(
+        &self,
+        name: &str,
+        with_certificates: bool,
+    ) -> Result<Vec<ObjectRow>, CommandError> {
+        let rows = self.find_object_or_pair(name).await?;
+        let is_separate = |row: &ObjectRow| {
+            row.class == ObjectClass::Certificate && !rows.iter().any(|key| was_imported_with(row, key))
+        };
+        if !with_certificates && rows.len() > 1 && rows.iter().any(is_separate) {
+            let mut problem = self.ambiguous(name, &rows);
+            problem.help += ". --with-certificates deletes all of them";
+            return Err(problem);
+        }
+        Ok(rows)
+    }
+
+    /// An object, or a pair with all certificates that have the pair's label.
     pub async fn find_with_certificates(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
         self.select(name, is_one_key).await
     }

@@ -37,6 +37,17 @@ pub(super) fn is_key_with_own_certificates(rows: &[ObjectRow]) -> bool {
         || is_one_key(rows) && rows.iter().all(|row| public_key_of(row) == public_key_of(&rows[0]))
 }
 
+/// True if `key import` stored a certificate together with this private key, which earlier releases never did.
+/// Only the public key then lies between their object ids.
+pub(super) fn was_imported_with(certificate: &ObjectRow, key: &ObjectRow) -> bool {
+    let is_shared =
+        |attribute| key.bytes(attribute).is_some() && key.bytes(attribute) == certificate.bytes(attribute);
+    key.class == ObjectClass::PrivateKey
+        && certificate.object.0.checked_sub(key.object.0) == Some(2)
+        && is_shared(AttributeType::SUBJECT)
+        && is_shared(AttributeType::PUBLIC_KEY_INFO)
+}
+
 /// The SubjectPublicKeyInfo of a key or a certificate.
 pub(super) fn public_key_of(row: &ObjectRow) -> Option<Vec<u8>> {
     match row.class {

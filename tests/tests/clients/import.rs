@@ -249,7 +249,9 @@ fn later_parts(s: &Shell<'_>) {
     assert_eq!((column(&renewed, "label"), column(&renewed, "id")), (vec!["mail"], vec!["0a"]));
     assert!(renewed["notes"].to_string().contains("earlier certificate"), "{renewed}");
     s.assert_signs("mail", "ec");
-    assert_eq!(column(&s.json("key delete mail"), "label"), ["mail"; 4]);
+    assert_eq!(column(&s.json("key delete web --dry-run"), "label"), ["web"; 3]);
+    s.refused("key delete mail", Exit::Usage, "--with-certificates");
+    assert_eq!(column(&s.json("key delete mail --with-certificates"), "label"), ["mail"; 4]);
     let key = s.json(
         r#"openssl x509 -in other.crt -outform DER -out other.der
            pkcs11-tool --module "$MODULE" --pin $PIN --write-object other.der --type cert --id 0b --label early >&2
