@@ -28,6 +28,9 @@ pub(super) struct Entry {
     pub default_label: Option<String>,
     /// True for the further certificates of a chain or a bundle.
     pub is_chain: bool,
+    /// True for the object that `key import TYPE --in FILE` names. Scripts of earlier releases expect a new object,
+    /// which has no label but theirs, in one line of the table.
+    pub has_first_form: bool,
 }
 
 impl Entry {

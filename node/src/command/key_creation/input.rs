@@ -51,6 +51,7 @@ pub(super) fn read(import: &KeyImport) -> Result<(Vec<Entry>, Vec<String>), Comm
     entries::name(&mut entries, &import.traits, stem.map(|stem| stem.to_string_lossy()).as_deref());
     if let Some(first) = entries.first_mut().filter(|_| import.has_first_form()) {
         first.default_label = None;
+        first.has_first_form = true;
     }
     if import.traits.id.is_some() && entries.iter().filter(|entry| !entry.is_chain).count() > 1 {
         warnings.push("the file has several keys, and only the first one got the --id".into());

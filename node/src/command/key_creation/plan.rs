@@ -2,7 +2,7 @@
 
 use super::entries::Entry;
 use crate::cli::{KeyTraits, Usage};
-use crate::command::key_selection::label_of;
+use crate::command::key_selection::{label_of, was_imported_with};
 use crate::encoding::hex;
 use crate::output::describe_object;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -12,6 +12,9 @@ use keyraft_protocol::ObjectRow;
 use spki::SubjectPublicKeyInfoRef;
 use spki::der::Decode;
 use std::collections::BTreeSet;
+
+/// The length of the ids that `key create` chooses, bytes.
+const SHORT_ID_BYTES: usize = 8;
 
 /// What a command does.
 #[derive(Default)]
@@ -111,7 +114,9 @@ impl<'a> Plan<'a> {
         });
         let id = entry.id.clone().or_else(|| Some(relative?.bytes(A::ID)?.to_vec())).or_else(|| {
             let first = key_identifier(entry.public_key.as_deref()?);
-            std::iter::successors(Some(first), |id| Some(sha1(id))).find(|id| !is_of_copy(id))
+            std::iter::successors(Some(first), |id| Some(sha1(id)))
+                .map(|id| if entry.has_first_form { id[..SHORT_ID_BYTES].to_vec() } else { id })
+                .find(|id| !is_of_copy(id))
         });
         let id = id.unwrap_or_default();
         if let Some(row) = relative.filter(|row| !entry.is_chain && id_of(row) != id) {
@@ -120,7 +125,7 @@ impl<'a> Plan<'a> {
                 describe_object(row)
             ));
         }
-        if let Some(label) = label.or_else(|| relative?.bytes(A::LABEL)) {
+        if let Some(label) = label.or_else(|| relative.filter(|_| !entry.has_first_form)?.bytes(A::LABEL)) {
             return Names { label: label.to_vec(), id };
         }
         let mut label = entry.default_label.clone().unwrap_or_default().into_bytes();
@@ -187,11 +192,19 @@ impl<'a> Plan<'a> {
             let mut same =
                 stored().filter(|row| row.bytes(A::VALUE) == Some(value) && row.bytes(A::SUBJECT).is_some());
             if let Some(row) = same.find(|row| entry.is_chain || has_names(row)) {
-                if traits.unique && entry.key.is_none() && !entry.is_chain {
+                let is_alone = entry.key.is_none() && !entry.is_chain;
+                // A script may delete the certificate of its last run next, even if the file has not changed.
+                let needs_copy = is_alone
+                    && entry.has_first_form
+                    && !traits.if_absent
+                    && !related.iter().any(|key| was_imported_with(row, key));
+                if needs_copy || is_alone && traits.unique {
                     self.add_conflicts(names, vec![row]);
                 }
-                self.keep(row);
-                continue;
+                if !needs_copy {
+                    self.keep(row);
+                    continue;
+                }
             }
             self.notes.extend(stored().filter(|row| id_of(row) == names.id).map(|row| {
                 format!(
