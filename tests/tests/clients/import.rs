@@ -156,6 +156,9 @@ fn forms(s: &Shell<'_>) {
         .json("(openssl pkey -in other.key -aes256 -passout env:PW; cat other.crt) | key import certificate");
     assert_eq!(column(&certificate, "class"), ["certificate"]);
     assert!(certificate["warnings"].to_string().contains("NOT imported"), "{certificate}");
+    let chain = s.json("cat other.crt root.crt | key import certificate --if-absent --protect");
+    assert_eq!(chain["objects"][0], certificate["objects"][0]);
+    assert!(chain["warnings"].to_string().contains("NOT protected"), "{chain}");
 }
 
 fn other_makers(s: &Shell<'_>) {

@@ -97,7 +97,7 @@ impl Creation<'_> {
             let protected =
                 if plan.present.is_empty() { Vec::new() } else { self.objects.protected().await? };
             if let Some(created) = self.execute(&plan, &existing.condition).await? {
-                return Ok(self.report(&plan, created, &protected));
+                return Ok(self.report(entries, &plan, created, &protected));
             }
         }
         let what = "other programs keep creating objects with these names. Nothing was created";
@@ -119,7 +119,7 @@ impl Creation<'_> {
             self.warnings.push(format!("it is unknown whether the label or the id was in use: {failure}"));
         }
         let plan = Plan::new(entries, self.traits, &existing.rows);
-        Ok(self.report(&plan, created, &[]))
+        Ok(self.report(entries, &plan, created, &[]))
     }
 
     /// What is found can change the names, so this continues until those of the plan were all searched for.
@@ -243,12 +243,29 @@ impl Creation<'_> {
     }
 
     /// Conflicts and notes go to standard error, because scripts discard the table.
-    fn report(mut self, plan: &Plan<'_>, created: Vec<ObjectRow>, protected: &[ObjectId]) -> CommandOutput {
+    fn report(
+        mut self,
+        entries: &[Entry],
+        plan: &Plan<'_>,
+        created: Vec<ObjectRow>,
+        protected: &[ObjectId],
+    ) -> CommandOutput {
         let new = ids_of(&created);
         self.warnings.extend(created.iter().flat_map(|row| row.warnings.clone()));
         let mut rows = created;
         rows.extend(plan.present.iter().copied().cloned());
-        rows.sort_by_key(|row| row.class == ObjectClass::Certificate);
+        // Keys come first, and a certificate comes before its chain even if only the chain is new.
+        let position = |key: Option<Vec<u8>>| entries.iter().position(|entry| entry.public_key == key);
+        rows.sort_by_cached_key(|row| {
+            (row.class == ObjectClass::Certificate).then(|| position(public_key_of(row)))
+        });
+        for row in plan.present.iter().filter(|row| self.traits.protect && !protected.contains(&row.object)) {
+            self.warnings.push(format!(
+                "{} already exists, and is NOT protected: 'keyraft key protect id:{}'",
+                describe_object(row),
+                row.object
+            ));
+        }
         let is_protected =
             |object| protected.contains(&object) || self.traits.protect && new.contains(&object);
         let mut view =
