@@ -272,6 +272,10 @@ fn names_in_use(s: &Shell<'_>) {
         assert_eq!(s.json(&import("a.bin"))["objects"], s.json(&import("a.bin"))["objects"]);
         s.refused(&import("b.bin"), Exit::Refused, "another value");
     }
+    let [first, again] =
+        ["key import secret:32 a.bin --label kdf --only derive --if-absent"; 2].map(|line| s.json(line));
+    assert_eq!(first["objects"], again["objects"]);
+    assert!(again["warnings"].to_string().contains("cannot be compared"), "{again}");
     assert_eq!(s.json("key import web.pem --if-absent")["created"], json!([]));
     for line in
         ["create ec:p384 --label early", "create ec:p256 --id 0b --label new", "import ec.key --label early"]

@@ -139,7 +139,7 @@ impl Creation<'_> {
         }
     }
 
-    async fn check(&self, plan: &Plan<'_>) -> Result<(), CommandError> {
+    async fn check(&mut self, plan: &Plan<'_>) -> Result<(), CommandError> {
         let refuse = |why: String| {
             let help = "choose another --label or --id, or delete that object with 'keyraft key delete'";
             Err(CommandError::new(Exit::Refused, format!("{}. Nothing was created", printable(&why)), help))
@@ -152,12 +152,14 @@ impl Creation<'_> {
             _ => {}
         }
         for (row, wanted) in &plan.unconfirmed {
-            let problem = match self.has_value(row, wanted).await? {
-                Some(true) => continue,
-                Some(false) => "has another value than the file",
-                None => "cannot be compared with the file",
-            };
-            return refuse(format!("{} already exists, and {problem}", describe_object(row)));
+            let (is_equal, name) = (self.has_value(row, wanted).await?, describe_object(row));
+            match is_equal {
+                Some(true) => {}
+                Some(false) => {
+                    return refuse(format!("{name} already exists, and has another value than the file"));
+                }
+                None => self.warnings.push(format!("the value of {name} cannot be compared with the file")),
+            }
         }
         Ok(())
     }
