@@ -277,6 +277,7 @@ fn names_in_use(s: &Shell<'_>) {
     assert_eq!(first["objects"], again["objects"]);
     assert!(again["warnings"].to_string().contains("cannot be compared"), "{again}");
     assert_eq!(s.json("key import web.pem --if-absent")["created"], json!([]));
+    assert_eq!(s.json("key import certificate --in rsa.crt")["created"], json!([]));
     for line in
         ["create ec:p384 --label early", "create ec:p256 --id 0b --label new", "import ec.key --label early"]
     {

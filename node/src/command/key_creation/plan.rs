@@ -184,8 +184,10 @@ impl<'a> Plan<'a> {
         related: &[&'a ObjectRow],
     ) {
         let stored = || related.iter().filter(|row| row.class == ObjectClass::Certificate);
-        let has_names =
-            |row: &ObjectRow| id_of(row) == names.id && (entry.key.is_some() || label_of(row) == names.label);
+        let has_names = |row: &ObjectRow| {
+            id_of(row) == names.id
+                && (entry.key.is_some() || names.label.is_empty() || label_of(row) == names.label)
+        };
         for (value, fields) in &entry.certificates {
             self.depends_on.insert((A::VALUE, value.clone()));
             // Earlier releases stored certificates without their subject, and programs do not find those.
