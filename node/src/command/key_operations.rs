@@ -16,6 +16,7 @@ use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{ObjectRow, SecretBytes};
 use serde_json::json;
+use std::path::Path;
 use zeroize::Zeroizing;
 
 /// An operation with a key.
@@ -34,6 +35,23 @@ impl KeyOperation {
         let (kind, mechanism) = (self.kind.clone(), self.mechanism.clone());
         let data = SecretBytes(self.data.clone());
         Self::with_member(objects.use_key(self.object, kind, mechanism, data).await?)
+    }
+
+    /// The same for a signature or a verification, whose data is a file or standard input.
+    async fn run_on_input(
+        self,
+        client: Requests<'_>,
+        named: NamedMechanism,
+        input: Option<&Path>,
+    ) -> Result<(Zeroizing<Vec<u8>>, MemberId), CommandError> {
+        if !can_stream(&self.mechanism) {
+            let data = Zeroizing::new(named.token_input(streams::read(input)?.to_vec()));
+            return Self { data, ..self }.run(client).await;
+        }
+        let (mut from, name) = streams::open(input)?;
+        let read = |bytes| streams::read_piece(&mut from, &name, bytes);
+        let objects = client.objects()?.at(self.at);
+        Self::with_member(Box::pin(objects.mac_input(self.object, self.kind, self.mechanism, read)).await?)
     }
 
     /// The same for an [`encryption`]. A token that generates its IVs replaces `iv`.
@@ -75,7 +93,7 @@ pub(super) fn choose_mechanism(
     }
 }
 
-/// The longest input, which is read into memory.
+/// The longest plaintext, which is read into memory.
 fn data_max_bytes(named: NamedMechanism) -> usize {
     if can_stream(&named.mechanism(&[], &[])) {
         limits::WHOLE_MESSAGE_MAX_BYTES
@@ -91,6 +109,28 @@ pub(super) struct SignatureMethod<'a> {
     pub format: Format,
 }
 
+impl SignatureMethod<'_> {
+    /// The operation, still without its data.
+    async fn operation(
+        &self,
+        client: Requests<'_>,
+        with: &KeyUse,
+        key: &ObjectRow,
+    ) -> Result<KeyOperation, CommandError> {
+        Ok(KeyOperation {
+            object: key.object,
+            kind: UseKind::Sign,
+            mechanism: self.named.with_context(key.algorithm, self.context)?,
+            data: Zeroizing::default(),
+            at: find_optional_member(client, with.at.as_ref()).await?,
+        })
+    }
+
+    fn formatted(&self, raw: &[u8]) -> Vec<u8> {
+        if self.named.is_ecdsa() && self.format == Format::Der { ecdsa::to_der(raw) } else { raw.to_vec() }
+    }
+}
+
 /// Signs data with a key. Returns the signature and the member that made it.
 pub(super) async fn signature(
     client: Requests<'_>,
@@ -99,16 +139,10 @@ pub(super) async fn signature(
     method: SignatureMethod<'_>,
     data: &[u8],
 ) -> Result<(Vec<u8>, MemberId), CommandError> {
-    let SignatureMethod { named, context, format } = method;
-    let operation = KeyOperation {
-        object: key.object,
-        kind: UseKind::Sign,
-        mechanism: named.with_context(key.algorithm, context)?,
-        data: Zeroizing::new(named.token_input(data.to_vec())),
-        at: find_optional_member(client, with.at.as_ref()).await?,
-    };
+    let data = Zeroizing::new(method.named.token_input(data.to_vec()));
+    let operation = KeyOperation { data, ..method.operation(client, with, key).await? };
     let (raw, by) = operation.run(client).await?;
-    Ok((if named.is_ecdsa() && format == Format::Der { ecdsa::to_der(&raw) } else { raw.to_vec() }, by))
+    Ok((method.formatted(&raw), by))
 }
 
 /// The result of an operation.
@@ -139,10 +173,11 @@ pub(super) async fn sign(
 ) -> Result<Option<CommandOutput>, CommandError> {
     let row = KeyLookup::new(&client.objects()?).find(&sign.with.key, KeyRole::Private).await?;
     let named = choose_mechanism(&sign.with, &row, Purpose::Sign)?;
-    let data = streams::read_up_to(sign.streams.input.as_deref(), data_max_bytes(named))?;
     let context = sign.context.as_deref().unwrap_or_default().as_bytes();
     let method = SignatureMethod { named, context, format: sign.format };
-    let (bytes, by) = signature(client, &sign.with, &row, method, &data).await?;
+    let operation = method.operation(client, &sign.with, &row).await?;
+    let (raw, by) = operation.run_on_input(client, named, sign.streams.input.as_deref()).await?;
+    let bytes = method.formatted(&raw);
     let encoding = sign.encoding.unwrap_or_else(|| streams::default_encoding(sign.streams.out.as_deref()));
     OperationResult { name: "signature", bytes: &bytes, encoding, named, by }.write(&sign.streams, json)
 }
@@ -158,16 +193,11 @@ pub(super) async fn verify(
     if named.is_ecdsa() && verify.format == Format::Der {
         signature = mechanism::signature_from_der(&signature, row.algorithm)?;
     }
-    let data = streams::read_up_to(verify.input.as_deref(), data_max_bytes(named))?;
     let context = verify.context.as_deref().unwrap_or_default().as_bytes();
-    let operation = KeyOperation {
-        object: row.object,
-        kind: UseKind::Verify(signature),
-        mechanism: named.with_context(row.algorithm, context)?,
-        data: Zeroizing::new(named.token_input(data.to_vec())),
-        at: find_optional_member(client, verify.with.at.as_ref()).await?,
-    };
-    match operation.run(client).await {
+    let method = SignatureMethod { named, context, format: verify.format };
+    let signing = method.operation(client, &verify.with, &row).await?;
+    let operation = KeyOperation { kind: UseKind::Verify(signature), ..signing };
+    match operation.run_on_input(client, named, verify.input.as_deref()).await {
         Ok((_, by)) => {
             let json = json!({"good": true, "by": by.to_string(), "mechanism": named.name()});
             Ok(Some(CommandOutput::line(format!("the signature is valid ({}, {by})", named.name()), json)))

@@ -32,18 +32,32 @@ pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing
 
 /// `help` is for input that is too long.
 fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    match file(path) {
-        None => read_limited(io::stdin().lock(), "standard input", max, help),
-        Some(path) => {
-            let file = File::open(path).map_err(|e| {
-                CommandError::usage(
-                    format!("cannot read {}: {e}", path.display()),
-                    "use a file that you can read",
-                )
-            })?;
-            read_limited(file, &path.display().to_string(), max, help)
-        }
-    }
+    let (from, name) = open(path)?;
+    read_limited(from, &name, max, help)
+}
+
+/// Opens a file, or standard input for `-` and None. Also returns its name for messages.
+pub(crate) fn open(path: Option<&Path>) -> Result<(Box<dyn Read + Send>, String), CommandError> {
+    let Some(path) = file(path) else { return Ok((Box::new(io::stdin()), "standard input".into())) };
+    let name = path.display().to_string();
+    let file = File::open(path).map_err(|error| unreadable(&name, &error))?;
+    Ok((Box::new(file), name))
+}
+
+/// Reads this many bytes, or fewer at the end.
+pub(crate) fn read_piece(
+    from: impl Read,
+    name: &str,
+    bytes: usize,
+) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    // A vector that grows would leave copies of a key behind.
+    let mut data = Zeroizing::new(Vec::with_capacity(bytes.min(limits::ATTRIBUTE_MAX_BYTES)));
+    from.take(bytes as u64).read_to_end(&mut data).map_err(|error| unreadable(name, &error))?;
+    Ok(data)
+}
+
+fn unreadable(name: &str, error: &io::Error) -> CommandError {
+    CommandError::usage(format!("cannot read {name}: {error}"), "use a file that you can read")
 }
 
 fn read_limited(
@@ -52,11 +66,7 @@ fn read_limited(
     max: usize,
     help: &str,
 ) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    // A vector that grows would leave copies of a key behind.
-    let mut data = Zeroizing::new(Vec::with_capacity(max.min(limits::ATTRIBUTE_MAX_BYTES)));
-    from.take(max as u64 + 1).read_to_end(&mut data).map_err(|e| {
-        CommandError::usage(format!("cannot read {name}: {e}"), "use a file that you can read")
-    })?;
+    let data = read_piece(from, name, max + 1)?;
     if data.len() > max {
         return Err(CommandError::usage(
             format!("{name} is longer than {max} bytes, the maximum for one operation"),

@@ -154,6 +154,10 @@ check_results(*stored)
 check_memory(stored[0])
 check_loss(*temporary)
 check_results(*temporary)
-assert keyraft("key sign GENERIC_SECRET", DATA) == MAC
+# The command line reads 2 MiB at a time.
+for message in (DATA, bytes(2 * MIB), DATA * 3):
+    keyraft(f"key sign GENERIC_SECRET --out {DIR}/mac", message)
+    assert Path(DIR, "mac").read_bytes() == hmac.digest(KEY, message, "sha256")
+    keyraft(f"key verify GENERIC_SECRET --signature {DIR}/mac", message)
 assert keyraft("key decrypt AES --encoding raw --aad header", IV + CIPHERTEXT) == DATA
 check_deletion(stored[1])

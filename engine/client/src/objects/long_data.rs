@@ -7,6 +7,7 @@ use cryptoki_sys::CKR_DATA_LEN_RANGE;
 use keyraft_core::domain::{Mechanism, MemberId, ObjectId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, KeyRef, SecretBytes, SlotRequest, StreamStep};
+use zeroize::Zeroizing;
 
 struct StepSender<'a, R> {
     client: &'a ObjectClient<R>,
@@ -36,10 +37,50 @@ impl<R: SendRequest> ObjectClient<R> {
         }
         let mut stream = Stream::new(kind.clone(), &mechanism, limits::REPLAY_MAX_BYTES);
         let sender = StepSender { client: self, key, mechanism };
-        let output = stream.run(&sender, kind, data).await.map_err(ApiError::from);
-        let by = stream.id().map(|id| id.member).filter(|_| self.is_operator);
-        stream.close(&sender).await;
-        match output {
+        let output = stream.run(&sender, kind, data).await;
+        sender.end(stream, output).await
+    }
+
+    /// Signs or verifies a MAC of any length. `read` returns as many bytes as it is asked for, and fewer at the end.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::use_key`], or `read` fails.
+    pub async fn mac_input<E: From<ApiError>>(
+        &self,
+        key: ObjectId,
+        kind: UseKind,
+        mechanism: Mechanism,
+        mut read: impl FnMut(usize) -> Result<Zeroizing<Vec<u8>>, E>,
+    ) -> Result<(SecretBytes, Option<MemberId>), E> {
+        let full = limits::MAC_INPUT_PIECE_BYTES;
+        let mut piece = read(full)?;
+        if piece.len() < full {
+            return Ok(self.use_key(key, kind, mechanism, SecretBytes(piece)).await?);
+        }
+        let mut stream = Stream::new(kind.clone(), &mechanism, full);
+        let (sender, mut mac) = (StepSender { client: self, key, mechanism }, Vec::new());
+        let result = loop {
+            let sent = stream.update(&sender, &piece, &mut mac).await;
+            match sent {
+                // After an error of `read`, the stream expires.
+                Ok(()) if piece.len() == full => piece = read(full)?,
+                Ok(()) => break stream.finish(&sender, kind, &mut mac).await,
+                failed => break failed,
+            }
+        };
+        Ok(sender.end(stream, result.map(|()| Zeroizing::new(mac))).await?)
+    }
+}
+
+impl<R: SendRequest> StepSender<'_, R> {
+    async fn end(
+        &self,
+        mut stream: Stream,
+        output: CallResult<Zeroizing<Vec<u8>>>,
+    ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
+        let by = stream.id().map(|id| id.member).filter(|_| self.client.is_operator);
+        stream.close(self).await;
+        match output.map_err(ApiError::from) {
             // These callers tell an outage from a refusal by the kind.
             Err(failure) if failure.is_stream_lost() => {
                 Err(ApiError { kind: FailureKind::TokenFailed, ..failure })
