@@ -23,7 +23,7 @@ use keyraft_client::domain::{
     ObjectId, UseKind,
 };
 use keyraft_client::failover::{ClientOptions, GroupClient};
-use keyraft_client::objects::{NewObject, ObjectRow, Purpose, ecdsa};
+use keyraft_client::objects::{NamedMechanism, NewObject, ObjectRow, Purpose, ecdsa};
 use keyraft_client::protocol::{Condition, FailureKind, SecretBytes};
 use keyraft_client::{Sockets, limits, run_blocking};
 use std::fmt;
@@ -261,15 +261,14 @@ impl Key {
         self.data.spki.as_deref()
     }
 
-    /// Signs a message of at most 1 MiB, or of any length by HMAC,
-    /// with the usual mechanism of its type: ECDSA with the hash of the curve's size, Ed25519, RSA-PSS
-    /// with SHA-256, HMAC with SHA-256, or ML-DSA or SLH-DSA with an empty context. ECDSA signatures are in DER, as X.509 and TLS
-    /// use them.
+    /// Signs a message of at most 1 MiB, or of any length by HMAC, with the usual mechanism of its type: ECDSA with the
+    /// hash of the curve's size, EdDSA, RSA-PSS with SHA-256, HMAC with the key's own hash or else SHA-256, or ML-DSA or
+    /// SLH-DSA with an empty context. ECDSA signatures are in DER, as X.509 and TLS use them.
     ///
     /// # Errors
     /// See [`Error`].
     pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        self.sign_with(self.mechanism(Purpose::Sign)?, message)
+        self.sign_with_context(&[], message)
     }
 
     /// Signs a message with this mechanism.
@@ -285,7 +284,7 @@ impl Key {
     /// # Errors
     /// [`Error::InvalidSignature`] if it does not belong to this message and key.
     pub fn verify(&self, message: &[u8], signature: &[u8]) -> Result<(), Error> {
-        self.verify_with(self.mechanism(Purpose::Sign)?, message, signature)
+        self.verify_with_context(&[], message, signature)
     }
 
     /// Checks a signature of [`Key::sign_with`].
@@ -419,8 +418,8 @@ impl Key {
         self.data.key_type
     }
 
-    fn mechanism(&self, purpose: Purpose) -> Result<Mechanism, Error> {
-        let found = Mechanism::default_for(self.data.key_type, purpose);
+    fn mechanism(&self, purpose: Purpose) -> Result<NamedMechanism, Error> {
+        let found = NamedMechanism::default_for(self.data.key_type, purpose);
         found.ok_or_else(|| Error::Refused(format!("a key of type {} cannot do this", self.data.key_type)))
     }
 

@@ -98,6 +98,7 @@ mod key_spec; // descriptions of new keys
 mod link; // how requests reach the group
 #[cfg(feature = "member")]
 mod local_member; // requests to the member in this process
+mod mechanism; // mechanisms by name
 #[cfg(feature = "member")]
 mod member; // a member in this process
 mod partition; // chooses the partition
@@ -116,9 +117,9 @@ pub use host_config::{Cluster, HostConfig};
 pub use key_spec::KeySpec;
 pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
-pub use keyraft_client::objects::NamedMechanism as Mechanism;
 #[cfg(feature = "member")]
 pub use keyraft_token::{Adaptation, DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
+pub use mechanism::Mechanism;
 #[cfg(feature = "member")]
 pub use member::{Member, MemberOptions};
 pub use server::Server;

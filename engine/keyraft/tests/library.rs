@@ -117,6 +117,21 @@ async fn keys_of_all_types_are_generated_used_found_and_deleted() {
     assert!(matches!(options.create_group("other").await, Err(Error::Member(_))), "it keeps its member");
 }
 
+#[test]
+fn released_mechanisms_can_be_matched_exhaustively() {
+    use Mechanism::*;
+    for mechanism in Mechanism::ALL {
+        let is_rsa = match mechanism {
+            RsaPkcsSha256 | RsaPkcsSha384 | RsaPkcsSha512 | RsaPssSha256 | RsaPssSha384 | RsaPssSha512
+            | RsaOaep | RsaOaepSha256 => true,
+            EcdsaSha256 | EcdsaSha384 | EcdsaSha512 | Eddsa | HmacSha256 | HmacSha384 | HmacSha512
+            | AesGcm | AesCbcPad | MlDsa | SlhDsa => false,
+        };
+        assert_eq!(mechanism.keys() == "RSA", is_rsa);
+        assert_eq!(mechanism.name().parse::<Mechanism>(), Ok(*mechanism));
+    }
+}
+
 #[tokio::test]
 async fn digests_of_large_messages_are_signed() {
     let (_dir, member) = one_member().await;
