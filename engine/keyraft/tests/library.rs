@@ -102,6 +102,11 @@ async fn keys_of_all_types_are_generated_used_found_and_deleted() {
         assert_eq!(**key.decrypt(encrypted).await.expect("decrypts"), *b"secret");
         key.delete().await.expect("deletes");
     }
+    for (name, mac_bytes) in [("hmac-sha1", 20), ("hmac-sha3-512", 64)] {
+        let key = group.generate(name.parse::<KeySpec>().expect("is a type")).await.expect("generates");
+        assert_eq!(key.sign("message").await.expect("signs").len(), mac_bytes, "{name}");
+        key.delete().await.expect("deletes");
+    }
     assert_eq!(group.keys().await.expect("lists").len(), 6);
     assert!(matches!(group.find("none").await, Err(Error::NotFound(_))));
     let same = group.find_or_generate("key 0", KeySpec::ec_p256()).await.expect("is found");

@@ -102,6 +102,10 @@ impl NewObject {
             public.extend(algorithm.size_attributes());
             return Ok(BatchPart::GeneratePair { mechanism, public, private: template });
         }
+        if let KeyAlgorithm::Hmac { hash, .. } = algorithm {
+            // Its generator is that of generic secrets.
+            template.insert(A::KEY_TYPE, V::Number(hash.key_type()));
+        }
         template.extend(algorithm.size_attributes());
         Ok(BatchPart::Generate(mechanism, template))
     }
