@@ -5,7 +5,8 @@ use crate::backup::BackupError;
 use crate::envelope::{EnvelopeError, EnvelopeKey};
 use crate::key_restore::RestoredObjects;
 use keyraft_core::domain::{
-    ContentKey, Envelope, EnvelopeContent, Generation, Name, ObjectId, WrapAlgorithm,
+    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, Name, ObjectClass,
+    ObjectId, WrapAlgorithm,
 };
 use keyraft_protocol::RestoreTarget;
 use keyraft_state::{Phase, State};
@@ -98,10 +99,23 @@ impl VerifiedBackup {
                 token.restore_smk(from, &copy.smk, &smk.self_blob, self.recovery.clone()).await?;
                 token.restore_smk(to, &target.recovery.smk, &target.self_blob, self.recovery.clone()).await?;
                 let mode = TransferMode { cloning: target.cloning.clone(), ..to.into() };
-                *wrapped = token.rewrap(from, mode, &content.record, wrapped).await?;
+                *wrapped = token.rewrap(from, mode, &carrier_record(&content.record), wrapped).await?;
             }
             restored.objects.push((object.origin, content));
         }
         Ok(restored.seal(&key, nonce)?)
+    }
+}
+
+/// The record with which the embedded token rewraps a key. It lacks some curves, and takes the PKCS#8 of such a key as a
+/// secret, whatever its length. RFC 5649 protects those bytes, and the members' tokens unwrap them as the key.
+fn carrier_record(record: &AttributeRecord) -> AttributeRecord {
+    match record.algorithm {
+        Some(KeyAlgorithm::Ec(curve)) if !curve.is_nist() => AttributeRecord {
+            class: ObjectClass::SecretKey,
+            algorithm: Some(KeyAlgorithm::GenericSecret { bytes: 32 }),
+            attributes: [].into(),
+        },
+        _ => record.clone(),
     }
 }

@@ -3,6 +3,7 @@
 use crate::mechanisms::run_script;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::backups::new_key;
 use keyraft_tests::clients::set_user_pin;
 use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::create_at;
@@ -36,6 +37,29 @@ async fn softhsm_alone_wraps_and_unwraps_the_keys_that_it_takes_by_value() {
     run(&group, 0, "odd_agreement secrets");
     group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
     run(&group, 0, "rfc8410 use_all");
+}
+
+#[tokio::test]
+async fn keys_are_restored_from_a_backup_after_a_rotation() {
+    let mut group = Group::prepare(&[SoftHsm]);
+    let (public, private) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    let keys = [("ec:secp256k1", "wallet"), ("ec:brainpoolP512r1", "card"), ("hmac-sha1", "otp")];
+    let path = |name: &str| group.path(name).display().to_string();
+    for (kind, label) in keys {
+        group.json(0, &["key", "create", kind, "--label", label]).await;
+    }
+    group.json(0, &["backup", "create", &path("backup")]).await;
+    rotate(&group).await;
+    for (_, label) in keys {
+        let (backup, signature) = (path("backup"), path(label));
+        group.json(0, &["key", "delete", label]).await;
+        group.json(0, &["backup", "restore", &backup, "--recovery-key", &private, "--key", label]).await;
+        group.json(0, &["key", "sign", label, "--in", &public, "--out", &signature]).await;
+        let verified =
+            group.json(0, &["key", "verify", label, "--in", &public, "--signature", &signature]).await;
+        assert_eq!(verified["good"], true, "{label}");
+    }
 }
 
 #[tokio::test]
