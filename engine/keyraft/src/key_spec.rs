@@ -64,8 +64,8 @@ impl KeySpec {
         Self::new(KeyAlgorithm::Ed25519)
     }
 
-    /// An RSA key pair of 2048 to 8192 bits. Generating more than 4096 can take minutes: raise
-    /// [`ConnectOptions::timeout`](crate::ConnectOptions::timeout).
+    /// An RSA key pair of 2048 to 8192 bits. Generating more than 4096 can take minutes, and is given five
+    /// unless [`ConnectOptions::timeout`](crate::ConnectOptions::timeout) is set.
     pub fn rsa(bits: u16) -> Self {
         Self::new(KeyAlgorithm::Rsa { bits })
     }

@@ -70,6 +70,13 @@ impl ObjectSource {
         }
     }
 
+    fn has_large_rsa(&self) -> bool {
+        match self {
+            Self::Batch(parts) => parts.iter().any(|part| part.source.has_large_rsa()),
+            _ => self.key_algorithm().is_some_and(KeyAlgorithm::is_large_rsa),
+        }
+    }
+
     /// The number of created objects.
     pub(crate) fn count(&self) -> u64 {
         match self {
@@ -219,7 +226,7 @@ impl Objects {
         source: &ObjectSource,
     ) -> ApiResult<(Generation, Vec<EnvelopeContent>)> {
         let generation = self.keyring.writable_generation().await?;
-        let limit = if source.key_algorithm().is_some_and(KeyAlgorithm::is_large_rsa) {
+        let limit = if source.has_large_rsa() {
             self.token.timeouts().generate_large()
         } else {
             self.token.timeouts().generate
