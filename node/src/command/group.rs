@@ -280,8 +280,9 @@ pub(super) async fn pin(client: Requests<'_>, command: &PinCommand) -> Result<Co
 fn option_note(option: GroupOption) -> &'static str {
     match option {
         GroupOption::AllowInmemoryImport(true) => {
-            ": new keys of types that some member's token cannot unwrap (on SoftHSM 2.6.1: Ed25519, and \
-             secrets whose length is not a multiple of 8 bytes; on the embedded token: post-quantum keys) \
+            ": new keys of types that some member's token cannot unwrap (on SoftHSM 2.6.1: Ed25519, \
+             Ed448, X25519, X448, and secrets whose length is not a multiple of 8 bytes; on the embedded \
+             token: post-quantum keys) \
              are in clear text in the memory of every member's process while they are created and imported. \
              Their encrypted envelope contains the key's value, which the group's storage master key (SMK) \
              does not protect. All other keys are created as before"
@@ -303,11 +304,11 @@ fn option_note(option: GroupOption) -> &'static str {
              audit_keep_mib"
         }
         GroupOption::WeakKeys(WeakKeys::Allow) => {
-            ": RSA keys of 1,024 bits can be created from now on. They can be factored with enough effort: \
-             use them only for old systems that support nothing longer"
+            ": RSA keys of 1,024 to 2,047 bits can be created from now on. They can be factored with enough \
+             effort: use them only for old systems that support nothing longer"
         }
         GroupOption::WeakKeys(WeakKeys::Refuse) => {
-            ": new RSA keys of 1,024 bits are refused. Existing ones can still be used"
+            ": new RSA keys below 2,048 bits are refused. Existing ones can still be used"
         }
         GroupOption::ServiceMode(ServiceMode::ActivePassive) => {
             ": only the primary uses keys. While there is none, the first reachable member in election order does"

@@ -138,8 +138,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "weak_keys",
-        meaning: "Whether RSA keys of 1,024 bits can be generated, imported and unwrapped. Existing ones can \
-                  always be used.",
+        meaning: "Whether RSA keys of 1,024 to 2,047 bits can be generated, imported and unwrapped. Existing \
+                  ones can always be used.",
         values: "refuse or allow",
         parse: |text| match text {
             "refuse" => Some(GroupOption::WeakKeys(WeakKeys::Refuse)),

@@ -55,7 +55,7 @@ pub enum DirectChanges {
     Adopt,
 }
 
-/// Whether 1,024-bit RSA keys may be created. The order of the variants is the log format.
+/// Whether RSA keys of 1,024 to 2,047 bits may be created. The order of the variants is the log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WeakKeys {
