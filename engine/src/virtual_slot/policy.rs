@@ -185,10 +185,10 @@ pub fn may_wrap(
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, "only a trusted key may wrap this one"));
     }
     // Users of the private key could unwrap the temporary AES key by OAEP, and with that key escape the private key's
-    // CKA_UNWRAP_TEMPLATE. The private key of an imported public key, such as a cloud's, is elsewhere.
-    let may_escape = mechanism == CKM_RSA_AES_KEY_WRAP && wrapping.flag(A::LOCAL);
-    if may_escape && key.flag(A::WRAP_WITH_TRUSTED) && wrapping.bytes(A::ALLOWED_MECHANISMS).is_empty() {
-        let text = "a trusted key that the group has generated wraps this key by CKM_RSA_AES_KEY_WRAP only if its \
+    // CKA_UNWRAP_TEMPLATE. That also holds for an imported public key: its private key may be in any group.
+    let may_escape = mechanism == CKM_RSA_AES_KEY_WRAP && key.flag(A::WRAP_WITH_TRUSTED);
+    if may_escape && wrapping.bytes(A::ALLOWED_MECHANISMS).is_empty() {
+        let text = "a trusted key wraps this key by CKM_RSA_AES_KEY_WRAP only if its \
                     CKA_ALLOWED_MECHANISMS names that mechanism. Allow its private key no other one";
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, text));
     }

@@ -146,7 +146,7 @@ fn kmip_attributes_can_only_be_extended() {
 }
 
 #[test]
-fn trusted_pair_of_the_group_has_to_name_rsa_aes_key_wrap() {
+fn trusted_public_key_has_to_name_rsa_aes_key_wrap() {
     let (trusted, local) = ((A::TRUSTED, V::Bool(true)), (A::LOCAL, V::Bool(true)));
     let named = (A::ALLOWED_MECHANISMS, V::Bytes(CKM_RSA_AES_KEY_WRAP.to_le_bytes().into()));
     let attributes = [trusted, local, named];
@@ -156,5 +156,5 @@ fn trusted_pair_of_the_group_has_to_name_rsa_aes_key_wrap() {
         (public.class, public.algorithm) = (ObjectClass::PublicKey, Some(KeyAlgorithm::Rsa { bits: 2048 }));
         may_wrap(&public, &key, CKM_RSA_AES_KEY_WRAP, USER).is_ok()
     };
-    assert_eq!([0, 1, 2, 3].map(wraps), [false, true, false, true]);
+    assert_eq!([0, 1, 2, 3].map(wraps), [false, false, false, true]);
 }
