@@ -160,7 +160,13 @@ pub(super) fn with_rfc5649<T>(
     call: impl Fn(&Mechanism) -> Result<T>,
 ) -> Result<T> {
     if !mechanism.is_rfc5649() {
-        return call(mechanism);
+        return call(mechanism).map_err(|error| match (mechanism.number, error) {
+            (CKM_AES_KEY_WRAP_PAD, TokenError::Call { code: CKR_MECHANISM_INVALID, .. }) => {
+                let text = "on this token, CKM_AES_KEY_WRAP_PAD is RFC 5649: pass no IV, or one of 4 bytes";
+                TokenError::Lacks(CKR_MECHANISM_PARAM_INVALID, text.into())
+            }
+            (_, error) => error,
+        });
     }
     let own = Mechanism { number: session.rfc5649().number, parameters: mechanism.parameters.clone() };
     match call(&own) {

@@ -79,6 +79,12 @@ impl TokenInner {
             if composed.is_none() {
                 match self.with_keys([wrapping, key], wrap) {
                     Err(TokenError::Call { code: CKR_KEY_NOT_WRAPPABLE, .. }) => {}
+                    // C_WrapKey has no data. Only the token knows the length of a private key's PKCS#8.
+                    Err(TokenError::Call { code: CKR_DATA_LEN_RANGE, .. }) => {
+                        let text =
+                            "this mechanism cannot wrap a key of this length: use CKM_AES_KEY_WRAP_KWP";
+                        return Err(TokenError::Lacks(CKR_KEY_SIZE_RANGE, text.into()));
+                    }
                     result => return result,
                 }
             }

@@ -266,6 +266,13 @@ def earlier_format():
     expect("under the other name", WRAPPED_KEY_INVALID, unwrap, mechanism(KWP), kek, blob)
 
 
+def embedded_limits():
+    kek = secret(KEK)
+    odd = unwrap(mechanism(KWP), kek, kwp(pkcs8(ed448.Ed448PrivateKey.generate())), KeyType.EC_EDWARDS, EXTRACTABLE=True)
+    expect("73 bytes of PKCS#8", KEY_SIZE_RANGE, output, "WrapKey", mechanism(M.AES_KEY_WRAP), kek, odd)
+    expect("an IV of 8 bytes", PARAM_INVALID, use, "Encrypt", mechanism(PAD, b"i" * 8), kek, KEK)
+
+
 def softhsm_limits():
     kek, odd, (_, public, private) = secret(KEK), secret(b"k" * 21, KeyType.GENERIC_SECRET), rsa_pair()
     for how, key in ((mechanism(PAD), kek), (mechanism(KWP), kek), (rsa_aes(), public)):

@@ -26,7 +26,7 @@ pub fn run_script(name: &str, group: &Group, member: usize, functions: &str) {
 async fn embedded_member_keeps_its_promises() {
     let group = Group::form(&[Embedded]).await;
     set_user_pin(&group).await;
-    run(&group, 0, "advertised wrapping exact_wrapping derivation wrong_data");
+    run(&group, 0, "advertised wrapping exact_wrapping embedded_limits derivation wrong_data");
     assert!(!group.members[0].log().contains(Event::TokenFailed.code()));
 }
 
