@@ -95,7 +95,7 @@ const P384: [u8; 7] = [6, 5, 0x2B, 0x81, 4, 0, 0x22];
 
 /// Templates for all types of objects that applications import.
 fn import_templates() -> Vec<Attributes> {
-    let [(rsa, _), (ec, _), (ed, _)] = pairs();
+    let [(rsa, private_rsa), (ec, _), (ed, _)] = pairs();
     let template = |class: ObjectClass, key_type: u64, attributes: Vec<(A, V)>| {
         let named = [(A::CLASS, V::Number(class.number())), (A::KEY_TYPE, V::Number(key_type))];
         named.into_iter().chain(attributes).collect::<Attributes>()
@@ -103,9 +103,8 @@ fn import_templates() -> Vec<Attributes> {
     let bytes = |bytes: &[u8]| V::Bytes(bytes.to_vec());
     // The last 97 bytes of a P-384 SubjectPublicKeyInfo are the point.
     let point = &ec[ec.len() - 97..];
-    let parts = [A::MODULUS, A::PUBLIC_EXPONENT, A::PRIVATE_EXPONENT, A::PRIME_1, A::PRIME_2];
-    let other_parts = [A::EXPONENT_1, A::EXPONENT_2, A::COEFFICIENT];
-    let private_rsa = parts.into_iter().chain(other_parts).map(|part| (part, bytes(&[0xC1; 256]))).collect();
+    let private_rsa = PrivateKey::parse(&private_rsa).expect("is PKCS#8");
+    let private_rsa = private_rsa.attributes().map(|(part, value)| (part, bytes(value))).collect();
     let modulus = vec![(A::MODULUS, bytes(&[0xC1; 256])), (A::PUBLIC_EXPONENT, bytes(&[1, 0, 1]))];
     let curve = |attributes| vec![(A::EC_PARAMS, bytes(&P384)), attributes];
     let named_ed = vec![(A::EC_PARAMS, bytes(b"\x13\x0Cedwards25519")), (A::VALUE, bytes(&[3; 32]))];

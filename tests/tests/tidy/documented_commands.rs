@@ -88,7 +88,11 @@ fn documented_commands_are_valid() {
 #[test]
 fn documented_make_targets_exist() {
     let exists = |target: &str| text("Makefile").contains(&format!("\n{target}:"));
-    check_commands("make", 20, |words, _| words[1..].iter().find(|target| !exists(target)).cloned());
+        let is_known = |word: &str| match word.split_once('=') {
+        Some((variable, _)) => text("Makefile").contains(&format!("$({variable})")),
+        None => exists(word),
+    };
+    check_commands("make", 20, |words, _| words[1..].iter().find(|word| !is_known(word)).cloned());
     for target in ["demo", "test", "soak", "bench", "fix", "help"] {
         assert!(exists(target), "the Makefile lacks {target}");
     }
