@@ -128,15 +128,32 @@ fn read_outside_blocks(text: &str, passwords: &mut Passwords<'_>, file: &mut Key
         return Ok(());
     }
     jwk::read(text, file)?;
+    // A JWK has its certificates in base64.
+    let has_jwk = file.count() > before;
     for line in text.lines().filter(|line| !line.starts_with('#')) {
+        let before = file.count();
         ssh::read_line(line, file)?;
-        let decoded = line.get(..BASE64_LINE_MIN).and_then(text::base64);
-        let has_magic = |start: &[u8]| start.starts_with(ssh::MAGIC) || start.starts_with(b"-----BEGIN");
-        if decoded.is_some_and(|start| asn1::begins_like_an_object(&start) || has_magic(&start)) {
+        if file.count() > before {
+            continue;
+        }
+        if encodes_an_object(line) {
             return Err(text::PemError::NoBegin.into());
+        }
+        let mut words = line.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c));
+        if words.any(|word| ssh::encodes_a_public_key(word) || (!has_jwk && encodes_an_object(word))) {
+            file.skip("a key or certificate in base64 within other text. It needs a file of its own")?;
         }
     }
     Ok(())
+}
+
+/// True if a text begins like the base64 of a key or a certificate.
+fn encodes_an_object(text: &str) -> bool {
+    text.get(..BASE64_LINE_MIN).and_then(text::base64).is_some_and(|start| {
+        asn1::begins_like_an_object(&start)
+            || start.starts_with(ssh::MAGIC)
+            || start.starts_with(b"-----BEGIN")
+    })
 }
 
 fn read_block(block: &PemBlock<'_>, passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {

@@ -46,6 +46,11 @@ pub(super) fn read_private(bytes: &[u8], passwords: &mut Passwords<'_>, file: &m
     file.add(key.comment().as_str_lossy(), keys::matching(private?, Some(public))?)
 }
 
+/// True if a word begins like the base64 of a public key: RSA, Ed25519 or ECDSA.
+pub(super) fn encodes_a_public_key(word: &str) -> bool {
+    ["AAAAB3NzaC1", "AAAAC3NzaC1", "AAAAE2VjZHNh"].iter().any(|start| word.starts_with(start))
+}
+
 /// Reads a line of a .pub file, of authorized_keys or of known_hosts. Ignores other text.
 pub(super) fn read_line(line: &str, file: &mut KeyFile) -> Result<()> {
     let mut is_quoted = false;

@@ -67,6 +67,13 @@ types() {
     openssl pkey -in pss.pem -pubout -outform DER -out pss_pub.der
 }
 
+pasted() {
+    (cat ec_crt.pem && echo "tls.key: $(base64 -w0 ec.pem)") >ec_crt+note.yaml.txt
+    (cat ec_crt.pem && sed s/-----/----/g ec.pem | tr '\n' ' ') >ec_crt+note.dashes.txt
+    (ssh-keygen -y -f ec.pem && ssh-keygen -y -f rsa.pem | tr ' ' '\n') >ec_pub+note.wrapped.txt
+    (ssh-keygen -y -f rsa.pem && echo "\"$(ssh-keygen -y -f ec.pem)\"") >rsa_pub+note.quoted.txt
+}
+
 encrypted() {
     local legacy=(-provider legacy -provider default)
     pkcs8() { openssl pkcs8 -topk8 -in ec.pem -outform DER "${legacy[@]}" "${out[@]}" -out "$@"; }

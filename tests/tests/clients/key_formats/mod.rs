@@ -43,6 +43,11 @@ fn every_form_equals_the_clean_file() {
 }
 
 #[test]
+fn no_pasted_key_is_dropped_silently() {
+    assert_read_as_named(&Files::write("pasted", PASSWORD));
+}
+
+#[test]
 fn every_key_type_is_read() {
     assert_read_as_named(&Files::write("types", PASSWORD));
 }
