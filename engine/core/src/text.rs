@@ -7,6 +7,8 @@ use zeroize::Zeroizing;
 const BEGIN: &str = "-----BEGIN";
 const END: &str = "-----END";
 const DASHES: &str = "-----";
+/// What each public key of OpenSSH contains, and each JWK.
+const KEY_MARKS: [&str; 2] = [" AAAA", "\"kty\""];
 /// Longer text is not a label, and must not appear in an error: it could be a part of a key.
 const LABEL_MAX_BYTES: usize = 40;
 
@@ -36,11 +38,14 @@ pub fn decode(file: &[u8]) -> Zeroizing<String> {
 
 /// The same with LF at the end of each line, and without white space around the lines.
 pub fn normalize(file: &[u8]) -> Zeroizing<String> {
-    // PEM files in different encodings get concatenated. Their ASCII characters differ only in zero bytes.
+    // Files in different encodings get concatenated. Their ASCII characters differ only in zero bytes.
     let mut narrow = Zeroizing::new(file.to_vec());
     narrow.retain(|byte| *byte != 0);
     let narrow = Zeroizing::new(String::from_utf8_lossy(&narrow).into_owned());
-    let text = if narrow.contains(BEGIN) { narrow } else { decode(file) };
+    let decoded = decode(file);
+    let has_more = |mark: &str| narrow.matches(mark).count() > decoded.matches(mark).count();
+    let is_narrow = narrow.contains(BEGIN) || KEY_MARKS.into_iter().any(has_more);
+    let text = if is_narrow { narrow } else { decoded };
     let lines = text.lines().flat_map(|line| line.split('\r'));
     let lines = lines.map(|line| line.trim_matches(|c| is_blank(c) || c == char::REPLACEMENT_CHARACTER));
     collect(text.len() + 1, lines.flat_map(|line| line.chars().chain(['\n'])))

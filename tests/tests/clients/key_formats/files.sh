@@ -72,6 +72,8 @@ pasted() {
     (cat ec_crt.pem && sed s/-----/----/g ec.pem | tr '\n' ' ') >ec_crt+note.dashes.txt
     (ssh-keygen -y -f ec.pem && ssh-keygen -y -f rsa.pem | tr ' ' '\n') >ec_pub+note.wrapped.txt
     (ssh-keygen -y -f rsa.pem && echo "\"$(ssh-keygen -y -f ec.pem)\"") >rsa_pub+note.quoted.txt
+    (ssh-keygen -y -f ec.pem && ssh-keygen -y -f rsa.pem | iconv -t UTF-16LE) >ec_pub+rsa_pub.mixed
+    (ssh-keygen -y -f rsa.pem | iconv -t UTF-16 && ssh-keygen -y -f ec.pem) >rsa_pub+ec_pub.mixed
 }
 
 encrypted() {
