@@ -96,6 +96,14 @@ pub enum PemError {
     /// No block has the wanted label.
     #[error("it has no {} in PEM", .0.to_lowercase())]
     Missing(&'static str),
+    /// There are only blocks with other labels.
+    #[error("it has no {} in PEM: its block {found} cannot be used here", .wanted.to_lowercase())]
+    OtherLabel {
+        /// The wanted label.
+        wanted: &'static str,
+        /// The label of the first block.
+        found: String,
+    },
 }
 
 /// A PEM block.
@@ -173,6 +181,9 @@ pub fn pem_contents(
                 problem = PemError::Encrypted(label);
             }
             Some("" | "RSA " | "EC " | "X509 ") => found.push(block.content()?),
+            _ if problem == PemError::Missing(label) => {
+                problem = PemError::OtherLabel { wanted: label, found: block.label.into() };
+            }
             _ => {}
         }
     }

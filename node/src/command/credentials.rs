@@ -94,10 +94,13 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
         File::open(path).and_then(|mut file| file.read_to_end(&mut pem).and_then(|_| file.metadata()));
     let metadata = metadata.map_err(|e| io_error("reading", path, &e))?;
     let is_private = metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o077 == 0;
-    keyraft_core::text::pem_content(&pem, "PRIVATE KEY").ok().filter(|_| is_private).ok_or_else(|| {
+    let help = "delete it, or use another directory for --out";
+    if !is_private {
         let what = format!("{} is not a key that only this user can read", path.display());
-        CommandError::usage(what, "delete it, or use another directory for --out")
-    })
+        return Err(CommandError::usage(what, help));
+    }
+    keyraft_core::text::pem_content(&pem, "PRIVATE KEY")
+        .map_err(|why| CommandError::usage(format!("{} is not a key: {why}", path.display()), help))
 }
 
 fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CommandError> {

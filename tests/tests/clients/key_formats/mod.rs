@@ -140,6 +140,8 @@ fn credentials_and_pins_are_read_as_editors_save_them() {
         let credentials = Credentials::from_pem(&form, &form, &form).expect("is read");
         assert_eq!(credentials.certificate().first(), files.0["ec_crt.der"]);
     }
+    let refused = Credentials::from_pem(&both, &files.0["ec.ssh.pem"], &both);
+    assert!(refused.is_err_and(|why| why.contains("its block OPENSSH PRIVATE KEY")));
     let file = tempfile::NamedTempFile::new().expect("creates a file");
     for (bytes, new, existing) in [
         (&b"\xFF\xFEa\0\r\0\n\0"[..], "a", "a"),
