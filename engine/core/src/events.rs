@@ -257,6 +257,8 @@ events! {
     CertificateRenewed = "2102";
     /// A certificate or the CA could not be replaced.
     RenewalFailed = "2103";
+    /// The files of the KMIP port have PEM blocks that it does not use.
+    KmipBlocksUnused = "2104";
     /// The loss of a member would leave members without a common cloning domain.
     DomainsDoNotOverlap = "2110";
     /// A cloning domain was added to this member, or removed from it.

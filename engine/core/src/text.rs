@@ -159,6 +159,23 @@ fn split_label(text: &str) -> Option<(&str, &str)> {
     is_label.then_some((label.trim(), rest))
 }
 
+/// People disable a block by turning its lines into comments.
+fn without_comments(file: &[u8]) -> Zeroizing<String> {
+    let text = normalize(file);
+    let lines = text.split_inclusive('\n').filter(|line| !line.starts_with('#'));
+    collect(text.len(), lines.flat_map(str::chars))
+}
+
+/// The labels of all blocks that begin in a file.
+pub fn pem_labels(file: &[u8]) -> Vec<String> {
+    without_comments(file)
+        .split(BEGIN)
+        .skip(1)
+        .filter_map(split_label)
+        .map(|(label, _)| label.into())
+        .collect()
+}
+
 /// The contents of the first `max` blocks of a file whose labels end with `label`. There is at least one.
 ///
 /// # Errors
@@ -168,10 +185,7 @@ pub fn pem_contents(
     label: &'static str,
     max: usize,
 ) -> Result<Vec<Zeroizing<Vec<u8>>>, PemError> {
-    let text = normalize(file);
-    // People disable a block by turning its lines into comments.
-    let lines = text.split_inclusive('\n').filter(|line| !line.starts_with('#'));
-    let text = collect(text.len(), lines.flat_map(str::chars));
+    let text = without_comments(file);
     let (mut rest, mut found, mut problem) = (text.as_str(), Vec::new(), PemError::Missing(label));
     while found.len() < max
         && let Some(block) = PemBlock::take(&mut rest)?

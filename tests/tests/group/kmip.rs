@@ -34,6 +34,8 @@ async fn group_with_kmip(environment: &[(&str, &str)]) -> (Group, [u16; 3]) {
                      -keyout kmip-key.pem";
     openssl.args(arguments.split_whitespace()).current_dir(group.path(""));
     finish(openssl).and_then(check_success).expect("creates a certificate");
+    let with_unused = ["kmip.pem", "kmip-key.pem"].map(|name| fs::read(group.path(name)).expect("reads"));
+    fs::write(group.path("kmip-key.pem"), with_unused.concat()).expect("writes");
     let ports = [(); 3].map(|()| free_port());
     let more = ["", "", "kmip_certificate = '../kmip.pem'\nkmip_key = '../kmip-key.pem'\n"];
     for ((member, port), more) in group.members.iter().zip(ports).zip(more) {
@@ -63,9 +65,13 @@ async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
         wait_for_record(&group, "client:web", action, Outcome::Ok).await;
     }
     let logs: String = group.members.iter().map(|member| member.log()).collect();
-    for event in
-        [Event::QuotaReached, Event::ConnectionRefused, Event::CertificateRefused, Event::InvalidDataReceived]
-    {
+    for event in [
+        Event::QuotaReached,
+        Event::ConnectionRefused,
+        Event::CertificateRefused,
+        Event::InvalidDataReceived,
+        Event::KmipBlocksUnused,
+    ] {
         assert!(logs.contains(event.code()), "{event:?}: {logs}");
     }
     assert!(!logs.contains(PIN) && !logs.contains(Event::HandlerPanicked.code()), "{logs}");

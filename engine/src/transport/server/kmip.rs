@@ -31,8 +31,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 use zeroize::Zeroizing;
+
+/// The maximum size of the file with the certificates, and of that with the key.
+const FILE_MAX_BYTES: usize = 1024 * 1024;
 
 /// The settings of the KMIP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,15 +63,36 @@ impl KmipListener {
 
 fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedKey> {
     let problem = |path: &Path, why: &dyn Display| io::Error::other(format!("{}: {why}", path.display()));
-    let read = |path| std::fs::read(path).map(Zeroizing::new).map_err(|error| problem(path, &error));
-    let chain = text::pem_contents(&read(chain_file)?, "CERTIFICATE", usize::MAX)
+    let read = |path: &Path| read_limited(path).map_err(|error| problem(path, &error));
+    let (chain_pem, key_pem) = (read(chain_file)?, read(key_file)?);
+    let chain = text::pem_contents(&chain_pem, "CERTIFICATE", usize::MAX)
         .map_err(|error| problem(chain_file, &error))?;
-    let chain = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
-    let key =
-        text::pem_content(&read(key_file)?, "PRIVATE KEY").map_err(|error| problem(key_file, &error))?;
+    let key = text::pem_content(&key_pem, "PRIVATE KEY").map_err(|error| problem(key_file, &error))?;
     let key = PrivateKeyDer::try_from(&key[..]).map_err(|why| problem(key_file, &why))?.clone_key();
-    CertifiedKey::from_der(chain, key, &keyraft_client::tls::provider())
-        .map_err(|error| problem(chain_file, &error))
+    let mut labels = text::pem_labels(&chain_pem);
+    if key_pem != chain_pem {
+        labels.extend(text::pem_labels(&key_pem));
+    }
+    if labels.iter().filter(|label| *label != "EC PARAMETERS").count() > chain.len() + 1 {
+        let blocks = labels.join(", ");
+        warn!(code = Event::KmipBlocksUnused.code(), %blocks, "the KMIP port does not use all blocks of its files");
+    }
+    let chain = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
+    CertifiedKey::from_der(chain, key, &keyraft_client::tls::provider()).map_err(|error| {
+        let why =
+            format!("its first certificate cannot be used with the key {}: {error}", key_file.display());
+        problem(chain_file, &why)
+    })
+}
+
+fn read_limited(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
+    // A buffer that grows would leave copies of the key in memory.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_MAX_BYTES + 1));
+    let mut file = io::Read::take(std::fs::File::open(path)?, FILE_MAX_BYTES as u64 + 1);
+    if io::Read::read_to_end(&mut file, &mut bytes)? > FILE_MAX_BYTES {
+        return Err(io::Error::other(format!("it is larger than {FILE_MAX_BYTES} bytes")));
+    }
+    Ok(bytes)
 }
 
 /// Serves KMIP clients until the server stops. `config` is that of the member's own port.
