@@ -225,6 +225,8 @@ fn invisible_part(secret: &str) -> Option<&'static str> {
         (secret.starts_with('\u{feff}'), "a byte order mark"),
         (secret.contains('\0'), "a zero byte, as in UTF-16"),
         (secret.trim() != secret, "a space or an empty line at its start or end"),
+        (secret.contains(['\r', '\n']), "a second line"),
+        (secret.contains(['\x1a', '\u{a0}', '\u{200b}', '\u{feff}']), "an invisible character"),
     ];
     parts.into_iter().find_map(|(is_present, what)| is_present.then_some(what))
 }
@@ -366,6 +368,14 @@ mod tests {
         let read = |purpose| source.read_from(purpose, |_| Some("\u{feff}1234\r\n".into())).expect("reads");
         assert_eq!(*read(SecretPurpose::NewPin), "1234");
         assert_eq!(*read(SecretPurpose::TokenPin), "\u{feff}1234");
+    }
+
+    #[test]
+    fn additions_of_editors_are_noticed() {
+        for secret in ["\u{feff}a", "a ", "a\0", "# the PIN\na", "a\x1a", "a\u{200b}"] {
+            assert!(invisible_part(secret).is_some(), "{secret:?}");
+        }
+        assert_eq!(invisible_part("two wörds"), None);
     }
 
     #[test]
