@@ -60,7 +60,7 @@ pub(crate) fn recovery_key(path: &Path) -> Result<Vec<u8>, CommandError> {
     };
     let key = key?;
     keyraft_token::check_recovery_key(key).map_err(|e| key_error(e.to_string()))?;
-    if file.items.len() > 1 {
+    if file.items.len() + file.notes.len() > 1 {
         eprintln!(
             "warning: --recovery-key {shown} has several objects, and only its first public key is used"
         );
