@@ -88,7 +88,7 @@ fn documented_commands_are_valid() {
 #[test]
 fn documented_make_targets_exist() {
     let exists = |target: &str| text("Makefile").contains(&format!("\n{target}:"));
-        let is_known = |word: &str| match word.split_once('=') {
+    let is_known = |word: &str| match word.split_once('=') {
         Some((variable, _)) => text("Makefile").contains(&format!("$({variable})")),
         None => exists(word),
     };
