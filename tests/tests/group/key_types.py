@@ -7,8 +7,8 @@ import subprocess
 import sys
 
 STEPS, sys.argv = sys.argv[3:], sys.argv[:3]
-from mechanisms import *
 from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
+from mechanisms import *
 
 VALUE_INVALID, CURVE_NOT_SUPPORTED, EDWARDS, MONTGOMERY = 0x13, 0x140, 0x40, 0x41
 WEIERSTRASS = [ec.SECP256K1(), ec.BrainpoolP256R1(), ec.BrainpoolP384R1(), ec.BrainpoolP512R1()]
@@ -18,7 +18,7 @@ RFC8410 = [
     (x25519.X25519PrivateKey, b"curve25519", MONTGOMERY, MONTGOMERY_GEN),
     (x448.X448PrivateKey, b"curve448", MONTGOMERY, MONTGOMERY_GEN),
 ]
-STORED, DATA, LONG = dict(TOKEN=True, LABEL=b"stored"), b"data", bytes(range(256)) * 16
+STORED, DATA, LONG = {"TOKEN": True, "LABEL": b"stored"}, b"data", bytes(range(256)) * 16
 
 
 def big(number):
@@ -106,7 +106,7 @@ def rsa_shapes():
         assert (public.key_size, public.public_numbers().e) == (bits, exponent)
     own = rsa.generate_private_key(65537, 2100)
     d = own.private_numbers().d
-    public = dict(MODULUS=big(own.public_key().public_numbers().n), PUBLIC_EXPONENT=big(65537))
+    public = {"MODULUS": big(own.public_key().public_numbers().n), "PUBLIC_EXPONENT": big(65537)}
     assert info(create(KeyType.RSA, PRIVATE_EXPONENT=big(d), **public)) == spki(own)
     expect("another exponent", VALUE_INVALID, create, KeyType.RSA, PRIVATE_EXPONENT=big(d + 2), **public)
     expect("another prime", VALUE_INVALID, create, KeyType.RSA, PRIVATE_EXPONENT=big(d), PRIME_1=b"\7", **public)

@@ -2,6 +2,9 @@
 
 Arguments: the module, the user's PIN, and the names of the functions to run.
 """
+# `expect` calls a lambda at once, so it may use the variables of a loop.
+# ruff: noqa: B023
+
 import ctypes
 import struct
 import sys
@@ -9,9 +12,22 @@ from functools import cache
 from itertools import product
 
 from cryptography.hazmat.primitives import hashes, keywrap, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa, x448, x25519
+from cryptography.hazmat.primitives.asymmetric import (
+    ec,
+    ed448,
+    ed25519,
+    padding,
+    rsa,
+    x448,
+    x25519,
+)
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
-from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, PublicFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    PrivateFormat,
+    PublicFormat,
+)
+
 from pkcs11 import Attribute, KeyType, MechanismFlag, ObjectClass
 from pkcs11 import Mechanism as M
 
@@ -27,7 +43,7 @@ CURVES = {
     MONTGOMERY_GEN: {255: "06032b656e", 448: "06032b656f"},
 }
 ATTRIBUTES = dict(Attribute.__members__, PUBLIC_KEY_INFO=0x129, ALLOWED_MECHANISMS=0x40000600)
-READABLE = dict(CLASS=ObjectClass.SECRET_KEY, SENSITIVE=False, EXTRACTABLE=True)
+READABLE = {"CLASS": ObjectClass.SECRET_KEY, "SENSITIVE": False, "EXTRACTABLE": True}
 BUFFERS, PROBLEMS = [], []
 
 
@@ -191,7 +207,7 @@ def advertised():
                 expect(name, None, lambda: verify(how, public, KEK, use("Sign", how, private, KEK)))
         elif name.endswith("_RSA_PKCS"):
             for bits in (smallest, largest):
-                parts = dict(MODULUS=b"\xff" * (bits // 8), PUBLIC_EXPONENT=b"\1\0\1")
+                parts = {"MODULUS": b"\xff" * (bits // 8), "PUBLIC_EXPONENT": b"\1\0\1"}
                 key = new("CreateObject", CLASS=ObjectClass.PUBLIC_KEY, KEY_TYPE=KeyType.RSA, **parts)
                 expect(f"{name} {bits}", SIGNATURE_INVALID, verify, how, key, b"x", b"\2" * (bits // 8))
         for flag, function in ((2, "MessageEncrypt"), (4, "MessageDecrypt")):
