@@ -96,6 +96,14 @@ impl Primary {
             return Err(consensus_failure(&error));
         }
         if chosen {
+            // A member that does not reach a majority yet loses the election. The winner then gets the request.
+            let primary = self.cx.consensus.current_leadership().leader;
+            if primary != Some(to) {
+                let text =
+                    format!("{} was not elected: check that it reaches the other voters", self.cx.named(to));
+                return Err(ApiError::new(FailureKind::NotPrimary { primary }, text));
+            }
+
             // Not recorded earlier, so that a failed transfer leaves nothing behind. It cannot be too late
             // either, because a new primary compares the candidates only after it has received a report from
             // every member.

@@ -67,6 +67,19 @@ fn one_step_down_makes_any_member_the_primary() {
 }
 
 #[test]
+fn step_down_succeeds_only_if_the_chosen_member_is_elected() {
+    scenario(5, |group| {
+        group.make_primary(0);
+        group.cut(&[1], &[2, 3, 4]);
+        let answer = group.call(0, ClientRequest::StepDown { to: Some(group.id(1)) });
+        assert!(answer.is_err(), "the primary is {:?}", group.primary(0));
+        group.heal();
+        group.wait_in_sync();
+        group.make_primary(1);
+    });
+}
+
+#[test]
 fn leadership_transfers_under_load_lose_no_key() {
     scenario(3, |group| {
         let creators = [0, 1, 2]
