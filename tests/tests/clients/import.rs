@@ -179,6 +179,10 @@ fn other_makers(s: &Shell<'_>) {
     );
     assert_eq!(column(&pss, "id"), [column(&pss, "id")[0]; 3]);
     s.run("ssh-keygen -t ed25519 -N '' -C me -f id; key import id.pub; key import id");
+    for again in ["key import id.pub", "openssl pkey -in pss.key -pubout | key import - --label pss"] {
+        assert_eq!(s.json(again)["created"], serde_json::json!([]), "{again}");
+    }
+
     assert_eq!(column(&s.json("key list --label me"), "class"), ["public", "private"]);
     s.run("key sign me --in pw --out sig; key verify me --in pw --signature sig");
 }

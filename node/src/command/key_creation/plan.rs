@@ -59,7 +59,12 @@ impl<'a> Plan<'a> {
     }
 
     fn add(&mut self, entry: &'a Entry, traits: &KeyTraits, existing: &'a [ObjectRow]) {
-        let found = existing.iter().find(|row| traits.if_absent && is_requested_key(entry, row));
+        // A private key brings its public key along, and people import the `.pub` file nevertheless.
+        let is_plain_public_key = entry.class() == Some(ObjectClass::PublicKey)
+            && !(entry.has_first_form || traits.unique || traits.no_modifiable)
+            && traits.only.is_empty();
+        let reuses = traits.if_absent || is_plain_public_key;
+        let found = existing.iter().find(|row| reuses && is_requested_key(entry, row));
         let public_key = entry.public_key.as_deref().or_else(|| found?.bytes(A::PUBLIC_KEY_INFO));
         let (related, others): (Vec<_>, Vec<_>) = existing
             .iter()
