@@ -6,6 +6,7 @@ use super::{Destination, Objects, OpenedObject, SlotError, author_of};
 use crate::context::{internal, token_failure};
 use crate::keyring::may_pass_by_value;
 use crate::transport::random_bytes;
+use crate::virtual_slot::mechanisms::unusable_hmac_warning;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
 use crate::virtual_slot::{
@@ -213,10 +214,13 @@ impl Objects {
     fn created_object(&self, partition: PartitionId, object: ObjectId) -> ApiResult<CreatedObject> {
         let record =
             self.cx.active_content(partition, object).map(|name| self.keyring.record(name)).transpose()?;
+        let mut warnings = self.exclusion_warnings(object);
+        warnings
+            .extend(self.cx.state.read(|state| unusable_hmac_warning(state, record.as_ref()?.algorithm?)));
         Ok(CreatedObject {
             key: KeyRef::Object(object),
             record: record.as_ref().map(visible_to_creator),
-            warnings: self.exclusion_warnings(object),
+            warnings,
         })
     }
 

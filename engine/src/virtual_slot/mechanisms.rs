@@ -70,6 +70,21 @@ pub fn offered(tokens: &[&TokenCapabilities], rules: &KeyRules<'_>) -> Vec<Mecha
         .collect()
 }
 
+/// A warning about an HMAC key that all tokens hold but none computes with. It can still be wrapped or derived from.
+pub fn unusable_hmac_warning(state: &State, key: KeyAlgorithm) -> Option<String> {
+    let KeyAlgorithm::Hmac { hash, bytes } = key else { return None };
+    let listed = state.members().filter_map(|(_, row)| row.info.profile.mechanism(hash.mechanism()));
+    let keys = match listed.map(|info| info.min_key).min() {
+        Some(shortest) if shortest <= bytes.into() => return None,
+        Some(shortest) => format!("has at least {shortest} bytes"),
+        None => "is for another hash".into(),
+    };
+    Some(format!(
+        "no member's token computes an HMAC with keys of type {key}: use one that {keys}, or add a member with {}",
+        key.known_tokens()
+    ))
+}
+
 /// A mechanism with the sizes of the keys that this member can have. Tokens list others, and in other units.
 fn of_member(
     token: &TokenCapabilities,

@@ -13,6 +13,18 @@ fn run(group: &Group, member: usize, functions: &str) {
     run_script("key_types.py", group, member, functions);
 }
 
+/// Creates HMAC keys. Exactly those that cannot sign get a warning, which contains their text.
+async fn assert_hmac_warnings(group: &Group, keys: &[(&str, Option<&str>)]) {
+    for (kind, text) in keys {
+        let created = group.json(0, &["key", "create", kind, "--label", kind]).await;
+        let warning = created["warnings"][0].as_str();
+        assert_eq!(warning.is_some(), text.is_some(), "{created}");
+        assert!(warning.unwrap_or_default().contains(text.unwrap_or_default()), "{created}");
+        let signed = group.run(0, &["key", "sign", kind, "--in", "/dev/null"]).await;
+        assert_eq!(signed.code == 0, text.is_none(), "{kind}: {signed:?}");
+    }
+}
+
 async fn rotate(group: &Group) {
     group.json(0, &["smk", "rotate"]).await;
     wait_for_rotation(group, 0).await;
@@ -28,6 +40,7 @@ async fn embedded_members_have_their_types_and_name_the_token_for_others() {
     let refused = create_at(&group.members[0].socket, "k", "secp256k1".parse().expect("is a type")).await;
     assert!(refused.is_err_and(|error| error.message.ends_with("such as one with SoftHSM")));
     assert!(group.status(0).await.members.iter().all(|member| member.cannot.is_empty()));
+    assert_hmac_warnings(&group, &[("hmac-md5", Some("SoftHSM")), ("hmac-sha3-384:16", None)]).await;
 }
 
 #[tokio::test]
@@ -37,6 +50,9 @@ async fn softhsm_alone_wraps_and_unwraps_the_keys_that_it_takes_by_value() {
     run(&group, 0, "odd_agreement secrets");
     group.json(0, &["option", "set", "allow_inmemory_import", "true"]).await;
     run(&group, 0, "rfc8410 use_all");
+    let keys =
+        [("hmac-md5", None), ("hmac-sha3-256", Some("embedded")), ("hmac-sha384:16", Some("48 bytes"))];
+    assert_hmac_warnings(&group, &keys).await;
 }
 
 #[tokio::test]

@@ -225,6 +225,8 @@ impl KeyAlgorithm {
     pub const fn known_tokens(self) -> &'static str {
         match self {
             Self::Ec(curve) if !curve.is_nist() => "SoftHSM",
+            Self::Hmac { hash: HmacHash::Md5, .. } => "SoftHSM",
+            Self::Hmac { .. } => "the embedded token",
             _ if self.is_post_quantum() || self.is_rfc8410() => "the embedded token",
             _ => "the embedded token or SoftHSM",
         }
