@@ -1,8 +1,8 @@
 //! The exit codes, and the error type of all commands: what failed, why, and what to do.
 
 use cryptoki_sys::{
-    CKR_ACTION_PROHIBITED, CKR_ARGUMENTS_BAD, CKR_DEVICE_MEMORY, CKR_SIGNATURE_INVALID,
-    CKR_SIGNATURE_LEN_RANGE, CKR_TOKEN_NOT_PRESENT,
+    CKR_ACTION_PROHIBITED, CKR_ARGUMENTS_BAD, CKR_CURVE_NOT_SUPPORTED, CKR_DEVICE_MEMORY,
+    CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE, CKR_TOKEN_NOT_PRESENT,
 };
 use keyraft_protocol::{ApiError, FailureKind};
 use std::fmt;
@@ -169,7 +169,8 @@ impl From<ApiError> for CommandError {
             FailureKind::Pkcs11 { code: CKR_ARGUMENTS_BAD } => (Exit::Usage, ""),
             // These messages name their remedy, which has nothing to do with the mechanism.
             FailureKind::Pkcs11 {
-                code: CKR_ACTION_PROHIBITED | CKR_DEVICE_MEMORY | CKR_TOKEN_NOT_PRESENT,
+                code:
+                    CKR_ACTION_PROHIBITED | CKR_CURVE_NOT_SUPPORTED | CKR_DEVICE_MEMORY | CKR_TOKEN_NOT_PRESENT,
             } => (Exit::Refused, ""),
             FailureKind::Pkcs11 { .. } => (
                 Exit::Refused,

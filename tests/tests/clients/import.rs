@@ -294,6 +294,7 @@ fn names_in_use(s: &Shell<'_>) {
             "{output:?}"
         );
     }
+    s.refused("key create ec:p256 --only verify", Exit::Usage, "allow CKA_SIGN");
     for (only, granted) in [("sign,verify", 0), ("encrypt,decrypt", 1), ("wrap,unwrap", 2)] {
         let pair = s.json(&format!("key import rsa.key --label {only} --only {only}"));
         for (half, usages) in

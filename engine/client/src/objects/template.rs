@@ -197,7 +197,14 @@ fn check_key(class: ObjectClass, algorithm: KeyAlgorithm, attributes: &Attribute
     let unsupported =
         |usage: &&A| usage.is_usage() && has(usage, true) && !can_have_usage(class, key_type, **usage);
     if let Some(usage) = attributes.keys().find(unsupported) {
-        return error(format!("a key of type {algorithm} cannot have {usage}"));
+        let is_of_public_key =
+            |(private, public): &&(A, A)| public == usage && can_have_usage(class, key_type, *private);
+        return error(match PAIRED_USAGES.iter().find(is_of_public_key) {
+            Some((private, _)) => format!(
+                "a private key of type {algorithm} cannot have {usage}: allow {private}, which gives that to its public key"
+            ),
+            None => format!("a key of type {algorithm} cannot have {usage}"),
+        });
     }
     if has(&A::SENSITIVE, false) && !has(&A::EXTRACTABLE, true) {
         return error(
