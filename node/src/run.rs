@@ -142,10 +142,8 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             let config = prepare_offline_command(cli)?;
             print(
                 cli,
-                &runtime(true)?.block_on(command::force_quorum::run(
-                    &config,
-                    options.discard_other_members || cli.global.yes,
-                ))?,
+                &runtime(true)?
+                    .block_on(command::force_quorum::run(&config, options.discard_other_members))?,
             )
         }
         Command::Migrate(options) => {

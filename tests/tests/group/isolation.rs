@@ -50,6 +50,7 @@ async fn survivor_continues_alone_and_others_rejoin_as_new_members() {
     group.stop(0).await;
     // The group's id is not entered.
     check_refused(&group, 0, &["force-quorum"], Exit::Refused, "Nothing was changed").await;
+    check_refused(&group, 0, &["force-quorum", "--yes"], Exit::Refused, "Nothing was changed").await;
     let (data, before) = (group.members[0].data(), group.path("before"));
     copy_folder(&data, &before);
     let done = group.json(0, &FORCE).await;
