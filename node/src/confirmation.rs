@@ -2,7 +2,7 @@
 
 use crate::cli::{
     Cli, ClientCommand, Command, DomainCommand, HostConfigCommand, Key, KeyCommand, Member, OperatorCommand,
-    Options, PartitionCommand, SettingsCommand, TokenCommand,
+    PartitionCommand, SettingsCommand, TokenCommand,
 };
 use crate::exit::{CommandError, Exit};
 use std::io::{self, IsTerminal};
@@ -26,8 +26,8 @@ pub(crate) fn confirm(plan: &str) -> Result<(), CommandError> {
     ))
 }
 
-/// Asks if the command line alone shows that something is lost. `key delete`, `key purge`, `member remove` and
-/// `force-quorum` ask by themselves, once they know what that is.
+/// Asks if the command line alone shows that something is lost. `key delete`, `key purge`, `member remove`,
+/// `option set` and `force-quorum` ask by themselves, once they know what that is.
 pub(crate) fn confirm_command(cli: &Cli) -> Result<(), CommandError> {
     match consequence(&cli.command).filter(|_| should_ask(cli.global.yes, cli.global.json)) {
         Some(consequence) => confirm(&format!("This {consequence}. That cannot be undone.")),
@@ -72,9 +72,6 @@ fn consequence(command: &Command) -> Option<String> {
         }
         Command::Settings(SettingsCommand::Push { dry_run: false, .. }) => {
             "overwrites the other group's options and host configurations, as --dry-run shows".into()
-        }
-        Command::GroupOption(Options::Set { name, value }) if name == "audit_keep_mib" && value != "0" => {
-            format!("deletes each member's audit records beyond {value} MiB")
         }
         Command::Synchronize => {
             "deletes the objects that were created in a member's own slot or, if the option \

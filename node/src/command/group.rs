@@ -5,7 +5,7 @@ use super::member_lookup::{find_member, find_optional_member};
 use super::member_roles;
 use super::places::{forget_member, remove_member};
 use crate::cli::{Command, Global, Member, Options, PinCommand, PinRole};
-use crate::confirmation::should_ask;
+use crate::confirmation::{confirm, should_ask};
 use crate::exit::CommandError;
 use crate::member_client::Requests;
 use crate::option_warning::option_warning;
@@ -216,13 +216,27 @@ pub(super) async fn member(
     }
 }
 
-pub(super) async fn option(client: Requests<'_>, command: &Options) -> Result<CommandOutput, CommandError> {
+pub(super) async fn option(
+    client: Requests<'_>,
+    command: &Options,
+    global: &Global,
+) -> Result<CommandOutput, CommandError> {
     match command {
         Options::Get { name } => Ok(output::option(find_option(name)?, &client.status().await?)),
         Options::List => Ok(output::options(&client.status().await?)),
         Options::Set { name, value } => {
             let option = parse_option(name, value)?;
             let group = client.status().await?;
+            let kept = group.options.audit_keep_mib.0;
+            if let GroupOption::AuditKeepMib(limit) = option
+                && limit.0 != 0
+                && (kept == 0 || limit.0 < kept)
+                && should_ask(global.yes, global.json)
+            {
+                confirm(&format!(
+                    "This deletes each member's audit records beyond {value} MiB. That cannot be undone."
+                ))?;
+            }
             client.change(ClientRequest::SetOption(option)).await?;
             let text = format!("{name} is {value}{}", option_note(option));
             Ok(match option_warning(option, group.options, group.members.len()) {

@@ -82,7 +82,7 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         Command::Drill(options) => drill::run(client, options, cli.global.json).await.map(Some),
         Command::Pin(command) => group::pin(client, command).await.map(Some),
         Command::RecoveryMode(options) => member_roles::recovery_mode(client, options).await.map(Some),
-        Command::GroupOption(command) => group::option(client, command).await.map(Some),
+        Command::GroupOption(command) => group::option(client, command, &cli.global).await.map(Some),
         other => group::run(client, other, cli.global.json).await.map(Some),
     }
 }

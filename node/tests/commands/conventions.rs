@@ -87,6 +87,10 @@ fn check_questions(member: &Member) {
         assert_eq!(on_terminal(member, line, "\n"), (Some(4), true), "{line}");
     }
     assert_eq!(state(), before);
+    for (value, code) in [("much", 2), ("999999", 0), ("999999", 0), ("0", 0), ("999999", 4)] {
+        let (line, asks) = (format!("option set audit_keep_mib {value}"), code == 4);
+        assert_eq!(on_terminal(member, &line, if asks { "\n" } else { "" }), (Some(code), asks), "{line}");
+    }
     for (line, how) in removals.into_iter().zip(["", "--yes", "--json", "> out"]) {
         let typed = if how.is_empty() { "y\n" } else { "" };
         assert_eq!(on_terminal(member, &format!("{line} {how}"), typed), (Some(0), how.is_empty()), "{line}");
