@@ -12,6 +12,7 @@ use keyraft_core::limits;
 use keyraft_engine::audit::{self, AuditFile, Record, Verification};
 use keyraft_engine::member::data_dir;
 use keyraft_protocol::{ApiError, HeldAuditHeads, typed};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 /// The answer of each member.
@@ -32,8 +33,11 @@ pub(crate) fn export(global: &Global, options: &AuditExport) -> Result<(), Comma
                 (Some(record), AuditFormat::Syslog) => text.extend(output::syslog_line(&record).bytes()),
             }
         }
-        // Earlier releases stored some of these characters as they are.
-        write_out(keyraft_core::escape::lines(&String::from_utf8_lossy(&text)).as_bytes())?;
+        // Earlier releases stored some of these characters as they are, and the chain's hashes cover those bytes.
+        if !matches!(options.format, AuditFormat::Json) || std::io::stdout().is_terminal() {
+            text = keyraft_core::escape::lines(&String::from_utf8_lossy(&text)).into_bytes();
+        }
+        write_out(&text)?;
     }
     if damaged == 0 {
         return Ok(());

@@ -133,4 +133,15 @@ fn check_labels(member: &Member) {
     let mut records = serde_json::Deserializer::from_slice(&records).into_iter::<Value>();
     assert!(records.any(|record| record.expect("is JSON")["label"] == LABEL));
     member.json("audit verify");
+    check_export_of_unescaped_records(member);
+}
+
+/// Earlier releases stored such records, and their hashes depend on every byte.
+fn check_export_of_unescaped_records(member: &Member) {
+    let records = String::from_utf8(member.run_ok("audit export", b"")).expect("is text");
+    let old = records.replace("\\u202e", "\u{202e}");
+    assert_ne!(old, records);
+    fs::create_dir(member.path("old")).expect("creates");
+    fs::write(member.path("old/00000000000000000001.jsonl"), &old).expect("writes");
+    assert_eq!(member.run_ok("audit export --dir old", b""), old.as_bytes());
 }
