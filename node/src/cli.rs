@@ -50,6 +50,7 @@ pub use token::{SealPin, TokenCheck, TokenCommand};
 
 use crate::exit::{CommandError, Exit};
 use clap::builder::Resettable;
+use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use keyraft_core::domain::{KeyAlgorithm, Replication};
@@ -97,7 +98,7 @@ impl Cli {
         };
         // Only a command line that may end in the help pays for its layout.
         let matches = parse(Self::command()).or_else(|_| parse(Self::with_help()));
-        let matches = matches.unwrap_or_else(|error| exit_with(&error));
+        let matches = matches.unwrap_or_else(|error| exit_with(&with_escaped_value(error)));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         let is_explicit = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         // A variable in the environment must not send a command for a named member to another group.
@@ -127,6 +128,15 @@ fn default_config<'a>(system: &'a Path, local: &'a Path) -> &'a Path {
     let is_trusted = |file: std::fs::Metadata| [0, rustix::process::geteuid().as_raw()].contains(&file.uid());
     let is_missing = matches!(system.try_exists(), Ok(false));
     if is_missing && std::fs::metadata(local).is_ok_and(is_trusted) { local } else { system }
+}
+
+/// Once the error is a text, a line break in a label looks like one of its own.
+fn with_escaped_value(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidValue) {
+        let value = ContextValue::String(escape::line(value));
+        error.insert(ContextKind::InvalidValue, value);
+    }
+    error
 }
 
 /// Prints the help or a usage error, and exits. With `--json` the error is JSON like all others.

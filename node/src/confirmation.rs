@@ -5,6 +5,7 @@ use crate::cli::{
     PartitionCommand, SettingsCommand, TokenCommand,
 };
 use crate::exit::{CommandError, Exit};
+use crate::output::printable;
 use std::io::{self, IsTerminal};
 
 /// A question that nobody sees would make a script hang.
@@ -30,7 +31,7 @@ pub(crate) fn confirm(plan: &str) -> Result<(), CommandError> {
 /// `option set` and `force-quorum` ask by themselves, once they know what that is.
 pub(crate) fn confirm_command(cli: &Cli) -> Result<(), CommandError> {
     match consequence(&cli.command).filter(|_| should_ask(cli.global.yes, cli.global.json)) {
-        Some(consequence) => confirm(&format!("This {consequence}. That cannot be undone.")),
+        Some(consequence) => confirm(&format!("This {}. That cannot be undone.", printable(&consequence))),
         None => Ok(()),
     }
 }

@@ -286,7 +286,7 @@ fn check_unique(name: &str, found: &[BackupObject]) -> Result<(), CommandError> 
     match found {
         [] => Err(CommandError::new(
             Exit::NotFound,
-            format!("the backup has no key '{name}'"),
+            format!("the backup has no key '{}'", printable(name)),
             "'keyraft backup list' shows its keys",
         )),
         [_] => Ok(()),
@@ -305,7 +305,7 @@ fn check_unique(name: &str, found: &[BackupObject]) -> Result<(), CommandError> 
             });
             let remedy = format!("choose among {}", shown.collect::<Vec<_>>().join(", "));
             Err(CommandError::usage(
-                format!("{} objects in the backup have the label '{name}'", found.len()),
+                format!("{} objects in the backup have the label '{}'", found.len(), printable(name)),
                 remedy,
             ))
         }

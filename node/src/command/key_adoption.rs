@@ -8,7 +8,7 @@ use keyraft_protocol::typed;
 
 pub(super) async fn run(client: Requests<'_>, label: Option<&str>) -> Result<CommandOutput, CommandError> {
     let objects = client.request(typed::foreign_objects(label.map(str::to_string))).await?;
-    if let Some(label) = label.filter(|_| objects.is_empty()) {
+    if let Some(label) = label.filter(|_| objects.is_empty()).map(output::printable) {
         let what =
             format!("the member's token has no key or certificate of its own with the label '{label}'");
         return Err(CommandError::new(Exit::NotFound, what, "list its objects with the vendor's tool"));

@@ -113,6 +113,8 @@ fn check_labels(member: &Member) {
         "key delete @ --dry-run",
         "key show x@",
         "key create @",
+        "key create aes:256 --label @",
+        "key adopt --label x@",
         "audit export",
         "audit export --format cef",
     ] {
@@ -125,8 +127,8 @@ fn check_labels(member: &Member) {
             let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("is text");
             assert!(text.contains('ä') && text.contains("202e"), "{line}: {text:?}");
             assert!(text.chars().all(|c| matches!(c, ' '..='~' | 'ä' | '\n')), "{line}: {text:?}");
-            // A usage error only repeats what its reader has typed.
-            assert!(output.status.code() == Some(2) || !text.contains("\nforged"), "{line}: {text:?}");
+            // There it is a key type, not a label.
+            assert!(line == "key create @" || !text.contains("\nforged"), "{line}: {text:?}");
         }
     }
     let records = member.run_ok("audit export", b"");
