@@ -8,8 +8,11 @@ use std::time::Duration;
 /// # Errors
 /// How to write one.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .map_err(|_| "use a number with a unit, such as 500ms, 30s, 5m, 12h or 90d".into())
+    // humantime panics if the parts add up to exactly 2^64 seconds, which takes more digits than this.
+    Some(text)
+        .filter(|text| text.bytes().filter(u8::is_ascii_digit).count() <= 15)
+        .and_then(|text| humantime::parse_duration(text).ok())
+        .ok_or_else(|| "use a number with a unit, such as 500ms, 30s, 5m, 12h or 90d".into())
 }
 
 /// Reads whole seconds, for which the unit may be left out.

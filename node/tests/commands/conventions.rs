@@ -42,6 +42,7 @@ fn check_options(member: &Member) {
             json!({name: member.json("option list")[name]})
         );
     }
+    member.expect_error("status --timeout 18446744073709551615s1000ms", 2, "1s to 1h");
     member.expect_error("option get nothing", 2, "partial_keys");
     member.expect_error("option set smk_rotation 90", 2, "90d");
     member.expect_error("partition create CA", 2, "cannot contain 'C'");
