@@ -23,6 +23,9 @@ pub fn option_warning(option: GroupOption, mut options: Options, members: usize)
         GroupOption::SessionPickup(true) if options.distribution != Distribution::Source => {
             Some("this has no effect until 'keyraft option set distribution source'")
         }
+        GroupOption::SmkRotation(interval) if (60..3600).contains(&interval.0) => {
+            Some("the SMK is rotated more than once an hour: m means minutes. For three months, use 90d")
+        }
         _ => None,
     }
 }

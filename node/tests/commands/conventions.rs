@@ -31,6 +31,7 @@ fn commands_ask_read_durations_and_escape_labels() {
 }
 
 fn check_options(member: &Member) {
+    assert!(member.json("option set smk_rotation 12m")["warnings"].to_string().contains("minutes"));
     for (name, value, shown) in
         [("uptime_margin_s", "5m", "300"), ("auto_recovery", "5,1m", "5,60s"), ("smk_rotation", "2w", "14d")]
     {
