@@ -40,7 +40,7 @@ impl TokenInner {
             // This token copies the key in C_SignInit. So imports, and the calls behind them, need not wait for seconds.
             let mut raw = RawMechanism::new(mechanism);
             self.with_keys([key], |[handle]| Ok(session.begin(Operation::Sign, &mut raw, handle)?))?;
-            let signed = session.finish(Operation::Sign, mechanism.number, data);
+            let signed = session.finish(Operation::Sign, mechanism, data);
             return signed.map_err(|fault| self.classify(fault.into()).into_caller_error());
         }
         let widened = with_wide_counter(kind, mechanism, data).filter(|_| self.state.profile.is_embedded());

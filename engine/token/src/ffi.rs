@@ -10,10 +10,10 @@ pub(super) use super::token_info::TokenInfo;
 use cryptoki_sys::{
     CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_FUNCTION_LIST_3_2, CK_INFO, CK_INTERFACE,
     CK_MECHANISM_INFO, CK_TOKEN_INFO, CK_ULONG, CK_VERSION, CKF_OS_LOCKING_OK, CKF_RW_SESSION,
-    CKF_SERIAL_SESSION, CKM_EDDSA, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID,
-    CKU_SO, CKU_USER,
+    CKF_SERIAL_SESSION, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID, CKU_SO,
+    CKU_USER,
 };
-use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo, SupportedMechanism};
+use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
 use std::ffi::CString;
 use std::path::Path;
 use std::ptr::{NonNull, null_mut};
@@ -76,7 +76,9 @@ macro_rules! call {
     }};
 }
 
-mod multipart; // after the macro, which it uses
+// After the macro, which they use.
+mod multipart; // operations in parts
+mod single_part; // operations in one call
 
 impl Module {
     /// Loads a vendor's library, not initialised yet. The error describes the problem.
@@ -499,95 +501,6 @@ impl Session {
         };
         let closed = call!(self.module, C_FindObjectsFinal(self.handle));
         found.and(closed).map(|()| all)
-    }
-
-    /// C_SignInit and C_Sign, or the equivalent functions. After an error the session must be closed.
-    pub fn run(
-        &self,
-        operation: Operation,
-        mechanism: &Mechanism,
-        key: Handle,
-        data: &[u8],
-    ) -> CallResult<Zeroizing<Vec<u8>>> {
-        // Some tokens read the parameter only when they get the data, so it lives until then.
-        let mut raw = RawMechanism::new(mechanism);
-        self.begin(operation, &mut raw, key)?;
-        let output = self.finish(operation, mechanism.number, data)?;
-        if matches!(operation, Operation::Encrypt) {
-            raw.with_generated_iv(mechanism, output)
-        } else {
-            Ok(output)
-        }
-    }
-
-    /// The first half of [`Session::run`].
-    pub fn begin(&self, operation: Operation, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
-        let mechanism = mechanism.pointer();
-        match operation {
-            Operation::Sign => call!(self.module, C_SignInit(self.handle, mechanism, key)),
-            Operation::SignRecover => call!(self.module, C_SignRecoverInit(self.handle, mechanism, key)),
-            Operation::VerifyRecover => call!(self.module, C_VerifyRecoverInit(self.handle, mechanism, key)),
-            Operation::Encrypt => call!(self.module, C_EncryptInit(self.handle, mechanism, key)),
-            Operation::Decrypt => call!(self.module, C_DecryptInit(self.handle, mechanism, key)),
-        }
-    }
-
-    /// The second half of [`Session::run`], for the mechanism with this number.
-    pub fn finish(
-        &self,
-        operation: Operation,
-        mechanism: u64,
-        data: &[u8],
-    ) -> CallResult<Zeroizing<Vec<u8>>> {
-        let capacity = match SupportedMechanism::find(mechanism) {
-            Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
-            // NSS refuses a larger buffer.
-            _ if mechanism == CKM_EDDSA => {
-                let (input, mut count) = (data.as_ptr().cast_mut(), 0);
-                call!(self.module, C_Sign(self.handle, input, length(data), null_mut(), &raw mut count))?;
-                to_usize(count).min(OUTPUT_OVERHEAD_BYTES)
-            }
-            _ => data.len() + OUTPUT_OVERHEAD_BYTES,
-        };
-        // A token never receives the caller's own buffer: if it is too short, kryoptic terminates the
-        // operation.
-        let mut out = Zeroizing::new(vec![0; capacity]);
-        let mut count = length(&out);
-        let (input, input_length) = (data.as_ptr().cast_mut(), length(data));
-        let (output, capacity) = (out.as_mut_ptr(), &raw mut count);
-        match operation {
-            Operation::Sign => {
-                call!(self.module, C_Sign(self.handle, input, input_length, output, capacity))?
-            }
-            Operation::SignRecover => {
-                call!(self.module, C_SignRecover(self.handle, input, input_length, output, capacity))?
-            }
-            Operation::VerifyRecover => {
-                call!(self.module, C_VerifyRecover(self.handle, input, input_length, output, capacity))?
-            }
-            Operation::Encrypt => {
-                call!(self.module, C_Encrypt(self.handle, input, input_length, output, capacity))?
-            }
-            Operation::Decrypt => {
-                call!(self.module, C_Decrypt(self.handle, input, input_length, output, capacity))?
-            }
-        }
-        out.truncate(to_usize(count));
-        Ok(out)
-    }
-
-    /// C_VerifyInit and C_Verify.
-    pub fn verify(
-        &self,
-        mechanism: &Mechanism,
-        key: Handle,
-        data: &[u8],
-        signature: &[u8],
-    ) -> CallResult<()> {
-        let mut mechanism = RawMechanism::new(mechanism);
-        call!(self.module, C_VerifyInit(self.handle, mechanism.pointer(), key))?;
-        let (input, signed) = (data.as_ptr().cast_mut(), signature.as_ptr().cast_mut());
-        call!(self.module, C_Verify(self.handle, input, length(data), signed, length(signature)))
     }
 }
 

@@ -115,7 +115,7 @@ impl Session {
     pub fn finish(
         &self,
         operation: Operation,
-        mechanism: u64,
+        mechanism: &Mechanism,
         data: &[u8],
     ) -> CallResult<Zeroizing<Vec<u8>>> {
         let Self::Library(library) = self else { return Err(Self::NOT_SIMULATED) };

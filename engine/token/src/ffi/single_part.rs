@@ -1,0 +1,107 @@
+//! The functions of single-part operations.
+
+use super::{
+    CallResult, Fault, Handle, OUTPUT_OVERHEAD_BYTES, Operation, RawMechanism, Session, length, to_usize,
+};
+use cryptoki_sys::{CKM_EDDSA, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SUPPORTED};
+use keyraft_core::domain::{Mechanism, SupportedMechanism};
+use zeroize::Zeroizing;
+
+const ED25519_SIGNATURE_BYTES: usize = 64;
+
+impl Session {
+    /// C_SignInit and C_Sign, or the equivalent functions. After an error the session must be closed.
+    pub fn run(
+        &self,
+        operation: Operation,
+        mechanism: &Mechanism,
+        key: Handle,
+        data: &[u8],
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
+        // Some tokens read the parameter only when they get the data, so it lives until then.
+        let mut raw = RawMechanism::new(mechanism);
+        self.begin(operation, &mut raw, key)?;
+        let output = self.finish(operation, mechanism, data)?;
+        if matches!(operation, Operation::Encrypt) {
+            raw.with_generated_iv(mechanism, output)
+        } else {
+            Ok(output)
+        }
+    }
+
+    /// The first half of [`Session::run`].
+    pub fn begin(&self, operation: Operation, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
+        let mechanism = mechanism.pointer();
+        match operation {
+            Operation::Sign => call!(self.module, C_SignInit(self.handle, mechanism, key)),
+            Operation::SignRecover => call!(self.module, C_SignRecoverInit(self.handle, mechanism, key)),
+            Operation::VerifyRecover => call!(self.module, C_VerifyRecoverInit(self.handle, mechanism, key)),
+            Operation::Encrypt => call!(self.module, C_EncryptInit(self.handle, mechanism, key)),
+            Operation::Decrypt => call!(self.module, C_DecryptInit(self.handle, mechanism, key)),
+        }
+    }
+
+    /// The second half of [`Session::run`].
+    pub fn finish(
+        &self,
+        operation: Operation,
+        mechanism: &Mechanism,
+        data: &[u8],
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
+        if *mechanism == Mechanism::plain(CKM_EDDSA) {
+            // NSS refuses a larger buffer, even of the length that it asks for.
+            match self.output(operation, data, ED25519_SIGNATURE_BYTES) {
+                // SoftHSM also takes Ed448 without a parameter.
+                Err(Fault { code: CKR_BUFFER_TOO_SMALL, .. }) => {}
+                result => return result,
+            }
+        }
+        let capacity = match SupportedMechanism::find(mechanism.number) {
+            Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
+            _ => data.len() + OUTPUT_OVERHEAD_BYTES,
+        };
+        self.output(operation, data, capacity)
+    }
+
+    fn output(&self, operation: Operation, data: &[u8], capacity: usize) -> CallResult<Zeroizing<Vec<u8>>> {
+        // A token never receives the caller's own buffer: if it is too short, kryoptic terminates the
+        // operation.
+        let mut out = Zeroizing::new(vec![0; capacity]);
+        let mut count = length(&out);
+        let (input, input_length) = (data.as_ptr().cast_mut(), length(data));
+        let (output, capacity) = (out.as_mut_ptr(), &raw mut count);
+        match operation {
+            Operation::Sign => {
+                call!(self.module, C_Sign(self.handle, input, input_length, output, capacity))?
+            }
+            Operation::SignRecover => {
+                call!(self.module, C_SignRecover(self.handle, input, input_length, output, capacity))?
+            }
+            Operation::VerifyRecover => {
+                call!(self.module, C_VerifyRecover(self.handle, input, input_length, output, capacity))?
+            }
+            Operation::Encrypt => {
+                call!(self.module, C_Encrypt(self.handle, input, input_length, output, capacity))?
+            }
+            Operation::Decrypt => {
+                call!(self.module, C_Decrypt(self.handle, input, input_length, output, capacity))?
+            }
+        }
+        out.truncate(to_usize(count));
+        Ok(out)
+    }
+
+    /// C_VerifyInit and C_Verify.
+    pub fn verify(
+        &self,
+        mechanism: &Mechanism,
+        key: Handle,
+        data: &[u8],
+        signature: &[u8],
+    ) -> CallResult<()> {
+        let mut mechanism = RawMechanism::new(mechanism);
+        call!(self.module, C_VerifyInit(self.handle, mechanism.pointer(), key))?;
+        let (input, signed) = (data.as_ptr().cast_mut(), signature.as_ptr().cast_mut());
+        call!(self.module, C_Verify(self.handle, input, length(data), signed, length(signature)))
+    }
+}
