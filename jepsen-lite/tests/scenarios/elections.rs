@@ -71,11 +71,15 @@ fn step_down_succeeds_only_if_the_chosen_member_is_elected() {
     scenario(5, |group| {
         group.make_primary(0);
         group.cut(&[1], &[2, 3, 4]);
-        let answer = group.call(0, ClientRequest::StepDown { to: Some(group.id(1)) });
-        assert!(answer.is_err(), "the primary is {:?}", group.primary(0));
+        let request = group.socket(0).call(ClientRequest::StepDown { to: Some(group.id(1)) });
+        let (term, request) = (group.status(1).term, group.spawn(request));
+        group.wait_until(|group| group.status(1).term > term);
+        // Otherwise the old primary would win.
+        group.cut(&[0], &[2, 3, 4]);
+        group.wait_until(|group| group.primary(2).is_some_and(|primary| primary >= 2));
         group.heal();
-        group.wait_in_sync();
-        group.make_primary(1);
+        group.finish(request).expect("steps down");
+        assert_eq!(group.primary(1), Some(1));
     });
 }
 
