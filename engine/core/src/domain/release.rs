@@ -22,6 +22,8 @@ impl FeatureLevel {
     pub const PARTITIONS: Self = Self(4);
     /// Adds key types, and what else docs/UPGRADING.md lists for level 5.
     pub const FIFTH: Self = Self(5);
+    /// Adds the KMIP port's own CA, and what else docs/UPGRADING.md lists for level 6.
+    pub const SIXTH: Self = Self(6);
 }
 
 impl Default for FeatureLevel {
@@ -90,7 +92,7 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::FIFTH,
+        newest_level: FeatureLevel::SIXTH,
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
