@@ -4,7 +4,7 @@ use cryptoki_sys::*;
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use std::fmt;
 
-/// The values of Result Reason that are used. KMIP 1 and 2 both have them.
+/// The values of Result Reason that are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
     ItemNotFound = 0x01,
@@ -16,13 +16,37 @@ pub(crate) enum Reason {
     InvalidField = 0x07,
     FeatureNotSupported = 0x08,
     CryptographicFailure = 0x0A,
+    /// Only in KMIP 1.
+    IllegalOperation = 0x0B,
     PermissionDenied = 0x0C,
     KeyFormatTypeNotSupported = 0x10,
+    KeyCompressionTypeNotSupported = 0x11,
+    /// Since KMIP 1.1.
+    EncodingOptionError = 0x12,
     /// Since KMIP 1.4.
     Sensitive = 0x16,
     /// Since KMIP 1.4.
     NotExtractable = 0x17,
     GeneralFailure = 0x100,
+    // Since KMIP 2.0.
+    UsageLimitExceeded = 0x1A,
+    MultiValuedAttribute = 0x1E,
+    UnsupportedAttribute = 0x1F,
+    AttributeInstanceNotFound = 0x20,
+    AttributeNotFound = 0x21,
+    AttributeReadOnly = 0x22,
+    AttributeSingleValued = 0x23,
+    BadCryptographicParameters = 0x24,
+    IncompatibleCryptographicUsageMask = 0x29,
+    InvalidAttributeValue = 0x2D,
+    InvalidObjectType = 0x30,
+    MissingInitializationVector = 0x34,
+    NonUniqueNameAttribute = 0x35,
+    ObjectNotFound = 0x37,
+    ServerLimitExceeded = 0x3A,
+    UnsupportedCryptographicParameters = 0x3E,
+    WrappingObjectNotFound = 0x42,
+    WrongKeyLifecycleState = 0x43,
 }
 
 /// A reason with its message, which contains no secret.
@@ -37,6 +61,32 @@ pub(crate) struct Failure {
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
 impl Reason {
+    /// The reason that KMIP 1.`minor` has for it.
+    pub fn in_kmip_1(self, minor: i32) -> Self {
+        use Reason::*;
+        match self {
+            Sensitive | NotExtractable if minor < 4 => PermissionDenied,
+            EncodingOptionError if minor < 1 => FeatureNotSupported,
+            UsageLimitExceeded
+            | AttributeReadOnly
+            | IncompatibleCryptographicUsageMask
+            | WrongKeyLifecycleState => PermissionDenied,
+            UnsupportedAttribute | UnsupportedCryptographicParameters => FeatureNotSupported,
+            AttributeInstanceNotFound | AttributeNotFound | ObjectNotFound | WrappingObjectNotFound => {
+                ItemNotFound
+            }
+            MultiValuedAttribute
+            | AttributeSingleValued
+            | BadCryptographicParameters
+            | InvalidAttributeValue
+            | InvalidObjectType
+            | NonUniqueNameAttribute => InvalidField,
+            MissingInitializationVector => InvalidMessage,
+            ServerLimitExceeded => GeneralFailure,
+            _ => self,
+        }
+    }
+
     pub fn because(self, message: impl fmt::Display) -> Failure {
         Failure { reason: self, message: message.to_string(), is_transient: false }
     }

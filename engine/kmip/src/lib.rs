@@ -13,6 +13,7 @@ mod fields; // reads the fields of a structure (pure)
 mod key_block; // the values of objects (pure)
 mod mechanism; // cryptographic parameters as mechanisms (pure)
 mod message; // headers and batches (pure)
+mod names; // the names of the values of enumerations
 mod object; // an object's KMIP attributes, and changes to them (pure)
 mod object_ops; // creates, finds, reads, changes and destroys objects
 mod object_type; // classes by their KMIP numbers (pure)

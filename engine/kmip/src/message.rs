@@ -83,12 +83,8 @@ pub(crate) fn batch_item(version: Version, request: Option<&Item>, result: Resul
     let outcome = match result {
         Ok(payload) => vec![Tag::RESULT_STATUS.enumeration(0), Tag::RESPONSE_PAYLOAD.structure(payload)],
         Err(failure) => {
-            let reason = match failure.reason {
-                Reason::Sensitive | Reason::NotExtractable if version < Version::V1_4 => {
-                    Reason::PermissionDenied
-                }
-                reason => reason,
-            };
+            let reason =
+                if version < Version::V2_0 { failure.reason.in_kmip_1(version.1) } else { failure.reason };
             vec![
                 Tag::RESULT_STATUS.enumeration(1),
                 Tag::RESULT_REASON.enumeration(reason as u32),
