@@ -348,6 +348,8 @@ pub enum Answer {
     DependentApplications(Vec<super::service::DependentApplication>),
     /// The answer to [`ManagementRequest::Partitions`].
     Partitions(Vec<super::PartitionRow>),
+    /// The answer to [`ManagementRequest::ClientDetails`].
+    ClientDetails(std::collections::BTreeMap<ApplicationName, keyraft_core::domain::ClientDetails>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -54,7 +54,10 @@ pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdopt
 pub use key_copy::{CopyTarget, KeyCopyAnswer, KeyCopyRequest};
 pub use key_management::{DeletedObject, KeyManagement};
 pub use key_ref::{KeyRef, Sealed};
-pub use management::{ClientRow, GroupSettings, ManagementRequest, NamedMember, QuotaRow};
+pub use management::{
+    CertificateSource, ClientRow, Enrollment, EnrollmentPurpose, GroupSettings, ManagementRequest,
+    NamedMember, QuotaRow,
+};
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };

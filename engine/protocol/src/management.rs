@@ -3,8 +3,8 @@
 use super::failure::{ApiError, FailureKind};
 use super::slot::Change;
 use keyraft_core::domain::{
-    ApplicationName, Certification, Fingerprint, GroupId, HostConfig, LoginMethod, ManagementChange,
-    MemberId, Name, Options, Principal, QuotaUsage, Resource, Server,
+    ApplicationName, CertificateUse, Certification, Fingerprint, GroupId, HostConfig, LoginMethod,
+    ManagementChange, MemberId, Name, NewClient, Options, Principal, QuotaUsage, Resource, Server,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -56,6 +56,51 @@ pub enum ManagementRequest {
         /// What the key is for.
         purpose: Certification,
     },
+    /// Adds a client, or renews its certificate, once for each id. The answer is Certified. Needs feature level 6.
+    Enroll(Change, Enrollment),
+    /// The records of clients, at the read index. Needs feature level 6.
+    ClientDetails,
+}
+
+/// A client's new certificate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Enrollment {
+    /// The client.
+    pub name: ApplicationName,
+    /// Whether it is new.
+    pub purpose: EnrollmentPurpose,
+    /// Where the certificate comes from.
+    pub source: CertificateSource,
+    /// What will present it.
+    pub used_by: CertificateUse,
+}
+
+/// What a certificate is for. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum EnrollmentPurpose {
+    /// A new client.
+    Add(NewClient),
+    /// An existing client.
+    Renew {
+        /// How long its earlier TLS keys stay valid at most.
+        overlap_seconds: u32,
+    },
+}
+
+/// Where a certificate comes from. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum CertificateSource {
+    /// The group signs it. The operator has checked that the client has the key.
+    Issue {
+        /// Its SubjectPublicKeyInfo (DER).
+        public_key: Vec<u8>,
+        /// Its subject (DER). By default, the client's name is the common name.
+        subject: Option<Vec<u8>>,
+        /// Its lifetime.
+        days: u16,
+    },
+    /// The client has this one (DER).
+    Existing(Vec<u8>),
 }
 
 /// An application in `client list`.

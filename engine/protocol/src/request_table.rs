@@ -9,7 +9,7 @@ use super::failure::{ApiError, FailureKind, InDoubt};
 use super::join::DomainChange;
 use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
-use super::management::ManagementRequest;
+use super::management::{Enrollment, EnrollmentPurpose, ManagementRequest};
 use super::{CreateMethod, KeyManagement, Persistence, SlotName, SlotRequest};
 use keyraft_core::domain::{
     FeatureLevel, ForeignObject, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
@@ -132,6 +132,19 @@ impl ClientRequest {
                         .audited(change.label(), change.detail())
                         .since(FeatureLevel::PARTITIONS)
                 }
+                ManagementRequest::Change { change: ManagementChange::Client(name, change), .. } => {
+                    row(Primary, Modification)
+                        .audited(change.label(), format!("{name}: {}", change.detail()))
+                        .since(FeatureLevel::SIXTH)
+                }
+                ManagementRequest::Enroll(_, Enrollment { name, purpose, .. }) => match purpose {
+                    EnrollmentPurpose::Add(new) => change().audited("client add", format!("{name}: {new:?}")),
+                    EnrollmentPurpose::Renew { overlap_seconds } => {
+                        change().audited("client renew", format!("{name}: overlap {overlap_seconds} s"))
+                    }
+                }
+                .since(FeatureLevel::SIXTH),
+                ManagementRequest::ClientDetails => listing().since(FeatureLevel::SIXTH),
                 ManagementRequest::Partitions => diagnostic().since(FeatureLevel::PARTITIONS),
                 ManagementRequest::Certify { name, purpose, .. } => change()
                     .audited(purpose.label(), format!("{name}: {purpose:?}"))

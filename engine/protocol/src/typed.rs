@@ -13,8 +13,9 @@ use super::service::{Callers, DependentApplication};
 use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
-    Fingerprint, ForeignObject, MemberId, Name, ObjectId, PartitionId, Places, VirtualAddress,
+    ClientDetails, Fingerprint, ForeignObject, MemberId, Name, ObjectId, PartitionId, Places, VirtualAddress,
 };
+use std::collections::BTreeMap;
 
 /// A request whose answer is a `T`.
 #[derive(Debug)]
@@ -100,6 +101,8 @@ requests! {
     operators() -> Vec<(Name, Fingerprint)> =
         R::Management(ManagementRequest::Operators.into()), A::Operators(rows) => rows;
     settings() -> GroupSettings = R::Management(ManagementRequest::Settings.into()), A::Settings(all) => *all;
+    client_details() -> BTreeMap<Name, ClientDetails> =
+        R::Management(ManagementRequest::ClientDetails.into()), A::ClientDetails(rows) => rows;
     quotas() -> Vec<QuotaRow> = R::Management(ManagementRequest::Quotas.into()), A::Quotas(rows) => rows;
     partitions() -> Vec<super::PartitionRow> =
         R::Management(ManagementRequest::Partitions.into()), A::Partitions(rows) => rows;

@@ -28,7 +28,7 @@ impl Access {
             CertSubject::Member(named) => self.processes.is_member(named),
             CertSubject::Operator(named) => self.is_listed_operator(named),
             CertSubject::Application(named) => {
-                self.cx.state.read(|state| state.accepts_client(&named.name, named.tls))
+                self.cx.state.read(|state| state.accepts_client(&named.name, named.tls, self.cx.clock.unix()))
             }
         }
     }

@@ -14,7 +14,7 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest,
     NamedMember, Sender,
 };
-use keyraft_state::{Command, CommandResult, RequestState, State};
+use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State};
 use tracing::info;
 
 /// [`pki::sign_application`] or [`pki::sign_operator`].
@@ -52,6 +52,13 @@ impl Access {
                     .await?;
                 info!(code = Event::ClientCertified.code(), %name, "{holder} has a certificate");
                 Ok(certified)
+            }
+            ManagementRequest::Enroll(id, enrollment) => Box::pin(self.enroll(id, enrollment)).await,
+            ManagementRequest::ClientDetails => {
+                self.quorum.wait_read_index_with_retry().await?;
+                Ok(Answer::ClientDetails(self.cx.state.read(|state| {
+                    state.client_details().map(|(name, details)| (name.clone(), details.clone())).collect()
+                })))
             }
             ManagementRequest::Settings => {
                 self.quorum.wait_read_index_with_retry().await?;
@@ -122,12 +129,21 @@ impl Access {
 
     async fn propose_management_change(&self, id: Change, change: ManagementChange) -> ApiResult<Answer> {
         let request = self.keyring.request_context(id.request, id.watermark, &change)?;
+        self.propose_in_context(request, change).await
+    }
+
+    pub(super) async fn propose_in_context(
+        &self,
+        request: RequestContext,
+        change: ManagementChange,
+    ) -> ApiResult<Answer> {
         // A revoked grant or key, a move and a protection hold at every member that serves, once they are answered.
         let waits = matches!(
             change,
             ManagementChange::Partition(..)
                 | ManagementChange::Certify(..)
                 | ManagementChange::RevokeOldKeys(_)
+                | ManagementChange::Client(..)
         );
         let command = Command::Manage { request, change: Box::new(change) };
         match self.cx.propose(command).await? {

@@ -1,6 +1,7 @@
 //! Who may connect to the group and where: certificates, applications, operators and host configurations.
 
 mod certificates; // rotates the CA, and renews certificates
+mod enrollment; // issues or accepts the certificates of clients
 mod management; // host configurations, applications and operators
 mod partitions; // the partitions as operators see them (pure)
 mod topology; // what applications fetch

@@ -4,6 +4,7 @@
 mod answer_view; // what each kind of client sees of an answer (pure)
 mod authorization; // what each kind of client may do
 mod clients; // requests of applications and operators
+mod kmip_clients; // finds the client that connects to the KMIP port
 mod members; // requests of other members
 mod operator_calls; // calls of operators to the virtual slot
 mod partition_guard; // applies the rules of partitions to every request
@@ -30,11 +31,11 @@ use crate::quotas::Quotas;
 use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::serving::Serving;
-use crate::transport::pki::CertSubject;
+use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
 use authorization::{authorize, kind_of_user};
 use futures::future::BoxFuture;
-use keyraft_core::domain::{FeatureLevel, Generation, MemberId, Principal};
+use keyraft_core::domain::{ClientCertificate, FeatureLevel, Generation, MemberId, Principal};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request, Response, Sender};
 use keyraft_state::{State, SyncState};
@@ -162,6 +163,10 @@ impl Handler for Service {
 
     fn admits(&self, bearer: &CertSubject) -> bool {
         self.0.access.is_listed(bearer)
+    }
+
+    fn recognize_client(&self, presented: ClientCertificate) -> BoxFuture<'_, Option<ApplicationSubject>> {
+        Box::pin(self.0.recognize_client(presented))
     }
 
     fn confirm_lists(&self) -> BoxFuture<'_, bool> {

@@ -8,6 +8,7 @@
 //! sender and affects nobody else. A dropped call leaves nothing behind.
 
 mod caller_limits; // the limits of each kind of caller
+pub mod client_certificate; // the certificates of KMIP clients
 mod connection; // the requesting side of a connection
 mod connection_limits; // limits the connections of each kind of caller
 mod handshake; // checks the hello messages (pure)
@@ -43,7 +44,9 @@ pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ApplicationName, FeatureLevel, Fingerprint, Generation, MemberId};
+use keyraft_core::domain::{
+    ApplicationName, ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId,
+};
 use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
@@ -147,6 +150,14 @@ pub trait Handler: Send + Sync + 'static {
     /// opened, and again every [`keyraft_core::limits::PING_EVERY`], so that a removed member or application
     /// loses its connections.
     fn admits(&self, subject: &pki::CertSubject) -> bool;
+
+    /// The client that has or had the key of a certificate at the KMIP port. [`Handler::admits`] decides about it.
+    fn recognize_client(
+        &self,
+        _presented: ClientCertificate,
+    ) -> BoxFuture<'_, Option<pki::ApplicationSubject>> {
+        Box::pin(async { None })
+    }
 
     /// Waits briefly until this member knows all applications and operators. False if no primary confirms that.
     fn confirm_lists(&self) -> BoxFuture<'_, bool> {

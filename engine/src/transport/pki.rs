@@ -184,14 +184,18 @@ pub fn sign_operator(
     sign_as(authority, authority_key, &key, caller_parameters(group, "operator", operator)?)
 }
 
-fn caller_parameters(group: GroupId, kind: &str, caller: &Name) -> Result<CertificateParams, PkiError> {
+pub(super) fn caller_parameters(
+    group: GroupId,
+    kind: &str,
+    caller: &Name,
+) -> Result<CertificateParams, PkiError> {
     let mut params = parameters(&format!("keyraft {kind} {caller}"), Clock.unix(), CERTIFICATE_LIFE)?;
     params.subject_alt_names = vec![SanType::URI(name(&format!("keyraft:{group}/{kind}/{caller}"))?)];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     Ok(params)
 }
 
-fn sign_as(
+pub(super) fn sign_as(
     authority: &[u8],
     authority_key: &[u8],
     public_key: &impl PublicKeyData,
@@ -285,7 +289,11 @@ where
     T::try_from(text.to_string()).map_err(|e| PkiError::Certificate(e.to_string()))
 }
 
-fn parameters(subject: &str, now: UnixMillis, life: Duration) -> Result<CertificateParams, PkiError> {
+pub(super) fn parameters(
+    subject: &str,
+    now: UnixMillis,
+    life: Duration,
+) -> Result<CertificateParams, PkiError> {
     let now = Duration::from_millis(now.0);
     let latest = Duration::from_secs(200 * 365 * 24 * 60 * 60);
     if now < CLOCK_SKEW || now > latest {
@@ -308,7 +316,7 @@ fn generate() -> Result<Zeroizing<KeyPair>, PkiError> {
     Ok(Zeroizing::new(key))
 }
 
-fn read_key(key: &[u8]) -> Result<Zeroizing<KeyPair>, PkiError> {
+pub(super) fn read_key(key: &[u8]) -> Result<Zeroizing<KeyPair>, PkiError> {
     KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(key), &PKCS_ECDSA_P256_SHA256)
         .map(Zeroizing::new)
         .map_err(|e| PkiError::Key(e.to_string()))
@@ -323,13 +331,13 @@ fn read_request(request: &[u8]) -> Result<CertificateSigningRequestParams, PkiEr
     Ok(read)
 }
 
-fn read_certificate(certificate: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
+pub(super) fn read_certificate(certificate: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
     let (rest, parsed) =
         X509Certificate::from_der(certificate).map_err(|e| PkiError::Certificate(e.to_string()))?;
     if rest.is_empty() { Ok(parsed) } else { Err(PkiError::Certificate("bytes follow it".into())) }
 }
 
-fn fingerprint_of(public_key_info: &[u8]) -> Fingerprint {
+pub(super) fn fingerprint_of(public_key_info: &[u8]) -> Fingerprint {
     Fingerprint(Sha256::digest(public_key_info).into())
 }
 

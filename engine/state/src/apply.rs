@@ -113,7 +113,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::ClearPin { who, role } => Ok(state.pins.clear(who, role)),
         Command::Replace { request, object } => state.replace_object(index, &request, &in_default(), object),
-        Command::AddClient { name, tls } => state.applications.add(name, tls),
+        Command::AddClient { name, tls } => state.list_client(name, tls),
         Command::RemoveClient { name } => state.remove_client(name),
         Command::AddBoundClient { name, tls, host_config } => state.add_bound_client(name, tls, host_config),
         Command::AddOperator { name, tls } => state.add_operator(name, tls, false),

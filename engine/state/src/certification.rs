@@ -10,8 +10,8 @@ use keyraft_core::domain::{
 use keyraft_core::limits::OLD_CLIENT_KEYS_MAX;
 
 impl State {
-    /// True if the client may connect with this TLS key.
-    pub fn accepts_client(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
+    /// True if this TLS key is listed for the client. Its overlap may have ended.
+    pub(super) fn lists_client_key(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
         self.applications.has(name, tls)
             || self.partitions.old_client_keys.get(name).is_some_and(|old| old.valid.contains(&tls))
     }
@@ -54,10 +54,11 @@ impl State {
         if let Some(old) = self.partitions.old_client_keys.get_mut(&name) {
             old.valid.clear();
         }
+        self.forget_unlisted_keys(&name);
         Ok(())
     }
 
-    fn add_granted_client(
+    pub(super) fn add_granted_client(
         &mut self,
         index: LogIndex,
         name: ApplicationName,
@@ -78,13 +79,13 @@ impl State {
         grants.set(index, client, partition, Some(role))?;
         match host_config {
             Some(host_config) => self.add_bound_client(name, tls, host_config)?,
-            None => self.applications.add(name, tls)?,
+            None => self.list_client(name, tls)?,
         };
         self.partitions.grants = grants;
         Ok(())
     }
 
-    fn replace_client_key(
+    pub(super) fn replace_client_key(
         &mut self,
         name: ApplicationName,
         tls: Fingerprint,
@@ -102,11 +103,12 @@ impl State {
         let old = self
             .partitions
             .old_client_keys
-            .entry(name)
+            .entry(name.clone())
             .or_insert(OldKeys { first: previous, valid: Vec::new() });
         old.valid.push(previous);
         let kept = if keep_old { OLD_CLIENT_KEYS_MAX } else { 0 };
         old.valid.drain(..old.valid.len().saturating_sub(kept));
+        self.forget_unlisted_keys(&name);
         Ok(())
     }
 }
@@ -168,7 +170,7 @@ mod tests {
         assert!(!manage(state, add("ca", None)) && state.grants().of(web).is_empty());
         apply(state, Command::RemoveClient { name: name("web") });
         apply(state, first);
-        assert!(!state.accepts_client(&name("web"), key(1)));
+        assert!(!state.lists_client_key(&name("web"), key(1)));
     }
 
     #[test]
@@ -176,7 +178,7 @@ mod tests {
         let (state, web) = &mut group();
         let replace = |number, keep_old| certify(number, Certification::ReplaceClient { keep_old });
         let accepted = |state: &State| -> Vec<u8> {
-            (0..99).filter(|n| state.accepts_client(&name("web"), key(*n))).collect()
+            (0..99).filter(|n| state.lists_client_key(&name("web"), key(*n))).collect()
         };
         assert!(!manage(state, replace(2, false)) && manage(state, add("ca", None)));
         let method = LoginMethod::Certificate;

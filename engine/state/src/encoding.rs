@@ -1,5 +1,6 @@
 //! How the state is encoded in checkpoints, snapshots and backups. Its feature level selects the format: from level 3
-//! on, the vacant places follow the fields of the earlier levels, and from level 4 on, the partitions.
+//! on, the vacant places follow the fields of the earlier levels, from level 4 on the partitions, and from level 6 on
+//! what KMIP clients need.
 
 use super::State;
 use keyraft_core::domain::FeatureLevel;
@@ -21,9 +22,11 @@ fn write_fields<S: Serializer>(state: &&State, serializer: S) -> Result<S::Ok, S
 
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.feature_level >= FeatureLevel::PARTITIONS {
-            (Writing(self), &*self.vacancies, (&self.partitions, &self.backups, &self.deleted))
-                .serialize(serializer)
+        let fourth = (&self.partitions, &self.backups, &self.deleted);
+        if self.feature_level >= FeatureLevel::SIXTH {
+            (Writing(self), &*self.vacancies, fourth, (&self.clients,)).serialize(serializer)
+        } else if self.feature_level >= FeatureLevel::PARTITIONS {
+            (Writing(self), &*self.vacancies, fourth).serialize(serializer)
         } else if self.feature_level >= FeatureLevel::THIRD {
             (Writing(self), &*self.vacancies).serialize(serializer)
         } else {
@@ -35,7 +38,7 @@ impl Serialize for State {
 impl<'de> Deserialize<'de> for State {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // A tuple has no length in the encoding, so its later parts can be absent.
-        deserializer.deserialize_tuple(3, Parts)
+        deserializer.deserialize_tuple(4, Parts)
     }
 }
 
@@ -56,6 +59,9 @@ impl<'de> Visitor<'de> for Parts {
         if state.feature_level >= FeatureLevel::PARTITIONS {
             (state.partitions, state.backups, state.deleted) =
                 parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
+        }
+        if state.feature_level >= FeatureLevel::SIXTH {
+            (state.clients,) = parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?;
         }
         Ok(state)
     }

@@ -78,6 +78,9 @@ impl Command {
                 FeatureLevel::PARTITIONS
             }
             Self::Admit { info, .. } | Self::Announce { info, .. } => info.profile.feature_level(),
+            Self::Manage { change, .. } if matches!(**change, ManagementChange::Client(..)) => {
+                FeatureLevel::SIXTH
+            }
             Self::Manage { change, .. } if matches!(**change, ManagementChange::ForgetMember(_)) => {
                 FeatureLevel::THIRD
             }

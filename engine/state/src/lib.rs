@@ -14,6 +14,7 @@ mod authority; // rotation of the CA
 mod backups; // the last backup
 mod carry_over; // a state from another format
 mod certification; // new TLS keys of clients and operators
+mod clients; // the settings and certificates of clients
 mod cloning; // groups without an SMK
 pub mod command; // commands and their results
 mod deleted; // restores, purges and expires deleted objects
@@ -52,6 +53,7 @@ mod weights; // the weights of members
 
 pub use access::Access;
 pub use applications::Applications;
+pub use clients::{ClientExpiry, ClientExpiryKind};
 pub use command::{
     Author, Authority, Bootstrap, Command, CommandResult, DeletionKind, Finalization, FinalizationResult,
     NewObject, ObjectChange, Refusal, RequestContext, RequestState,
@@ -238,6 +240,8 @@ pub struct State {
     backups: backups::Backups,
     #[serde(skip)]
     deleted: deleted::Deleted,
+    #[serde(skip)]
+    clients: clients::Clients,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

@@ -39,7 +39,7 @@ impl State {
         if self.applications.contains(&name) && self.access.binding(&name) != Some(&host_config) {
             return Err(Rejection::ClientExists(name));
         }
-        self.applications.add(name.clone(), tls)?;
+        self.list_client(name.clone(), tls)?;
         self.access.bindings.insert(name, host_config);
         Ok(Effects { group_data_changed: true, ..Effects::default() })
     }
@@ -52,6 +52,7 @@ impl State {
         self.quotas.reset(Some(&client));
         self.partitions.grants.forget_client(&client);
         self.partitions.old_client_keys.remove(&name);
+        self.clients.0.remove(&name);
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
@@ -93,6 +94,7 @@ impl State {
             ManagementChange::EditHostConfig { name, edit } => self.edit_host_config(name, edit),
             ManagementChange::Partition(name, change) => self.change_partition(index, name, change),
             ManagementChange::Certify(name, tls, purpose) => self.certify(index, name, tls, purpose),
+            ManagementChange::Client(name, change) => self.change_client(index, name, change),
             ManagementChange::RevokeOldKeys(name) => self.revoke_old_keys(name),
             ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
             ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
@@ -179,7 +181,11 @@ impl State {
         Ok(())
     }
 
-    fn set_login_method(&mut self, name: ApplicationName, method: LoginMethod) -> Result<(), Rejection> {
+    pub(super) fn set_login_method(
+        &mut self,
+        name: ApplicationName,
+        method: LoginMethod,
+    ) -> Result<(), Rejection> {
         if !self.applications.contains(&name) {
             return Err(Rejection::NoSuchClient(name));
         }

@@ -43,4 +43,13 @@ pub enum ManagementRejection {
          operator remove'"
     )]
     TooManyOperators,
+    /// A client's new TLS key belongs to this holder.
+    #[error("this TLS key is or was that of {0}: create a new key, because each client needs its own")]
+    KeyInUse(String),
+    /// A new client was to get a partition of its own.
+    #[error(
+        "a partition '{0}' already exists, and may have the keys of others: give the client another name, or let it \
+         join with --partition {0}"
+    )]
+    PartitionInUse(Name),
 }

@@ -1,18 +1,20 @@
-//! Samples of the messages and commands of feature level 4: partitions, kept objects and backups.
+//! Samples of the messages and commands of feature level 4 and later: partitions, kept objects, backups, clients.
 
 use crate::samples::{GENERATION, MEMBER, OBJECT, content, envelope, golden, request, slot_info, template};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    AttributeType, BackupPoint, Certification, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId,
-    LogIndex, ManagementChange, Mechanism, Name, ObjectClass, ObjectId, PartitionChange, PartitionId,
-    PartitionSettings, Principal, QuotaUsage, RecoveryCopy, Resource, Role,
+    AttributeType, BackupPoint, CertificateUse, Certification, ClientCertificate, ClientChange,
+    ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId, KeyAlgorithm, KeyDefaults,
+    LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient, ObjectClass, ObjectId,
+    PartitionChange, PartitionId, PartitionSettings, Principal, QuotaUsage, RecoveryCopy, Resource, Role,
 };
 use keyraft_protocol::{
     Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, Batch, BatchPart, CallTarget,
-    Change, ClientRequest, Condition, CreateMethod, DeletedObject, GrantedPartition, KeyManagement,
-    KeyRestoreRequest, LeftOutObject, ManagementRequest, OpenedBackup, OperatorCall, PartitionRow,
-    Persistence, RestoreTarget, SlotAnswer, SlotCall, SlotName, SlotReply, SlotRequest,
+    CertificateSource, Change, ClientRequest, Condition, CreateMethod, DeletedObject, Enrollment,
+    EnrollmentPurpose, GrantedPartition, KeyManagement, KeyRestoreRequest, LeftOutObject, ManagementRequest,
+    OpenedBackup, OperatorCall, PartitionRow, Persistence, RestoreTarget, SlotAnswer, SlotCall, SlotName,
+    SlotReply, SlotRequest,
 };
 use keyraft_state::{
     Author, Command, CommandResult, DeletionKind, ObjectChange, PartitionRejection, PinChange, PinHash,
@@ -34,6 +36,16 @@ fn backup_point() -> BackupPoint {
     BackupPoint { created: TIME, index: LogIndex(9), next_object: ObjectId(300), unused: [OBJECT].into() }
 }
 
+fn certificate() -> ClientCertificate {
+    let (key_type, used_by) = (KeyAlgorithm::Ed25519, CertificateUse::Kmip);
+    ClientCertificate { tls: TLS, key_type, subject: vec![0x30, 0], expires: TIME, used_by }
+}
+
+fn new_client() -> NewClient {
+    let (role, login, keys) = (ClientRole::Officer, LoginMethod::Certificate, KeyDefaults::Readable);
+    NewClient { partition: Some(name()), role, host_config: None, login, keys }
+}
+
 fn management_changes() -> impl Iterator<Item = ManagementChange> {
     let settings =
         PartitionSettings { keep_deleted_seconds: Some(60), quotas: [(Resource::Objects, 5)].into() };
@@ -53,11 +65,18 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         Certification::ReplaceClient { keep_old: true },
         Certification::ReplaceOperator,
     ];
+    let of_client = [
+        ClientChange::Add(certificate(), new_client()),
+        ClientChange::Renew(certificate(), Some(TIME)),
+        ClientChange::SetKeys(KeyDefaults::Protected),
+        ClientChange::Connected(certificate()),
+    ];
     changes
         .into_iter()
         .map(|change| ManagementChange::Partition(name(), change))
         .chain(purposes.map(|purpose| ManagementChange::Certify(name(), TLS, purpose)))
         .chain([ManagementChange::RevokeOldKeys(name())])
+        .chain(of_client.map(|change| ManagementChange::Client(name(), change)))
 }
 
 pub fn requests() -> Vec<ClientRequest> {
@@ -89,6 +108,15 @@ pub fn requests() -> Vec<ClientRequest> {
     let changes = management_changes().map(|what| ManagementRequest::Change { id: change, change: what });
     requests.extend(changes.map(|request| ClientRequest::Management(Box::new(request))));
     requests.push(ClientRequest::Slot(Box::new(SlotCall::new(batch(change)))));
+    let issue = CertificateSource::Issue { public_key: vec![0x30; 9], subject: Some(vec![0x30, 0]), days: 9 };
+    for (purpose, source) in [
+        (EnrollmentPurpose::Add(new_client()), issue),
+        (EnrollmentPurpose::Renew { overlap_seconds: 60 }, CertificateSource::Existing(vec![0x30; 9])),
+    ] {
+        let enrollment = Enrollment { name: name(), purpose, source, used_by: CertificateUse::Both };
+        requests.push(ClientRequest::Management(ManagementRequest::Enroll(change, enrollment).into()));
+    }
+    requests.push(ClientRequest::Management(ManagementRequest::ClientDetails.into()));
     requests
 }
 
@@ -134,7 +162,13 @@ pub fn answers() -> Vec<Answer> {
     };
     let of_slot =
         [SlotAnswer::Partitions(vec![granted]), SlotAnswer::Deleted { objects: vec![deleted], more: true }];
-    let mut answers = vec![Answer::Partitions(vec![row])];
+    let details = ClientDetails {
+        keys: Some(KeyDefaults::Readable),
+        certificate: Some(certificate()),
+        overlaps: [(TLS, TIME)].into(),
+        connected_with: Some(TLS),
+    };
+    let mut answers = vec![Answer::Partitions(vec![row]), Answer::ClientDetails([(name(), details)].into())];
     answers.extend(of_slot.map(|answer| Answer::Slot(Box::new(SlotReply::new(LogIndex(9), answer)))));
     answers.extend(backup_answers().map(Answer::Backup));
     answers

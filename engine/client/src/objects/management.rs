@@ -3,7 +3,7 @@
 use super::{ObjectClient, SendRequest};
 use keyraft_core::domain::{Certification, ManagementChange, Name};
 use keyraft_protocol::typed::Certified;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupSettings, ManagementRequest};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, Enrollment, GroupSettings, ManagementRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Makes a change, once however often its request has to be repeated.
@@ -32,6 +32,18 @@ impl<R: SendRequest> ObjectClient<R> {
             let (name, signing_request, purpose) = (name.clone(), signing_request.to_vec(), purpose.clone());
             self.send_management(ManagementRequest::Certify { id, name, signing_request, purpose })
         };
+        match self.with_change_id(send).await? {
+            Answer::Certified { certificate, topology } => Ok((certificate, topology)),
+            _ => Err(ApiError::unexpected_answer()),
+        }
+    }
+
+    /// Adds a client, or renews its certificate.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn enroll(&self, enrollment: &Enrollment) -> Result<Certified, ApiError> {
+        let send = |id| self.send_management(ManagementRequest::Enroll(id, enrollment.clone()));
         match self.with_change_id(send).await? {
             Answer::Certified { certificate, topology } => Ok((certificate, topology)),
             _ => Err(ApiError::unexpected_answer()),

@@ -6,7 +6,7 @@ use super::ids::MemberId;
 use super::login::{LoginMethod, Principal};
 use super::name::{ApplicationName, Name};
 use super::quota::Resource;
-use super::{ClientRole, Fingerprint, PartitionChange};
+use super::{ClientChange, ClientRole, Fingerprint, PartitionChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -69,6 +69,8 @@ pub enum ManagementChange {
     Certify(Name, Fingerprint, Certification),
     /// Ends the keys that a client has kept beside its newest one. Needs feature level 4.
     RevokeOldKeys(ApplicationName),
+    /// Adds or changes the named client. Needs feature level 6.
+    Client(ApplicationName, ClientChange),
 }
 
 /// What a new TLS key is for. The order of the variants is the log format.
@@ -118,6 +120,7 @@ impl ManagementChange {
             Self::ForgetMember(_) => "member forget",
             Self::Partition(_, change) => change.label(),
             Self::Certify(_, _, purpose) => purpose.label(),
+            Self::Client(_, change) => change.label(),
             Self::RevokeOldKeys(_) => "client set --revoke-old-keys",
         }
     }

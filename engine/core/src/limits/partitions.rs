@@ -15,8 +15,10 @@ pub const KEEP_OLD_PIN_MAX_SECONDS: u64 = 366 * 86_400;
 pub const OLD_PIN_COUNTDOWN_SECONDS: u64 = 600;
 /// Grants of all clients together.
 pub const GRANTS_MAX: usize = 32_768;
-/// TLS keys that a client keeps beside its newest one. Each restore of the group adds one.
+/// TLS keys that a client keeps beside its newest one. Each renewal, and each restore of the group, adds one.
 pub const OLD_CLIENT_KEYS_MAX: usize = 8;
+/// The subject of a client's certificate, bytes.
+pub const CLIENT_SUBJECT_MAX_BYTES: usize = 1024;
 /// Users of sockets whose grants were changed.
 pub const GRANTED_USERS_MAX: usize = 4096;
 /// Objects that one change moves, protects or purges.

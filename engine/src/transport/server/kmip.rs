@@ -4,7 +4,7 @@
 use super::{CONNECTIONS, Server, accept_all};
 use crate::transport::connection_limits::{ConnectionSlot, Origin};
 use crate::transport::pki::CertSubject;
-use crate::transport::{Caller, ConnectionId, Handler, Renewed, handshake, tls};
+use crate::transport::{Caller, ConnectionId, Handler, Renewed, client_certificate, handshake};
 use futures::FutureExt;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::{CallError, tcp};
@@ -221,15 +221,13 @@ impl Server {
         tcp::prepare(&stream).map_err(|error| debug!(%error, "a KMIP connection failed")).ok()?;
         let stream =
             acceptor.accept(stream).await.map_err(|e| self.refusals.log_tls_error(&e, origin)).ok()?;
-        let subject = tls::caller(stream.get_ref().1.peer_certificates());
+        let subject =
+            client_certificate::kmip_subject(&*self.handler, stream.get_ref().1.peer_certificates()).await;
         let subject =
             subject.map_err(|e| self.refusals.log_closed(Event::CertificateRefused, &e, origin)).ok()?;
         let log = |event, failure| {
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), &failure, origin)
         };
-        if subject.as_ref().is_some_and(|named| !self.handler.admits(named)) {
-            self.handler.confirm_lists().await;
-        }
         let caller =
             handshake::check_kmip_caller(&self.hello, subject.as_ref(), |named| self.handler.admits(named));
         let caller = caller.map_err(|failure| log(Event::CertificateRefused, failure)).ok()?;

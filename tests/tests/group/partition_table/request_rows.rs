@@ -7,9 +7,10 @@ use cryptoki_sys::*;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ManagementChange as C, PartitionChange as P, *};
 use keyraft_protocol::{
-    Adoption, BackupId, BackupRequest as B, ClientRequest as R, CompareAndSet, CopyTarget, DomainChange,
-    JoinRequest, KeyAdoptionRequest, KeyCopyRequest, KeyRestoreRequest, ManagementRequest as M,
-    MemberRequest, OperatorCall, ProcessRequest, Request, SlotCall, SlotRequest,
+    Adoption, BackupId, BackupRequest as B, CertificateSource, ClientRequest as R, CompareAndSet, CopyTarget,
+    DomainChange, Enrollment, EnrollmentPurpose, JoinRequest, KeyAdoptionRequest, KeyCopyRequest,
+    KeyRestoreRequest, ManagementRequest as M, MemberRequest, OperatorCall, ProcessRequest, Request,
+    SlotCall, SlotRequest,
 };
 
 /// An application with any role or none, a user of the socket, a read-only operator, an operator, and root.
@@ -114,7 +115,15 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
 
 fn management(setup: &Setup) -> Vec<(M, Row)> {
     let purpose = Certification::ReplaceOperator;
+    let renewal = Enrollment {
+        name: name("none"),
+        purpose: EnrollmentPurpose::Renew { overlap_seconds: 0 },
+        source: CertificateSource::Existing(vec![]),
+        used_by: CertificateUse::Kmip,
+    };
     rows! { M:
+        M::Enroll(..) => [(M::Enroll(setup.change(), renewal), TRIES)];
+        M::ClientDetails => [(M::ClientDetails, LISTS)];
         M::Certify { .. } =>
             [(M::Certify { id: setup.change(), name: name("none"), signing_request: vec![], purpose }, TRIES)];
         M::Settings => [(M::Settings, LISTS)];
@@ -156,6 +165,7 @@ fn changes() -> Vec<(C, Row)> {
             [(C::SetQuotas { client: Some(client()), quotas: [(Resource::Objects, 99)].into() }, MANAGES)];
         C::ResetQuotas(_) => [(C::ResetQuotas(Some(client())), MANAGES)];
         C::Certify(..) => [(C::Certify(none(), Fingerprint([0; 32]), Certification::ReplaceOperator), TRIES)];
+        C::Client(..) => [(C::Client(none(), ClientChange::SetKeys(KeyDefaults::Readable)), TRIES)];
         C::RevokeOldKeys(_) => [(C::RevokeOldKeys(none()), TRIES)];
         C::ForgetMember(_) => [(C::ForgetMember(MemberId(99)), TRIES)];
         C::Partition(..) => within(of_partition, |change| C::Partition(new(), change));

@@ -1,0 +1,51 @@
+//! Issues or accepts the certificate of a client, for `client add` and `client renew`.
+
+use super::Access;
+use crate::transport::client_certificate::{describe, issue};
+use crate::transport::pki::{self, PkiError};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{ClientChange, ManagementChange};
+use keyraft_core::events::Event;
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, CertificateSource, Change, Enrollment, EnrollmentPurpose, FailureKind,
+};
+use tracing::info;
+
+impl Access {
+    pub(super) async fn enroll(&self, id: Change, enrollment: Enrollment) -> ApiResult<Answer> {
+        // The change has times, which differ when the request is repeated.
+        let request = self.keyring.request_context(id.request, id.watermark, &enrollment)?;
+        let Enrollment { name, purpose, source, used_by } = enrollment;
+        let bad_request = |error: PkiError| ApiError::new(FailureKind::BadRequest, error);
+        let refuse = |why: &str| Err(bad_request(PkiError::Certificate(why.into())));
+        let (issuer, issuer_key) =
+            self.authority().and_then(|it| Ok((it.certificate.clone(), self.authority_key(&it)?)))?;
+        let certificate = match source {
+            CertificateSource::Existing(certificate) => certificate,
+            CertificateSource::Issue { public_key, subject, days } => {
+                issue((&issuer, &issuer_key), (self.cx.group, &name), &public_key, subject.as_deref(), days)
+                    .map_err(bad_request)?
+            }
+        };
+        let (described, now) = (describe(&certificate, used_by).map_err(bad_request)?, self.cx.clock.unix());
+        if described.expires <= now {
+            return refuse("it has expired: create a new one, or use --csr");
+        }
+        // Every member knows these keys, also after its removal.
+        if [issuer, self.authority()?.certificate].iter().any(|ca| pki::fingerprint(ca) == Ok(described.tls))
+        {
+            return refuse("it is that of the group's CA: use the client's own certificate");
+        }
+        let key = described.tls;
+        let change = match purpose {
+            EnrollmentPurpose::Add(new) => ClientChange::Add(described, new),
+            EnrollmentPurpose::Renew { overlap_seconds } => {
+                let end = UnixMillis(now.0 + 1000 * u64::from(overlap_seconds));
+                ClientChange::Renew(described, (end > now).then_some(end))
+            }
+        };
+        self.propose_in_context(request, ManagementChange::Client(name.clone(), change)).await?;
+        info!(code = Event::ClientCertified.code(), %name, %key, "a client has a certificate");
+        Ok(Answer::Certified { certificate, topology: Box::new(self.current_topology(None, None)?) })
+    }
+}
