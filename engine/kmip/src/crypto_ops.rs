@@ -1,32 +1,46 @@
-//! The operations that use a key. Each is one call to the virtual slot, after the key's attributes were read.
+//! Encryption, signatures, hashes and random bytes. A use of a key is one call to the virtual slot, after the key's
+//! attributes were read.
 
-use crate::failure::{Reason, Result, unsupported};
+use crate::failure::{Reason, Result};
+use crate::hash::Hash;
+use crate::mechanism::{self, BLOCK_BYTES, GCM_IV_BYTES};
 use crate::message::Version;
 use crate::object::Object;
 use crate::operation::Call;
-use crate::ttlv::{Item, secret};
-use crate::{Tag, mechanism};
+use crate::ttlv::Item;
+use crate::{Tag, signature};
 use cryptoki_sys::{CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE};
 use keyraft_client::objects::ecdsa;
-use keyraft_core::domain::{KeyAlgorithm, Mechanism, UseKind};
+use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism, UseKind};
+use keyraft_core::limits;
 use keyraft_protocol::SecretBytes;
-use zeroize::Zeroizing;
 
 const AAD: Tag = Tag::AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA;
 const AUTHENTICATION_TAG: Tag = Tag::AUTHENTICATED_ENCRYPTION_TAG;
+/// The fields of all operations on data.
+const FIELDS: [Tag; 4] =
+    [Tag::CRYPTOGRAPHIC_PARAMETERS, Tag::DATA, Tag::INIT_INDICATOR, Tag::FINAL_INDICATOR];
 
 impl Call<'_> {
     pub async fn encrypt(&self) -> Result<Vec<Item>> {
         let (key, parameters) = self.key(&[Tag::IV_COUNTER_NONCE, AAD]).await?;
         let given = self.payload.optional(Tag::IV_COUNTER_NONCE, Item::bytes)?;
-        let mut generated = generate_iv(&parameters, given.is_some())?;
+        let mut generated =
+            mechanism::random_iv_bytes(&parameters, given.is_some())?.map(random_iv).transpose()?;
         let mechanism = self.cipher(&key, &parameters, generated.as_deref().or(given))?;
         // Before KMIP 1.4, the tag stays at the end of the data.
         let tag_bytes = if self.version >= Version::V1_4 { mechanism::tag_bytes(&mechanism) } else { 0 };
-        let data = secret(self.payload.require(Tag::DATA)?.bytes()?);
-        let (output, _) = match &mut generated {
-            Some(iv) => self.objects.encrypt_with_any_iv(key.row.object, mechanism, iv, data).await?,
-            None => self.objects.use_key(key.row.object, UseKind::Encrypt, mechanism, data).await?,
+        let data = data(self.payload)?;
+        let missing = if mechanism::needs_padding(&mechanism, &parameters) {
+            BLOCK_BYTES - data.len() % BLOCK_BYTES
+        } else {
+            0
+        };
+        let input = SecretBytes([data, &vec![missing as u8; missing]].concat().into());
+        // The IVs that tokens generate have the usual length.
+        let (output, _) = match generated.as_mut().filter(|iv| iv.len() == GCM_IV_BYTES) {
+            Some(iv) => self.objects.encrypt_with_any_iv(key.row.object, mechanism, iv, input).await?,
+            None => self.objects.use_key(key.row.object, UseKind::Encrypt, mechanism, input).await?,
         };
         let (data, tag) = output.0.split_at(output.0.len().saturating_sub(tag_bytes));
         let mut payload = vec![key.identifier(), Tag::DATA.bytes(data)];
@@ -45,16 +59,17 @@ impl Call<'_> {
                 Reason::InvalidField.because(format!("{AUTHENTICATION_TAG} does not have the Tag Length"))
             );
         }
-        let data = [self.payload.require(Tag::DATA)?.bytes()?, tag.unwrap_or_default()].concat();
-        let data = SecretBytes(Zeroizing::new(data));
+        let is_padded = mechanism::needs_padding(&mechanism, &parameters);
+        let data =
+            SecretBytes([self.payload.require(Tag::DATA)?.bytes()?, tag.unwrap_or_default()].concat().into());
         let (output, _) = self.objects.use_key(key.row.object, UseKind::Decrypt, mechanism, data).await?;
-        Ok(vec![key.identifier(), Tag::DATA.bytes(&output.0)])
+        Ok(vec![key.identifier(), Tag::DATA.bytes(if is_padded { unpad(&output.0)? } else { &output.0 })])
     }
 
     pub async fn sign(&self) -> Result<Vec<Item>> {
         let (key, parameters) = self.key(&[Tag::DIGESTED_DATA]).await?;
-        let (mechanism, input) = mechanism::for_signature(&parameters, key.algorithm()?, self.payload)?;
-        let input = SecretBytes(Zeroizing::new(input));
+        let (mechanism, input) = signature::for_signing(&parameters, key.algorithm()?, self.payload)?;
+        let input = SecretBytes(input.into());
         let (output, _) = self.objects.use_key(key.row.object, UseKind::Sign, mechanism, input).await?;
         let signature = match key.algorithm()? {
             KeyAlgorithm::Ec(_) => ecdsa::to_der(&output.0),
@@ -64,68 +79,104 @@ impl Call<'_> {
     }
 
     pub async fn verify(&self) -> Result<Vec<Item>> {
-        const VALID: u32 = 1;
-        const INVALID: u32 = 2;
         let (key, parameters) = self.key(&[Tag::DIGESTED_DATA, Tag::SIGNATURE_DATA]).await?;
-        let (mechanism, input) = mechanism::for_signature(&parameters, key.algorithm()?, self.payload)?;
-        let answer = |validity| Ok(vec![key.identifier(), Tag::VALIDITY_INDICATOR.enumeration(validity)]);
+        let spki = key.row.bytes(A::PUBLIC_KEY_INFO).unwrap_or_default();
+        let (mechanism, input) = signature::for_verifying(&parameters, key.algorithm()?, self.payload, spki)?;
         let signature = self.payload.require(Tag::SIGNATURE_DATA)?.bytes()?;
         let signature = match key.algorithm()? {
-            KeyAlgorithm::Ec(curve) => ecdsa::from_der(signature, curve),
-            _ => Some(signature.to_vec()),
+            KeyAlgorithm::Ec(curve) => ecdsa::from_der(signature, curve).unwrap_or_default(),
+            _ => signature.to_vec(),
         };
-        let Some(signature) = signature else { return answer(INVALID) };
-        let input = SecretBytes(Zeroizing::new(input));
-        match self.objects.use_key(key.row.object, UseKind::Verify(signature), mechanism, input).await {
-            Ok(_) => answer(VALID),
-            Err(error) if matches!(error.ckr(), CKR_SIGNATURE_INVALID | CKR_SIGNATURE_LEN_RANGE) => {
-                answer(INVALID)
-            }
+        Ok(validity(&key, self.is_valid(&key, mechanism, SecretBytes(input.into()), &signature).await?))
+    }
+
+    /// Verifies a signature or a MAC.
+    pub async fn is_valid(
+        &self,
+        key: &Object,
+        mechanism: Mechanism,
+        input: SecretBytes,
+        signature: &[u8],
+    ) -> Result<bool> {
+        match self
+            .objects
+            .use_key(key.row.object, UseKind::Verify(signature.to_vec()), mechanism, input)
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(error) if matches!(error.ckr(), CKR_SIGNATURE_INVALID | CKR_SIGNATURE_LEN_RANGE) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
 
-    pub async fn mac(&self) -> Result<Vec<Item>> {
-        let (key, parameters) = self.key(&[]).await?;
-        let mechanism = mechanism::for_mac(&parameters, key.algorithm_number())?;
-        let data = secret(self.payload.require(Tag::DATA)?.bytes()?);
-        let (output, _) = self.objects.use_key(key.row.object, UseKind::Sign, mechanism, data).await?;
-        Ok(vec![key.identifier(), Tag::MAC_DATA.bytes(&output.0)])
+    pub async fn hash(&self) -> Result<Vec<Item>> {
+        check_single_part(self.payload)?;
+        self.payload.allow_only(&FIELDS)?;
+        self.objects.check_access().await?;
+        let parameters = self.payload.require(Tag::CRYPTOGRAPHIC_PARAMETERS)?;
+        let hash = Hash::of_number(parameters.require(Tag::HASHING_ALGORITHM)?.enumeration()?)?;
+        Ok(vec![Tag::DATA.bytes(&(hash.digest)(data(self.payload)?))])
+    }
+
+    pub async fn rng_retrieve(&self) -> Result<Vec<Item>> {
+        self.payload.allow_only(&[Tag::DATA_LENGTH])?;
+        let (bytes, max) = (self.payload.require(Tag::DATA_LENGTH)?.count()?, limits::RANDOM_MAX_BYTES);
+        if !(1..=max).contains(&bytes) {
+            return Err(Reason::InvalidField.because(format!("Data Length must be 1 to {max} bytes")));
+        }
+        Ok(vec![Tag::DATA.bytes(&self.objects.random(bytes as u32).await?.0)])
     }
 
     /// The key, and the Cryptographic Parameters of the payload, or else the key's first ones.
-    async fn key(&self, fields: &[Tag]) -> Result<(Object, Item)> {
+    pub async fn key(&self, fields: &[Tag]) -> Result<(Object, Item)> {
+        check_single_part(self.payload)?;
         let tag = Tag::CRYPTOGRAPHIC_PARAMETERS;
-        let key = self.object(&[&[tag, Tag::DATA], fields].concat()).await?;
+        let key = self.object(&[&FIELDS, fields].concat()).await?;
         let parameters = self.payload.get(tag).or(key.stored.get(tag)).cloned().unwrap_or(tag.structure([]));
         mechanism::check(&parameters, key.algorithm()?)?;
         Ok((key, parameters))
     }
 
     fn cipher(&self, key: &Object, parameters: &Item, iv: Option<&[u8]>) -> Result<Mechanism> {
-        if iv.is_none() && mechanism::iv_bytes(parameters)?.is_some() {
-            return Err(Reason::MissingData.because(format!("this mode needs {}", Tag::IV_COUNTER_NONCE)));
-        }
-        let aad = self.payload.optional(AAD, Item::bytes)?;
-        mechanism::for_cipher(parameters, key.algorithm()?, iv.unwrap_or_default(), aad)
+        mechanism::for_cipher(parameters, key.algorithm()?, iv, self.payload.optional(AAD, Item::bytes)?)
     }
 }
 
-/// A random IV, if the mode needs one and the client leaves it to the server.
-fn generate_iv(parameters: &Item, is_given: bool) -> Result<Option<Vec<u8>>> {
-    let is_random = parameters.optional(Tag::RANDOM_IV, Item::boolean)?.unwrap_or(!is_given);
-    let Some(bytes) = mechanism::iv_bytes(parameters)?.filter(|_| is_random) else { return Ok(None) };
-    if is_given {
-        return Err(Reason::InvalidField.because("the request has both Random IV and an IV"));
+/// A part that is both the first and the last one is the whole operation.
+fn check_single_part(payload: &Item) -> Result<()> {
+    let is_set = |tag| payload.optional(tag, Item::boolean).map(Option::unwrap_or_default);
+    if is_set(Tag::INIT_INDICATOR)? != is_set(Tag::FINAL_INDICATOR)? {
+        return Err(
+            Reason::FeatureNotSupported.because("streaming is not supported: send all Data in one request")
+        );
     }
-    // The specification counts bits, and some clients count bytes.
-    if parameters
-        .optional(Tag::IV_LENGTH, Item::count)?
-        .is_some_and(|length| ![bytes, 8 * bytes].contains(&length))
-    {
-        return Err(unsupported(format!("a random IV that does not have {} bits", 8 * bytes)));
+    Ok(())
+}
+
+/// The payload's Data, if it is within the limit.
+pub(crate) fn data(payload: &Item) -> Result<&[u8]> {
+    let (data, max) = (payload.require(Tag::DATA)?.bytes()?, limits::OPERATION_DATA_MAX_BYTES);
+    if data.len() > max {
+        return Err(Reason::CryptographicFailure.because(format!("Data has more than {max} bytes")));
     }
+    Ok(data)
+}
+
+/// The response of a verification.
+pub(crate) fn validity(key: &Object, is_valid: bool) -> Vec<Item> {
+    const VALID: u32 = 1;
+    const INVALID: u32 = 2;
+    vec![key.identifier(), Tag::VALIDITY_INDICATOR.enumeration(if is_valid { VALID } else { INVALID })]
+}
+
+fn unpad(padded: &[u8]) -> Result<&[u8]> {
+    let count = padded.last().copied().filter(|count| (1..=BLOCK_BYTES).contains(&usize::from(*count)));
+    let data = count.and_then(|count| padded.strip_suffix(&vec![count; count.into()][..]));
+    data.ok_or_else(|| Reason::CryptographicFailure.because("the decrypted Data has no PKCS5 padding"))
+}
+
+fn random_iv(bytes: usize) -> Result<Vec<u8>> {
     let mut iv = vec![0; bytes];
     getrandom::fill(&mut iv).map_err(|error| Reason::GeneralFailure.because(error))?;
-    Ok(Some(iv))
+    Ok(iv)
 }

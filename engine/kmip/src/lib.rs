@@ -7,10 +7,13 @@
 
 mod algorithm; // key types by their KMIP numbers (pure)
 mod attributes; // attributes in the encodings of KMIP 1 and 2 (pure)
-mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, MAC
+mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
 mod failure; // result reasons
 mod fields; // reads the fields of a structure (pure)
+mod hash; // hash functions by their KMIP numbers (pure)
 mod key_block; // the values of objects (pure)
+mod key_material; // the formats of keys (pure)
+mod mac_ops; // MAC, MACVerify
 mod mechanism; // cryptographic parameters as mechanisms (pure)
 mod message; // headers and batches (pure)
 mod names; // the names of the values of enumerations
@@ -19,6 +22,7 @@ mod object_ops; // creates, finds, reads, changes and destroys objects
 mod object_type; // classes by their KMIP numbers (pure)
 mod operation; // the table of operations
 mod session; // the requests of one connection
+mod signature; // the mechanisms of signatures (pure)
 mod slot; // how a connection reaches the virtual slot
 mod tag; // the tags of items
 pub mod ttlv; // the encoding (pure)

@@ -1,89 +1,44 @@
 //! The PKCS#11 mechanisms for Cryptographic Parameters.
 
-use crate::failure::{Reason, Result, unsupported};
+use crate::failure::{Failure, Reason, Result, unsupported};
+use crate::hash::{Hash, SHA1};
 use crate::ttlv::Item;
 use crate::{Tag, algorithm};
 use cryptoki_sys::*;
-use keyraft_client::objects::{NamedMechanism as Named, Purpose};
 use keyraft_core::domain::{KeyAlgorithm, Mechanism, Parameters};
+use keyraft_core::limits;
 
 // Block Cipher Mode
 const CBC: u32 = 0x01;
 const ECB: u32 = 0x02;
+const CFB: u32 = 0x04;
+const OFB: u32 = 0x05;
 const CTR: u32 = 0x06;
 const CMAC: u32 = 0x07;
 const GCM: u32 = 0x09;
 const KEY_WRAP_WITH_PADDING: u32 = 0x0C;
 const KEY_WRAP: u32 = 0x0D;
 // Padding Method
-const NO_PADDING: u32 = 0x01;
+pub(crate) const NO_PADDING: u32 = 0x01;
 const OAEP: u32 = 0x02;
 const PKCS5: u32 = 0x03;
-const PKCS1_V15: u32 = 0x08;
-const PSS: u32 = 0x0A;
-// Hashing Algorithm
-const SHA1: u32 = 4;
-const SHA256: u32 = 6;
-const SHA384: u32 = 7;
-const SHA512: u32 = 8;
+pub(crate) const PKCS1_V15: u32 = 0x08;
+pub(crate) const PSS: u32 = 0x0A;
 
-const BLOCK_BYTES: usize = 16;
-const GCM_IV_BYTES: usize = 12;
+pub(crate) const BLOCK_BYTES: usize = 16;
+pub(crate) const GCM_IV_BYTES: usize = 12;
 
-/// A hash function in both standards.
-struct Hash {
-    number: u32,
-    /// The Cryptographic Algorithm of its HMAC.
-    hmac_number: u32,
-    mechanism: u64,
-    mgf: u64,
-    hmac: u64,
+/// The error for parameters that a key cannot be used with. It names them.
+pub(crate) fn unsupported_with(what: &str, key: KeyAlgorithm, parameters: &Item) -> Failure {
+    let named =
+        parameters.fields().iter().filter_map(|field| Some(field.tag.name_of(field.enumeration().ok()?)));
+    let named: Vec<_> = [format!("{} keys", algorithm::name(key))].into_iter().chain(named).collect();
+    Reason::UnsupportedCryptographicParameters
+        .because(format!("{what} is not supported with {}", named.join(", ")))
 }
 
-const HASHES: [Hash; 5] = [
-    Hash { number: SHA1, hmac_number: 7, mechanism: CKM_SHA_1, mgf: CKG_MGF1_SHA1, hmac: CKM_SHA_1_HMAC },
-    Hash { number: 5, hmac_number: 8, mechanism: CKM_SHA224, mgf: CKG_MGF1_SHA224, hmac: CKM_SHA224_HMAC },
-    Hash {
-        number: SHA256,
-        hmac_number: 9,
-        mechanism: CKM_SHA256,
-        mgf: CKG_MGF1_SHA256,
-        hmac: CKM_SHA256_HMAC,
-    },
-    Hash {
-        number: SHA384,
-        hmac_number: 10,
-        mechanism: CKM_SHA384,
-        mgf: CKG_MGF1_SHA384,
-        hmac: CKM_SHA384_HMAC,
-    },
-    Hash {
-        number: SHA512,
-        hmac_number: 11,
-        mechanism: CKM_SHA512,
-        mgf: CKG_MGF1_SHA512,
-        hmac: CKM_SHA512_HMAC,
-    },
-];
-
-/// Each way to sign: the key type, Padding Method, Hashing Algorithm and Digital Signature Algorithm.
-const SIGNATURES: [(u64, Option<u32>, u32, u32, Named); 9] = [
-    (CKK_RSA, Some(PSS), SHA256, 0x08, Named::RsaPssSha256),
-    (CKK_RSA, Some(PSS), SHA384, 0x08, Named::RsaPssSha384),
-    (CKK_RSA, Some(PSS), SHA512, 0x08, Named::RsaPssSha512),
-    (CKK_RSA, Some(PKCS1_V15), SHA256, 0x05, Named::RsaPkcsSha256),
-    (CKK_RSA, Some(PKCS1_V15), SHA384, 0x06, Named::RsaPkcsSha384),
-    (CKK_RSA, Some(PKCS1_V15), SHA512, 0x07, Named::RsaPkcsSha512),
-    (CKK_EC, None, SHA256, 0x0E, Named::EcdsaSha256),
-    (CKK_EC, None, SHA384, 0x0F, Named::EcdsaSha384),
-    (CKK_EC, None, SHA512, 0x10, Named::EcdsaSha512),
-];
-
-fn hash(number: u32) -> Result<&'static Hash> {
-    HASHES
-        .iter()
-        .find(|hash| hash.number == number)
-        .ok_or_else(|| unsupported(format!("Hashing Algorithm {number}")))
+fn bad(text: impl std::fmt::Display) -> Failure {
+    Reason::BadCryptographicParameters.because(text)
 }
 
 /// Refuses parameters that are unknown, or that name another type of key.
@@ -102,28 +57,68 @@ pub(crate) fn check(parameters: &Item, key: KeyAlgorithm) -> Result<()> {
         Tag::MASK_GENERATOR,
         Tag::MASK_GENERATOR_HASHING_ALGORITHM,
         Tag::P_SOURCE,
-        // It only describes the key.
+        Tag::TRAILER_FIELD,
+        Tag::COUNTER_LENGTH,
+        Tag::INITIAL_COUNTER_VALUE,
+        // They only describe the key, and how the client makes its IVs.
         Tag::KEY_ROLE_TYPE,
+        Tag::FIXED_FIELD_LENGTH,
+        Tag::INVOCATION_FIELD_LENGTH,
     ])?;
-    if parameters.optional(Tag::MASK_GENERATOR, Item::enumeration)?.is_some_and(|number| number != MGF1) {
-        return Err(unsupported("a Mask Generator other than MGF1"));
+    let read = |tag| parameters.optional(tag, Item::enumeration);
+    if read(Tag::MASK_GENERATOR)?.is_some_and(|number| number != MGF1) {
+        return Err(Reason::UnsupportedCryptographicParameters.because("the Mask Generator must be MGF1"));
     }
-    match parameters.optional(Tag::CRYPTOGRAPHIC_ALGORITHM, Item::enumeration)? {
-        Some(number) if algorithm::key_type(number)? != key.key_type() => {
-            Err(Reason::InvalidField
-                .because(format!("Cryptographic Algorithm does not fit a key of type {key}")))
+    // These may only repeat what the standards of the modes say.
+    let is_gcm = read(Tag::BLOCK_CIPHER_MODE)? == Some(GCM);
+    for field in parameters.fields() {
+        let is_standard = match field.tag {
+            // PKCS#1 gives the byte 0xBC the number 1.
+            Tag::TRAILER_FIELD => matches!(field.integer()?, 1 | 0xBC),
+            Tag::COUNTER_LENGTH => field.integer()? == if is_gcm { 32 } else { 128 },
+            Tag::INITIAL_COUNTER_VALUE => is_gcm && field.integer()? == 1,
+            _ => true,
+        };
+        if !is_standard {
+            let text = format!("{} {} is not supported", field.tag, field.integer()?);
+            return Err(Reason::UnsupportedCryptographicParameters.because(text));
+        }
+    }
+    match (read(Tag::CRYPTOGRAPHIC_ALGORITHM)?, key) {
+        (Some(number), KeyAlgorithm::Aes { .. }) if algorithm::hmac_hash(number).is_some() => Ok(()),
+        (Some(number), _) if !algorithm::fits(number, key)? => {
+            let named = Tag::CRYPTOGRAPHIC_ALGORITHM.name_of(number);
+            Err(bad(format!("{named} does not fit {} keys", algorithm::name(key))))
         }
         _ => Ok(()),
     }
 }
 
-/// The length of the IV that the server chooses, if the mode has one.
-pub(crate) fn iv_bytes(parameters: &Item) -> Result<Option<usize>> {
-    Ok(match parameters.optional(Tag::BLOCK_CIPHER_MODE, Item::enumeration)? {
-        Some(GCM) => Some(GCM_IV_BYTES),
-        Some(CBC | CTR) => Some(BLOCK_BYTES),
-        _ => None,
-    })
+/// The length of the IV that the server has to choose. None if the mode has no IV, or the client chooses it.
+pub(crate) fn random_iv_bytes(parameters: &Item, is_given: bool) -> Result<Option<usize>> {
+    let is_random = parameters.optional(Tag::RANDOM_IV, Item::boolean)?.unwrap_or(!is_given);
+    let possible = match parameters.optional(Tag::BLOCK_CIPHER_MODE, Item::enumeration)? {
+        // A shorter one would soon repeat.
+        Some(GCM) if is_random => GCM_IV_BYTES..=limits::GCM_IV_MAX_BYTES,
+        Some(CBC | CFB | OFB | CTR) if is_random => BLOCK_BYTES..=BLOCK_BYTES,
+        _ => return Ok(None),
+    };
+    if is_given {
+        return Err(bad(format!("the request has both Random IV and {}", Tag::IV_COUNTER_NONCE)));
+    }
+    let usual = *possible.start();
+    match parameters.optional(Tag::IV_LENGTH, Item::count)?.unwrap_or(usual) {
+        // The specification counts bits, and some clients count bytes.
+        bytes if bytes == usual => Ok(Some(bytes)),
+        bits if bits.is_multiple_of(8) && possible.contains(&(bits / 8)) => Ok(Some(bits / 8)),
+        bits => Err(Reason::UnsupportedCryptographicParameters
+            .because(format!("a Random IV cannot have IV Length {bits} in this mode: use {}", 8 * usual))),
+    }
+}
+
+/// True for ECB with PKCS5, for which PKCS#11 has no mechanism.
+pub(crate) fn needs_padding(mechanism: &Mechanism, parameters: &Item) -> bool {
+    mechanism.number == CKM_AES_ECB && parameters.fields().contains(&Tag::PADDING_METHOD.enumeration(PKCS5))
 }
 
 /// The length of the authentication tag after the ciphertext. It is 0 except for GCM.
@@ -135,13 +130,15 @@ pub(crate) fn tag_bytes(mechanism: &Mechanism) -> usize {
 pub(crate) fn for_cipher(
     parameters: &Item,
     key: KeyAlgorithm,
-    iv: &[u8],
+    iv: Option<&[u8]>,
     aad: Option<&[u8]>,
 ) -> Result<Mechanism> {
+    let named = parameters.optional(Tag::CRYPTOGRAPHIC_ALGORITHM, Item::enumeration)?;
     let mechanism = match key {
-        KeyAlgorithm::Aes { .. } => for_aes(parameters, iv, aad.unwrap_or_default())?,
+        _ if named.and_then(algorithm::hmac_hash).is_some() => return Err(bad("HMAC does not encrypt")),
+        KeyAlgorithm::Aes { .. } => for_aes(parameters, key, iv, aad.unwrap_or_default())?,
         KeyAlgorithm::Rsa { .. } => for_rsa(parameters)?,
-        _ => return Err(Reason::InvalidField.because(format!("keys of type {key} do not encrypt"))),
+        _ => return Err(bad(format!("{} keys do not encrypt", algorithm::name(key)))),
     };
     if aad.is_some() && mechanism.number != CKM_AES_GCM {
         return Err(Reason::InvalidField.because("only GCM authenticates additional data"));
@@ -149,24 +146,35 @@ pub(crate) fn for_cipher(
     Ok(mechanism)
 }
 
-fn for_aes(parameters: &Item, iv: &[u8], aad: &[u8]) -> Result<Mechanism> {
+/// The profiles' mandatory test cases prescribe the reasons for a missing IV and a wrong Tag Length, also in KMIP 2.
+fn for_aes(parameters: &Item, key: KeyAlgorithm, iv: Option<&[u8]>, aad: &[u8]) -> Result<Mechanism> {
+    const IV: Tag = Tag::IV_COUNTER_NONCE;
     let mode = parameters.require(Tag::BLOCK_CIPHER_MODE)?.enumeration()?;
     let padding = parameters.optional(Tag::PADDING_METHOD, Item::enumeration)?.unwrap_or(NO_PADDING);
+    let needs_iv = || format!("{} needs an {IV}", Tag::BLOCK_CIPHER_MODE.name_of(mode));
+    let iv = || iv.ok_or_else(|| Reason::InvalidMessage.because(needs_iv()));
+    let wrong_iv = |bytes: String| Reason::InvalidField.because(format!("{} of {bytes} bytes", needs_iv()));
+    let block = || <[u8; BLOCK_BYTES]>::try_from(iv()?).map_err(|_| wrong_iv(BLOCK_BYTES.to_string()));
     let (number, parameters) = match (mode, padding) {
         (GCM, NO_PADDING) => {
-            let tag_bits =
-                8 * parameters.optional(Tag::TAG_LENGTH, Item::count)?.unwrap_or(BLOCK_BYTES) as u64;
-            (CKM_AES_GCM, Parameters::Gcm { iv: iv.to_vec(), aad: aad.to_vec(), tag_bits })
+            let tag_bytes = parameters.optional(Tag::TAG_LENGTH, Item::count)?.unwrap_or(BLOCK_BYTES);
+            if !matches!(tag_bytes, 4 | 8 | 12..=16) {
+                let text = format!("the Tag Length of GCM is 12 to 16, 8 or 4 bytes, not {tag_bytes}");
+                return Err(Reason::GeneralFailure.because(text));
+            }
+            if !(1..=limits::GCM_IV_MAX_BYTES).contains(&iv()?.len()) {
+                return Err(wrong_iv(format!("1 to {}", limits::GCM_IV_MAX_BYTES)));
+            }
+            let aad = parameter(Tag::AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA, aad)?;
+            (CKM_AES_GCM, Parameters::Gcm { iv: iv()?.to_vec(), aad, tag_bits: 8 * tag_bytes as u64 })
         }
-        (CBC, NO_PADDING) => (CKM_AES_CBC, Parameters::Bytes(iv.to_vec())),
-        (CBC, PKCS5) => (CKM_AES_CBC_PAD, Parameters::Bytes(iv.to_vec())),
-        (ECB, NO_PADDING) => (CKM_AES_ECB, Parameters::None),
-        (CTR, NO_PADDING) => {
-            let block =
-                iv.try_into().map_err(|_| Reason::InvalidField.because("the counter must have 16 bytes"))?;
-            (CKM_AES_CTR, Parameters::Ctr { counter_bits: 128, block })
-        }
-        _ => return Err(unsupported(format!("Block Cipher Mode {mode} with Padding Method {padding}"))),
+        (CBC, NO_PADDING) => (CKM_AES_CBC, Parameters::Bytes(block()?.into())),
+        (CBC, PKCS5) => (CKM_AES_CBC_PAD, Parameters::Bytes(block()?.into())),
+        (CFB, NO_PADDING) => (CKM_AES_CFB128, Parameters::Bytes(block()?.into())),
+        (OFB, NO_PADDING) => (CKM_AES_OFB, Parameters::Bytes(block()?.into())),
+        (CTR, NO_PADDING) => (CKM_AES_CTR, Parameters::Ctr { counter_bits: 128, block: block()? }),
+        (ECB, NO_PADDING | PKCS5) => (CKM_AES_ECB, Parameters::None),
+        _ => return Err(unsupported_with("encryption", key, parameters)),
     };
     Ok(Mechanism { number, parameters })
 }
@@ -175,73 +183,55 @@ fn for_rsa(parameters: &Item) -> Result<Mechanism> {
     match parameters.require(Tag::PADDING_METHOD)?.enumeration()? {
         PKCS1_V15 => Ok(Mechanism::plain(CKM_RSA_PKCS)),
         OAEP => {
-            let hash = hash(parameters.optional(Tag::HASHING_ALGORITHM, Item::enumeration)?.unwrap_or(SHA1))?;
-            let mgf = requested_mgf(parameters)?.unwrap_or(hash.mgf);
-            let label = parameters.optional(Tag::P_SOURCE, Item::bytes)?.unwrap_or_default().to_vec();
-            let parameters = Parameters::Oaep { hash: hash.mechanism, mgf, label };
+            let hash = Hash::of_number(
+                parameters.optional(Tag::HASHING_ALGORITHM, Item::enumeration)?.unwrap_or(SHA1),
+            )?;
+            let mgf = hash.for_mask(parameters)?.with_rsa()?.mgf;
+            let label = parameter(
+                Tag::P_SOURCE,
+                parameters.optional(Tag::P_SOURCE, Item::bytes)?.unwrap_or_default(),
+            )?;
+            let parameters = Parameters::Oaep { hash: hash.with_rsa()?.hash, mgf, label };
             Ok(Mechanism { number: CKM_RSA_PKCS_OAEP, parameters })
         }
-        other => Err(unsupported(format!("RSA with Padding Method {other}"))),
+        other => Err(Reason::UnsupportedCryptographicParameters
+            .because(format!("RSA does not encrypt with {}: use OAEP", Tag::PADDING_METHOD.name_of(other)))),
     }
 }
 
-fn requested_mgf(parameters: &Item) -> Result<Option<u64>> {
-    let number = parameters.optional(Tag::MASK_GENERATOR_HASHING_ALGORITHM, Item::enumeration)?;
-    number.map(|number| Ok(hash(number)?.mgf)).transpose()
-}
-
-/// The mechanism of Sign and SignatureVerify, and its input for the Data or Digested Data of the payload.
-pub(crate) fn for_signature(
-    parameters: &Item,
-    key: KeyAlgorithm,
-    payload: &Item,
-) -> Result<(Mechanism, Vec<u8>)> {
-    let named = signature_scheme(parameters, key)?;
-    let (mut mechanism, input) = match payload.optional(Tag::DIGESTED_DATA, Item::bytes)? {
-        Some(digest) if payload.get(Tag::DATA).is_none() => named.for_digest(digest).ok_or_else(|| {
-            Reason::InvalidField.because(format!("Digested Data does not fit {}", named.name()))
-        })?,
-        _ => (named.mechanism(&[], &[]), named.token_input(payload.require(Tag::DATA)?.bytes()?.to_vec())),
-    };
-    if let Parameters::Pss { mgf, salt_bytes, .. } = &mut mechanism.parameters {
-        *mgf = requested_mgf(parameters)?.unwrap_or(*mgf);
-        *salt_bytes =
-            parameters.optional(Tag::SALT_LENGTH, Item::count)?.map_or(*salt_bytes, |bytes| bytes as u64);
+fn parameter(tag: Tag, bytes: &[u8]) -> Result<Vec<u8>> {
+    if bytes.len() > limits::PARAMETER_MAX_BYTES {
+        return Err(Reason::InvalidField
+            .because(format!("{tag} has more than {} bytes", limits::PARAMETER_MAX_BYTES)));
     }
-    Ok((mechanism, input))
+    Ok(bytes.to_vec())
 }
 
-fn signature_scheme(parameters: &Item, key: KeyAlgorithm) -> Result<Named> {
-    let read = |tag| parameters.optional(tag, Item::enumeration);
-    let padding = read(Tag::PADDING_METHOD)?.filter(|padding| *padding != NO_PADDING);
-    let (hash, scheme) = (read(Tag::HASHING_ALGORITHM)?, read(Tag::DIGITAL_SIGNATURE_ALGORITHM)?);
-    let found = if (padding, hash, scheme) == (None, None, None) {
-        Named::default_for(key, Purpose::Sign).filter(|_| key.is_pair())
-    } else {
-        let fits = |row: &(u64, Option<u32>, u32, u32, Named)| {
-            row.0 == key.key_type()
-                && (padding.is_none() || padding == row.1)
-                && hash.is_none_or(|hash| hash == row.2)
-                && scheme.is_none_or(|scheme| scheme == row.3)
-        };
-        SIGNATURES.into_iter().find(fits).map(|(.., named)| named)
-    };
-    found.ok_or_else(|| unsupported(format!("a signature with these parameters by a key of type {key}")))
+/// How a MAC is computed.
+pub(crate) enum Mac {
+    InToken(Mechanism),
+    HmacWithAesKey(&'static Hash),
 }
 
-/// The mechanism of MAC. `of_key` is the key's own Cryptographic Algorithm.
-pub(crate) fn for_mac(parameters: &Item, of_key: Option<u32>) -> Result<Mechanism> {
+/// `of_key` is the key's own Cryptographic Algorithm.
+pub(crate) fn for_mac(parameters: &Item, key: KeyAlgorithm, of_key: Option<u32>) -> Result<Mac> {
     let read = |tag| parameters.optional(tag, Item::enumeration);
-    let found = match (read(Tag::CRYPTOGRAPHIC_ALGORITHM)?, read(Tag::HASHING_ALGORITHM)?) {
-        _ if of_key == Some(algorithm::AES) => {
+    let named = read(Tag::CRYPTOGRAPHIC_ALGORITHM)?;
+    let found = match (key, named.and_then(algorithm::hmac_hash), read(Tag::HASHING_ALGORITHM)?) {
+        _ if key.is_pair() => None,
+        (KeyAlgorithm::Aes { .. }, Some(hash), _) => {
+            let found = Hash::of_kind(hash).map(Mac::HmacWithAesKey);
+            return found.ok_or_else(|| unsupported_with("a MAC", key, parameters));
+        }
+        (KeyAlgorithm::Aes { .. }, ..) => {
             read(Tag::BLOCK_CIPHER_MODE)?.is_none_or(|mode| mode == CMAC).then_some(CKM_AES_CMAC)
         }
-        (None, Some(number)) => Some(hash(number)?.hmac),
-        (number, _) => {
-            HASHES.iter().find(|hash| Some(hash.hmac_number) == number.or(of_key)).map(|hash| hash.hmac)
-        }
+        (_, None, _) if named.is_some() => None,
+        (_, None, Some(number)) => Some(Hash::of_number(number)?.kind.mechanism()),
+        (_, Some(hash), _) | (KeyAlgorithm::Hmac { hash, .. }, ..) => Some(hash.mechanism()),
+        _ => of_key.and_then(algorithm::hmac_hash).map(|hash| hash.mechanism()),
     };
-    found.map(Mechanism::plain).ok_or_else(|| unsupported("a MAC other than HMAC and AES-CMAC"))
+    found.map(Mechanism::plain).map(Mac::InToken).ok_or_else(|| unsupported_with("a MAC", key, parameters))
 }
 
 /// The mechanism for a Key Wrapping Specification.
@@ -258,14 +248,19 @@ pub(crate) fn for_wrapping(specification: &Item) -> Result<Mechanism> {
     }
     // A token wraps only the key itself, and not a TTLV structure around it.
     if specification.optional(Tag::ENCODING_OPTION, Item::enumeration)? != Some(NO_ENCODING) {
-        return Err(unsupported("an Encoding Option other than No Encoding"));
+        return Err(
+            Reason::EncodingOptionError.because("keys are wrapped only with the Encoding Option No Encoding")
+        );
     }
     let parameters =
         specification.require(Tag::ENCRYPTION_KEY_INFORMATION)?.require(Tag::CRYPTOGRAPHIC_PARAMETERS)?;
     match parameters.optional(Tag::BLOCK_CIPHER_MODE, Item::enumeration)? {
         Some(KEY_WRAP) => Ok(Mechanism::plain(CKM_AES_KEY_WRAP)),
         Some(KEY_WRAP_WITH_PADDING) => Ok(Mechanism::plain(CKM_AES_KEY_WRAP_KWP)),
-        Some(other) => Err(unsupported(format!("wrapping with Block Cipher Mode {other}"))),
+        Some(other) => Err(Reason::UnsupportedCryptographicParameters.because(format!(
+            "{} does not wrap keys: use NISTKeyWrap",
+            Tag::BLOCK_CIPHER_MODE.name_of(other)
+        ))),
         None => for_rsa(parameters),
     }
 }
@@ -273,37 +268,13 @@ pub(crate) fn for_wrapping(specification: &Item) -> Result<Mechanism> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::Curve;
-
-    const RSA: KeyAlgorithm = KeyAlgorithm::Rsa { bits: 2048 };
-
-    fn parameters(fields: &[(Tag, u32)]) -> Item {
-        Tag::CRYPTOGRAPHIC_PARAMETERS.structure(fields.iter().map(|(tag, number)| tag.enumeration(*number)))
-    }
-
-    #[test]
-    fn signature_scheme_fits_all_parameters_or_is_refused() {
-        let (padding, hash, scheme) =
-            (Tag::PADDING_METHOD, Tag::HASHING_ALGORITHM, Tag::DIGITAL_SIGNATURE_ALGORITHM);
-        for (key, fields, expected) in [
-            (KeyAlgorithm::Ec(Curve::P384), vec![], Some(Named::EcdsaSha384)),
-            (KeyAlgorithm::Ec(Curve::P384), vec![(scheme, 0x0E)], Some(Named::EcdsaSha256)),
-            (RSA, vec![(padding, PKCS1_V15), (hash, SHA512)], Some(Named::RsaPkcsSha512)),
-            (RSA, vec![(scheme, 0x08), (hash, SHA384)], Some(Named::RsaPssSha384)),
-            (RSA, vec![(scheme, 0x05), (padding, PSS)], None),
-            (RSA, vec![(hash, SHA1)], None),
-            (KeyAlgorithm::Ed25519, vec![(hash, SHA256)], None),
-            (KeyAlgorithm::GenericSecret { bytes: 32 }, vec![], None),
-        ] {
-            assert_eq!(signature_scheme(&parameters(&fields), key).ok(), expected, "{key} {fields:?}");
-        }
-    }
 
     #[test]
     fn additional_data_is_never_ignored() {
         let with_aad = |mode| {
-            let parameters = parameters(&[(Tag::BLOCK_CIPHER_MODE, mode)]);
-            for_cipher(&parameters, KeyAlgorithm::Aes { bits: 128 }, &[0; 16], Some(b"a"))
+            let parameters =
+                Tag::CRYPTOGRAPHIC_PARAMETERS.structure([Tag::BLOCK_CIPHER_MODE.enumeration(mode)]);
+            for_cipher(&parameters, KeyAlgorithm::Aes { bits: 128 }, Some(&[0; 16]), Some(b"a"))
                 .map_err(|e| e.reason)
         };
         assert_eq!(with_aad(GCM).map(|mechanism| tag_bytes(&mechanism)), Ok(16));

@@ -35,13 +35,16 @@ pub(crate) enum ObjectOperation {
     Sign,
     SignatureVerify,
     Mac,
+    MacVerify,
+    RngRetrieve,
+    Hash,
 }
 
 use ObjectOperation as O;
 use Operation::OnObjects;
 
 /// The number of supported operations. The test of roles and partitions needs a row for each.
-pub const OPERATION_COUNT: usize = 17;
+pub const OPERATION_COUNT: usize = 20;
 
 const OPERATIONS: [(u32, Operation); OPERATION_COUNT] = [
     (0x01, OnObjects(O::Create)),
@@ -61,6 +64,9 @@ const OPERATIONS: [(u32, Operation); OPERATION_COUNT] = [
     (0x21, OnObjects(O::Sign)),
     (0x22, OnObjects(O::SignatureVerify)),
     (0x23, OnObjects(O::Mac)),
+    (0x24, OnObjects(O::MacVerify)),
+    (0x25, OnObjects(O::RngRetrieve)),
+    (0x27, OnObjects(O::Hash)),
 ];
 
 impl Operation {
@@ -133,6 +139,9 @@ impl Call<'_> {
             O::Sign => self.sign().await,
             O::SignatureVerify => self.verify().await,
             O::Mac => self.mac().await,
+            O::MacVerify => self.mac_verify().await,
+            O::RngRetrieve => self.rng_retrieve().await,
+            O::Hash => self.hash().await,
         }
     }
 

@@ -58,6 +58,24 @@ pub fn rsa_from_primes([n, e, d, p, q]: [&[u8]; 5]) -> Option<PrivateKey> {
     rsa_key([&number(n)?, &number(e)?, &number(d)?, &number(p)?, &number(q)?])
 }
 
+/// The private exponent for this public exponent and these primes. None if there is none, or the size is not supported.
+pub fn rsa_private_exponent(e: &[u8], p: &[u8], q: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    KeyAlgorithm::of_rsa(bit_length(e).max(bit_length(p) + bit_length(q)))?;
+    let (e, p, q) = (number(e)?, predecessor(&*number(p)?)?, predecessor(&*number(q)?)?);
+    let (product, divisor) =
+        (compute(|r, cx| r.checked_mul(&p, &q, cx))?, compute(|r, cx| r.gcd(&p, &q, cx))?);
+    let order = compute(|r, cx| r.checked_div(&product, &divisor, cx))?;
+    Some(Zeroizing::new(compute(|r, cx| r.mod_inverse(&e, &order, cx))?.to_vec()))
+}
+
+/// What an RSA signature encodes, in this number of bytes (RFC 8017, 8.1.2). None if a length does not fit, and for
+/// exponents beyond FIPS 186-5, which would take long.
+pub fn rsa_encoded_message(public: &PublicKey, signature: &[u8], bytes: usize) -> Option<Vec<u8>> {
+    let [n, e] = public.rsa_numbers().filter(|[n, e]| n.len() == signature.len() && bit_length(e) <= 256)?;
+    let (n, e, s) = (number(n)?, number(e)?, number(signature)?);
+    compute(|r, cx| r.mod_exp(&s, &e, &n, cx))?.to_vec_padded(bytes.try_into().ok()?).ok()
+}
+
 /// The primes of a modulus, by SP 800-56B Rev. 2, C.2. It needs no exponentiation, so wrong input costs no time. It
 /// holds for public exponents below 2^256, as FIPS 186-5 requires, and far beyond.
 fn factor(n: &BigNumRef, e: &BigNumRef, d: &BigNumRef) -> Option<(BigNum, BigNum)> {

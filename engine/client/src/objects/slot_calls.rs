@@ -60,6 +60,22 @@ impl<R: SendRequest> ObjectClient<R> {
         self.change(request).await.map(drop)
     }
 
+    /// Logs in if necessary, and checks that the client still has its partition.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn check_access(&self) -> Result<(), ApiError> {
+        self.call(SlotRequest::Info).await.map(drop)
+    }
+
+    /// Random bytes from a member's token.
+    ///
+    /// # Errors
+    /// They are too many, or the group does not answer in time.
+    pub async fn random(&self, bytes: u32) -> Result<SecretBytes, ApiError> {
+        Ok(self.call(SlotRequest::Random { bytes }).await?.output()?)
+    }
+
     /// Wraps a key with another one.
     ///
     /// # Errors
