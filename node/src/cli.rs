@@ -3,6 +3,7 @@
 mod addresses; // `address`
 mod audit; // `audit`
 mod backup; // `backup`
+mod client_certificate; // `client add` and `client renew`
 mod csr; // `key csr`
 mod dashboard; // `dashboard`
 mod diagnostics; // `status`, `explain` and `drill`
@@ -28,6 +29,7 @@ pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 pub use addresses::{AddressAdd, AddressCommand};
 pub use audit::{AuditCommand, AuditExport, AuditFormat, AuditVerify};
 pub use backup::{BackupCommand, BackupFile, BackupRestore};
+pub use client_certificate::{CertificateOptions, ClientAdd};
 pub use csr::KeyCsr;
 pub use dashboard::Dashboard;
 pub use diagnostics::{Drill, Explain, Status};

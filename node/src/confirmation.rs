@@ -1,8 +1,8 @@
 //! Asks on a terminal before a change that cannot be undone.
 
 use crate::cli::{
-    Cli, ClientCommand, Command, DomainCommand, HostConfigCommand, Key, KeyCommand, Member, OperatorCommand,
-    PartitionCommand, SettingsCommand, TokenCommand,
+    Cli, ClientAdd, ClientCommand, Command, DomainCommand, HostConfigCommand, Key, KeyCommand, Member,
+    OperatorCommand, PartitionCommand, SettingsCommand, TokenCommand,
 };
 use crate::exit::{CommandError, Exit};
 use crate::output::printable;
@@ -42,7 +42,8 @@ fn consequence(command: &Command) -> Option<String> {
             format!("removes the client {name} with its grants, and its folder stops working")
         }
         Command::Client(
-            ClientCommand::Add { name, replace: true, .. }
+            ClientCommand::Add(ClientAdd { name, replace: true, .. })
+            | ClientCommand::Renew { name, overlap: 0, .. }
             | ClientCommand::Set { name, revoke_old_keys: true, .. },
         ) => format!("locks out all processes with an older folder of the client {name}"),
         Command::Operator(

@@ -5,6 +5,7 @@ mod audit; // `audit`
 mod backup; // `backup`, and the last one in `status`
 mod dependencies; // what depends on some of the members
 mod domains; // `domain list`
+mod enrolled_client; // `client add` and `client renew`
 mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
 mod key_lists; // lists of existing and deleted objects
@@ -22,6 +23,7 @@ pub use audit::{audit_verification, cef_line, syslog_line};
 pub use backup::{backup_created, backup_object, backup_status, backup_table};
 pub use dependencies::DependencyView;
 pub use domains::{domain_warnings, domains};
+pub use enrolled_client::{EnrolledClient, enrolled_client};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;
 pub use key_lists::{

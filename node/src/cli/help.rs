@@ -23,7 +23,7 @@ const TASKS: &[(&str, &str, &str)] = &[
     ("keyraft key", "Use a key", "sign verify encrypt decrypt encapsulate decapsulate"),
     ("keyraft key", "Manage keys", "protect unprotect move copy adopt restore"),
     ("keyraft key", DANGEROUS, "delete purge release"),
-    ("keyraft client", "Everyday commands", "list show add config authority"),
+    ("keyraft client", "Everyday commands", "list show add renew config authority"),
     ("keyraft client", "Manage access", "grant revoke set quota"),
     ("keyraft client", DANGEROUS, "remove"),
     ("keyraft member", "Commands", "list standby activate readmit set-address set-priority set-weight"),

@@ -1,9 +1,10 @@
 //! Command line for applications and their PINs.
 
+use super::client_certificate::{CertificateOptions, ClientAdd, parse_keys, parse_overlap};
 use super::partitions::parse_role;
 use super::quotas::QuotaCommand;
 use clap::{Args, Subcommand, ValueEnum};
-use keyraft_core::domain::{ApplicationName, ClientRole, LoginMethod, Name, Principal};
+use keyraft_core::domain::{ApplicationName, ClientRole, KeyDefaults, LoginMethod, Name, Principal};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -79,25 +80,24 @@ pub enum ClientCommand {
         #[arg(value_name = "SOCKET")]
         sockets: Vec<PathBuf>,
     },
-    /// Add an application on another machine: create its key and a certificate signed by the group
-    Add {
-        /// Name of the application: 1 to 64 characters of a-z, 0-9 and '-'
+    /// Add an application on another machine, or a KMIP client: create its key and a certificate signed by the group
+    Add(ClientAdd),
+    /// Give a client a new certificate. The old one works during an overlap, and the client keeps its keys and settings
+    Renew {
+        /// Name of the application
         name: ApplicationName,
-        /// Directory for the new files client.toml, key.pem, certificate.pem and authority.pem
+        /// Directory for the new files
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
-        /// Bind the application to this host configuration
-        #[arg(long, value_name = "NAME")]
-        host_config: Option<Name>,
-        /// Give it this partition only. Otherwise it is an officer of 'default'
-        #[arg(long, value_name = "NAME")]
-        partition: Option<Name>,
-        /// Its role in that partition. By default user
-        #[arg(long, value_name = "user|officer", requires = "partition", value_parser = parse_role)]
-        role: Option<ClientRole>,
-        /// Give an existing application a new key. Its old folder stops working, and everything else stays
-        #[arg(long, conflicts_with_all = ["host_config", "partition", "role"])]
-        replace: bool,
+        /// How long its old key stays valid
+        #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = parse_overlap)]
+        overlap: u32,
+        /// Write only the files for KMIP from now on, as for a client that was added with --kmip
+        #[arg(long)]
+        kmip: bool,
+        /// Its certificate.
+        #[command(flatten)]
+        options: CertificateOptions,
     },
     /// Give a client a role in a partition, or change that role. It keeps its other partitions
     Grant {
@@ -120,7 +120,7 @@ pub enum ClientCommand {
         #[arg(long, value_name = "NAME")]
         partition: Name,
     },
-    /// Change an application's host configuration, or how it logs in. Its processes need no restart
+    /// Change an application's host configuration, its login, or the defaults of its keys. Its processes need no restart
     #[command(group = clap::ArgGroup::new("binding").required(true))]
     Set {
         /// Name of the application
@@ -134,12 +134,19 @@ pub enum ClientCommand {
         /// With 'certificate' it logs in as the user without a PIN. 'pin' ends these logins
         #[arg(long, value_name = "METHOD", group = "binding", value_parser = parse_login)]
         login: Option<LoginMethod>,
-        /// Accept only its newest folder, and no longer those from before 'keyraft setup --restore'
+        /// Whether it can fetch the keys that it creates by KMIP from now on
+        #[arg(long, value_name = "readable|protected", group = "binding", value_parser = parse_keys)]
+        keys: Option<KeyDefaults>,
+        /// Accept only its newest folder, and no longer those from before 'client renew' or 'keyraft setup --restore'
         #[arg(long, group = "binding")]
         revoke_old_keys: bool,
     },
     /// Print the current authority.pem, for applications that cannot store what they learn from the members
-    Authority,
+    Authority {
+        /// Print only the CA of the KMIP port
+        #[arg(long)]
+        kmip: bool,
+    },
     /// Limit the objects, bytes, connections and calls of clients
     #[command(subcommand)]
     Quota(QuotaCommand),

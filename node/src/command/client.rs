@@ -1,8 +1,9 @@
 //! Commands for applications with a certificate.
 
+use super::client_enrollment::{Folder, is_kmip_client, purpose_of};
 use super::credentials::NewCredentials;
 use super::partition;
-use crate::cli::ClientCommand;
+use crate::cli::{CertificateOptions, ClientAdd, ClientCommand};
 use crate::client_folder::{CONFIG, committed_topology};
 use crate::encoding::authority_pem;
 use crate::exit::{CommandError, Exit};
@@ -10,8 +11,10 @@ use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::KEY;
-use keyraft_core::domain::{ApplicationName, Certification, ClientRole, ManagementChange, Name, Principal};
-use keyraft_protocol::{ApiError, ClientRequest, typed};
+use keyraft_core::domain::{
+    ApplicationName, Certification, ClientChange, ClientRole, ManagementChange, Name, Principal,
+};
+use keyraft_protocol::{ApiError, ClientRequest, EnrollmentPurpose, typed};
 use serde_json::json;
 use std::path::Path;
 
@@ -20,21 +23,10 @@ pub(super) async fn run(
     command: &ClientCommand,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        ClientCommand::Add { name, out, replace: true, .. } => {
-            certify(client, name, out, &Certification::ReplaceClient { keep_old: false }).await
-        }
-        ClientCommand::Add { name, out, host_config, partition: Some(partition), role, .. } => {
-            let (partition, role) = (partition.clone(), role.unwrap_or(ClientRole::User));
-            certify(
-                client,
-                name,
-                out,
-                &Certification::AddClient { partition, role, host_config: host_config.clone() },
-            )
-            .await
-        }
-        ClientCommand::Add { name, out, host_config, .. } => {
-            add(client, name, out, host_config.clone()).await
+        ClientCommand::Add(options) => add_or_replace(client, options).await,
+        ClientCommand::Renew { name, out, overlap, kmip, options } => {
+            let folder = Folder { name, out, is_for_kmip: *kmip, options };
+            folder.enroll(client, EnrollmentPurpose::Renew { overlap_seconds: *overlap }).await
         }
         ClientCommand::Quota(command) => super::quotas::run(client, command).await,
         ClientCommand::Grant { client: who, partition, role } => {
@@ -52,6 +44,15 @@ pub(super) async fn run(
             client.objects()?.manage(change).await?;
             Ok(CommandOutput::done(format!("the client {name} has login = {method}")))
         }
+        ClientCommand::Set { name, keys: Some(keys), .. } => {
+            client
+                .objects()?
+                .manage(ManagementChange::Client(name.clone(), ClientChange::SetKeys(*keys)))
+                .await?;
+            Ok(CommandOutput::done(format!(
+                "new KMIP keys of the client {name} are {keys}. Existing keys do not change"
+            )))
+        }
         ClientCommand::Set { name, host_config, .. } => {
             let change =
                 ManagementChange::BindClient { client: name.clone(), host_config: host_config.clone() };
@@ -61,11 +62,14 @@ pub(super) async fn run(
                 None => format!("the client {name} uses no host configuration"),
             }))
         }
-        ClientCommand::Authority => authority(client).await,
+        ClientCommand::Authority { .. } => authority(client).await,
         ClientCommand::List => {
             let clients = client.request(typed::clients()).await?;
-            let partitions = client.request_if_allowed(&client.status().await?, typed::partitions()).await?;
-            Ok(output::clients(&clients, partitions.as_deref()))
+            let status = client.status().await?;
+            let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
+            let details =
+                client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default();
+            Ok(output::clients(&clients, &details, partitions.as_deref()))
         }
         ClientCommand::Show { client: who } => show(client, who).await,
         ClientCommand::Remove { name } => {
@@ -77,6 +81,24 @@ pub(super) async fn run(
     }
 }
 
+/// Without the options of feature level 6, this sends the requests that older groups know.
+async fn add_or_replace(client: Requests<'_>, all: &ClientAdd) -> Result<CommandOutput, CommandError> {
+    let ClientAdd { name, options, .. } = all;
+    let (out, host_config) =
+        (&all.out.clone().unwrap_or_else(|| name.to_string().into()), all.host_config.clone());
+    let has_options = all.kmip || all.keys.is_some() || *options != CertificateOptions::default();
+    if has_options || all.replace && is_kmip_client(client, name).await? {
+        Folder { name, out, is_for_kmip: all.kmip, options }.enroll(client, purpose_of(all)).await
+    } else if all.replace {
+        certify(client, name, out, &Certification::ReplaceClient { keep_old: false }).await
+    } else if let Some(partition) = all.partition.clone() {
+        let role = all.role.unwrap_or(ClientRole::User);
+        certify(client, name, out, &Certification::AddClient { partition, role, host_config }).await
+    } else {
+        add(client, name, out, host_config).await
+    }
+}
+
 async fn show(client: Requests<'_>, who: &Principal) -> Result<CommandOutput, CommandError> {
     let clients = client.request(typed::clients()).await?;
     let row = clients.iter().find(|row| Principal::of_application(&row.name) == *who);
@@ -84,8 +106,11 @@ async fn show(client: Requests<'_>, who: &Principal) -> Result<CommandOutput, Co
         let what = format!("there is no client '{name}'");
         return Err(CommandError::new(Exit::NotFound, what, "see 'keyraft client list'"));
     }
-    let partitions = client.request_if_allowed(&client.status().await?, typed::partitions()).await?;
-    Ok(output::client(who, row, partitions.as_deref(), &client.request(typed::quotas()).await?))
+    let status = client.status().await?;
+    let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
+    let details = client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default();
+    let details = row.and_then(|row| details.get(&row.name));
+    Ok(output::client(who, row, details, partitions.as_deref(), &client.request(typed::quotas()).await?))
 }
 
 async fn authority(client: Requests<'_>) -> Result<CommandOutput, CommandError> {

@@ -8,11 +8,49 @@ use crate::exit::{CommandError, Exit};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::transport::pki::{self, PkiError};
 use keyraft_protocol::{ApiError, RetryAdvice, typed};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
+
+/// A file of a folder.
+pub(super) struct NewFile {
+    pub name: &'static str,
+    content: Zeroizing<Vec<u8>>,
+    mode: u32,
+}
+
+impl NewFile {
+    pub fn public(name: &'static str, text: String) -> Self {
+        Self { name, content: text.into_bytes().into(), mode: 0o644 }
+    }
+
+    pub fn secret(name: &'static str, content: Vec<u8>) -> Self {
+        Self { name, content: content.into(), mode: 0o600 }
+    }
+
+    /// Creates or replaces it in one step.
+    pub fn write(&self, folder: &Path) -> Result<(), CommandError> {
+        let path = folder.join(self.name);
+        let new = stage(folder, &self.content, self.mode);
+        new.and_then(|file| Ok(file.persist(&path)?)).map(drop).map_err(|e| io_error("writing", &path, &e))
+    }
+}
+
+/// Creates a folder, or checks that it has none of these files.
+pub(super) fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<(), CommandError> {
+    if !folder.is_dir() {
+        fs::DirBuilder::new().mode(0o700).create(folder).map_err(|e| io_error("creating", folder, &e))?;
+    }
+    match reserved.iter().map(|name| folder.join(name)).find(|path| path.exists()) {
+        Some(path) => Err(CommandError::usage(
+            format!("{} already exists, and may belong to another client or operator", path.display()),
+            "use another directory for --out",
+        )),
+        None => Ok(()),
+    }
+}
 
 /// A key that waits for its certificate.
 pub(super) struct NewCredentials {
@@ -28,20 +66,36 @@ pub(super) struct NewCredentials {
 impl NewCredentials {
     /// Stores a new key for `owner`, or reads the one that an earlier command left.
     pub fn begin(folder: &Path, owner: &str, config_name: &'static str) -> Result<Self, CommandError> {
-        if !folder.is_dir() {
-            fs::DirBuilder::new().mode(0o700).create(folder).map_err(|e| io_error("creating", folder, &e))?;
-        }
+        Self::begin_with(folder, owner, config_name, &[], || pki::new_tls_key().map_err(pki_error))
+    }
+
+    /// The same with `more` files, and a key (PKCS#8 DER) of any type.
+    pub fn begin_with(
+        folder: &Path,
+        owner: &str,
+        config_name: &'static str,
+        more: &[&str],
+        generate: impl FnOnce() -> Result<Zeroizing<Vec<u8>>, CommandError>,
+    ) -> Result<Self, CommandError> {
         let pending = folder.join(format!("{owner}.pending-key.pem"));
         let is_resumed = pending.exists();
-        let reserved = if is_resumed { vec![KEY] } else { vec![KEY, CERTIFICATE, AUTHORITY, config_name] };
-        if let Some(path) = reserved.iter().map(|name| folder.join(name)).find(|path| path.exists()) {
-            return Err(CommandError::usage(
-                format!("{} already exists, and may belong to another client or operator", path.display()),
-                "use another directory for --out",
-            ));
-        }
-        let key = if is_resumed { read_key(&pending)? } else { create_key(&pending)? };
+        let key = if is_resumed {
+            prepare_folder(folder, &[KEY])?;
+            read_key(&pending)?
+        } else {
+            prepare_folder(folder, &[&[KEY, CERTIFICATE, AUTHORITY, config_name][..], more].concat())?;
+            let key = generate()?;
+            let new = stage(folder, Zeroizing::new(to_pem("PRIVATE KEY", &key)).as_bytes(), 0o600);
+            new.and_then(|file| Ok(file.persist_noclobber(&pending)?))
+                .map_err(|e| io_error("writing", &pending, &e))?;
+            key
+        };
         Ok(Self { folder: folder.into(), pending, config_name, key, is_resumed })
+    }
+
+    /// The key (PKCS#8 DER).
+    pub fn key(&self) -> &[u8] {
+        &self.key
     }
 
     /// The certificate request for the key.
@@ -55,36 +109,34 @@ impl NewCredentials {
         answer: Result<typed::Certified, ApiError>,
         config: &str,
     ) -> Result<(), CommandError> {
-        let [certificate, authority] = match answer {
-            Ok((certificate, topology)) => [to_pem("CERTIFICATE", &certificate), authority_pem(&topology)],
-            Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.may_have_happened() => {
-                if !self.is_resumed {
-                    remove(&self.pending)?;
-                }
-                return Err(failure.into());
-            }
-            Err(failure) => {
-                let help = "run the same command again: it continues with the same key".into();
-                return Err(CommandError { help, ..failure.into() });
-            }
-        };
-        for (name, text) in
-            [(CERTIFICATE, &*certificate), (AUTHORITY, &*authority), (self.config_name, config)]
-        {
-            let path = self.folder.join(name);
-            if self.is_resumed && path.exists() {
-                remove(&path)?;
-            }
-            write_new(&path, text, 0o644)?;
+        let (certificate, topology) = answer.map_err(|failure| self.fail(failure))?;
+        let files = [
+            NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate)),
+            NewFile::public(AUTHORITY, authority_pem(&topology)),
+            NewFile::public(self.config_name, config.into()),
+        ];
+        self.complete(&files)
+    }
+
+    /// The error of the command. The key stays if the group may know it.
+    pub fn fail(&self, failure: ApiError) -> CommandError {
+        if failure.retry_advice() != RetryAdvice::Fail || failure.may_have_happened() {
+            let help = "run the same command again: it continues with the same key".into();
+            return CommandError { help, ..failure.into() };
         }
+        if !self.is_resumed
+            && let Err(error) = fs::remove_file(&self.pending)
+        {
+            return io_error("deleting", &self.pending, &error);
+        }
+        failure.into()
+    }
+
+    /// Writes the other files, and gives the key its name.
+    pub fn complete(self, files: &[NewFile]) -> Result<(), CommandError> {
+        files.iter().try_for_each(|file| file.write(&self.folder))?;
         fs::rename(&self.pending, self.folder.join(KEY)).map_err(|e| io_error("renaming", &self.pending, &e))
     }
-}
-
-fn create_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    let key = pki::new_tls_key().map_err(pki_error)?;
-    write_new(path, &Zeroizing::new(to_pem("PRIVATE KEY", &key)), 0o600)?;
-    Ok(key)
 }
 
 /// A key that another user has placed there, or can read, must not get a certificate.
@@ -103,17 +155,13 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
         .map_err(|why| CommandError::usage(format!("{} is not a key: {why}", path.display()), help))
 }
 
-fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CommandError> {
-    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
-    let written = file.and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    });
-    written.map_err(|e| io_error("writing", path, &e))
-}
-
-fn remove(path: &Path) -> Result<(), CommandError> {
-    fs::remove_file(path).map_err(|e| io_error("deleting", path, &e))
+/// A complete file under a temporary name, so that an interrupted command leaves no half of one.
+fn stage(folder: &Path, content: &[u8], mode: u32) -> io::Result<tempfile::NamedTempFile> {
+    let mut file =
+        tempfile::Builder::new().permissions(fs::Permissions::from_mode(mode)).tempfile_in(folder)?;
+    file.write_all(content)?;
+    file.as_file().sync_all()?;
+    Ok(file)
 }
 
 fn io_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
@@ -129,7 +177,6 @@ mod tests {
     use super::*;
     use keyraft_core::domain::{ClusterEpoch, LogIndex};
     use keyraft_protocol::{FailureKind, Topology, TopologyVersion};
-    use std::os::unix::fs::PermissionsExt;
 
     fn begin(folder: &Path) -> Result<NewCredentials, CommandError> {
         NewCredentials::begin(folder, "client-web", "client.toml")

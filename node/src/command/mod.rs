@@ -5,6 +5,8 @@ pub(crate) mod audit; // `audit`
 pub(crate) mod backup; // `backup`
 pub(crate) mod backup_objects; // `backup verify`, `backup list` and `backup restore --key`
 mod client; // applications with a certificate
+mod client_enrollment; // `client renew`, and `client add` for KMIP
+mod client_files; // the requests, certificates and keys of clients
 mod credentials; // writes the folder of an application or an operator
 mod dependencies; // what only some members can do
 mod domain; // cloning domains

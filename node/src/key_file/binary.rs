@@ -24,7 +24,11 @@ pub(super) fn read(
         Kind::Pkcs1Public => Content::PublicKey(keys::pkcs1_public(&der()?)?),
         Kind::Dsa => return Err(keys::unsupported("DSA")),
         Kind::Certificate => return file.add_certificate("", object.encoded),
-        Kind::Request | Kind::RevocationList => return file.skip(kind.name()),
+        Kind::Request => {
+            file.requests.push(object.encoded.to_vec());
+            return file.skip(kind.name());
+        }
+        Kind::RevocationList => return file.skip(kind.name()),
         Kind::Pkcs7 => return read_pkcs7(object, file),
         Kind::Pkcs12 => return pfx::read(&der()?, passwords, file),
     };

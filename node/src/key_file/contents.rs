@@ -17,6 +17,8 @@ pub struct KeyFile {
     pub items: Vec<Item>,
     /// Warnings about everything else.
     pub notes: Vec<String>,
+    /// The certificate requests among that (DER).
+    pub requests: Vec<Vec<u8>>,
 }
 
 /// A key or a certificate.

@@ -36,14 +36,7 @@ pub fn read(
     bytes: &[u8],
     password: &mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, CommandError>,
 ) -> Result<KeyFile, CommandError> {
-    if bytes.len() > FILE_MAX_BYTES {
-        return Err(Problem::TooLarge(FILE_MAX_BYTES).into());
-    }
-    if bytes.is_empty() {
-        return Err(Problem::Empty.into());
-    }
-    let mut file = KeyFile::default();
-    read_any(bytes, &mut Passwords::new(password), &mut file)?;
+    let mut file = read_all(bytes, password)?;
     if file.items.is_empty() {
         return Err(file.notes.pop().map_or(Problem::Unrecognized, Problem::NothingToImport).into());
     }
@@ -53,6 +46,22 @@ pub fn read(
     if file.items.iter().any(is_ec) {
         file.notes.retain(|note| !note.contains(EC_PARAMETERS));
     }
+    Ok(file)
+}
+
+/// The same for a file that need not have anything to import.
+pub(crate) fn read_all(
+    bytes: &[u8],
+    password: &mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, CommandError>,
+) -> Result<KeyFile, CommandError> {
+    if bytes.len() > FILE_MAX_BYTES {
+        return Err(Problem::TooLarge(FILE_MAX_BYTES).into());
+    }
+    if bytes.is_empty() {
+        return Err(Problem::Empty.into());
+    }
+    let mut file = KeyFile::default();
+    read_any(bytes, &mut Passwords::new(password), &mut file)?;
     Ok(file)
 }
 

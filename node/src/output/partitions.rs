@@ -1,8 +1,9 @@
 //! Partitions, clients and their grants.
 
+use super::enrolled_client::with_details;
 use super::{CommandOutput, name_value_table, printable, quotas, table};
 use crate::encoding::{hex, percent_encode};
-use keyraft_core::domain::{ClientRole, Name, PartitionId, Principal, Resource};
+use keyraft_core::domain::{ClientDetails, ClientRole, Name, PartitionId, Principal, Resource};
 use keyraft_core::limits::PARTITION_NAME_MAX_BYTES;
 use keyraft_protocol::{ClientRow, PartitionRow, QuotaRow};
 use serde_json::{Value, json};
@@ -104,7 +105,11 @@ pub fn changed_grants(
 }
 
 /// `client list`. A group below feature level 4 has no `partitions`.
-pub fn clients(clients: &[ClientRow], partitions: Option<&[PartitionRow]>) -> CommandOutput {
+pub fn clients(
+    clients: &[ClientRow],
+    details: &BTreeMap<Name, ClientDetails>,
+    partitions: Option<&[PartitionRow]>,
+) -> CommandOutput {
     let mut grants = roles_by_client(partitions.unwrap_or_default());
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     for row in clients {
@@ -113,25 +118,38 @@ pub fn clients(clients: &[ClientRow], partitions: Option<&[PartitionRow]>) -> Co
             None => vec![initial_role()],
         };
         let (login, key) = (row.login.to_string(), hex(&row.tls.0));
-        json.push(json!({
+        let fields = json!({
             "client": row.name,
             "host_config": row.host_config,
             "login": login,
             "key": key,
             "grants": roles_json(&roles),
-        }));
+        });
+        let fields = with_details(fields, details.get(&row.name));
+        let keys = fields["keys"].as_str().unwrap_or("-").into();
+        let expires =
+            fields["expires"].as_str().and_then(|time| time.split('T').next()).unwrap_or("-").into();
+        json.push(fields);
         let host_config = row.host_config.clone().map_or("-".into(), String::from);
-        rows.push(vec![row.name.to_string(), host_config, login, key, roles_text(&roles)]);
+        rows.push(vec![row.name.to_string(), host_config, login, key, roles_text(&roles), keys, expires]);
     }
     let mut users = Vec::new();
     for (user, roles) in grants.iter().filter(|(client, _)| client.application_name().is_none()) {
         users.push(json!({"client": user.to_string(), "grants": roles_json(roles)}));
-        rows.push(vec![user.to_string(), "-".into(), "pin".into(), String::new(), roles_text(roles)]);
+        rows.push(vec![
+            user.to_string(),
+            "-".into(),
+            "pin".into(),
+            String::new(),
+            roles_text(roles),
+            "-".into(),
+            "-".into(),
+        ]);
     }
     let text = if rows.is_empty() {
         "no client has a certificate: 'keyraft client add' creates one".into()
     } else {
-        table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY SHA-256", "PARTITIONS"], rows)
+        table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY SHA-256", "PARTITIONS", "KEYS", "EXPIRES"], rows)
     };
     CommandOutput { text, json: json!({"clients": json, "socket_users": users}) }
 }
@@ -140,6 +158,7 @@ pub fn clients(clients: &[ClientRow], partitions: Option<&[PartitionRow]>) -> Co
 pub fn client(
     who: &Principal,
     row: Option<&ClientRow>,
+    details: Option<&ClientDetails>,
     partitions: Option<&[PartitionRow]>,
     all_quotas: &[QuotaRow],
 ) -> CommandOutput {
@@ -147,7 +166,7 @@ pub fn client(
     // No answer tells a user of sockets who has lost all grants from one whose grants were never changed.
     let roles = roles.or(row.map(|_| Vec::new()));
     let oldest = partitions.into_iter().flatten().find(|partition| partition.oldest_grant_of.contains(who));
-    let mut json = json!({
+    let json = json!({
         "client": row.map_or(who.to_string(), |row| row.name.to_string()),
         "key": row.map(|row| hex(&row.tls.0)),
         "login": row.map_or("pin".into(), |row| row.login.to_string()),
@@ -155,8 +174,12 @@ pub fn client(
         "oldest_grant": oldest.map(|partition| &partition.name),
         "grants": roles.as_ref().map(roles_json),
     });
+    let mut json = with_details(json, details);
     let line = |name: &str| [name.replace('_', " "), json[name].as_str().unwrap_or("-").into()];
-    let mut lines = Vec::from(["client", "key", "login", "host_config", "oldest_grant"].map(line));
+    let mut lines = Vec::from(
+        ["client", "key", "expires", "overlap_ends", "login", "keys", "host_config", "oldest_grant"]
+            .map(line),
+    );
     let roles = roles.as_ref().map_or("default (officer), unless that was revoked".into(), roles_text);
     lines.push(["partitions".into(), roles]);
     let quotas_of =

@@ -92,7 +92,7 @@ fn read_formatted(
     let certificates = without_pem_keys(value).filter(|_| kind == Some(ImportKind::Certificate));
     let value = certificates.as_ref().map_or(value, |text| text.as_bytes());
     let file = key_file::read(value, &mut || key_file_password(import.password_file.as_deref()));
-    let KeyFile { mut items, notes: mut warnings } = file.map_err(|mut problem| {
+    let KeyFile { mut items, notes: mut warnings, .. } = file.map_err(|mut problem| {
         problem.help += match kind {
             Some(ImportKind::Key(_)) if import.public => {
                 ". Expected: a PUBLIC KEY, such as SubjectPublicKeyInfo"

@@ -1,0 +1,82 @@
+//! What an operator enters in a product after `client add` and `client renew`.
+
+use super::{CommandOutput, name_value_table};
+use crate::time_format::format_utc;
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{CertificateUse, ClientDetails, LoginMethod};
+use keyraft_protocol::{Enrollment, EnrollmentPurpose};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// A client that has got a certificate.
+pub struct EnrolledClient<'a> {
+    /// What the group was asked for.
+    pub enrollment: Enrollment,
+    /// The client's record afterwards.
+    pub details: ClientDetails,
+    /// Its folder.
+    pub folder: &'a Path,
+    /// The files there, each with its meaning.
+    pub files: Vec<(&'static str, PathBuf)>,
+    /// The addresses of the members.
+    pub members: Vec<String>,
+}
+
+/// `client add` and `client renew`.
+pub fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
+    let EnrolledClient {
+        enrollment: Enrollment { name, purpose, used_by, .. },
+        details,
+        folder,
+        files,
+        members,
+    } = client;
+    let mut lines: Vec<_> =
+        files.iter().map(|(meaning, path)| (*meaning, path.display().to_string())).collect();
+    let paths: Value =
+        lines.iter().map(|(meaning, path)| (meaning.to_lowercase().replace(' ', "_"), &**path)).collect();
+    let json =
+        json!({"client": name, "folder": folder.display().to_string(), "members": members, "files": paths});
+    let mut json = with_details(json, Some(details));
+    let mut text = match (purpose, details.overlaps.values().max().filter(|end| **end > Clock.unix())) {
+        (EnrollmentPurpose::Add(new), _) => {
+            let partition = new.partition.as_ref().unwrap_or(name);
+            json["partition"] = json!(partition);
+            let login = match new.login {
+                LoginMethod::Certificate => "none is needed, and any is accepted",
+                LoginMethod::Pin => "any user, and the partition's user PIN",
+            };
+            lines.push(("user and password", login.into()));
+            format!(
+                "the client {name} was added as {} of the partition {partition}, with {} keys",
+                new.role, new.keys
+            )
+        }
+        (EnrollmentPurpose::Renew { .. }, Some(end)) => {
+            format!("the client {name} has a new certificate. Its old key works until {}", format_utc(*end))
+        }
+        (EnrollmentPurpose::Renew { .. }, None) => {
+            format!("the client {name} has a new certificate. Members accept only certificates with its key")
+        }
+    };
+    if *used_by != CertificateUse::Module {
+        let hosts: BTreeSet<_> =
+            members.iter().filter_map(|address| Some(address.rsplit_once(':')?.0)).collect();
+        lines.push(("KMIP servers", Vec::from_iter(hosts).join(", ")));
+        lines.push(("KMIP port", "that of 'kmip' in each member's keyraft.toml, usually 5696".into()));
+    }
+    let table = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
+    text.push_str(&format!(". Give it these settings, and keep its key secret:\n\n{table}\n\n"));
+    text.extend(details.expires().map(|end| format!("The certificate expires at {}. ", format_utc(end))));
+    text.push_str("Earlier backups do not know this certificate: run 'keyraft backup create'");
+    CommandOutput { text, json }
+}
+
+/// Adds a client's record to its JSON object.
+pub(super) fn with_details(mut json: Value, details: Option<&ClientDetails>) -> Value {
+    json["keys"] = json!(details.and_then(|it| it.keys).map(|keys| keys.to_string()));
+    json["expires"] = json!(details.and_then(ClientDetails::expires).map(format_utc));
+    json["overlap_ends"] = json!(details.and_then(|it| it.overlap_end(Clock.unix())).map(format_utc));
+    json
+}
