@@ -13,6 +13,7 @@ mod force_quorum; // `force-quorum`
 mod help; // tasks and examples in the help
 mod host_config; // `host-config`
 mod keys; // `key`
+mod kmip_ca; // `kmip-ca`
 mod member_roles; // roles and recovery of members
 mod migrate; // `migrate`
 mod names; // names in place of ids
@@ -40,6 +41,7 @@ pub use keys::{
     Bytes, Format, ImportKind, Key, KeyCipher, KeyCommand, KeyCreate, KeyDecapsulate, KeyDelete,
     KeyEncapsulate, KeyImport, KeyKem, KeyPurge, KeySign, KeyTraits, KeyUse, KeyVerify, Streams, Usage,
 };
+pub use kmip_ca::KmipCaCommand;
 pub use migrate::Migrate;
 pub use names::MemberName;
 pub use operators::{OperatorCommand, SettingsCommand};
@@ -251,6 +253,9 @@ pub enum Command {
     /// Rotate the storage master key (SMK), which protects all keys of the group
     #[command(subcommand)]
     Smk(SmkCommand),
+    /// Show or replace the CA that KMIP clients trust
+    #[command(subcommand)]
+    KmipCa(KmipCaCommand),
     /// Set the PINs that applications use to log in to the group
     #[command(subcommand)]
     Pin(PinCommand),

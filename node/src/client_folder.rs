@@ -2,7 +2,7 @@
 //! knows only the members in these files, and has to find the others when this machine's member is down.
 
 use crate::config::Config;
-use crate::encoding::authority_pem;
+use crate::encoding::authority_pem_with;
 use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
@@ -11,7 +11,7 @@ use keyraft_client::config::{ClientFile, with_members};
 use keyraft_client::operator_folder::AUTHORITY;
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
-use keyraft_protocol::{Topology, typed};
+use keyraft_protocol::{FailureKind, KmipAuthorityRequest, Topology, typed};
 use std::convert::Infallible;
 use std::fs;
 use std::io;
@@ -50,6 +50,14 @@ pub(crate) async fn committed_topology(client: Requests<'_>) -> Result<Topology,
     local_topology(client).await
 }
 
+/// The certificates (DER) that KMIP clients must trust, as a member knows them. Empty if its release has no KMIP CA.
+pub(crate) async fn kmip_authorities(client: Requests<'_>) -> Result<Vec<Vec<u8>>, CommandError> {
+    match client.request(typed::kmip_authority(KmipAuthorityRequest::Show)).await {
+        Err(failure) if failure.kind == FailureKind::Unsupported => Ok(Vec::new()),
+        result => Ok(result?),
+    }
+}
+
 /// Updates the configured folder, if there is one, until the future is dropped. A problem is logged once.
 pub(crate) async fn keep_updated(config: &Config) -> Infallible {
     let Some(folder) = &config.client_folder else { return std::future::pending().await };
@@ -72,15 +80,17 @@ pub(crate) async fn keep_updated(config: &Config) -> Infallible {
 /// Only problems with the files are errors. A member that is starting or has no quorum reports that itself.
 async fn update(folder: &Path, client: Requests<'_>) -> Result<(), CommandError> {
     let Ok(known) = local_topology(client).await else { return Ok(()) };
-    if outdated_files(folder, &known)?.is_empty() {
+    let Ok(kmip) = kmip_authorities(client).await else { return Ok(()) };
+    if outdated_files(folder, &known, &kmip)?.is_empty() {
         return Ok(());
     }
     // A member that is catching up must not make applications trust a removed member again.
     let Ok(committed) = committed_topology(client).await else { return Ok(()) };
+    let Ok(kmip) = kmip_authorities(client).await else { return Ok(()) };
     let folder = folder.to_path_buf();
     let write = tokio::task::spawn_blocking(move || {
         let access = Access { user: None, group: None, mode: 0o640 };
-        outdated_files(&folder, &committed)?
+        outdated_files(&folder, &committed, &kmip)?
             .iter()
             .try_for_each(|(path, text)| replace_file(path, text, access))
     });
@@ -88,7 +98,11 @@ async fn update(folder: &Path, client: Requests<'_>) -> Result<(), CommandError>
 }
 
 /// The files that differ from a topology, with their new content. The keys of members come before their addresses.
-fn outdated_files(folder: &Path, topology: &Topology) -> Result<Vec<(PathBuf, String)>, CommandError> {
+fn outdated_files(
+    folder: &Path,
+    topology: &Topology,
+    kmip: &[Vec<u8>],
+) -> Result<Vec<(PathBuf, String)>, CommandError> {
     let (config_path, authority_path) = (folder.join(CONFIG), folder.join(AUTHORITY));
     let config = match fs::read_to_string(&config_path) {
         // Setup adds the client after the member has started.
@@ -96,7 +110,7 @@ fn outdated_files(folder: &Path, topology: &Topology) -> Result<Vec<(PathBuf, St
         read => read.map_err(|e| CommandError::io(format_args!("reading {}", config_path.display()), &e))?,
     };
     let mut files = Vec::new();
-    let authority = authority_pem(topology);
+    let authority = authority_pem_with(topology, kmip);
     if !fs::read_to_string(&authority_path).is_ok_and(|present| present == authority) {
         files.push((authority_path, authority));
     }

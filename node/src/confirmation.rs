@@ -1,8 +1,8 @@
 //! Asks on a terminal before a change that cannot be undone.
 
 use crate::cli::{
-    Cli, ClientAdd, ClientCommand, Command, DomainCommand, HostConfigCommand, Key, KeyCommand, Member,
-    OperatorCommand, PartitionCommand, SettingsCommand, TokenCommand,
+    Cli, ClientAdd, ClientCommand, Command, DomainCommand, HostConfigCommand, Key, KeyCommand, KmipCaCommand,
+    Member, OperatorCommand, PartitionCommand, SettingsCommand, TokenCommand,
 };
 use crate::exit::{CommandError, Exit};
 use crate::output::printable;
@@ -75,6 +75,7 @@ fn consequence(command: &Command) -> Option<String> {
         Command::Settings(SettingsCommand::Push { dry_run: false, .. }) => {
             "overwrites the other group's options and host configurations, as --dry-run shows".into()
         }
+        Command::KmipCa(KmipCaCommand::Activate) => "locks out all KMIP clients that lack the new CA".into(),
         Command::Synchronize => {
             "deletes the objects that were created in a member's own slot or, if the option \
             direct_changes is adopt, deletes in the whole group those that were deleted there"

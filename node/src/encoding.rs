@@ -84,8 +84,14 @@ pub fn to_pem(label: &str, der: &[u8]) -> String {
 
 /// The content of authority.pem: the certificate of the CA, and the keys of the members.
 pub fn authority_pem(topology: &keyraft_protocol::Topology) -> String {
-    to_pem("CERTIFICATE", &topology.authority)
-        + &keyraft_client::trust::KnownMembers::from(topology).pem_lines()
+    authority_pem_with(topology, &[])
+}
+
+/// The same with the CAs of the KMIP ports. The module must not trust these, and reads only the first certificate.
+pub fn authority_pem_with(topology: &keyraft_protocol::Topology, kmip: &[Vec<u8>]) -> String {
+    let mut pem = to_pem("CERTIFICATE", &topology.authority);
+    pem.extend(kmip.iter().filter(|der| **der != topology.authority).map(|der| to_pem("CERTIFICATE", der)));
+    pem + &keyraft_client::trust::KnownMembers::from(topology).pem_lines()
 }
 
 /// True if a file has a private key in PEM, of any kind.

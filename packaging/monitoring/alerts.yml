@@ -126,6 +126,15 @@ groups:
           summary: "1 % of the key operations at {{ $labels.instance }} take more than 0.5 s"
           description: "Check its token and its machine. 'keyraft member standby' takes a member out of service."
 
+      - alert: KeyraftCertificateExpires
+        expr: min by (job, kind, name) (keyraft_certificate_expiry_timestamp_seconds) - time() < 30 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate {{ $labels.name }} ({{ $labels.kind }}) of {{ $labels.job }} has less than 30 days left"
+          description: "'keyraft status' says what helps: 'keyraft client renew', a new kmip_certificate, or 'keyraft kmip-ca create'."
+
       # Only the primary counts, because a member that is cut off misses later backups.
       - alert: KeyraftKeysNotBackedUp
         expr: |

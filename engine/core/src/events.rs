@@ -259,6 +259,12 @@ events! {
     RenewalFailed = "2103";
     /// The files of the KMIP port have PEM blocks that it does not use.
     KmipBlocksUnused = "2104";
+    /// The KMIP port has a new certificate.
+    KmipCertificateReplaced = "2105";
+    /// The KMIP port cannot replace its certificate.
+    KmipCertificateKept = "2106";
+    /// A TLS handshake failed at the KMIP port.
+    KmipHandshakeFailed = "2107";
     /// The loss of a member would leave members without a common cloning domain.
     DomainsDoNotOverlap = "2110";
     /// A cloning domain was added to this member, or removed from it.

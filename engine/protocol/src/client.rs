@@ -186,6 +186,10 @@ pub enum ClientRequest {
     KeyRestore(Box<super::backup::KeyRestoreRequest>),
     /// Like Adopt, for another partition than `default`. Needs feature level 4.
     AdoptInto(Box<Adoption>, PartitionId),
+    /// When the certificates of KMIP ports and clients expire. Needs feature level 6.
+    Certificates,
+    /// Reads or replaces the CA of the KMIP ports. Needs feature level 6.
+    KmipAuthority(super::KmipAuthorityRequest),
 }
 
 impl ClientRequest {
@@ -350,6 +354,10 @@ pub enum Answer {
     Partitions(Vec<super::PartitionRow>),
     /// The answer to [`ManagementRequest::ClientDetails`].
     ClientDetails(std::collections::BTreeMap<ApplicationName, keyraft_core::domain::ClientDetails>),
+    /// The answer to Certificates.
+    Certificates(super::CertificateReport),
+    /// The answer to KmipAuthority: the certificate (DER) of the current CA, and of the next one if there is one.
+    KmipAuthorities(Vec<Vec<u8>>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -82,6 +82,8 @@ pub enum MemberRequest {
     Activity,
     /// Asks which connected applications could use no other member. Needs feature level 3.
     DependentApplications,
+    /// Asks for the certificates of this member's KMIP port. Needs feature level 6.
+    Certificates,
 }
 
 /// The kinds of Raft requests.
@@ -216,4 +218,6 @@ pub enum MemberAnswer {
     Process(Box<super::process::ProcessReport>),
     /// The answer to DependentApplications.
     DependentApplications(Vec<super::service::DependentApplication>),
+    /// The answer to Certificates.
+    Certificates(super::CertificateReport),
 }

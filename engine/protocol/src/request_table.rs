@@ -10,7 +10,7 @@ use super::join::DomainChange;
 use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::{Enrollment, EnrollmentPurpose, ManagementRequest};
-use super::{CreateMethod, KeyManagement, Persistence, SlotName, SlotRequest};
+use super::{CreateMethod, KeyManagement, KmipAuthorityRequest, Persistence, SlotName, SlotRequest};
 use keyraft_core::domain::{
     FeatureLevel, ForeignObject, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
 };
@@ -212,6 +212,13 @@ impl ClientRequest {
                 .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
                 .since(FeatureLevel::THIRD),
             Self::Copies | Self::DependentApplications => diagnostic().since(FeatureLevel::THIRD),
+            Self::Certificates => diagnostic().since(FeatureLevel::SIXTH),
+            Self::KmipAuthority(request) => match request {
+                KmipAuthorityRequest::Show => diagnostic(),
+                KmipAuthorityRequest::Create => change().audited("kmip-ca create", ""),
+                KmipAuthorityRequest::Activate(key) => change().audited("kmip-ca activate", key),
+            }
+            .since(FeatureLevel::SIXTH),
             Self::StatusAtReadIndex | Self::Coverage { .. } | Self::Clients | Self::AuditHeads(_) => {
                 listing()
             }

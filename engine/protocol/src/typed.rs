@@ -66,6 +66,9 @@ requests! {
     copies() -> (bool, Vec<String>) = R::Copies, A::Copies { is_copy, findings } => (is_copy, findings);
     dependent_applications() -> Vec<DependentApplication> =
         R::DependentApplications, A::DependentApplications(rows) => rows;
+    certificates() -> super::CertificateReport = R::Certificates, A::Certificates(report) => report;
+    kmip_authority(request: super::KmipAuthorityRequest) -> Vec<Vec<u8>> =
+        R::KmipAuthority(request), A::KmipAuthorities(certificates) => certificates;
     coverage(after: Option<ObjectId>) -> (Vec<CoverageRow>, bool) =
         R::Coverage { after }, A::Coverage { rows, more } => (rows, more);
     coverage_gaps() -> CoverageGaps = R::CoverageGaps, A::CoverageGaps(gaps) => gaps;

@@ -3,10 +3,10 @@
 
 use super::Access;
 use crate::context::internal;
-use crate::envelope::{open_bytes, seal_bytes};
+use crate::envelope::open_bytes;
 use crate::telemetry::LogThrottle;
+use crate::transport::pki;
 use crate::transport::pki::CertSubject;
-use crate::transport::{pki, random_bytes};
 use keyraft_core::domain::{Generation, GroupId, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -92,14 +92,9 @@ impl Access {
         else {
             return Ok(());
         };
-        let envelope_key = self.keyring.envelope_key(generation)?;
         let (certificate, key) = pki::new_authority(self.cx.group).map_err(internal)?;
-        let nonce = random_bytes().map_err(internal)?;
-        let sealed_key =
-            seal_bytes(&envelope_key, &authority_context(self.cx.group), &key, nonce).map_err(internal)?;
-        self.cx
-            .propose_simple(Command::ReplaceAuthority(Authority { certificate, generation, sealed_key }))
-            .await?;
+        let authority = self.seal_authority(certificate, &key, generation)?;
+        self.cx.propose_simple(Command::ReplaceAuthority(authority)).await?;
         info!(code = Event::AuthorityRotated.code(), %generation, "the group has a new CA");
         self.audit.audit_event("authority rotate", generation);
         Ok(())
@@ -109,7 +104,11 @@ impl Access {
     pub async fn certificate_loop(self: Arc<Self>) {
         let (mut renewed_for, failures) = (None, LogThrottle::default());
         loop {
-            let results = [self.rotate_authority().await, self.renew_own_certificate(&mut renewed_for)];
+            let results = [
+                self.rotate_authority().await,
+                self.reencrypt_kmip_authority().await,
+                self.renew_own_certificate(&mut renewed_for),
+            ];
             for failure in results.into_iter().filter_map(Result::err) {
                 // The other kinds end by themselves: an election, or a generation that is still being imported.
                 if failure.kind == FailureKind::Internal && failures.should_log((), self.cx.clock.now()) {

@@ -18,8 +18,7 @@ impl Access {
         let Enrollment { name, purpose, source, used_by } = enrollment;
         let bad_request = |error: PkiError| ApiError::new(FailureKind::BadRequest, error);
         let refuse = |why: &str| Err(bad_request(PkiError::Certificate(why.into())));
-        let (issuer, issuer_key) =
-            self.authority().and_then(|it| Ok((it.certificate.clone(), self.authority_key(&it)?)))?;
+        let (issuer, issuer_key) = self.kmip_issuer()?;
         let certificate = match source {
             CertificateSource::Existing(certificate) => certificate,
             CertificateSource::Issue { public_key, subject, days } => {

@@ -2,6 +2,7 @@
 
 mod certificates; // rotates the CA, and renews certificates
 mod enrollment; // issues or accepts the certificates of clients
+mod kmip_authority; // the CA of the KMIP ports, and their certificates
 mod management; // host configurations, applications and operators
 mod partitions; // the partitions as operators see them (pure)
 mod topology; // what applications fetch

@@ -8,10 +8,10 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditHeadRequest, Channel, ClientRequest, Comparison, DependentApplication,
-    FailureKind, HeldAuditHeads, MemberActivity, MemberAnswer, MemberHealthReport, MemberRequest, Operation,
-    ProvenJoin, Request, Response, Roster, RotationAnswer, RotationRequest, SeenProcesses, SlotCall,
-    SourceBatch,
+    Answer, ApiError, ApiResult, AuditHeadRequest, CertificateReport, Channel, ClientRequest, Comparison,
+    DependentApplication, FailureKind, HeldAuditHeads, MemberActivity, MemberAnswer, MemberHealthReport,
+    MemberRequest, Operation, ProvenJoin, Request, Response, Roster, RotationAnswer, RotationRequest,
+    SeenProcesses, SlotCall, SourceBatch,
 };
 use std::time::Duration;
 
@@ -35,6 +35,7 @@ calls! {
     announce(info: MemberInfo) -> (): Ask::Announce(Box::new(info)), Got::Acknowledged => ();
     audit_head(what: AuditHeadRequest) -> HeldAuditHeads: Ask::AuditHead(what), Got::AuditHead(held) => held;
     callers() -> Vec<SeenProcesses>: Ask::Callers, Got::Callers(seen) => seen;
+    certificates() -> CertificateReport: Ask::Certificates, Got::Certificates(report) => report;
     commit_join(join: ProvenJoin) -> MemberId: Ask::CommitJoin(join), Got::JoinCommitted(member) => member;
     compare(index: LogIndex) -> Comparison: Ask::Compare(index), Got::Compared(comparison) => comparison;
     delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;

@@ -1,6 +1,7 @@
 //! What operators and monitoring learn about the group. Nothing here changes it.
 
 mod activity; // recent activity and missing objects, for the dashboard
+mod certificates; // when certificates expire
 mod check; // what a running member finds wrong
 mod health; // the health of all members, and recent operations
 mod leader_monitor; // metrics and log messages about the primary
@@ -19,6 +20,7 @@ use crate::quorum::Quorum;
 use crate::reconciler::{ObjectIndex, Progress};
 use crate::serving::Serving;
 use crate::telemetry::Ring;
+use crate::transport::KmipCertificate;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
@@ -68,4 +70,6 @@ pub(crate) struct Diagnostics {
     removed: Ring<RemovedMember>,
     /// The member's socket, if other users may use it.
     shared_socket: Option<PathBuf>,
+    /// What its KMIP port presents, if it has one.
+    kmip_port: Option<Arc<KmipCertificate>>,
 }

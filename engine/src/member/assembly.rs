@@ -29,6 +29,7 @@ use crate::requests::{Dispatcher, Service};
 use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::serving::Serving;
+use crate::transport::KmipCertificate;
 use keyraft_client::tls::OwnCertificate;
 use keyraft_core::limits;
 use keyraft_state::State;
@@ -46,6 +47,7 @@ pub(super) struct Parts {
     pub discovery: Arc<Discovery>,
     pub domains: DomainStore,
     pub certificate: Arc<OwnCertificate>,
+    pub kmip_port: Option<Arc<KmipCertificate>>,
     pub state_at_start: State,
 }
 
@@ -60,8 +62,18 @@ pub(super) fn assemble(
     identity: &Identity,
     tasks: &mut Tasks,
 ) -> Service {
-    let Parts { cx, token, keys, progress, local_changes, discovery, domains, certificate, state_at_start } =
-        parts;
+    let Parts {
+        cx,
+        token,
+        keys,
+        progress,
+        local_changes,
+        discovery,
+        domains,
+        certificate,
+        state_at_start,
+        ..
+    } = parts;
     let index = Arc::new(ObjectIndex::default());
     let (comparisons, comparison_requests) = mpsc::channel(limits::COMPARISONS_MAX);
     let node_health =
@@ -119,7 +131,8 @@ pub(super) fn assemble(
         serving,
         addresses,
         operation_log,
-        shared_socket
+        shared_socket,
+        parts.kmip_port
     );
     let objects = feature!(
         Objects,
@@ -189,6 +202,9 @@ pub(super) fn assemble(
     );
     tasks.spawn(processes.clone().update_peer_rosters());
     tasks.spawn(access.clone().certificate_loop());
+    if let Some(port) = parts.kmip_port {
+        tasks.spawn(access.clone().kmip_certificate_loop(port));
+    }
     tasks.spawn(logins.clone().reencrypt_pins_loop());
     tasks.spawn(logins.clone().expire_old_pins_loop());
     tasks.spawn(own_slot.clone().undo_overruled_deletions_loop());

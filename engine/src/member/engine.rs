@@ -231,6 +231,10 @@ impl Engine {
             discovery,
             domains,
             certificate,
+            kmip_port: listeners
+                .as_ref()
+                .and_then(|all| all.listener.kmip.as_ref())
+                .map(KmipListener::certificate),
             state_at_start,
         };
         let service = assemble(parts, &config, &identity, &mut tasks);

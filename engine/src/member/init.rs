@@ -9,13 +9,13 @@ use crate::transport::pki;
 use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{
-    ClusterEpoch, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release, Replication,
-    Role,
+    ClusterEpoch, FeatureLevel, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release,
+    Replication, Role,
 };
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
-use keyraft_state::{Authority, Bootstrap, Command, Smk};
+use keyraft_state::{Authority, Bootstrap, Command, KmipAuthorityChange, Smk};
 use keyraft_token::{NewSmk, Token};
 use openraft::storage::RaftLogStorage;
 use std::sync::Arc;
@@ -85,15 +85,24 @@ fn pin_commands(group: &InitGroup, key: &EnvelopeKey) -> Result<Vec<Command>, St
         .collect()
 }
 
+/// The commands that give the KMIP ports a CA that no module ever trusts.
+fn kmip_authority_commands(group: GroupId, key: &EnvelopeKey) -> Result<[Command; 2], StartError> {
+    let (certificate, authority_key) = pki::kmip::new_authority(group)?;
+    let sealed_key = seal_bytes(key, &authority_context(group), &authority_key, random()?)?;
+    let authority = Authority { certificate: certificate.clone(), generation: FIRST_GENERATION, sealed_key };
+    Ok([KmipAuthorityChange::Create(authority), KmipAuthorityChange::Activate(certificate)]
+        .map(Command::ChangeKmipAuthority))
+}
+
 /// The first entries of the group's log.
 async fn initial_entries(
     consensus: &Consensus,
     bootstrap: Bootstrap,
-    pins: Vec<Command>,
+    commands: Vec<Command>,
 ) -> Result<(), ConsensusError> {
     consensus.bootstrap(bootstrap).await?;
-    for pin in pins {
-        consensus.propose(pin).await?;
+    for command in commands {
+        consensus.propose(command).await?;
     }
     Ok(())
 }
@@ -142,9 +151,12 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
 ) -> Result<InitReport, StartError> {
     data_dir::check_vacant(&config.dir)?;
     let envelope_key = EnvelopeKey::from_bytes(random()?);
-    let pins = pin_commands(&group, &envelope_key)?;
+    let mut commands = pin_commands(&group, &envelope_key)?;
     data_dir::prepare(&config.dir)?;
     let id = GroupId(random()?);
+    if Release::current().newest_level >= FeatureLevel::SIXTH {
+        commands.extend(kmip_authority_commands(id, &envelope_key)?);
+    }
     let token = open_token(config).await?;
     token.set_group(id);
     let keys = token.prove_member_keys().await?;
@@ -169,7 +181,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     };
     token.close().await;
     let consensus = Consensus::start(FIRST_MEMBER, log, store, Arc::new(NoPeers), config.timings).await?;
-    let result = initial_entries(&consensus, bootstrap, pins).await;
+    let result = initial_entries(&consensus, bootstrap, commands).await;
     consensus.shutdown().await;
     result?;
     let address = config.advertise.clone();

@@ -59,7 +59,8 @@ impl Monitor {
         if state.feature_level() < FeatureLevel::PARTITIONS {
             return Some(own);
         }
-        let group = group_metrics(backup_status(&state), &partition_rows(member.cx.group, &state));
+        let expiries = member.diagnostics.known_certificates().expiries;
+        let group = group_metrics(backup_status(&state), &partition_rows(member.cx.group, &state), &expiries);
         Some(own.and_then(|own| Ok(own + &group?)))
     }
 }

@@ -166,6 +166,10 @@ impl Dispatcher {
                 Box::pin(self.processes.set_member_address(member, address)).await
             }
             ClientRequest::Copies => Ok(self.processes.copies().await),
+            ClientRequest::Certificates => Ok(Box::pin(self.diagnostics.certificates()).await),
+            ClientRequest::KmipAuthority(request) => {
+                Box::pin(self.access.execute_kmip_authority(request)).await
+            }
             ClientRequest::KeyCopy(request) => {
                 Box::pin(self.key_copies.execute_key_copy(*request, until)).await
             }

@@ -109,6 +109,7 @@ impl Dispatcher {
                 MemberAnswer::DependentApplications(self.operation_log.dependents())
             }
             MemberRequest::Callers => MemberAnswer::Callers(self.operation_log.own_callers()),
+            MemberRequest::Certificates => MemberAnswer::Certificates(self.diagnostics.port_certificates()),
             MemberRequest::Compare(index) => MemberAnswer::Compared(self.own_slot.compare_here(index).await?),
             MemberRequest::ResolveLocalChanges => {
                 MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().await)

@@ -1,7 +1,8 @@
-//! The metrics of backups and partitions. They are built at each scrape, so a deleted partition leaves no series. Pure.
+//! The metrics of backups, partitions and certificates. They are built at each scrape, so what is gone
+//! leaves no series. Pure.
 
 use keyraft_core::domain::Resource;
-use keyraft_protocol::{BackupStatus, PartitionRow};
+use keyraft_protocol::{BackupStatus, Expiry, ExpiryKind, PartitionRow};
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -26,7 +27,11 @@ const COLUMNS: [Column; 6] = [
 ];
 
 /// The metrics in Prometheus' text format.
-pub fn group_metrics(backup: BackupStatus, partitions: &[PartitionRow]) -> Result<String, std::fmt::Error> {
+pub fn group_metrics(
+    backup: BackupStatus,
+    partitions: &[PartitionRow],
+    expiries: &[Expiry],
+) -> Result<String, std::fmt::Error> {
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let mut registry = Registry::with_prefix("keyraft");
     let last = backup.last.map_or(0, |at| at.0 / 1000);
@@ -44,6 +49,17 @@ pub fn group_metrics(backup: BackupStatus, partitions: &[PartitionRow]) -> Resul
         }
         registry.register(name, help, family);
     }
+    let [needed, replaced] = [(); 2].map(|()| Family::<[(&str, String); 2], Gauge>::default());
+    for Expiry { kind, name, at } in expiries {
+        // A subject can contain anything, and can be in a chain twice.
+        let name = name.replace(|c: char| c.is_control() || c == '"' || c == '\\', "_");
+        let family = if *kind == ExpiryKind::Overlap { &replaced } else { &needed };
+        let series = family.get_or_create(&[("kind", kind.label().into()), ("name", name)]);
+        let seconds = signed(at.0 / 1000);
+        series.set(if series.get() == 0 { seconds } else { seconds.min(series.get()) });
+    }
+    registry.register("certificate_expiry_timestamp_seconds", "When a certificate expires", needed);
+    registry.register("certificate_replaced_timestamp_seconds", "When a replaced certificate ends", replaced);
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry)?;
     Ok(text)

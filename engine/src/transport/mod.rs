@@ -36,7 +36,7 @@ pub use keyraft_client::tls::Renewed;
 pub use peer_links::Links;
 pub use permissions::is_operator;
 pub use random::random_bytes;
-pub use server::kmip::{KmipConfig, KmipListener};
+pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp};
 pub use tls::own_certificate;

@@ -4,6 +4,8 @@
 //! (`keyraft:GROUP/client/NAME`), so it cannot be mistaken for a member. An operator's has another URI
 //! (`keyraft:GROUP/operator/NAME`). The signer writes the URI, and a name cannot contain a slash.
 
+pub mod kmip; // the certificates of KMIP ports
+
 use super::random::random_bytes;
 use keyraft_client::tls::{self, SERVER_NAME};
 use keyraft_core::clock::{Clock, UnixMillis};
@@ -103,8 +105,12 @@ impl CertSubject {
 
 /// Creates a group's CA: its self-signed certificate (DER) and its key (PKCS#8 DER).
 pub fn new_authority(group: GroupId) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), PkiError> {
+    authority_named(&format!("keyraft group {group}"))
+}
+
+fn authority_named(subject: &str) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), PkiError> {
     let key = generate()?;
-    let mut params = parameters(&format!("keyraft group {group}"), Clock.unix(), AUTHORITY_LIFE)?;
+    let mut params = parameters(subject, Clock.unix(), AUTHORITY_LIFE)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
     let certificate = params.self_signed(&*key).map_err(|e| PkiError::Certificate(e.to_string()))?;

@@ -62,8 +62,7 @@ pub async fn serve_tcp(
         }
     };
     let server = Arc::new(Server::new(handler, hello, identity.envelope_keys, shutdown));
-    let kmip_port =
-        kmip::serve(server.clone(), listener.kmip.take(), ServerConfig::clone(&config), identity.renewed);
+    let kmip_port = kmip::serve(server.clone(), listener.kmip.take());
     let own_port = accept_all(server, listener, move |server, stream, origin, slot| {
         server.serve_stream(config.clone(), stream, origin, slot).boxed()
     });

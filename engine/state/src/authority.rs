@@ -2,7 +2,7 @@
 
 use super::apply::{Applied, malformed};
 use super::{Authority, Effects, Rejection, State};
-use keyraft_core::domain::Generation;
+use keyraft_core::domain::{FeatureLevel, Generation};
 use keyraft_core::limits::CERTIFICATE_MAX_BYTES;
 
 impl State {
@@ -18,22 +18,32 @@ impl State {
 
     /// The generation for which the primary has to create a CA now, if any.
     pub fn authority_rotation_due(&self) -> Option<Generation> {
+        // Only level 6 keeps the old CA for KMIP clients. An older backup gets there a moment after its restore.
+        if self.feature_level < FeatureLevel::SIXTH && self.next_feature_level() >= Some(FeatureLevel::SIXTH)
+        {
+            return None;
+        }
         let generation = self.writable_generation()?;
         (self.authority()?.generation < generation && self.is_generation_distributed()).then_some(generation)
     }
 
-    pub(super) fn replace_authority(&mut self, authority: Authority) -> Applied {
+    pub(super) fn check_authority(&self, authority: &Authority) -> Result<(), Rejection> {
         let parts = [&authority.certificate, &authority.sealed_key.sealed];
         if parts.iter().any(|part| !(1..=CERTIFICATE_MAX_BYTES).contains(&part.len())) {
             return Err(malformed("the certificate or the key of the CA is empty or too long"));
         }
-        self.check_writable(authority.generation)?;
+        self.check_writable(authority.generation)
+    }
+
+    pub(super) fn replace_authority(&mut self, authority: Authority) -> Applied {
+        self.check_authority(&authority)?;
         let group = self.group.as_mut().ok_or(Rejection::NotBootstrapped)?;
         // An earlier proposal was committed after its timeout, and its CA may have signed certificates.
         if group.authority.generation == authority.generation {
             return Ok(Effects::default());
         }
-        group.authority = authority;
+        let replaced = std::mem::replace(&mut group.authority, authority);
+        self.keep_for_kmip(replaced);
         Ok(Effects { group_data_changed: true, ..Effects::default() })
     }
 }

@@ -293,6 +293,8 @@ pub enum Command {
         /// The change.
         change: PinChange,
     },
+    /// Changes the CA of the KMIP ports.
+    ChangeKmipAuthority(super::KmipAuthorityChange),
 }
 
 /// Who changes objects or PINs, and in which partition. Its role is checked when the change is applied.
@@ -435,6 +437,7 @@ impl fmt::Display for Command {
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
             Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),
+            Self::ChangeKmipAuthority(change) => write!(f, "ChangeKmipAuthority {change}"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
             Self::SetPriority { member, priority } => write!(f, "SetPriority {member} {priority}"),
             Self::ConfirmFence { member, since } => write!(f, "ConfirmFence {member} since {since}"),

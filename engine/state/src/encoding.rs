@@ -24,7 +24,8 @@ impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fourth = (&self.partitions, &self.backups, &self.deleted);
         if self.feature_level >= FeatureLevel::SIXTH {
-            (Writing(self), &*self.vacancies, fourth, (&self.clients,)).serialize(serializer)
+            (Writing(self), &*self.vacancies, fourth, (&self.clients, &self.kmip_authorities))
+                .serialize(serializer)
         } else if self.feature_level >= FeatureLevel::PARTITIONS {
             (Writing(self), &*self.vacancies, fourth).serialize(serializer)
         } else if self.feature_level >= FeatureLevel::THIRD {
@@ -61,7 +62,8 @@ impl<'de> Visitor<'de> for Parts {
                 parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
         }
         if state.feature_level >= FeatureLevel::SIXTH {
-            (state.clients,) = parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?;
+            (state.clients, state.kmip_authorities) =
+                parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?;
         }
         Ok(state)
     }

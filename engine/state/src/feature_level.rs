@@ -97,6 +97,7 @@ impl Command {
             Self::AgeKept { .. } | Self::ChangePin { .. } | Self::ChangeObjects { .. } => {
                 FeatureLevel::PARTITIONS
             }
+            Self::ChangeKmipAuthority(_) => FeatureLevel::SIXTH,
             Self::Bootstrap(_)
             | Self::Invite { .. }
             | Self::RemoveMember { .. }

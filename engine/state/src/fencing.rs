@@ -63,6 +63,7 @@ impl State {
         next.rotation.recipients.clear();
         // The survivor's own token may be among the lost ones, and so may members that it has never heard of.
         next.rotation.exposed = self.generation();
+        next.kmip_authorities.next = None;
         let has_changed_mode = row.info.profile.fips != info.profile.fips;
         row.info = info.clone();
         row.sync_state = SyncState::InSync;

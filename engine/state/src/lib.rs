@@ -28,6 +28,7 @@ mod fips; // keys that members in FIPS mode may not hold
 mod fixtures; // what tests start from
 mod grants; // the roles of clients in partitions
 mod kept; // the bounds of the deleted objects that are kept
+mod kmip_authority; // the CA of the KMIP ports
 mod management; // host configurations, bindings and operators
 mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
@@ -62,6 +63,7 @@ pub use deleted::KeptMarks;
 pub use fencing::Fence;
 pub use grants::Grants;
 pub use kept::KeptObject;
+pub use kmip_authority::KmipAuthorityChange;
 pub use management_rejection::ManagementRejection;
 pub use partition_pins::{OldPin, PinId};
 pub use partition_rejection::PartitionRejection;
@@ -242,6 +244,8 @@ pub struct State {
     deleted: deleted::Deleted,
     #[serde(skip)]
     clients: clients::Clients,
+    #[serde(skip)]
+    kmip_authorities: kmip_authority::KmipAuthorities,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

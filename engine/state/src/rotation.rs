@@ -93,6 +93,7 @@ impl State {
     /// True if anything in the state is encrypted under a generation. Reads all objects.
     pub fn uses_generation(&self, generation: Generation) -> bool {
         self.authority().is_some_and(|authority| authority.generation == generation)
+            || self.kmip_authorities.stored().any(|authority| authority.generation == generation)
             || self.partitions.pins.uses_generation(generation)
             || self.pins.uses_generation(generation)
             || self.contents().any(|content| content.generation == generation)
@@ -154,6 +155,8 @@ impl State {
     /// Stops all writes under the current generation, because this member takes it along.
     pub(super) fn record_former_member(&mut self, member: MemberId) {
         self.rotation.exposed = self.generation();
+        // A CA that this member knows would be no remedy against it.
+        self.kmip_authorities.next = None;
         self.rotation.confirmed.remove(&member);
         self.rotation.forget_token_of(member);
     }

@@ -15,7 +15,7 @@ const TASKS: &[(&str, &str, &str)] = &[
     (
         "keyraft",
         "Manage the group",
-        "member option operator host-config address domain smk settings step-down",
+        "member option operator host-config address domain smk kmip-ca settings step-down",
     ),
     ("keyraft", "Diagnose and repair", "check coverage explain audit drill recover"),
     ("keyraft", DANGEROUS, "synchronize force-quorum force-restore migrate"),

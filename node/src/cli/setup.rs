@@ -35,6 +35,12 @@ pub struct Setup {
     /// Address for KMIP clients, usually with port 5696. Disabled by default
     #[arg(long, env = "KEYRAFT_KMIP", value_name = "IP:PORT")]
     pub kmip: Option<SocketAddr>,
+    /// A further host name or IP address under which KMIP clients reach this member. Can be repeated
+    #[arg(long, env = "KEYRAFT_KMIP_NAME", value_name = "HOST", value_delimiter = ',', requires = "kmip")]
+    pub kmip_name: Vec<String>,
+    /// Let the KMIP port also accept TLS 1.2
+    #[arg(long, env = "KEYRAFT_KMIP_TLS12", value_parser = BoolishValueParser::new())]
+    pub kmip_tls12: bool,
     /// Data directory
     #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = "/var/lib/keyraft")]
     pub data: PathBuf,

@@ -1,11 +1,11 @@
 //! Commands for applications with a certificate.
 
-use super::client_enrollment::{Folder, is_kmip_client, purpose_of};
+use super::client_enrollment::{Folder, certificates_pem, is_kmip_client, purpose_of};
 use super::credentials::NewCredentials;
 use super::partition;
 use crate::cli::{CertificateOptions, ClientAdd, ClientCommand};
-use crate::client_folder::{CONFIG, committed_topology};
-use crate::encoding::authority_pem;
+use crate::client_folder::{CONFIG, committed_topology, kmip_authorities};
+use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
@@ -62,7 +62,7 @@ pub(super) async fn run(
                 None => format!("the client {name} uses no host configuration"),
             }))
         }
-        ClientCommand::Authority { .. } => authority(client).await,
+        ClientCommand::Authority { kmip } => authority(client, *kmip).await,
         ClientCommand::List => {
             let clients = client.request(typed::clients()).await?;
             let status = client.status().await?;
@@ -113,8 +113,13 @@ async fn show(client: Requests<'_>, who: &Principal) -> Result<CommandOutput, Co
     Ok(output::client(who, row, details, partitions.as_deref(), &client.request(typed::quotas()).await?))
 }
 
-async fn authority(client: Requests<'_>) -> Result<CommandOutput, CommandError> {
-    let pem = authority_pem(&committed_topology(client).await?);
+async fn authority(client: Requests<'_>, only_kmip: bool) -> Result<CommandOutput, CommandError> {
+    let (topology, kmip) = (committed_topology(client).await?, kmip_authorities(client).await?);
+    let pem = match only_kmip {
+        true if kmip.is_empty() => certificates_pem(&[topology.authority]),
+        true => certificates_pem(&kmip),
+        false => authority_pem_with(&topology, &kmip),
+    };
     Ok(CommandOutput::line(pem.trim_end(), json!({"authority": pem})))
 }
 
@@ -164,12 +169,13 @@ async fn write_folder(
 ) -> Result<CommandOutput, CommandError> {
     let members = client.objects()?.settings().await?.members;
     let addresses: Vec<String> = members.into_values().map(|member| member.address).collect();
+    let kmip = kmip_authorities(client).await?;
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
     // Its paths are relative, because the folder is copied to another machine.
     let mut config = ClientFile::of_folder(Path::new(""), &addresses, None).to_toml();
     config.extend(token_uris.iter().map(|uri| format!("# Token of this client: {uri}\n")));
     let answer = certify(new.signing_request()?).await;
-    new.finish(answer, &config)?;
+    new.finish(answer, &config, &kmip)?;
     let text = format!(
         "the client {name} {done}. Copy {} to its machine in a way that keeps {KEY} secret, and set \
          KEYRAFT_CONFIG to the path of {CONFIG} there",

@@ -3,7 +3,7 @@
 use super::client_files;
 use super::credentials::{self, NewCredentials, NewFile};
 use crate::cli::{CertificateOptions, ClientAdd};
-use crate::client_folder::CONFIG;
+use crate::client_folder::{CONFIG, kmip_authorities};
 use crate::encoding::{hex, to_pem};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
@@ -91,12 +91,15 @@ impl Folder<'_> {
         };
         let finish = async {
             let details = client.request(typed::client_details()).await?.remove(name).unwrap_or_default();
-            let authorities = vec![topology.authority.clone()];
+            let authorities = kmip_authorities(client).await?;
             let mut files = vec![NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate))];
             if used_by == CertificateUse::Kmip && !out.join(CONFIG).exists() {
                 files.push(NewFile::public(AUTHORITY, certificates_pem(&authorities)));
             } else {
-                files.push(NewFile::public(AUTHORITY, crate::encoding::authority_pem(&topology)));
+                files.push(NewFile::public(
+                    AUTHORITY,
+                    crate::encoding::authority_pem_with(&topology, &authorities),
+                ));
                 files.push(NewFile::public(
                     CONFIG,
                     ClientFile::of_folder(Path::new(""), &members, None).to_toml(),

@@ -3,7 +3,7 @@
 //! The key is stored before the group is asked, and gets its final name last. So a command that timed out or was
 //! interrupted can be repeated: it finds the pending key, and the group accepts the same name with the same key.
 
-use crate::encoding::{authority_pem, to_pem};
+use crate::encoding::{authority_pem_with, to_pem};
 use crate::exit::{CommandError, Exit};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::transport::pki::{self, PkiError};
@@ -108,11 +108,12 @@ impl NewCredentials {
         self,
         answer: Result<typed::Certified, ApiError>,
         config: &str,
+        kmip_authorities: &[Vec<u8>],
     ) -> Result<(), CommandError> {
         let (certificate, topology) = answer.map_err(|failure| self.fail(failure))?;
         let files = [
             NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate)),
-            NewFile::public(AUTHORITY, authority_pem(&topology)),
+            NewFile::public(AUTHORITY, authority_pem_with(&topology, kmip_authorities)),
             NewFile::public(self.config_name, config.into()),
         ];
         self.complete(&files)
@@ -185,7 +186,7 @@ mod tests {
     fn fail(folder: &Path, kind: FailureKind) -> Zeroizing<Vec<u8>> {
         let new = begin(folder).expect("begins");
         let key = new.key.clone();
-        new.finish(Err(ApiError::new(kind, "no")), "").expect_err("fails");
+        new.finish(Err(ApiError::new(kind, "no")), "", &[]).expect_err("fails");
         key
     }
 
@@ -205,7 +206,7 @@ mod tests {
             certificate: None,
         });
         let answer = (vec![1], topology);
-        begin(folder).expect("resumes").finish(Ok(answer), "").expect("completes");
+        begin(folder).expect("resumes").finish(Ok(answer), "", &[]).expect("completes");
         assert_eq!(read_key(&folder.join(KEY)), Ok(key));
         assert_eq!(fs::read_dir(folder).expect("lists").count(), 4);
         assert!(begin(folder).is_err_and(|error| error.message.contains(KEY)), "a key is never overwritten");

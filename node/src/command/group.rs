@@ -101,7 +101,16 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
     let backup = client.request_if_allowed(group, typed::backup_status()).await?;
-    Ok(Risks { places: places?, backup, dependencies: dependencies?, dependents, copies, is_copy: false })
+    let certificates = client.request_if_allowed(group, typed::certificates()).await?;
+    Ok(Risks {
+        places: places?,
+        backup,
+        certificates,
+        dependencies: dependencies?,
+        dependents,
+        copies,
+        is_copy: false,
+    })
 }
 
 /// `check` of a running member. Dependencies are notes, and do not change its exit code.

@@ -25,6 +25,7 @@ mod key_encapsulation; // `key encapsulate` and `key decapsulate`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys
 mod key_selection; // which objects belong to one key (pure)
+mod kmip_ca; // `kmip-ca`
 mod member_lookup; // finds a member by id or name
 mod member_roles; // invitations, `recovery-mode` and `synchronize`
 mod operator; // operators with a certificate
@@ -58,6 +59,7 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         Command::Key(command) => key::run(client, command, cli.global.json).await,
         Command::Status(_) => status::show(client, &cli.global).await.map(|()| None),
         Command::Smk(command) => smk::run(client, command).await.map(Some),
+        Command::KmipCa(command) => kmip_ca::run(client, command).await.map(Some),
         Command::Member(command) => group::member(client, command, &cli.global).await.map(Some),
         Command::Client(command) => client::run(client, command).await.map(Some),
         Command::Partition(command) => partition::run(client, command).await.map(Some),

@@ -24,7 +24,7 @@ pub(super) async fn run(
             let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
             let add = if *read_only { typed::add_read_only_operator } else { typed::add_operator };
             let add = add(name.clone(), new.signing_request()?);
-            new.finish(client.request(add).await, &members)?;
+            new.finish(client.request(add).await, &members, &[])?;
             let folder = out.display().to_string();
             let text = format!(
                 "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
@@ -65,7 +65,7 @@ pub(crate) async fn replace(
     let members = format_members(&objects.settings().await?);
     let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
     let answer = objects.certify(name, &new.signing_request()?, &Certification::ReplaceOperator).await;
-    new.finish(answer, &members)?;
+    new.finish(answer, &members, &[])?;
     let folder = out.display().to_string();
     let text = format!(
         "the operator {name} has a new key in place of its old one, and open invitations were revoked. Copy {folder} \

@@ -8,8 +8,8 @@ use crate::confirmation;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput, SingleMember};
-use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, Places};
-use keyraft_protocol::{ClientRequest, typed};
+use keyraft_core::domain::{FeatureLevel, ManagementChange, MemberId, Place, Places};
+use keyraft_protocol::{ClientRequest, ExpiryKind, GroupStatus, typed};
 use std::io::stdin;
 
 /// `member remove`.
@@ -32,6 +32,7 @@ pub(super) async fn remove_member(
     }
     // Asked before the removal, because this member may be the removed one.
     let mut places = client.places(&rest).await?;
+    let kmip_warning = kmip_warning(client, &rest, member).await?;
     rest.members.retain(|row| row.member != member);
     let mut addresses = client.request(typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
@@ -41,6 +42,7 @@ pub(super) async fn remove_member(
         "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk show'"
     ));
     warnings.extend(output::domain_warnings(&rest));
+    warnings.extend(kmip_warning);
     let left = places.of(member);
     if let Some(name) = name.filter(|_| rest.feature_level >= FeatureLevel::THIRD) {
         places.vacate(member, &name);
@@ -55,6 +57,24 @@ pub(super) async fn remove_member(
     }
     warnings.extend(SingleMember::find(&rest, &addresses, &places).iter().map(SingleMember::warning));
     Ok(view.with_warnings(&warnings))
+}
+
+/// Says what a removal does not take from a member, if the group serves KMIP.
+async fn kmip_warning(
+    client: Requests<'_>,
+    group: &GroupStatus,
+    member: MemberId,
+) -> Result<Option<String>, CommandError> {
+    let report = client.request_if_allowed(group, typed::certificates()).await?;
+    let ports: Vec<_> = report.iter().flat_map(|report| &report.expiries).map(|row| row.kind).collect();
+    let remedy = if ports.iter().any(|kind| matches!(kind, ExpiryKind::KmipPort(_))) {
+        "replace the KMIP CA with 'keyraft kmip-ca create'"
+    } else {
+        "revoke its kmip_certificate"
+    };
+    Ok(ports.iter().any(|kind| kind.member().is_some()).then(|| {
+format!("KMIP clients keep working, and would still trust {member}. If it may be in the wrong hands, {remedy}")
+}))
 }
 
 /// `member forget`.

@@ -28,6 +28,10 @@ pub(super) struct MemberFile {
     pub socket: Option<PathBuf>,
     pub metrics: Option<String>,
     pub kmip: Option<String>,
+    #[serde(default)]
+    pub kmip_names: Vec<String>,
+    #[serde(default)]
+    pub kmip_tls12: bool,
     pub kmip_certificate: Option<PathBuf>,
     pub kmip_key: Option<PathBuf>,
     pub client_folder: Option<PathBuf>,

@@ -148,11 +148,27 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key(
         "member",
+        "kmip_names",
+        ValueKind::HostNames,
+        OPTIONAL,
+        r#"["kms.example.com"]"#,
+        "Further host names and IP addresses under which clients reach the KMIP port, for its certificate.",
+    ),
+    key(
+        "member",
+        "kmip_tls12",
+        ValueKind::Flag,
+        OPTIONAL,
+        "true",
+        "Whether the KMIP port also accepts TLS 1.2, with ECDHE and AEAD ciphers only. Off by default.",
+    ),
+    key(
+        "member",
         "kmip_certificate",
         ValueKind::Path,
         OPTIONAL,
         r#""kmip.pem""#,
-        "PEM file with the certificate chain that the KMIP port presents. By default the member's own certificate.",
+        "PEM file with the certificate chain of the KMIP port, reloaded when it changes. By default the KMIP CA issues one.",
     ),
     key(
         "member",

@@ -3,6 +3,7 @@
 
 mod file; // the file as it is written
 mod keys; // all keys of the file
+mod kmip; // the KMIP port
 #[cfg(test)]
 mod tests;
 mod value_kind; // the types of values
@@ -12,7 +13,7 @@ pub use keys::{example, reference};
 use crate::exit::{CommandError, Exit};
 use crate::pin_key::PinKey;
 use crate::secret::SecretSource;
-use file::{DomainFile, File, LogFile, MemberFile, TimingsFile, TokenFile};
+use file::{DomainFile, File, LogFile, TimingsFile, TokenFile};
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
 use keyraft_engine::transport::KmipConfig;
@@ -155,7 +156,7 @@ impl Config {
             let why = format!("is '{}', which is not an IP address with a port", member.listen);
             config_error(path, "member.listen", why, "write it like 0.0.0.0:7400 or [::]:7400")
         })?;
-        let kmip = kmip_port(path, dir, &member)?;
+        let kmip = kmip::port(path, dir, &member)?;
         let metrics = member.metrics.map(|text| metrics_address(path, &text)).transpose()?;
         let data = dir.join(member.data);
         let socket = member.socket.map_or_else(|| data.join("keyraft.sock"), |s| dir.join(s));
@@ -301,20 +302,6 @@ fn metrics_address(path: &Path, text: &str) -> Result<SocketAddr, CommandError> 
         let why = format!("is '{text}', which is not an IP address with a port");
         config_error(path, "member.metrics", why, "write it like 127.0.0.1:9464 or [::1]:9464")
     })
-}
-
-fn kmip_port(path: &Path, dir: &Path, member: &MemberFile) -> Result<Option<KmipConfig>, CommandError> {
-    let Some(text) = &member.kmip else { return Ok(None) };
-    let listen = text.parse().map_err(|_| {
-        let why = format!("is '{text}', which is not an IP address with a port");
-        config_error(path, "member.kmip", why, "write it like 0.0.0.0:5696 or [::]:5696")
-    })?;
-    if member.kmip_certificate.is_some() != member.kmip_key.is_some() {
-        let why = "and member.kmip_certificate belong together";
-        return Err(config_error(path, "member.kmip_key", why, "set both or none"));
-    }
-    let files = member.kmip_certificate.as_ref().zip(member.kmip_key.as_ref());
-    Ok(Some(KmipConfig { listen, certificate: files.map(|(chain, key)| (dir.join(chain), dir.join(key))) }))
 }
 
 fn advertise_address(

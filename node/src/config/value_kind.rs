@@ -1,6 +1,7 @@
 //! The types of values in the configuration file.
 
-use keyraft_core::limits::INTERFACES_MAX;
+use keyraft_core::limits::{INTERFACES_MAX, KMIP_NAMES_MAX};
+use keyraft_engine::transport::pki::kmip::is_host_name;
 use keyraft_token::Adaptation;
 use toml::Value;
 
@@ -23,6 +24,8 @@ pub(super) enum ValueKind {
     UserIds,
     /// A list of network interfaces.
     Interfaces,
+    /// A list of DNS names and IP addresses.
+    HostNames,
     /// True or false.
     Flag,
     /// A number that PKCS#11 or a library assigns.
@@ -51,6 +54,9 @@ impl ValueKind {
             Self::Interfaces => {
                 format!("a list of at most {INTERFACES_MAX} network interfaces, as 'ip link' names them")
             }
+            Self::HostNames => {
+                format!("a list of at most {KMIP_NAMES_MAX} host names or IP addresses, without ports")
+            }
             Self::TextTable => "a table of texts, like { NAME = \"value\" }".into(),
         }
     }
@@ -69,6 +75,9 @@ impl ValueKind {
             }
             (Self::Interfaces, Value::Array(list)) => {
                 list.len() <= INTERFACES_MAX && list.iter().all(|v| v.as_str().is_some_and(is_interface))
+            }
+            (Self::HostNames, Value::Array(list)) => {
+                list.len() <= KMIP_NAMES_MAX && list.iter().all(|v| v.as_str().is_some_and(is_host_name))
             }
             (Self::TextTable, Value::Table(table)) => table.values().all(Value::is_str),
             (Self::Flag, Value::Boolean(_)) | (Self::Number, Value::Integer(0..)) => true,

@@ -1,5 +1,6 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
+mod certificates; // when certificates expire
 mod dependent_applications; // applications that could use no other member
 mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
@@ -14,6 +15,7 @@ use super::vacancies::Vacancy;
 use super::{CommandOutput, members, options, printable, smk, table};
 use crate::exit::Exit;
 use crate::time_format::{format_duration, format_utc};
+use certificates::CertificateView;
 use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
 use keyraft_core::domain::{
@@ -215,6 +217,8 @@ pub struct Risks {
     pub is_copy: bool,
     /// The last backup. It does not change the verdict.
     pub backup: Option<keyraft_protocol::BackupStatus>,
+    /// The certificates of KMIP ports and clients.
+    pub certificates: Option<keyraft_protocol::CertificateReport>,
 }
 
 /// `status` of a group without [`Risks`].
@@ -250,6 +254,8 @@ pub fn status_with_risks(
     let serves = |id| rows.iter().any(|row| row.member.member == id && row.serves());
     let dependencies = DependencyView::new(dependencies, serves);
     notes.extend(dependencies.notes());
+    let certificates = risks.certificates.as_ref().map(CertificateView::new).unwrap_or_default();
+    notes.extend(certificates.notes);
     let service = service::describe(status, reports, &addresses, callers);
     let list = |lines: &[String]| lines.iter().map(|line| format!("\n  - {line}")).collect::<String>();
     // At a copy, all other findings follow from that.
@@ -257,15 +263,17 @@ pub fn status_with_risks(
         ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
     } else {
         problems.extend(findings(status, &rows));
+        problems.extend(certificates.problems);
         problems.extend(dependencies.problems(status.smk.is_rotating()));
         problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
         let outage =
             singles.first().map(SingleMember::effect).or_else(|| dependent_applications::effect(dependents));
         let details = format!(
-            "{}\n\n{}\n\n{}\n\n{}\n\n{}",
+            "{}\n\n{}\n\n{}{}\n\n{}\n\n{}",
             list(&notes),
             service.text,
             group_summary(status),
+            certificates.text,
             member_table(COLUMNS, &rows),
             member_table(DETAIL_COLUMNS, &rows)
         );
@@ -286,6 +294,7 @@ pub fn status_with_risks(
     dependencies.add_fields(&mut json);
     json["members_to_spare"] = members_to_spare(status, &rows, json["can_change"] == true, &dependencies);
     json["service"] = service.json;
+    json["certificates"] = certificates.json.into();
     json["verdict"] = summary.split([':', ',']).next().map(str::to_lowercase).into();
     CommandOutput { text, json }
 }

@@ -6,7 +6,7 @@ use crate::cli::{DEFAULT_CONFIG, Setup};
 use crate::client_folder;
 use crate::command::restore::first_private_key;
 use crate::config::Config;
-use crate::encoding::authority_pem;
+use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit};
 use crate::passwd;
 use crate::text_file::{Access, replace_file};
@@ -244,14 +244,14 @@ impl Installation {
     }
 
     /// Gives the staged client to the applications.
-    pub fn install_client(&self, topology: &Topology) -> Result<(), CommandError> {
+    pub fn install_client(&self, topology: &Topology, kmip: &[Vec<u8>]) -> Result<(), CommandError> {
         let folder = self.path(CLIENT_FOLDER);
         for name in [KEY, CERTIFICATE] {
             let content = self.read(&format!("{UNFINISHED}/{CLIENT_FOLDER}/{name}"))?;
             replace_file(&folder.join(name), &content, self.for_applications())?;
         }
         let updated = Access { user: self.accounts.map(|ids| ids.user), ..self.for_applications() };
-        replace_file(&folder.join(AUTHORITY), &authority_pem(topology), updated)?;
+        replace_file(&folder.join(AUTHORITY), &authority_pem_with(topology, kmip), updated)?;
         let config = client_folder::config_text(&folder, topology);
         replace_file(&folder.join(client_folder::CONFIG), &config, updated)?;
         let link = self.path(client_folder::CONFIG);

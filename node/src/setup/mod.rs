@@ -113,7 +113,8 @@ async fn configure_group(
     if !staged.join(keyraft_client::operator_folder::KEY).exists() {
         command::add_client(client, &name, &staged, None).await.map_err(again)?;
     }
-    installation.install_client(&client_folder::committed_topology(client).await?)?;
+    let topology = client_folder::committed_topology(client).await?;
+    installation.install_client(&topology, &client_folder::kmip_authorities(client).await?)?;
     Ok(status)
 }
 

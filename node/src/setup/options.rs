@@ -122,6 +122,11 @@ fn config_text(
         for (key, value) in keys.iter().filter_map(|(key, value)| Some((key, value.as_deref()?))) {
             text.push_str(&format!("{key} = {}\n", toml::Value::from(value)));
         }
+        if section == "member" {
+            let names = toml::Value::from(options.kmip_name.clone());
+            text.extend((!options.kmip_name.is_empty()).then(|| format!("kmip_names = {names}\n")));
+            text.extend(options.kmip_tls12.then_some("kmip_tls12 = true\n"));
+        }
         if section == "token" {
             text.extend(options.token_slot.map(|slot| format!("slot = {slot}\n")));
             text.push_str(&environment_line(&options.token_env)?);

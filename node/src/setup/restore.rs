@@ -97,16 +97,13 @@ pub(super) async fn write_folders(
     Ok(())
 }
 
-/// KMIP clients do not learn of a new CA by themselves. All others do, so a late rotation does not fail the restore.
+/// New folders should have the new CA. Their holders also learn of it later, so a late rotation is no failure.
 async fn wait_for_new_authority(client: Requests<'_>) -> Result<(), CommandError> {
     let end = Clock.now() + NEW_AUTHORITY_TIMEOUT;
     while committed_topology(client).await?.is_authority_exposed
         || client.status().await?.feature_level < FeatureLevel::PARTITIONS
     {
         if Clock.now() >= end {
-            eprintln!(
-                "warning: the group has no new CA yet. KMIP clients will need 'keyraft client authority' later"
-            );
             break;
         }
         tokio::time::sleep(limits::RECONNECT_MIN).await;
@@ -135,7 +132,7 @@ pub(super) fn next_steps(installation: &Installation, mut step: impl FnMut(&str,
     let folders = installation.path(files::RESTORED_FOLDERS);
     if folders.exists() {
         step(
-            "Move the new folders to all operators, and to the applications that cannot connect. Delete the rest",
+            "Move the new folders to all operators, and to the applications that cannot connect. KMIP clients need none. Delete the rest",
             &folders.display().to_string(),
         );
         step(

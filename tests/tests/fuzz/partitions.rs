@@ -244,6 +244,7 @@ pub fn commands() -> Vec<Command> {
     let mut commands = vec![
         Command::RecordBackup(backup_point()),
         Command::RecordOrigins(vec![(ObjectId(2), ObjectId(1))]),
+        Command::ChangeKmipAuthority(keyraft_state::KmipAuthorityChange::Activate(vec![7; 40])),
         Command::AddReadOnlyOperator { name: name(), tls: TLS },
         Command::AgeKept { since: LogIndex(0), elapsed_ms: 9 },
     ];

@@ -342,6 +342,7 @@ pub fn requests() -> Vec<Request> {
         MemberRequest::ServiceState,
         MemberRequest::Callers,
         MemberRequest::DependentApplications,
+        MemberRequest::Certificates,
         MemberRequest::Activity,
         MemberRequest::CommitJoin(keyraft_protocol::ProvenJoin {
             kind: keyraft_protocol::JoinKind::NewToken(MEMBER),
@@ -378,6 +379,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(rotation_requests());
     requests.extend(crate::processes::requests());
     requests.extend(crate::partitions::requests().into_iter().map(Request::Client));
+    requests.extend(crate::certificates::requests().map(Request::Client));
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
     requests
 }
@@ -470,6 +472,7 @@ pub fn responses() -> Vec<Response> {
     answers.push(Answer::Operator { by: MEMBER, reply: Box::new(reply) });
     answers.extend(management_answers());
     answers.extend(crate::partitions::answers());
+    answers.extend(crate::certificates::answers());
     answers.extend(slot_replies().into_iter().map(|reply| Answer::Slot(Box::new(reply))));
     let mut responses: Vec<Response> = answers.into_iter().map(Response::Client).collect();
     responses.extend([

@@ -345,3 +345,21 @@ tests:
               summary: "keyraft has had no backup for a day, and 3 keys are in none"
               description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
       - { eval_time: 28h, alertname: KeyraftKeysNotBackedUp, exp_alerts: [] }
+
+  - name: a certificate is renewed in its last 30 days
+    interval: 1m
+    input_series:
+      - series: 'keyraft_certificate_expiry_timestamp_seconds{job="keyraft",instance="a",kind="client",name="db"}'
+        values: 2592600x20 9000000x10
+      - series: 'keyraft_certificate_expiry_timestamp_seconds{job="keyraft",instance="a",kind="client",name="web"}'
+        values: 9000000x30
+    alert_rule_test:
+      - { eval_time: 10m, alertname: KeyraftCertificateExpires, exp_alerts: [] }
+      - eval_time: 18m
+        alertname: KeyraftCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, kind: client, name: db }
+            exp_annotations:
+              summary: "The certificate db (client) of keyraft has less than 30 days left"
+              description: "'keyraft status' says what helps: 'keyraft client renew', a new kmip_certificate, or 'keyraft kmip-ca create'."
+      - { eval_time: 25m, alertname: KeyraftCertificateExpires, exp_alerts: [] }

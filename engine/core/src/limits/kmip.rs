@@ -10,6 +10,14 @@ pub const KMIP_DEPTH_MAX: usize = 16;
 pub const KMIP_ITEMS_MAX: usize = 4096;
 /// Operations in one request.
 pub const KMIP_BATCH_MAX: usize = 64;
+/// The TLS handshake. Management controllers and busy JVMs need several seconds.
+pub const KMIP_HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// Host names in `kmip_names`.
+pub const KMIP_NAMES_MAX: usize = 64;
+/// How often a member looks whether the files of `kmip_certificate` and `kmip_key` have changed.
+pub const KMIP_FILES_POLL: Duration = Duration::from_secs(1);
+/// `status` announces the end of a certificate this long before, like the alert KeyraftCertificateExpires.
+pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 86_400);
 /// A connection whose request takes longer than this is closed.
 pub const KMIP_REQUEST_MAX: Duration = Duration::from_secs(120);
 /// A connection without a request for this long is closed.

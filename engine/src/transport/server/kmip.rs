@@ -1,10 +1,17 @@
 //! The KMIP port. Its clients are applications like those of the module: they have the same certificates and share
 //! their limits, and each of their calls goes through the failover to the same handler.
 
+mod acceptor; // the TLS handshake
+mod certificate; // what the port presents
+
+pub use certificate::KmipCertificate;
+
 use super::{CONNECTIONS, Server, accept_all};
+use crate::blocking::spawn_blocking;
 use crate::transport::connection_limits::{ConnectionSlot, Origin};
 use crate::transport::pki::CertSubject;
-use crate::transport::{Caller, ConnectionId, Handler, Renewed, client_certificate, handshake};
+use crate::transport::{Caller, ConnectionId, Handler, client_certificate, handshake};
+use acceptor::Acceptor;
 use futures::FutureExt;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::{CallError, tcp};
@@ -12,110 +19,59 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_core::text;
 use keyraft_kmip::{Session, Slot, ttlv};
 use keyraft_protocol::{ApiError, Channel, ClientRequest, FailureKind, Request, Response};
-use rustls::ServerConfig;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tracing::{debug, error, warn};
+use tracing::{debug, error};
 use zeroize::Zeroizing;
-
-/// The maximum size of the file with the certificates, and of that with the key.
-const FILE_MAX_BYTES: usize = 1024 * 1024;
 
 /// The settings of the KMIP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KmipConfig {
     /// Where it listens.
     pub listen: SocketAddr,
-    /// PEM files with a certificate chain and its key, to present instead of the member's own certificate.
+    /// PEM files with a certificate chain and its key, to present instead of a certificate of the KMIP CA.
     pub certificate: Option<(PathBuf, PathBuf)>,
+    /// The host names and IP addresses in a certificate of the KMIP CA, besides the virtual addresses.
+    pub names: Vec<String>,
+    /// True if it also accepts TLS 1.2.
+    pub tls12: bool,
 }
 
 /// An open KMIP port.
 pub struct KmipListener {
     listener: TcpListener,
-    certificate: Option<CertifiedKey>,
+    acceptor: Arc<Acceptor>,
 }
 
 impl KmipListener {
-    /// Reads the certificate, and opens the port.
+    /// Reads the certificate or creates its keys, and opens the port.
     pub async fn open(config: &KmipConfig) -> io::Result<Self> {
-        let certificate =
-            config.certificate.as_ref().map(|(chain, key)| read_certificate(chain, key)).transpose()?;
-        Ok(Self { listener: crate::transport::bind_tcp(config.listen).await?, certificate })
+        let (address, config) = (config.listen, config.clone());
+        let certificate = spawn_blocking(|| KmipCertificate::open(config)).await??;
+        let acceptor = Acceptor::new(certificate.into()).map_err(io::Error::other)?.into();
+        Ok(Self { listener: crate::transport::bind_tcp(address).await?, acceptor })
+    }
+
+    /// What the port presents.
+    pub fn certificate(&self) -> Arc<KmipCertificate> {
+        self.acceptor.certificate.clone()
     }
 }
 
-fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedKey> {
-    let problem = |path: &Path, why: &dyn Display| io::Error::other(format!("{}: {why}", path.display()));
-    let read = |path: &Path| read_limited(path).map_err(|error| problem(path, &error));
-    let (chain_pem, key_pem) = (read(chain_file)?, read(key_file)?);
-    let chain = text::pem_contents(&chain_pem, "CERTIFICATE", usize::MAX)
-        .map_err(|error| problem(chain_file, &error))?;
-    let key = text::pem_content(&key_pem, "PRIVATE KEY").map_err(|error| problem(key_file, &error))?;
-    let key = PrivateKeyDer::try_from(&key[..]).map_err(|why| problem(key_file, &why))?.clone_key();
-    let mut labels = text::pem_labels(&chain_pem);
-    if key_pem != chain_pem {
-        labels.extend(text::pem_labels(&key_pem));
-    }
-    if labels.iter().filter(|label| *label != "EC PARAMETERS").count() > chain.len() + 1 {
-        let blocks = labels.join(", ");
-        warn!(code = Event::KmipBlocksUnused.code(), %blocks, "the KMIP port does not use all blocks of its files");
-    }
-    let chain = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
-    CertifiedKey::from_der(chain, key, &keyraft_client::tls::provider()).map_err(|error| {
-        let why =
-            format!("its first certificate cannot be used with the key {}: {error}", key_file.display());
-        problem(chain_file, &why)
-    })
-}
-
-fn read_limited(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    // A buffer that grows would leave copies of the key in memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_MAX_BYTES + 1));
-    let mut file = io::Read::take(std::fs::File::open(path)?, FILE_MAX_BYTES as u64 + 1);
-    if io::Read::read_to_end(&mut file, &mut bytes)? > FILE_MAX_BYTES {
-        return Err(io::Error::other(format!("it is larger than {FILE_MAX_BYTES} bytes")));
-    }
-    Ok(bytes)
-}
-
-/// Serves KMIP clients until the server stops. `config` is that of the member's own port.
-pub(super) async fn serve(
-    server: Arc<Server>,
-    port: Option<KmipListener>,
-    mut config: ServerConfig,
-    renewed: Renewed,
-) {
-    let Some(KmipListener { listener, certificate }) = port else { return };
-    if let Some(certificate) = certificate {
-        config.cert_resolver = Arc::new(SingleCertAndKey::from(certificate));
-    } else {
-        // KMIP clients verify issuer and expiry, and a member starts with the certificate from its admission.
-        // Connections wait in the backlog until it has renewed that.
-        let renewal = async {
-            while !renewed.is_set() {
-                sleep(limits::RETRY_PAUSE).await;
-            }
-        };
-        let _ = timeout(limits::CONNECT, renewal).await;
-    }
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+/// Serves KMIP clients until the server stops.
+pub(super) async fn serve(server: Arc<Server>, port: Option<KmipListener>) {
+    let Some(KmipListener { listener, acceptor }) = port else { return };
     accept_all(server, listener, move |server, stream, origin, slot| {
         server.serve_kmip(acceptor.clone(), stream, origin, slot).boxed()
     })
@@ -178,14 +134,14 @@ impl Connection {
 impl Server {
     async fn serve_kmip(
         self: Arc<Self>,
-        acceptor: TlsAcceptor,
+        acceptor: Arc<Acceptor>,
         stream: TcpStream,
         origin: Origin,
         unidentified: ConnectionSlot,
     ) {
         let shutdown = self.shutdown.child_token();
         let opened = tokio::select! {
-            opened = timeout(limits::CONNECT, self.open_kmip(acceptor, stream, &origin)) => opened.ok().flatten(),
+            opened = self.open_kmip(&acceptor, stream, &origin) => opened,
             () = unidentified.evicted() => return,
             () = shutdown.cancelled() => return,
         };
@@ -214,13 +170,12 @@ impl Server {
     /// KMIP has no message for a refused connection, so only the log has the reason.
     async fn open_kmip(
         &self,
-        acceptor: TlsAcceptor,
+        acceptor: &Acceptor,
         stream: TcpStream,
         origin: &Origin,
     ) -> Option<(TlsStream<TcpStream>, Connection, ConnectionSlot)> {
         tcp::prepare(&stream).map_err(|error| debug!(%error, "a KMIP connection failed")).ok()?;
-        let stream =
-            acceptor.accept(stream).await.map_err(|e| self.refusals.log_tls_error(&e, origin)).ok()?;
+        let stream = acceptor.accept(stream, origin).await?;
         let subject =
             client_certificate::kmip_subject(&*self.handler, stream.get_ref().1.peer_certificates()).await;
         let subject =

@@ -9,8 +9,8 @@ use keyraft_core::domain::{ManagementChange as C, PartitionChange as P, *};
 use keyraft_protocol::{
     Adoption, BackupId, BackupRequest as B, CertificateSource, ClientRequest as R, CompareAndSet, CopyTarget,
     DomainChange, Enrollment, EnrollmentPurpose, JoinRequest, KeyAdoptionRequest, KeyCopyRequest,
-    KeyRestoreRequest, ManagementRequest as M, MemberRequest, OperatorCall, ProcessRequest, Request,
-    SlotCall, SlotRequest,
+    KeyRestoreRequest, KmipAuthorityRequest as K, ManagementRequest as M, MemberRequest, OperatorCall,
+    ProcessRequest, Request, SlotCall, SlotRequest,
 };
 
 /// An application with any role or none, a user of the socket, a read-only operator, an operator, and root.
@@ -77,6 +77,12 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::AuditHeads(_) => [(R::AuditHeads(setup.status.answered_by), LISTS)];
         R::Activity => [(R::Activity, LISTS)];
         R::Copies => [(R::Copies, LISTS)];
+        R::Certificates => [(R::Certificates, LISTS)];
+        R::KmipAuthority(_) => [
+            (R::KmipAuthority(K::Show), LISTS),
+            (R::KmipAuthority(K::Create), MANAGES),
+            (R::KmipAuthority(K::Activate(Fingerprint([0; 32]))), TRIES)
+        ];
         R::DependentApplications => [(R::DependentApplications, LISTS)];
         R::Synchronize => [(R::Synchronize, MANAGES)];
         R::Recover => [(R::Recover, MANAGES)];

@@ -1,0 +1,111 @@
+//! The TLS handshake of the KMIP port. Its clients rarely say why one has failed, so the log does.
+
+use super::KmipCertificate;
+use crate::telemetry::LogThrottle;
+use crate::transport::client_certificate;
+use crate::transport::connection_limits::Origin;
+use keyraft_core::clock::Clock;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use rustls::server::NoServerSessionStorage;
+use rustls::version::{TLS12, TLS13};
+use rustls::{AlertDescription as Alert, Error, PeerIncompatible as Lacks, ServerConfig};
+use std::io;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tracing::info;
+
+pub(super) struct Acceptor {
+    tls: TlsAcceptor,
+    pub certificate: Arc<KmipCertificate>,
+    failures: LogThrottle<(&'static str, Origin)>,
+}
+
+impl Acceptor {
+    /// All cipher suites that rustls has for TLS 1.2 use ECDHE and an AEAD.
+    pub fn new(certificate: Arc<KmipCertificate>) -> Result<Self, Error> {
+        let versions = if certificate.config().tls12 { vec![&TLS13, &TLS12] } else { vec![&TLS13] };
+        let mut config = ServerConfig::builder_with_provider(keyraft_client::tls::provider())
+            .with_protocol_versions(&versions)?
+            .with_client_cert_verifier(client_certificate::verifier())
+            .with_cert_resolver(certificate.clone());
+        // Every connection proves its key again.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Self { tls: Arc::new(config).into(), certificate, failures: LogThrottle::default() })
+    }
+
+    /// Completes the handshake, or logs why it has failed.
+    pub async fn accept(&self, stream: TcpStream, origin: &Origin) -> Option<TlsStream<TcpStream>> {
+        let handshake = async {
+            // A health check disconnects without a byte.
+            stream.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
+            let _ = timeout(limits::CONNECT, self.certificate.wait_until_issued()).await;
+            Some(self.tls.accept(stream).await)
+        };
+        match timeout(limits::KMIP_HANDSHAKE_MAX, handshake).await {
+            Ok(Some(Ok(stream))) => {
+                if stream.get_ref().1.peer_certificates().is_none() {
+                    self.log("the client sent no certificate", "see 'keyraft client add --help'", origin);
+                }
+                return Some(stream);
+            }
+            Ok(Some(Err(error))) => self.log(explain(&error), &error.to_string(), origin),
+            Ok(None) => {}
+            Err(_) => {
+                let limit = format!("the timeout is {} s", limits::KMIP_HANDSHAKE_MAX.as_secs());
+                self.log("it timed out, because the client was silent or too slow", &limit, origin);
+            }
+        }
+        None
+    }
+
+    fn log(&self, reason: &'static str, detail: &str, origin: &Origin) {
+        if self.failures.should_log_for(&reason, origin.clone(), Clock.now()) {
+            let why = format!("{reason} ({detail})");
+            info!(
+                code = Event::KmipHandshakeFailed.code(), from = %origin, %why,
+                "a TLS handshake failed at the KMIP port"
+            );
+        }
+    }
+}
+
+fn explain(error: &io::Error) -> &'static str {
+    let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
+        return "the client disconnected. It may not trust the port's CA, or expect another host name";
+    };
+    match error {
+        Error::PeerIncompatible(Lacks::SupportedVersionsExtensionRequired | Lacks::Tls12NotOfferedOrEnabled) => {
+            "the client offers no TLS version of this port. For TLS 1.2, set member.kmip_tls12 = true"
+        }
+        Error::PeerIncompatible(Lacks::Tls12NotOffered | Lacks::SignatureAlgorithmsExtensionRequired) => {
+            "the client's TLS version is too old. It needs TLS 1.3, or TLS 1.2 with member.kmip_tls12 = true"
+        }
+        Error::PeerIncompatible(_) => {
+            "there is no common cipher suite, curve or signature. The client needs ECDHE, AES-GCM or ChaCha20, and \
+             the key type of the port's certificate"
+        }
+        Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
+            "the client does not trust the port's CA. Give it that of member.kmip_certificate, or else the output \
+             of 'keyraft client authority --kmip'"
+        }
+        Error::AlertReceived(Alert::CertificateExpired) => {
+            "the port's certificate has expired by the client's clock: see 'keyraft status'"
+        }
+        Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate)
+        // Some clients send that alert of TLS 1.3 with other keys than the server expects.
+        | Error::DecryptError => {
+            "the client refuses the port's certificate. Check that it has the CA, and that the certificate has the \
+             host name that it uses (member.kmip_names)"
+        }
+        Error::AlertReceived(_) => "the client ended it with an alert",
+        Error::InvalidCertificate(_) => "the client's certificate cannot be used, or does not match its key",
+        Error::InvalidMessage(_) => "the client sent data that is not TLS",
+        Error::General(_) => "the port has no certificate yet: see 'keyraft status'",
+        _ => "the client does not follow the TLS protocol",
+    }
+}

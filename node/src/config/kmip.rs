@@ -1,0 +1,44 @@
+//! The settings of the KMIP port.
+
+use super::config_error;
+use super::file::MemberFile;
+use crate::exit::CommandError;
+use keyraft_client::tls::SERVER_NAME;
+use keyraft_engine::transport::KmipConfig;
+use keyraft_engine::transport::pki::kmip::is_host_name;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+pub(super) fn port(path: &Path, dir: &Path, member: &MemberFile) -> Result<Option<KmipConfig>, CommandError> {
+    let Some(text) = &member.kmip else { return Ok(None) };
+    let listen: SocketAddr = text.parse().map_err(|_| {
+        let why = format!("is '{text}', which is not an IP address with a port");
+        config_error(path, "member.kmip", why, "write it like 0.0.0.0:5696 or [::]:5696")
+    })?;
+    if member.kmip_certificate.is_some() != member.kmip_key.is_some() {
+        let why = "and member.kmip_certificate belong together";
+        return Err(config_error(path, "member.kmip_key", why, "set both or none"));
+    }
+    let files = member.kmip_certificate.as_ref().zip(member.kmip_key.as_ref());
+    let certificate = files.map(|(chain, key)| (dir.join(chain), dir.join(key)));
+    Ok(Some(KmipConfig {
+        listen,
+        certificate,
+        names: host_names(member, listen.ip()),
+        tls12: member.kmip_tls12,
+    }))
+}
+
+/// The configured names, and then those under which the member knows itself.
+fn host_names(member: &MemberFile, listen: IpAddr) -> Vec<String> {
+    let (machine, listen) = (rustix::system::uname(), listen.to_canonical());
+    let mut names = member.kmip_names.clone();
+    names.extend([SERVER_NAME.into(), machine.nodename().to_string_lossy().into(), listen.to_string()]);
+    let addresses = member.advertise.iter().chain([&member.listen]).filter_map(|text| text.rsplit_once(':'));
+    names.extend(addresses.map(|(host, _)| host.trim_matches(['[', ']', '.']).to_string()));
+    if listen.is_loopback() || listen.is_unspecified() {
+        names.extend(["localhost", "127.0.0.1", "::1"].map(String::from));
+    }
+    names.retain(|name| is_host_name(name));
+    names
+}
