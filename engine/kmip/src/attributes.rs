@@ -2,7 +2,7 @@
 //! has pairs of a name and a value. Its custom attribute `x-owner` is the attribute `owner` of vendor `x` in KMIP 2.
 
 use crate::Tag;
-use crate::failure::{Result, unsupported};
+use crate::failure::{Reason, Result, unsupported};
 use crate::message::Version;
 use crate::ttlv::Item;
 
@@ -15,13 +15,53 @@ pub(crate) const OF_PRIVATE_KEY: ListTags =
     [Tag::PRIVATE_KEY_TEMPLATE_ATTRIBUTE, Tag::PRIVATE_KEY_ATTRIBUTES];
 pub(crate) const OF_PUBLIC_KEY: ListTags = [Tag::PUBLIC_KEY_TEMPLATE_ATTRIBUTE, Tag::PUBLIC_KEY_ATTRIBUTES];
 
+/// Stands for a deleted instance of the attribute that it names, because in KMIP 1 the later ones keep their index.
+pub(crate) const GAP: Tag = Tag::ATTRIBUTE_NAME;
+
+/// The instances of an attribute that a request means.
+pub(crate) enum Instance {
+    All,
+    Index(usize),
+    Value(Item),
+}
+
+impl Instance {
+    /// Reads the Attribute Index of KMIP 1, or the Current Attribute of KMIP 2.
+    pub fn read(version: Version, parent: &Item) -> Result<Self> {
+        if version < Version::V2_0 {
+            return Ok(Self::Index(parent.optional(Tag::ATTRIBUTE_INDEX, Item::count)?.unwrap_or(0)));
+        }
+        Ok(parent.optional(Tag::CURRENT_ATTRIBUTE, read_wrapped)?.map_or(Self::All, Self::Value))
+    }
+}
+
+/// The content of a New Attribute or a Current Attribute.
+pub(crate) fn read_wrapped(field: &Item) -> Result<Item> {
+    match field.fields() {
+        [attribute] => Ok(attribute.clone()),
+        _ => Err(Reason::InvalidField.because(format!("{} must contain one attribute", field.tag))),
+    }
+}
+
 /// The attributes in a list of a payload. It may be missing.
 pub(crate) fn read_list(payload: &Item, [old, new]: ListTags) -> Result<Vec<Item>> {
     let Some(template) = payload.get(old) else {
-        return Ok(payload.get(new).map(|list| list.fields().to_vec()).unwrap_or_default());
+        return Ok(payload.optional(new, Item::structure)?.unwrap_or_default().to_vec());
     };
+    if payload.get(new).is_some() {
+        return Err(Reason::InvalidMessage.because(format!("the request has both {old} and {new}")));
+    }
     template.allow_only(&[Tag::ATTRIBUTE])?;
     template.fields().iter().map(read_named).collect()
+}
+
+/// The same with those that are fields of the structure itself.
+pub(crate) fn read_all(parent: &Item) -> Result<Vec<Item>> {
+    parent
+        .all(Tag::ATTRIBUTE)
+        .map(read_named)
+        .chain(read_list(parent, OF_OBJECT)?.into_iter().map(Ok))
+        .collect()
 }
 
 /// An attribute of KMIP 1.
@@ -38,7 +78,21 @@ pub(crate) fn read_named(attribute: &Item) -> Result<Item> {
 
 /// The name of an attribute in KMIP 1.
 pub(crate) fn name(attribute: &Item) -> String {
-    if attribute.tag == Tag::ATTRIBUTE { vendor_name(attribute) } else { attribute.tag.to_string() }
+    match attribute.tag {
+        Tag::ATTRIBUTE => vendor_name(attribute),
+        GAP => attribute.text().unwrap_or_default().into(),
+        tag => tag.to_string(),
+    }
+}
+
+/// An attribute's entry in the response to GetAttributeList.
+pub(crate) fn reference(version: Version, attribute: &Item) -> Item {
+    match attribute.tag {
+        _ if version < Version::V2_0 => Tag::ATTRIBUTE_NAME.text(&name(attribute)),
+        Tag::ATTRIBUTE => Tag::ATTRIBUTE_REFERENCE
+            .structure(attribute.fields().iter().filter(|field| field.tag != Tag::ATTRIBUTE_VALUE).cloned()),
+        tag => Tag::ATTRIBUTE_REFERENCE.enumeration(tag.0),
+    }
 }
 
 fn vendor_name(item: &Item) -> String {
@@ -64,21 +118,25 @@ pub(crate) fn requested_names(payload: &Item) -> Result<Vec<String>> {
 /// The fields of a payload that contain these attributes.
 pub(crate) fn write_list(version: Version, attributes: Vec<Item>) -> Vec<Item> {
     if version >= Version::V2_0 {
-        return vec![Tag::ATTRIBUTES.structure(attributes)];
+        return vec![Tag::ATTRIBUTES.structure(attributes.into_iter().filter(|item| item.tag != GAP))];
     }
     let mut counts = std::collections::BTreeMap::new();
     let write = |attribute: Item| {
-        let name = name(&attribute);
-        let index: i32 = *counts.entry(name.clone()).and_modify(|count| *count += 1).or_default();
-        let value = attribute.get(Tag::ATTRIBUTE_VALUE).filter(|_| attribute.tag == Tag::ATTRIBUTE);
-        let fields = [
-            Some(Tag::ATTRIBUTE_NAME.text(&name)),
-            (index > 0).then(|| Tag::ATTRIBUTE_INDEX.integer(index)),
-            Some(Tag::ATTRIBUTE_VALUE.with(value.unwrap_or(&attribute).value.clone())),
-        ];
-        Tag::ATTRIBUTE.structure(fields.into_iter().flatten())
+        let index: usize = *counts.entry(name(&attribute)).and_modify(|count| *count += 1).or_default();
+        (attribute.tag != GAP).then(|| write_named(&attribute, index))
     };
-    attributes.into_iter().map(write).collect()
+    attributes.into_iter().filter_map(write).collect()
+}
+
+/// An attribute of KMIP 1.
+pub(crate) fn write_named(attribute: &Item, index: usize) -> Item {
+    let value = attribute.get(Tag::ATTRIBUTE_VALUE).filter(|_| attribute.tag == Tag::ATTRIBUTE);
+    let fields = [
+        Some(Tag::ATTRIBUTE_NAME.text(&name(attribute))),
+        index.try_into().ok().filter(|index| *index > 0).map(|index| Tag::ATTRIBUTE_INDEX.integer(index)),
+        Some(Tag::ATTRIBUTE_VALUE.with(value.unwrap_or(attribute).value.clone())),
+    ];
+    Tag::ATTRIBUTE.structure(fields.into_iter().flatten())
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ impl Call<'_> {
             Some(iv) => self.objects.encrypt_with_any_iv(key.row.object, mechanism, iv, input).await?,
             None => self.objects.use_key(key.row.object, UseKind::Encrypt, mechanism, input).await?,
         };
+        self.charge_usage(&key, data.len()).await?;
         let (data, tag) = output.0.split_at(output.0.len().saturating_sub(tag_bytes));
         let mut payload = vec![key.identifier(), Tag::DATA.bytes(data)];
         payload.extend(generated.map(|iv| Tag::IV_COUNTER_NONCE.bytes(&iv)));
@@ -71,6 +72,8 @@ impl Call<'_> {
         let (mechanism, input) = signature::for_signing(&parameters, key.algorithm()?, self.payload)?;
         let input = SecretBytes(input.into());
         let (output, _) = self.objects.use_key(key.row.object, UseKind::Sign, mechanism, input).await?;
+        let signed = self.payload.get(Tag::DATA).or(self.payload.get(Tag::DIGESTED_DATA));
+        self.charge_usage(&key, signed.map_or(Ok(&[][..]), Item::bytes)?.len()).await?;
         let signature = match key.algorithm()? {
             KeyAlgorithm::Ec(_) => ecdsa::to_der(&output.0),
             _ => output.0.to_vec(),

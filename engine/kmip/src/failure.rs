@@ -37,10 +37,11 @@ pub(crate) enum Reason {
     AttributeReadOnly = 0x22,
     AttributeSingleValued = 0x23,
     BadCryptographicParameters = 0x24,
+    IllegalObjectType = 0x28,
     IncompatibleCryptographicUsageMask = 0x29,
     InvalidAttributeValue = 0x2D,
     InvalidObjectType = 0x30,
-    MissingInitializationVector = 0x34,
+
     NonUniqueNameAttribute = 0x35,
     ObjectNotFound = 0x37,
     ServerLimitExceeded = 0x3A,
@@ -81,7 +82,8 @@ impl Reason {
             | InvalidAttributeValue
             | InvalidObjectType
             | NonUniqueNameAttribute => InvalidField,
-            MissingInitializationVector => InvalidMessage,
+
+            IllegalObjectType => IllegalOperation,
             ServerLimitExceeded => GeneralFailure,
             _ => self,
         }
@@ -97,25 +99,84 @@ pub(crate) fn unsupported(what: impl fmt::Display) -> Failure {
     Reason::FeatureNotSupported.because(format!("{what} is not supported"))
 }
 
+pub(crate) fn name_in_use() -> Failure {
+    Reason::NonUniqueNameAttribute.because("another object of the partition has this Name: Locate finds it")
+}
+
+/// The slot's message, unless it speaks of things that only PKCS#11 has.
+fn in_kmip_terms(error: &ApiError) -> String {
+    const TERMS: [(&str, &str); 6] = [
+        ("CKA_SENSITIVE", "Sensitive"),
+        ("CKA_EXTRACTABLE", "Extractable"),
+        ("CKA_LABEL", "Name"),
+        ("CKA_KEYRAFT_STATE", "State"),
+        ("has CKA_MODIFIABLE = false", "may not be changed"),
+        ("has CKA_DESTROYABLE = false", "may not be destroyed"),
+    ];
+    let message = TERMS.iter().fold(error.message.clone(), |text, (theirs, ours)| text.replace(theirs, ours));
+    if !["CKA_", "CKM_", "CKR_", "CKK_", "CKG_", "CK_", " C_", "mechanism"]
+        .iter()
+        .any(|term| message.contains(term))
+    {
+        return message;
+    }
+    let text = match error.ckr() {
+        CKR_KEY_FUNCTION_NOT_PERMITTED => "the key's Cryptographic Usage Mask does not permit this operation",
+        CKR_KEY_NOT_WRAPPABLE | CKR_KEY_UNEXTRACTABLE => "the key may not be wrapped with this key",
+        CKR_KEY_TYPE_INCONSISTENT | CKR_WRAPPING_KEY_TYPE_INCONSISTENT => {
+            "the Cryptographic Parameters do not fit the key's Cryptographic Algorithm"
+        }
+        CKR_KEY_SIZE_RANGE | CKR_WRAPPING_KEY_SIZE_RANGE | CKR_CURVE_NOT_SUPPORTED => {
+            "the key's Cryptographic Length or Recommended Curve is not supported for this"
+        }
+        CKR_MECHANISM_PARAM_INVALID => {
+            "the Cryptographic Parameters or the IV/Counter/Nonce are invalid for this key"
+        }
+        CKR_DATA_LEN_RANGE | CKR_ENCRYPTED_DATA_LEN_RANGE | CKR_DATA_INVALID => {
+            "the Data or its length does not fit the key, the Block Cipher Mode or the Padding Method"
+        }
+        CKR_ENCRYPTED_DATA_INVALID | CKR_AEAD_DECRYPT_FAILED => {
+            "the Data was changed, or was encrypted with another key or other parameters"
+        }
+        CKR_ATTRIBUTE_READ_ONLY | CKR_ACTION_PROHIBITED => "the object does not permit this change",
+        CKR_ATTRIBUTE_VALUE_INVALID | CKR_TEMPLATE_INCOMPLETE | CKR_TEMPLATE_INCONSISTENT => {
+            "the Key Material or the Certificate Value is invalid, or too long"
+        }
+        code if code == CKR_MECHANISM_INVALID || error.kind == FailureKind::Unsupported => {
+            "the key or the group's tokens do not support this algorithm with these Cryptographic Parameters"
+        }
+        // The operator needs the words of a token that has failed.
+        _ => return message,
+    };
+    text.into()
+}
+
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let reason = match error.ckr() {
-            _ if error.is_not_found() => Reason::ItemNotFound,
+            _ if error.is_not_found() => Reason::ObjectNotFound,
             _ if error.kind == FailureKind::Unsupported => Reason::FeatureNotSupported,
             CKR_PIN_INCORRECT
             | CKR_PIN_LOCKED
             | CKR_PIN_LEN_RANGE
             | CKR_USER_PIN_NOT_INITIALIZED
             | CKR_USER_NOT_LOGGED_IN => Reason::AuthenticationNotSuccessful,
-            CKR_KEY_FUNCTION_NOT_PERMITTED
-            | CKR_KEY_NOT_WRAPPABLE
+            // PKCS#11 has one code for both, and only the first names an attribute.
+            CKR_KEY_FUNCTION_NOT_PERMITTED if error.message.contains("CKA_") => {
+                Reason::IncompatibleCryptographicUsageMask
+            }
+            CKR_KEY_FUNCTION_NOT_PERMITTED => Reason::WrongKeyLifecycleState,
+            CKR_DEVICE_MEMORY => Reason::ServerLimitExceeded,
+            CKR_MECHANISM_INVALID => Reason::UnsupportedCryptographicParameters,
+            CKR_MECHANISM_PARAM_INVALID => Reason::BadCryptographicParameters,
+            CKR_KEY_NOT_WRAPPABLE
             | CKR_ACTION_PROHIBITED
             | CKR_TOKEN_NOT_PRESENT
             | CKR_TOKEN_WRITE_PROTECTED
             | CKR_ATTRIBUTE_READ_ONLY
             | CKR_FUNCTION_REJECTED => Reason::PermissionDenied,
             CKR_KEY_UNEXTRACTABLE => Reason::NotExtractable,
-            CKR_MECHANISM_INVALID | CKR_CURVE_NOT_SUPPORTED => Reason::FeatureNotSupported,
+            CKR_CURVE_NOT_SUPPORTED => Reason::FeatureNotSupported,
             CKR_ARGUMENTS_BAD
             | CKR_ATTRIBUTE_TYPE_INVALID
             | CKR_ATTRIBUTE_VALUE_INVALID
@@ -124,8 +185,7 @@ impl From<ApiError> for Failure {
             | CKR_KEY_SIZE_RANGE
             | CKR_KEY_TYPE_INCONSISTENT
             | CKR_WRAPPING_KEY_TYPE_INCONSISTENT
-            | CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT
-            | CKR_MECHANISM_PARAM_INVALID => Reason::InvalidField,
+            | CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT => Reason::InvalidField,
             CKR_DATA_INVALID
             | CKR_DATA_LEN_RANGE
             | CKR_ENCRYPTED_DATA_INVALID
@@ -134,6 +194,10 @@ impl From<ApiError> for Failure {
             | CKR_AEAD_DECRYPT_FAILED => Reason::CryptographicFailure,
             _ => Reason::GeneralFailure,
         };
-        Self { reason, is_transient: error.retry_advice() != RetryAdvice::Fail, message: error.message }
+        Self {
+            reason,
+            is_transient: error.retry_advice() != RetryAdvice::Fail,
+            message: in_kmip_terms(&error),
+        }
     }
 }

@@ -22,6 +22,7 @@ impl Item {
     }
 
     pub(crate) fn require(&self, tag: Tag) -> Result<&Self> {
+        self.check_single(tag)?;
         self.get(tag).ok_or_else(|| Reason::MissingData.because(format!("{} lacks {tag}", self.tag)))
     }
 
@@ -30,11 +31,34 @@ impl Item {
         self.get(tag).map(read).transpose()
     }
 
-    /// Refuses all other fields. Ignoring one could give a result that the client has not asked for.
+    /// Refuses all other fields, and repeated ones. Ignoring one could give a result that the client has not asked for.
     pub(crate) fn allow_only(&self, tags: &[Tag]) -> Result<()> {
+        const LISTS: [Tag; 3] = [Tag::ATTRIBUTE, Tag::ATTRIBUTE_NAME, Tag::ATTRIBUTE_REFERENCE];
+        if let Some(other) = self.structure()?.iter().find(|field| !tags.contains(&field.tag)) {
+            return Err(unsupported(format!("{} in {}", other.tag, self.tag)));
+        }
+        tags.iter().filter(|tag| !LISTS.contains(tag)).try_for_each(|tag| self.check_single(*tag))
+    }
+
+    fn check_single(&self, tag: Tag) -> Result<()> {
+        self.all(tag).nth(1).map_or(Ok(()), |_| {
+            Err(Reason::InvalidMessage.because(format!("{} has more than one {tag}", self.tag)))
+        })
+    }
+
+    pub(crate) fn structure(&self) -> Result<&[Self]> {
         let Value::Structure(fields) = &self.value else { return Err(self.wrong_type("a structure")) };
-        let other = fields.iter().find(|field| !tags.contains(&field.tag));
-        other.map_or(Ok(()), |field| Err(unsupported(format!("{} in {}", field.tag, self.tag))))
+        Ok(fields)
+    }
+
+    pub(crate) fn long_integer(&self) -> Result<i64> {
+        let Value::LongInteger(number) = self.value else { return Err(self.wrong_type("a long integer")) };
+        Ok(number)
+    }
+
+    pub(crate) fn interval(&self) -> Result<u32> {
+        let Value::Interval(seconds) = self.value else { return Err(self.wrong_type("an interval")) };
+        Ok(seconds)
     }
 
     pub(crate) fn integer(&self) -> Result<i32> {

@@ -16,12 +16,7 @@ use zeroize::Zeroizing;
 
 const X509_CERTIFICATE: u32 = 1;
 
-/// The structure in the payload of Register that contains the object.
-pub(crate) fn registered(payload: &Item, class: ObjectClass) -> Result<&Item> {
-    payload.require(describe(class).1)
-}
-
-/// Reads that structure. `number` is the Cryptographic Algorithm, which a secret key needs.
+/// Reads the object in the payload of Register. `number` is the Cryptographic Algorithm, which a secret key needs.
 pub(crate) fn read(class: ObjectClass, value: &Item, number: Option<u32>) -> Result<NewObject> {
     if class == ObjectClass::Certificate {
         if value.require(Tag::CERTIFICATE_TYPE)?.enumeration()? != X509_CERTIFICATE {

@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 const RAW: u32 = 0x01;
 pub(crate) const OPAQUE: u32 = 0x02;
-const PKCS1: u32 = 0x03;
+pub(crate) const PKCS1: u32 = 0x03;
 const PKCS8: u32 = 0x04;
 const X509: u32 = 0x05;
 const SEC1: u32 = 0x06;

@@ -6,8 +6,13 @@
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod algorithm; // key types by their KMIP numbers (pure)
+mod attribute_ops; // reads and changes attributes
+mod attribute_table; // the known attributes (pure)
 mod attributes; // attributes in the encodings of KMIP 1 and 2 (pure)
+mod create_ops; // creates objects
 mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
+mod dates; // the dates of the life cycle (pure)
+mod edit; // changes of attributes (pure)
 mod failure; // result reasons
 mod fields; // reads the fields of a structure (pure)
 mod hash; // hash functions by their KMIP numbers (pure)
@@ -17,18 +22,25 @@ mod mac_ops; // MAC, MACVerify
 mod mechanism; // cryptographic parameters as mechanisms (pure)
 mod message; // headers and batches (pure)
 mod names; // the names of the values of enumerations
-mod object; // an object's KMIP attributes, and changes to them (pure)
-mod object_ops; // creates, finds, reads, changes and destroys objects
+mod object; // an object as it is stored (pure)
+mod object_attributes; // an object's KMIP attributes (pure)
+mod object_ops; // finds and fetches objects, and changes their state
 mod object_type; // classes by their KMIP numbers (pure)
 mod operation; // the table of operations
+mod search; // what Locate compares (pure)
 mod session; // the requests of one connection
 mod signature; // the mechanisms of signatures (pure)
 mod slot; // how a connection reaches the virtual slot
 mod tag; // the tags of items
+mod template; // the attributes of new objects (pure)
 pub mod ttlv; // the encoding (pure)
+mod usage_limits; // counts the uses of a key (pure)
+mod usage_mask; // the permitted uses (pure)
 
-pub use object::is_created_by_kmip;
+pub use dates::Dates;
+pub use object::{is_created_by_kmip, is_unique_name};
+pub use object_attributes::add_digest;
 pub use operation::OPERATION_COUNT;
 pub use session::Session;
-pub use slot::Slot;
+pub use slot::{Settings, Slot};
 pub use tag::Tag;

@@ -2,6 +2,7 @@
 
 use crate::Tag;
 use crate::crypto_ops::{data, validity};
+use crate::dates::Dates;
 use crate::failure::{Reason, Result};
 use crate::hash::Hash;
 use crate::mechanism::{self, Mac};
@@ -24,6 +25,7 @@ impl Call<'_> {
             }
             Mac::HmacWithAesKey(hash) => self.hmac_with_aes_key(&key, A::SIGN, hash, data).await?,
         };
+        self.charge_usage(&key, data.len()).await?;
         Ok(vec![key.identifier(), Tag::MAC_DATA.bytes(&mac)])
     }
 
@@ -42,7 +44,7 @@ impl Call<'_> {
     /// KMIP allows this, and tokens do not. It is computed here if the client could do so itself after a Get, and the
     /// slot checks and records it as a Get.
     async fn hmac_with_aes_key(&self, key: &Object, usage: A, hash: &Hash, data: &[u8]) -> Result<Vec<u8>> {
-        check_usable(key, usage)?;
+        check_usable(key, usage, self.now)?;
         let key = Object::new(self.objects.fetch(key.row.object).await?);
         let value = key.row.bytes(A::VALUE).filter(|_| key.row.bytes(A::ALLOWED_MECHANISMS).is_none());
         value.map(|value| (hash.hmac)(value, data)).ok_or_else(|| {
@@ -54,14 +56,13 @@ impl Call<'_> {
     }
 }
 
-fn check_usable(key: &Object, usage: A) -> Result<()> {
+fn check_usable(key: &Object, usage: A, now: i64) -> Result<()> {
     let id = key.row.object;
     if !key.flag(usage) {
         let text = format!("the Cryptographic Usage Mask of key {id} does not permit this");
         return Err(Reason::IncompatibleCryptographicUsageMask.because(text));
     }
-    if !key.state().permits(usage) {
-        return Err(Reason::WrongKeyLifecycleState.because(format!("key {id} is {}", key.state())));
-    }
-    Ok(())
+    Dates::of(key.stored_bytes())
+        .check_use(key.state(now), usage, now)
+        .map_err(|why| Reason::WrongKeyLifecycleState.because(why))
 }

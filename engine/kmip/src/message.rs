@@ -47,6 +47,8 @@ pub(crate) struct Header {
     pub response_max_bytes: usize,
     /// True if the operations after a failed one are executed.
     pub continues: bool,
+    /// True if those before it would have to be undone.
+    pub undoes: bool,
 }
 
 impl Header {
@@ -63,9 +65,7 @@ impl Header {
             return Err(Reason::InvalidMessage.because(text));
         }
         let after_error = header.optional(Tag::BATCH_ERROR_CONTINUATION_OPTION, Item::enumeration)?;
-        if after_error == Some(UNDO) && count > 1 {
-            return Err(unsupported("undoing a batch"));
-        }
+
         let mut credentials = header.all(Tag::AUTHENTICATION).flat_map(|item| item.all(Tag::CREDENTIAL));
         let password = credentials.find_map(|item| item.get(Tag::CREDENTIAL_VALUE)?.get(Tag::PASSWORD));
         let requested = header.optional(Tag::MAXIMUM_RESPONSE_SIZE, Item::count)?;
@@ -73,6 +73,7 @@ impl Header {
             pin: password.map(Item::text).transpose()?.map(|pin| secret(pin.as_bytes())),
             response_max_bytes: requested.unwrap_or(usize::MAX).min(limits::KMIP_MESSAGE_MAX_BYTES),
             continues: after_error == Some(CONTINUE),
+            undoes: after_error == Some(UNDO) && count > 1,
         })
     }
 }

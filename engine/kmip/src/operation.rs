@@ -5,10 +5,13 @@ use crate::failure::{Reason, Result};
 use crate::message::Version;
 use crate::object::{Object, identifier};
 use crate::object_type::OBJECT_TYPES;
-use crate::slot::Slot;
-use crate::ttlv::Item;
+use crate::slot::{Settings, Slot};
+use crate::ttlv::{Item, Value};
+use futures::FutureExt;
 use keyraft_client::objects::ObjectClient;
 use keyraft_core::domain::ObjectId;
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, FailureKind};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Operation {
@@ -27,6 +30,13 @@ pub(crate) enum ObjectOperation {
     Get,
     GetAttributes,
     AddAttribute,
+    ReKey,
+    Check,
+    GetAttributeList,
+    ModifyAttribute,
+    DeleteAttribute,
+    ObtainLease,
+    SetAttribute,
     Activate,
     Revoke,
     Destroy,
@@ -44,16 +54,23 @@ use ObjectOperation as O;
 use Operation::OnObjects;
 
 /// The number of supported operations. The test of roles and partitions needs a row for each.
-pub const OPERATION_COUNT: usize = 20;
+pub const OPERATION_COUNT: usize = 27;
 
 const OPERATIONS: [(u32, Operation); OPERATION_COUNT] = [
     (0x01, OnObjects(O::Create)),
     (0x02, OnObjects(O::CreateKeyPair)),
     (0x03, OnObjects(O::Register)),
+    (0x04, OnObjects(O::ReKey)),
     (0x08, OnObjects(O::Locate)),
+    (0x09, OnObjects(O::Check)),
     (0x0A, OnObjects(O::Get)),
     (0x0B, OnObjects(O::GetAttributes)),
+    (0x0C, OnObjects(O::GetAttributeList)),
     (0x0D, OnObjects(O::AddAttribute)),
+    (0x0E, OnObjects(O::ModifyAttribute)),
+    (0x0F, OnObjects(O::DeleteAttribute)),
+    (0x10, OnObjects(O::ObtainLease)),
+    (0x31, OnObjects(O::SetAttribute)),
     (0x12, OnObjects(O::Activate)),
     (0x13, OnObjects(O::Revoke)),
     (0x14, OnObjects(O::Destroy)),
@@ -70,12 +87,24 @@ const OPERATIONS: [(u32, Operation); OPERATION_COUNT] = [
 ];
 
 impl Operation {
-    pub fn of_number(number: u32) -> Result<Self> {
+    pub fn of_number(number: u32, version: Version) -> Result<Self> {
         let found = OPERATIONS.iter().find(|(known, _)| *known == number).map(|(_, operation)| *operation);
-        found.ok_or_else(|| {
-            let text = format!("operation {number:#04x} is not supported: Query lists those that are");
+        // Clients of KMIP 1.0 use later operations of KMIP 1, but those of KMIP 2 have another encoding.
+        found.filter(|_| number <= last_operation(version.max(Version::V1_4))).ok_or_else(|| {
+            let text =
+                format!("{} is not supported: Query lists those that are", Tag::OPERATION.name_of(number));
             Reason::OperationNotSupported.because(text)
         })
+    }
+}
+
+/// The highest number of an operation in a version.
+fn last_operation(version: Version) -> u32 {
+    match version {
+        Version(1, 0) => 0x1C,
+        Version(1, 1) => 0x1E,
+        Version(1, _) => 0x2B,
+        _ => u32::MAX,
     }
 }
 
@@ -87,20 +116,22 @@ pub(crate) fn discover_versions(payload: &Item) -> Result<Vec<Item>> {
 }
 
 /// Functions for which there is nothing to report add nothing.
-pub(crate) fn query(payload: &Item) -> Result<Vec<Item>> {
+pub(crate) fn query(payload: &Item, version: Version) -> Result<Vec<Item>> {
     const QUERY_OPERATIONS: u32 = 1;
     const QUERY_OBJECTS: u32 = 2;
     const QUERY_SERVER_INFORMATION: u32 = 3;
     let functions = payload.all(Tag::QUERY_FUNCTION).map(Item::enumeration).collect::<Result<Vec<_>>>()?;
     let mut items = Vec::new();
     if functions.contains(&QUERY_OPERATIONS) {
-        items.extend(OPERATIONS.map(|(number, _)| Tag::OPERATION.enumeration(number)));
+        let known = OPERATIONS.into_iter().filter(|(number, _)| *number <= last_operation(version));
+        items.extend(known.map(|(number, _)| Tag::OPERATION.enumeration(number)));
     }
     if functions.contains(&QUERY_OBJECTS) {
         items.extend(OBJECT_TYPES.map(|(_, number, _)| Tag::OBJECT_TYPE.enumeration(number)));
     }
     if functions.contains(&QUERY_SERVER_INFORMATION) {
         items.push(Tag::VENDOR_IDENTIFICATION.text(concat!("keyraft ", env!("CARGO_PKG_VERSION"))));
+        items.push(Tag::SERVER_INFORMATION.structure([]));
     }
     Ok(items)
 }
@@ -123,39 +154,62 @@ impl Call<'_> {
             // If this fails, the following operations must not get an earlier object instead.
             *self.placeholder = None;
         }
-        match operation {
-            O::Create => self.create().await,
-            O::CreateKeyPair => self.create_key_pair().await,
-            O::Register => self.register().await,
-            O::Locate => self.locate().await,
-            O::Get => self.get().await,
-            O::GetAttributes => self.get_attributes().await,
-            O::AddAttribute => self.add_attribute().await,
-            O::Activate => self.activate().await,
-            O::Revoke => self.revoke().await,
-            O::Destroy => self.destroy().await,
-            O::Encrypt => self.encrypt().await,
-            O::Decrypt => self.decrypt().await,
-            O::Sign => self.sign().await,
-            O::SignatureVerify => self.verify().await,
-            O::Mac => self.mac().await,
-            O::MacVerify => self.mac_verify().await,
-            O::RngRetrieve => self.rng_retrieve().await,
-            O::Hash => self.hash().await,
-        }
+        let execution = match operation {
+            O::Create => self.create().boxed(),
+            O::CreateKeyPair => self.create_key_pair().boxed(),
+            O::Register => self.register().boxed(),
+            O::Locate => self.locate().boxed(),
+            O::Get => self.get().boxed(),
+            O::GetAttributes => self.get_attributes().boxed(),
+            O::AddAttribute => self.add_attribute().boxed(),
+            O::ReKey => self.rekey().boxed(),
+            O::Check => self.check().boxed(),
+            O::GetAttributeList => self.get_attribute_list().boxed(),
+            O::ModifyAttribute => self.modify_attribute().boxed(),
+            O::DeleteAttribute => self.delete_attribute().boxed(),
+            O::ObtainLease => self.obtain_lease().boxed(),
+            O::SetAttribute => self.set_attribute().boxed(),
+            O::Activate => self.activate().boxed(),
+            O::Revoke => self.revoke().boxed(),
+            O::Destroy => self.destroy().boxed(),
+            O::Encrypt => self.encrypt().boxed(),
+            O::Decrypt => self.decrypt().boxed(),
+            O::Sign => self.sign().boxed(),
+            O::SignatureVerify => self.verify().boxed(),
+            O::Mac => self.mac().boxed(),
+            O::MacVerify => self.mac_verify().boxed(),
+            O::RngRetrieve => self.rng_retrieve().boxed(),
+            O::Hash => self.hash().boxed(),
+        };
+        execution.await
     }
 
     /// The object that the payload names. `fields` are all others that the payload may have.
     pub fn object_id(&self, fields: &[Tag]) -> Result<ObjectId> {
+        const ID_PLACEHOLDER: Value = Value::Enumeration(1);
         self.payload.allow_only(&[&[Tag::UNIQUE_IDENTIFIER], fields].concat())?;
-        match (self.payload.get(Tag::UNIQUE_IDENTIFIER), *self.placeholder) {
-            (None, Some(id)) => Ok(id),
-            _ => identifier(self.payload.require(Tag::UNIQUE_IDENTIFIER)?),
+        match self.payload.get(Tag::UNIQUE_IDENTIFIER).filter(|item| item.value != ID_PLACEHOLDER) {
+            Some(item) => identifier(item),
+            None => self.placeholder.ok_or_else(|| {
+                Reason::MissingData
+                    .because("the request has no Unique Identifier, and the ID Placeholder is empty")
+            }),
         }
     }
 
     /// Reads that object, without a secret value.
     pub async fn object(&self, fields: &[Tag]) -> Result<Object> {
-        Ok(Object::new(self.objects.read(self.object_id(fields)?).await?))
+        self.read(self.object_id(fields)?).await
+    }
+
+    pub async fn read(&self, id: ObjectId) -> Result<Object> {
+        Ok(Object::new(self.objects.read(id).await?))
+    }
+
+    /// The settings for a change. Those of a member that is behind could make a key that its client cannot fetch.
+    pub async fn settings(&self) -> Result<Settings> {
+        let settings = self.objects.requests().settings(limits::OVERALL).await;
+        Ok(settings
+            .ok_or_else(|| ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable"))?)
     }
 }

@@ -85,7 +85,10 @@ impl Session {
     }
 
     async fn execute(&mut self, item: &Item, batch: &mut Batch) -> Result<Vec<Item>> {
-        let operation = Operation::of_number(item.require(Tag::OPERATION)?.enumeration()?)?;
+        if batch.header.undoes {
+            return Err(unsupported("the Batch Error Continuation Option Undo"));
+        }
+        let operation = Operation::of_number(item.require(Tag::OPERATION)?.enumeration()?, batch.version)?;
         for extension in item.all(Tag::MESSAGE_EXTENSION) {
             if extension.require(Tag::CRITICALITY_INDICATOR)?.boolean()? {
                 return Err(unsupported("a critical Message Extension"));
@@ -94,7 +97,7 @@ impl Session {
         let payload = item.require(Tag::REQUEST_PAYLOAD)?;
         match operation {
             Operation::DiscoverVersions => operation::discover_versions(payload),
-            Operation::Query => operation::query(payload),
+            Operation::Query => operation::query(payload, batch.version),
             Operation::OnObjects(operation) => {
                 let objects = self.log_in(&batch.header.pin).await?;
                 let (version, now) = (batch.version, batch.now);
@@ -163,12 +166,12 @@ async fn logs_in_by_certificate(slot: &Slot, partition: PartitionId) -> Result<b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::slot::SlotResult;
-    use keyraft_core::domain::{AttributeType, GroupId, LogIndex};
+    use crate::slot::{Settings, SlotResult};
+    use keyraft_core::domain::{AttributeType, FeatureLevel, GroupId, LogIndex};
     use keyraft_protocol::{CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket};
 
     const QUERY: u32 = 0x18;
-    const REKEY: u32 = 0x04;
+    const CERTIFY: u32 = 0x06;
 
     /// The version of the response, and the Result Reason of each of its items.
     fn reasons(version: Version, options: &[Item], operations: &[u32]) -> (Version, Vec<Option<u32>>) {
@@ -236,9 +239,12 @@ mod tests {
                 Tag::SYMMETRIC_KEY.structure([Tag::KEY_BLOCK.structure(block)]),
             ]);
             let item = Tag::BATCH_ITEM.structure([Tag::OPERATION.enumeration(0x03), payload]);
-            let header = Header { pin: None, response_max_bytes: usize::MAX, continues: false };
+            let header =
+                Header { pin: None, response_max_bytes: usize::MAX, continues: false, undoes: false };
             let mut batch = Batch { version: Version::V2_0, now: 0, header, placeholder: None };
-            let mut session = Session::new(Slot::new(|request| async { group_at_level_2(request) }.boxed()));
+            let slot = Slot::new(|request| async { group_at_level_2(request) }.boxed());
+            let settings = |_| async { Some(Settings { level: FeatureLevel(2), keys: None }) }.boxed();
+            let mut session = Session::new(slot.with_settings(settings));
             let result = session.execute(&item, &mut batch).now_or_never().expect("does not wait");
             result.map(drop).map_err(|failure| failure.reason)
         };
@@ -251,11 +257,11 @@ mod tests {
     #[test]
     fn batch_stops_at_an_error_unless_it_asks_to_continue() {
         let (version, failed) = (Version(2, 1), Some(Reason::OperationNotSupported as u32));
-        let with = |options: &[Item]| reasons(version, options, &[QUERY, REKEY, QUERY]);
+        let with = |options: &[Item]| reasons(version, options, &[QUERY, CERTIFY, QUERY]);
         let option = |number| [Tag::BATCH_ERROR_CONTINUATION_OPTION.enumeration(number)];
         assert_eq!(with(&[]), (version, vec![None, failed]));
         assert_eq!(with(&option(1)).1, [None, failed, None]);
-        assert_eq!(with(&option(3)), (version, vec![Some(Reason::InvalidMessage as u32)]));
+        assert_eq!(with(&option(3)), (version, vec![Some(Reason::FeatureNotSupported as u32)]));
     }
 
     #[test]
@@ -263,7 +269,7 @@ mod tests {
         let invalid = (Version::V1_4, vec![Some(Reason::InvalidMessage as u32)]);
         assert_eq!(reasons(Version(3, 0), &[], &[QUERY]), invalid);
         assert_eq!(reasons(Version::V1_4, &[], &[QUERY; keyraft_core::limits::KMIP_BATCH_MAX + 1]), invalid);
-        let short = reasons(Version::V1_4, &[Tag::MAXIMUM_RESPONSE_SIZE.integer(512)], &[QUERY; 3]);
+        let short = reasons(Version::V1_4, &[Tag::MAXIMUM_RESPONSE_SIZE.integer(768)], &[QUERY; 3]);
         assert_eq!(short.1, [None, Some(Reason::ResponseTooLarge as u32)]);
     }
 

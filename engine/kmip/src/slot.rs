@@ -1,27 +1,81 @@
 //! How a connection reaches the virtual slot.
 
+use crate::failure::{self, Reason};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
+use keyraft_core::domain::{FeatureLevel, KeyDefaults};
 use keyraft_protocol::{Answer, ApiError, ClientRequest};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) type SlotResult = Result<Answer, ApiError>;
+type AsyncFunction<In, Out> = Arc<dyn Fn(In) -> BoxFuture<'static, Out> + Send + Sync>;
+
+/// What changes depend on, apart from their objects.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The group's level.
+    pub level: FeatureLevel,
+    /// The client's `--keys`. None for a client from before feature level 6.
+    pub keys: Option<KeyDefaults>,
+}
+
+impl Settings {
+    pub(crate) fn is_readable(self) -> bool {
+        self.keys == Some(KeyDefaults::Readable)
+    }
+
+    /// False while members only let stored attributes be extended, and ignore the dates and types in them.
+    pub(crate) fn can_replace(self) -> bool {
+        self.level >= FeatureLevel::SIXTH
+    }
+
+    pub(crate) fn require_replacing(self, what: impl std::fmt::Display) -> failure::Result<()> {
+        if self.can_replace() {
+            return Ok(());
+        }
+        Err(Reason::FeatureNotSupported.because(format!(
+            "{what} needs feature level {}, and the group is at level {}: upgrade all members",
+            FeatureLevel::SIXTH,
+            self.level
+        )))
+    }
+}
 
 /// The virtual slot, as the connection's client reaches it.
 #[derive(Clone)]
-pub struct Slot(Arc<dyn Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync>);
+pub struct Slot {
+    send: AsyncFunction<ClientRequest, SlotResult>,
+    settings: AsyncFunction<Duration, Option<Settings>>,
+}
 
 impl Slot {
     /// `send` executes a request under the client's name, and repeats it if that can help.
     pub fn new(
         send: impl Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(send))
+        let settings = |_| async { Some(Settings { level: FeatureLevel::FIFTH, keys: None }) }.boxed();
+        Self { send: Arc::new(send), settings: Arc::new(settings) }
+    }
+
+    /// Enables what needs feature level 6. `settings` reads them at the read index, and keeps trying for the given
+    /// time. It returns None without a quorum.
+    #[must_use]
+    pub fn with_settings(
+        self,
+        settings: impl Fn(Duration) -> BoxFuture<'static, Option<Settings>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { settings: Arc::new(settings), ..self }
+    }
+
+    pub(crate) async fn settings(&self, patience: Duration) -> Option<Settings> {
+        (self.settings)(patience).await
     }
 }
 
 impl SendRequest for Slot {
     fn send(&self, request: ClientRequest) -> impl Future<Output = SlotResult> + Send {
-        (self.0)(request)
+        (self.send)(request)
     }
 }

@@ -87,6 +87,16 @@ impl Tag {
         self.with(Value::Enumeration(number))
     }
 
+    /// A boolean with this tag.
+    pub fn boolean(self, flag: bool) -> Item {
+        self.with(Value::Boolean(flag))
+    }
+
+    /// A date with this tag.
+    pub fn date(self, seconds: i64) -> Item {
+        self.with(Value::DateTime(seconds))
+    }
+
     /// A text with this tag.
     pub fn text(self, text: &str) -> Item {
         self.with(Value::Text(secret(text.as_bytes())))
@@ -130,6 +140,21 @@ fn split_header([a, b, c, kind, length @ ..]: [u8; HEADER_BYTES]) -> (Tag, u8, u
 /// The bytes are no TTLV, or over a limit.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Item>, DecodeError> {
     decode_items(bytes, 0, &mut 0)
+}
+
+/// The first date with this tag in a sequence of items, even if others are invalid.
+pub(crate) fn first_date(mut bytes: &[u8], wanted: Tag) -> Option<i64> {
+    loop {
+        let (header, rest) = bytes.split_first_chunk()?;
+        let (tag, kind, length) = split_header(*header);
+        let content = rest.get(..length)?;
+        if tag == wanted
+            && let Some(Value::DateTime(date)) = decode_primitive(kind, content)
+        {
+            return Some(date);
+        }
+        bytes = rest.get(length.next_multiple_of(ALIGNMENT_BYTES)..)?;
+    }
 }
 
 fn decode_items(mut bytes: &[u8], depth: usize, count: &mut usize) -> Result<Vec<Item>, DecodeError> {

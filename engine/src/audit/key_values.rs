@@ -68,6 +68,9 @@ impl ValueRequest {
         let mut released = Vec::new();
         for (key, record) in self.records(answer) {
             let permitted = key_owner::check_caller(record, certificate, CKR_ACTION_PROHIBITED);
+            if permitted.is_ok() && self.purpose == Purpose::Unused && has_secret_value(record) {
+                keyraft_kmip::add_digest(record);
+            }
             if permitted.is_err() || self.purpose == Purpose::Unused {
                 remove_secret_value(record);
             }

@@ -3,15 +3,16 @@
 use super::{Objects, SlotError, SlotResult};
 use crate::context::{rejection_failure, unexpected};
 use crate::virtual_slot::policy::{CallerContext, may_touch};
-use crate::virtual_slot::{ObjectFlags, key_owner, template, visible};
-use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
+use crate::virtual_slot::{ObjectFlags, key_owner, kmip_change, template, visible};
+use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, ObjectId,
     Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Change, CompareAndSet, CreatedObject, FailureKind, KeyRef, Role, SlotAnswer,
+    Answer, ApiError, ApiResult, Change, CompareAndSet, Condition, CreatedObject, FailureKind, KeyRef, Role,
+    SlotAnswer,
 };
 use keyraft_state::{Author, Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState};
 use std::collections::BTreeMap;
@@ -109,7 +110,13 @@ impl Objects {
             until,
         };
         // Callers of this request have the permissions of a logged-in user.
-        let caller = CallerContext { role: Some(Role::User), delegated: false, certificate: None, partition };
+        let caller = CallerContext {
+            role: Some(Role::User),
+            delegated: false,
+            certificate: None,
+            partition,
+            now: self.unix_seconds(),
+        };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
                 self.primary.wait_until_applied(object).await?;
@@ -134,6 +141,17 @@ impl Objects {
         Err(ApiError::new(FailureKind::Busy, text))
     }
 
+    /// The condition of a change by which a KMIP client gives an object another Name.
+    fn unique_name(&self, swap: &Swap<'_>, old: &[u8]) -> Option<Condition> {
+        swap.attributes.get(&A::KMIP_PREVIOUS)?;
+        let AttributeValue::Bytes(name) = swap.attributes.get(&A::LABEL)? else { return None };
+        let client = swap.author.who.application_name()?.parse().ok()?;
+        let is_unique =
+            keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(&client)));
+        (is_unique && name != old)
+            .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), except: [swap.object].into() })
+    }
+
     /// Proposes one replacement, or the result that the comparison failed. None if another change came first.
     /// Both are only valid for the version that was read here.
     async fn swap_once(&self, swap: &Swap<'_>, caller: CallerContext) -> ApiResult<Option<RequestState>> {
@@ -144,6 +162,7 @@ impl Objects {
         // A caller that may destroy a key may also revoke it, regardless of CKA_MODIFIABLE and of quotas.
         let is_state_only = swap.attributes.keys().eq([&A::STATE]);
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
+        let condition = self.unique_name(swap, old.record.bytes(A::LABEL));
         let (content, grows) = if let Some(client) = &swap.release_to {
             let change = Change { request: request.id, watermark: request.watermark };
             let released =
@@ -154,7 +173,13 @@ impl Objects {
                 if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };
             may_touch(&ObjectFlags::of(&old.record), permission, caller.role)?;
             key_owner::check_change(&old.record, swap.attributes, caller.certificate)?;
-            let record = template::change(&old.record, swap.attributes, caller.role)?;
+            let record = kmip_change::apply(
+                &old.record,
+                swap.attributes,
+                caller.role,
+                self.cx.feature_level(),
+                caller.now,
+            )?;
             let grows = !is_state_only && record.value_bytes() > old.record.value_bytes();
             (EnvelopeContent { record, wrapped: old.wrapped }, grows)
         };
@@ -176,7 +201,16 @@ impl Objects {
             }
             self.cx.object_command(request, swap.author, ObjectChange::Replace(object))
         };
-        match self.cx.propose(command).await? {
+        let result = match condition {
+            Some(condition) => {
+                Box::pin(self.propose_if(&(condition, caller), &request, command, swap.until)).await?
+            }
+            None => self.cx.propose(command).await?,
+        };
+        match result {
+            CommandResult::Request(RequestState::Created(none)) if none.is_empty() => {
+                Err(ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, "another object has this name"))
+            }
             CommandResult::Request(state) => Ok(Some(state)),
             CommandResult::Rejected(Rejection::Superseded(_) | Rejection::StaleGeneration(_)) => Ok(None),
             CommandResult::Rejected(Rejection::NoSuchObject(_)) => {

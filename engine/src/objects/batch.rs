@@ -63,7 +63,7 @@ impl Objects {
         Ok(contents)
     }
 
-    /// Proposes a creation if its condition holds. Otherwise the result is that no objects were created.
+    /// Proposes a creation or a new name if its condition holds. Otherwise the result is that no objects were created.
     pub(super) async fn propose_if(
         &self,
         (condition, caller): &(Condition, CallerContext),

@@ -303,6 +303,13 @@ impl Objects {
             .into_iter()
             .try_for_each(|template| template::check_trusted(template, caller.role))?;
         let source = match by {
+            CreateMethod::Create { template }
+            | CreateMethod::Generate { template, .. }
+            | CreateMethod::GeneratePair { private: template, .. }
+                if key_owner::is_requested(template) =>
+            {
+                self.plan_owned_key(by, template, caller)?
+            }
             CreateMethod::Generate { mechanism, template } => {
                 let plan = template::generate(mechanism.number, template)?;
                 ObjectSource::Key { plan, mechanism: mechanism.number }
@@ -311,9 +318,7 @@ impl Objects {
                 let plan = template::generate_pair(mechanism.number, public, private)?;
                 ObjectSource::Pair { plan, mechanism: mechanism.number }
             }
-            CreateMethod::Create { template } if key_owner::is_requested(template) => {
-                self.plan_owned_key(template, caller)?
-            }
+
             CreateMethod::Create { template } => match template::create(template)? {
                 ImportedObject::Key(plan, value) => ObjectSource::Value { plan, value },
                 ImportedObject::Plain(mut record) => {

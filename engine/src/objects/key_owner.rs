@@ -1,4 +1,4 @@
-//! Gives a key its owner: when a client registers it, and when an operator releases it.
+//! Gives a key its owner: when a client registers or generates it, and when an operator releases it.
 
 use super::create::ObjectSource;
 use super::{Objects, SlotError, by_operator};
@@ -11,13 +11,16 @@ use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
     ObjectId, PartitionId, WrapAlgorithm,
 };
-use keyraft_protocol::{ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, SlotRequest};
+use keyraft_protocol::{
+    ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, SlotRequest,
+};
 use std::time::Instant;
 
 impl Objects {
-    /// Checks a C_CreateObject whose caller becomes the owner of the key.
+    /// Checks an import or a generation whose caller becomes the owner of the key.
     pub(super) fn plan_owned_key(
         &self,
+        by: &CreateMethod,
         template: &Attributes,
         caller: CallerContext,
     ) -> ApiResult<ObjectSource> {
@@ -30,14 +33,31 @@ impl Objects {
         });
         let mut template = template.clone();
         template.remove(&A::OWNER);
-        let (Some(owner), ImportedObject::Key(mut plan, value)) = (owner, template::create(&template)?)
-        else {
+        let refusal = || {
             let text =
                 format!("{} is only for secret and private keys of clients with a certificate", A::OWNER);
-            return Err(ApiError::pkcs11(CKR_ATTRIBUTE_READ_ONLY, text));
+            ApiError::pkcs11(CKR_ATTRIBUTE_READ_ONLY, text)
         };
-        plan.attributes.insert(A::OWNER, owner);
-        Ok(ObjectSource::Value { plan, value })
+        let owner = owner.ok_or_else(refusal)?;
+        Ok(match by {
+            CreateMethod::Generate { mechanism, .. } => {
+                let mut plan = template::generate(mechanism.number, &template)?;
+                plan.attributes.insert(A::OWNER, owner);
+                ObjectSource::Key { plan, mechanism: mechanism.number }
+            }
+            CreateMethod::GeneratePair { mechanism, public, .. } => {
+                let mut plan = template::generate_pair(mechanism.number, public, &template)?;
+                plan.private.insert(A::OWNER, owner);
+                ObjectSource::Pair { plan, mechanism: mechanism.number }
+            }
+            _ => {
+                let ImportedObject::Key(mut plan, value) = template::create(&template)? else {
+                    return Err(refusal());
+                };
+                plan.attributes.insert(A::OWNER, owner);
+                ObjectSource::Value { plan, value }
+            }
+        })
     }
 
     /// The next version of a key that an operator releases to a client. Runs at the primary.

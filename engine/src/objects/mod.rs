@@ -290,7 +290,12 @@ impl Objects {
             delegated: false,
             certificate: self.cx.certificate_of(&call.who),
             partition: call.partition(),
+            now: self.unix_seconds(),
         })
+    }
+
+    fn unix_seconds(&self) -> i64 {
+        (self.cx.clock.unix().0 / 1000).cast_signed()
     }
 
     /// Waits until this member has applied everything that the application has already seen.

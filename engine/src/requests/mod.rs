@@ -174,6 +174,18 @@ impl Handler for Service {
         Box::pin(async { matches!(confirmation.await, Ok(Ok(_))) })
     }
 
+    fn kmip_settings<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Option<keyraft_kmip::Settings>> {
+        Box::pin(async move {
+            let Caller::Application(name) = caller else { return None };
+            self.0.quorum.catch_up(limits::FIND_WAIT).await.then(|| {
+                self.0.cx.state.read(|state| keyraft_kmip::Settings {
+                    level: state.feature_level(),
+                    keys: state.key_defaults(name),
+                })
+            })
+        })
+    }
+
     fn connection_quota(&self, caller: &Caller) -> Option<usize> {
         self.0.quotas.connection_quota(caller)
     }

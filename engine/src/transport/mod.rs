@@ -164,6 +164,11 @@ pub trait Handler: Send + Sync + 'static {
         Box::pin(async { true })
     }
 
+    /// The settings of a KMIP client at the read index. None if no primary confirms them.
+    fn kmip_settings<'a>(&'a self, _caller: &'a Caller) -> BoxFuture<'a, Option<keyraft_kmip::Settings>> {
+        Box::pin(async { None })
+    }
+
     /// The number of connections that this caller may have as an application, if it has a quota.
     fn connection_quota(&self, _caller: &Caller) -> Option<usize> {
         None

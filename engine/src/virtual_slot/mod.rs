@@ -6,6 +6,7 @@ pub mod certificate; // the values of certificate objects
 pub mod index; // finds objects by their attributes
 pub mod inputs; // checks mechanisms and the lengths of inputs
 pub mod key_owner; // the only client that gets the value of a registered key
+pub mod kmip_change; // replaces KMIP attributes
 pub mod mechanisms; // the mechanisms that all members support
 pub mod object_flags; // the properties that operations and searches need
 pub mod pin; // hashes and checks PINs

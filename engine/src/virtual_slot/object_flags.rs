@@ -4,6 +4,7 @@
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState, ObjectClass,
 };
+use keyraft_kmip::Dates;
 
 /// The boolean attributes. Each is a bit of a mask.
 pub const FLAGS: [A; 24] = [
@@ -75,6 +76,8 @@ pub struct ObjectFlags {
     pub flags: Flags,
     /// Where it is in its life cycle.
     pub state: KeyState,
+    /// The dates that move it on, if it has any.
+    pub dates: Option<Box<Dates>>,
     /// CKA_ALLOWED_MECHANISMS. An empty list allows all.
     pub allowed: Box<[u64]>,
 }
@@ -87,6 +90,9 @@ impl ObjectFlags {
             algorithm: record.algorithm,
             flags: Flags::of(&record.attributes),
             state: KeyState::of(&record.attributes),
+            dates: Some(Dates::of(record.bytes(A::KMIP_ATTRIBUTES)))
+                .filter(|dates| *dates != Dates::default())
+                .map(Box::new),
             allowed: record
                 .bytes(A::ALLOWED_MECHANISMS)
                 .as_chunks()

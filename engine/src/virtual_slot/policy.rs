@@ -25,6 +25,8 @@ pub struct CallerContext {
     pub certificate: Option<Fingerprint>,
     /// The only partition whose objects exist for it.
     pub partition: PartitionId,
+    /// The time of its call, in seconds since 1970.
+    pub now: i64,
 }
 
 /// The operation that a key is used for.
@@ -120,7 +122,7 @@ pub fn may_see_private(private: bool, role: Option<Role>) -> ApiResult<()> {
 }
 
 /// Checks whether a key may be used for an operation. CKA_START_DATE and CKA_END_DATE are not enforced
-/// (PKCS#11 v3.1, 4.8), because the members' clocks may differ.
+/// (PKCS#11 v3.1, 4.8), but KMIP's dates are.
 ///
 /// # Errors
 /// The CKR_ constant with the reason.
@@ -148,9 +150,10 @@ pub fn may_use(
         let text = format!("the key does not have {}", usage.flag());
         return Err(ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, text));
     }
-    if !traits.state.permits(usage.flag()) {
-        return Err(ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, format!("the key is {}", traits.state)));
-    }
+    let dates = traits.dates.as_deref().copied().unwrap_or_default();
+    dates
+        .check_use(traits.state, usage.flag(), caller.now)
+        .map_err(|why| ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, why))?;
     if !traits.allowed.is_empty() && !traits.allowed.contains(&Mechanism::standard_number(mechanism)) {
         return Err(ApiError::pkcs11(
             CKR_MECHANISM_INVALID,

@@ -4,11 +4,11 @@ use crate::run::fuzz;
 use futures::FutureExt;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, AttributeValue, GroupId, KeyAlgorithm, LogIndex, LoginMethod,
-    ObjectClass, ObjectId, Principal,
+    AttributeRecord, AttributeType, AttributeValue, FeatureLevel, GroupId, KeyAlgorithm, KeyDefaults,
+    LogIndex, LoginMethod, ObjectClass, ObjectId, Principal,
 };
 use keyraft_kmip::ttlv::{Item, Value, decode, encode};
-use keyraft_kmip::{Session, Slot, Tag};
+use keyraft_kmip::{Session, Settings, Slot, Tag};
 use keyraft_protocol::{
     Answer, ClientRequest, CreatedObject, KeyRef, PinState, SlotAnswer, SlotInfo, SlotReply, SlotRequest,
     Ticket,
@@ -42,7 +42,16 @@ fn answer(request: ClientRequest) -> Answer {
             SlotAnswer::Record(Box::new(AttributeRecord {
                 class: ObjectClass::SecretKey,
                 algorithm: Some(KeyAlgorithm::Aes { bits: 128 }),
-                attributes: [(AttributeType::EXTRACTABLE, AttributeValue::Bool(true))].into(),
+                attributes: [
+                    (AttributeType::EXTRACTABLE, AttributeValue::Bool(true)),
+                    (
+                        AttributeType::KMIP_ATTRIBUTES,
+                        AttributeValue::Bytes(
+                            encode(&["a", "b"].map(|group| Tag::OBJECT_GROUP.text(group))).to_vec(),
+                        ),
+                    ),
+                ]
+                .into(),
             }))
         }
         SlotRequest::Find { .. } => SlotAnswer::Found { objects: vec![ObjectId(1)], more: false },
@@ -91,6 +100,11 @@ fn seeds() -> Vec<Vec<u8>> {
         (0x0D, vec![named("x-owner", Tag::ATTRIBUTE_VALUE.text("ann"))]),
         (0x08, vec![named("State", Tag::ATTRIBUTE_VALUE.enumeration(2))]),
         (0x0B, Vec::new()),
+        (0x0C, Vec::new()),
+        (0x0E, vec![named("Object Group", Tag::ATTRIBUTE_VALUE.text("c"))]),
+        (0x0F, vec![Tag::ATTRIBUTE_NAME.text("Object Group"), Tag::ATTRIBUTE_INDEX.integer(0)]),
+        (0x0D, vec![named("Deactivation Date", Tag::ATTRIBUTE_VALUE.date(9))]),
+        (0x04, vec![Tag::OFFSET.with(Value::Interval(9))]),
         (0x0A, Vec::new()),
     ];
     vec![request(2, created), request(1, registered)]
@@ -102,7 +116,9 @@ fn every_request_gets_a_valid_response() {
         if let Ok(items) = decode(bytes) {
             assert_eq!(decode(&encode(&items)), Ok(items));
         }
-        let mut session = Session::new(Slot::new(|request| async { Ok(answer(request)) }.boxed()));
+        let settings = Settings { level: FeatureLevel::SIXTH, keys: Some(KeyDefaults::Readable) };
+        let slot = Slot::new(|request| async { Ok(answer(request)) }.boxed());
+        let mut session = Session::new(slot.with_settings(move |_| async move { Some(settings) }.boxed()));
         let response = session.answer(bytes, UnixMillis(0)).now_or_never().expect("does not wait");
         // It repeats parts of the request, so it can exceed the limits of one.
         let Ok(response) = decode(&response) else { return false };

@@ -78,6 +78,12 @@ async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
 }
 
 #[tokio::test]
+async fn names_attributes_dates_and_searches_follow_the_specification() {
+    let group = crate::kmip_script::KmipGroup::form(&[Embedded; 3], "", &["db", "other"]).await;
+    group.run("kmip_attributes.py", &[]);
+}
+
+#[tokio::test]
 async fn port_refuses_clients_while_a_member_would_ignore_the_states_of_keys() {
     let (group, ports) = group_with_kmip(&[("KEYRAFT_FIRST_RELEASE", "1")]).await;
     let mut openssl = Command::new("openssl");

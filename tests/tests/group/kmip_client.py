@@ -48,7 +48,16 @@ def connect(name="web", version=E.KMIPVersion.KMIP_1_4, member=0, pin=None, ca=N
         username=pin and "anyone", password=pin, config_file="/dev/null", kmip_version=version)
 
 
+# The reasons of KMIP 1 and 2, where they differ.
+WRONG_STATE = Why.PERMISSION_DENIED, Why.WRONG_KEY_LIFECYCLE_STATE
+WRONG_USAGE = Why.PERMISSION_DENIED, Why.INCOMPATIBLE_CRYPTOGRAPHIC_USAGE_MASK
+NOT_FOUND = Why.ITEM_NOT_FOUND, Why.OBJECT_NOT_FOUND
+UNSUPPORTED_MODE = Why.FEATURE_NOT_SUPPORTED, Why.UNSUPPORTED_CRYPTOGRAPHIC_PARAMETERS
+
+
 def refused(reason, function, *arguments, **named):
+    if isinstance(reason, tuple):
+        reason = reason[function.__self__.kmip_version == E.KMIPVersion.KMIP_2_0]
     try:
         function(*arguments, **named)
     except KmipOperationFailure as failure:
@@ -125,10 +134,10 @@ def life_cycle(client, name, session):
     found = values(client, key)
     assert (found["State"], found["Cryptographic Length"]) == (E.State.PRE_ACTIVE, 256), found
     assert found["Cryptographic Usage Mask"] == 12 and not in_module[pkcs11.Attribute.WRAP]
-    refused(Why.PERMISSION_DENIED, client.encrypt, DATA, key, cbc)
+    refused(WRONG_STATE, client.encrypt, DATA, key, cbc)
     client.activate(key)
-    refused(Why.PERMISSION_DENIED, client.activate, key)
-    refused(Why.PERMISSION_DENIED, client.destroy, key)
+    refused(WRONG_STATE, client.activate, key)
+    refused(WRONG_STATE, client.destroy, key)
     refused(Why.NOT_EXTRACTABLE, client.get, key)
     ciphertext, iv = client.encrypt(DATA, key, cbc)
     assert client.encrypt(DATA, key, cbc)[1] != iv
@@ -136,14 +145,14 @@ def life_cycle(client, name, session):
 
     client.revoke(E.RevocationReasonCode.SUPERSEDED, key)
     assert values(client, key, "State") == {"State": E.State.DEACTIVATED}
-    refused(Why.PERMISSION_DENIED, client.encrypt, DATA, key, cbc)
+    refused(WRONG_STATE, client.encrypt, DATA, key, cbc)
     raises(pkcs11.PKCS11Error, in_module.encrypt, DATA, mechanism_param=iv)
     assert client.decrypt(ciphertext, key, cbc, iv) == DATA == in_module.decrypt(ciphertext, mechanism_param=iv)
     client.revoke(E.RevocationReasonCode.KEY_COMPROMISE, key, "stolen", 1000)
     assert client.locate(attributes=[attribute(Type.STATE, E.State.COMPROMISED)]) == [key]
-    refused(Why.PERMISSION_DENIED, client.activate, key)
+    refused(WRONG_STATE, client.activate, key)
     client.destroy(key)
-    refused(Why.ITEM_NOT_FOUND, client.get_attributes, key)
+    refused(NOT_FOUND, client.get_attributes, key)
     assert not list(session.get_objects({pkcs11.Attribute.LABEL: name}))
 
 
@@ -187,8 +196,8 @@ def symmetric_keys(client):
     assert plain in send(client, (2, 1), (Op.DECRYPT, [*common, parts]))
     assert sealed in send(client, (1, 2), (Op.ENCRYPT, [*common, plain]))
     refused(Why.CRYPTOGRAPHIC_FAILURE, client.decrypt, sealed, key, {"block_cipher_mode": Mode.GCM}, DATA[:12])
-    refused(Why.FEATURE_NOT_SUPPORTED, client.encrypt, DATA, key, {"block_cipher_mode": Mode.XTS})
-    refused(Why.PERMISSION_DENIED, client.mac, DATA, key, Alg.AES)
+    refused(UNSUPPORTED_MODE, client.encrypt, DATA, key, {"block_cipher_mode": Mode.XTS})
+    refused(WRONG_USAGE, client.mac, DATA, key, Alg.AES)
 
     def create(*more):
         size = [attribute(Type.CRYPTOGRAPHIC_ALGORITHM, Alg.AES), attribute(Type.CRYPTOGRAPHIC_LENGTH, 128)]
@@ -251,9 +260,13 @@ def other_objects(client):
     assert (secret.value, secret.data_type) == (DATA, E.SecretDataType.SEED)
     der = x509.load_pem_x509_certificate(Path("kmip.pem").read_bytes()).public_bytes(ser.Encoding.DER)
     assert client.get(client.register(objects.X509Certificate(der))).value == der
-    refused(Why.OPERATION_NOT_SUPPORTED, client.rekey, "1")
+    opaque = client.register(objects.OpaqueObject(DATA, E.OpaqueDataType.NONE))
+    assert client.get(opaque).value == DATA and "Digest" in client.get_attribute_list(opaque)
+    # PyKMIP can decode all that it gets unasked, of every type of object.
+    assert all("State" in values(client, uid) for uid in client.locate())
     refused(Why.FEATURE_NOT_SUPPORTED, client.create, Alg.TRIPLE_DES, 168)
-    assert len(client.proxy.query(query_functions=[E.QueryFunction.QUERY_OPERATIONS]).operations) == 17
+    assert len(client.proxy.query(query_functions=[E.QueryFunction.QUERY_OPERATIONS]).operations) == (
+        27 if client.kmip_version == E.KMIPVersion.KMIP_2_0 else 26)
     versions = [(version.major, version.minor) for version in client.proxy.discover_versions().protocol_versions]
     assert versions[:3] == [(2, 1), (2, 0), (1, 4)]
 

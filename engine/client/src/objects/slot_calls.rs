@@ -3,7 +3,10 @@
 use super::{NewObject, ObjectClient, SendRequest, create_request, created_rows, row};
 use crate::session::UnexpectedAnswer;
 use keyraft_core::domain::{Attributes, Mechanism, ObjectId};
-use keyraft_protocol::{ApiError, CreateMethod, KeyRef, ObjectRow, SecretBytes, SlotRequest};
+use keyraft_protocol::{
+    ApiError, Batch, BatchPart, Change, Condition, CreateMethod, KeyRef, ObjectRow, Persistence, SecretBytes,
+    SlotRequest,
+};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// The CKR_ constant with which the group has refused this client's login. It does not try again.
@@ -33,6 +36,34 @@ impl<R: SendRequest> ObjectClient<R> {
         };
         let rows = created_rows(self.change(request).await?.body.answer, object, attributes)?;
         Ok(rows.iter().map(|row| row.object).collect())
+    }
+
+    /// The same if a condition holds, and otherwise None. Needs feature level 5.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn create_exactly_if(
+        &self,
+        object: &NewObject,
+        attributes: &Attributes,
+        of_public_key: &Attributes,
+        condition: &Condition,
+    ) -> Result<Option<Vec<ObjectId>>, ApiError> {
+        let request = |change: Change| {
+            let part = match object.batch_part(attributes, change.request)? {
+                BatchPart::CreatePair { private, .. } => BatchPart::Create(private),
+                BatchPart::GeneratePair { mechanism, mut public, private } => {
+                    public.extend(of_public_key.clone());
+                    BatchPart::GeneratePair { mechanism, public, private }
+                }
+                part => part,
+            };
+            let by = Box::new(CreateMethod::Batch(Batch { parts: vec![part], condition: condition.clone() }));
+            Ok(SlotRequest::Create { change, keep: Persistence::Replicated, by })
+        };
+        // Unlike C_GenerateKeyPair, a batch returns the private key first.
+        let rows = created_rows(self.change(request).await?.body.answer, object, attributes)?;
+        Ok((!rows.is_empty()).then(|| rows.iter().rev().map(|row| row.object).collect()))
     }
 
     /// Like [`ObjectClient::read`], for KMIP's Get. Members leave the values of keys out of all other answers to KMIP,

@@ -69,7 +69,8 @@ impl fmt::Debug for AttributeValue {
 
 /// The [`KeyState`](super::KeyState) of an object.
 const CKA_KEYRAFT_STATE: u64 = CKA_VENDOR_DEFINED | 0x4B52_0001;
-/// The KMIP attributes of an object that PKCS#11 does not have, in TTLV. It can only be extended.
+/// The KMIP attributes of an object that PKCS#11 does not have, in TTLV. It can only be extended, unless the
+/// change has CKA_KEYRAFT_KMIP_PREVIOUS.
 const CKA_KEYRAFT_KMIP_ATTRIBUTES: u64 = CKA_VENDOR_DEFINED | 0x4B52_0002;
 /// The ciphertext of a secret key that C_EncapsulateKey has created. It is stored with the key, so that a repeated
 /// request returns the same one, also at another primary. Only the answer to that request contains it.
@@ -77,6 +78,10 @@ const CKA_KEYRAFT_CIPHERTEXT: u64 = CKA_VENDOR_DEFINED | 0x4B52_0003;
 /// The only client that gets the value of a registered key, as text: its name, and the key of its certificate. An empty
 /// value in the template of C_CreateObject stands for the caller.
 const CKA_KEYRAFT_OWNER: u64 = CKA_VENDOR_DEFINED | 0x4B52_0004;
+/// Only in a change: the CKA_KEYRAFT_KMIP_ATTRIBUTES that it replaces. Needs feature level 6.
+const CKA_KEYRAFT_KMIP_PREVIOUS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0005;
+/// Only in answers to the KMIP port: KMIP's Digest, in place of a secret value.
+const CKA_KEYRAFT_KMIP_DIGEST: u64 = CKA_VENDOR_DEFINED | 0x4B52_0006;
 
 macro_rules! attributes {
     ($($name:ident = $number:ident;)*) => {
@@ -105,6 +110,8 @@ attributes! {
     LABEL = CKA_LABEL;
     STATE = CKA_KEYRAFT_STATE;
     KMIP_ATTRIBUTES = CKA_KEYRAFT_KMIP_ATTRIBUTES;
+    KMIP_PREVIOUS = CKA_KEYRAFT_KMIP_PREVIOUS;
+    KMIP_DIGEST = CKA_KEYRAFT_KMIP_DIGEST;
     APPLICATION = CKA_APPLICATION;
     VALUE = CKA_VALUE;
     OBJECT_ID = CKA_OBJECT_ID;

@@ -22,3 +22,7 @@ pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 86_400);
 pub const KMIP_REQUEST_MAX: Duration = Duration::from_secs(120);
 /// A connection without a request for this long is closed.
 pub const KMIP_IDLE_MAX: Duration = Duration::from_secs(3600);
+/// Attempts to change an object that other connections change too. One of them wins each round.
+pub const KMIP_CHANGE_TRIES: u32 = 64;
+/// The Lease Time of all objects: how long a client should use its copy before it asks again.
+pub const KMIP_LEASE_SECONDS: u32 = 3600;

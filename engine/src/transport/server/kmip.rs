@@ -115,6 +115,7 @@ impl Io for Connection {
 impl Connection {
     fn slot(&self) -> Slot {
         let client = Arc::new(GroupClient::new(self.clone(), ClientOptions::new(1, limits::OVERALL)));
+        let this = self.clone();
         Slot::new(move |mut request| {
             if let ClientRequest::Slot(call) = &mut request {
                 call.mark_as_kmip();
@@ -122,6 +123,18 @@ impl Connection {
             let client = client.clone();
             async move { client.send_within(limits::OVERALL, request).await }.boxed()
         })
+        .with_settings(move |patience| this.clone().settings(patience).boxed())
+    }
+
+    async fn settings(self, patience: Duration) -> Option<keyraft_kmip::Settings> {
+        let until = Clock.now() + patience;
+        loop {
+            let settings = self.handler.kmip_settings(&self.caller).await;
+            if settings.is_some() || Clock.now() >= until {
+                return settings;
+            }
+            sleep(limits::RETRY_PAUSE).await;
+        }
     }
 
     async fn wait_until_removed(&self) {

@@ -12,6 +12,7 @@ const USER: CallerContext = CallerContext {
     delegated: false,
     certificate: None,
     partition: PartitionId::DEFAULT,
+    now: 0,
 };
 
 fn secret(attributes: &[(A, V)]) -> AttributeRecord {
@@ -143,6 +144,23 @@ fn kmip_attributes_can_only_be_extended() {
         crate::virtual_slot::template::change(&key, &template, USER.role).is_ok()
     };
     assert_eq!([set(&[1, 2, 3]), set(&[1, 3]), set(&[])], [true, false, false]);
+}
+
+#[test]
+fn kmip_attributes_are_replaced_only_by_who_knows_them() {
+    use keyraft_core::domain::FeatureLevel;
+    use keyraft_kmip::{Tag, ttlv};
+    let stored = |tag: Tag, date| V::Bytes(ttlv::encode(&[tag.date(date)]).to_vec());
+    let [old, later] = [10, 20].map(|date| stored(Tag::DEACTIVATION_DATE, date));
+    let key = secret(&[(A::KMIP_ATTRIBUTES, old.clone()), (A::DESTROYABLE, V::Bool(true))]);
+    let replace = |previous: &V, next: &V, level, now| {
+        let change = [(A::KMIP_PREVIOUS, previous.clone()), (A::KMIP_ATTRIBUTES, next.clone())].into();
+        crate::virtual_slot::kmip_change::apply(&key, &change, USER.role, FeatureLevel(level), now).is_ok()
+    };
+    assert!(replace(&old, &later, 6, 9));
+    assert!(!replace(&old, &later, 6, 10), "the key is deactivated");
+    assert!(!replace(&old, &later, 5, 9) && !replace(&later, &later, 6, 9));
+    assert!(!replace(&old, &stored(Tag::INITIAL_DATE, 1), 6, 9), "it would look registered");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::io;
 type Row = [Option<u32>; 5];
 
 const YES: Option<u32> = None;
-const NOT_FOUND: Option<u32> = Some(0x01);
+const NOT_FOUND: Option<u32> = Some(0x37);
 const DENIED: Option<u32> = Some(0x0C);
 const CREATES: Row = [DENIED, YES, YES, YES, DENIED];
 const USES: Row = [YES, YES, YES, NOT_FOUND, DENIED];
@@ -27,7 +27,10 @@ fn algorithm(number: u32) -> [Item; 2] {
 }
 
 fn new_aes_key() -> Vec<Item> {
-    vec![Tag::OBJECT_TYPE.enumeration(2), Tag::ATTRIBUTES.structure(algorithm(3))]
+    vec![
+        Tag::OBJECT_TYPE.enumeration(2),
+        Tag::ATTRIBUTES.structure(algorithm(3).into_iter().chain([Tag::DESCRIPTION.text("old")])),
+    ]
 }
 
 /// `spare` is a key in the state Pre-Active.
@@ -45,6 +48,7 @@ fn operations(keys: &Keys, spare: ObjectId) -> [(&'static str, u32, Vec<Item>, R
     let material = Tag::KEY_VALUE.structure([Tag::KEY_MATERIAL.bytes(&[7; 32])]);
     let block =
         Tag::KEY_BLOCK.structure([[Tag::KEY_FORMAT_TYPE.enumeration(1), material], algorithm(3)].concat());
+    let described = [Tag::NEW_ATTRIBUTE.structure([Tag::DESCRIPTION.text("new")])];
     let compromise = Tag::REVOCATION_REASON.structure([Tag::REVOCATION_REASON_CODE.enumeration(2)]);
     [
         ("Query", QUERY, vec![Tag::QUERY_FUNCTION.enumeration(1)], [YES; 5]),
@@ -74,6 +78,18 @@ fn operations(keys: &Keys, spare: ObjectId) -> [(&'static str, u32, Vec<Item>, R
             on(spare, &[Tag::NEW_ATTRIBUTE.structure([Tag::COMMENT.text("new")])]),
             CHANGES,
         ),
+        ("ModifyAttribute", 0x0E, on(spare, &described), CHANGES),
+        ("SetAttribute", 0x31, on(spare, &described), CHANGES),
+        (
+            "DeleteAttribute",
+            0x0F,
+            on(spare, &[Tag::ATTRIBUTE_REFERENCE.enumeration(Tag::DESCRIPTION.0)]),
+            CHANGES,
+        ),
+        ("GetAttributeList", 0x0C, on(aes, &[]), USES),
+        ("Check", 0x09, on(aes, &[]), USES),
+        ("ObtainLease", 0x10, on(aes, &[]), USES),
+        ("ReKey", 0x04, on(spare, &[]), CHANGES),
         ("Activate", 0x12, on(spare, &[]), CHANGES),
         ("Revoke", 0x13, on(spare, &[compromise]), CHANGES),
         ("Destroy", 0x14, on(spare, &[]), CHANGES),
