@@ -26,7 +26,7 @@ impl Call<'_> {
         let (key, parameters) = self.key(&[Tag::IV_COUNTER_NONCE, AAD]).await?;
         let given = self.payload.optional(Tag::IV_COUNTER_NONCE, Item::bytes)?;
         let mut generated =
-            mechanism::random_iv_bytes(&parameters, given.is_some())?.map(random_iv).transpose()?;
+            mechanism::random_iv_bytes(&parameters, given.is_some())?.map(random_bytes).transpose()?;
         let mechanism = self.cipher(&key, &parameters, generated.as_deref().or(given))?;
         // Before KMIP 1.4, the tag stays at the end of the data.
         let tag_bytes = if self.version >= Version::V1_4 { mechanism::tag_bytes(&mechanism) } else { 0 };
@@ -113,7 +113,6 @@ impl Call<'_> {
     }
 
     pub async fn hash(&self) -> Result<Vec<Item>> {
-        check_single_part(self.payload)?;
         self.payload.allow_only(&FIELDS)?;
         self.objects.check_access().await?;
         let parameters = self.payload.require(Tag::CRYPTOGRAPHIC_PARAMETERS)?;
@@ -132,7 +131,6 @@ impl Call<'_> {
 
     /// The key, and the Cryptographic Parameters of the payload, or else the key's first ones.
     pub async fn key(&self, fields: &[Tag]) -> Result<(Object, Item)> {
-        check_single_part(self.payload)?;
         let tag = Tag::CRYPTOGRAPHIC_PARAMETERS;
         let key = self.object(&[&FIELDS, fields].concat()).await?;
         let parameters = self.payload.get(tag).or(key.stored.get(tag)).cloned().unwrap_or(tag.structure([]));
@@ -140,20 +138,9 @@ impl Call<'_> {
         Ok((key, parameters))
     }
 
-    fn cipher(&self, key: &Object, parameters: &Item, iv: Option<&[u8]>) -> Result<Mechanism> {
+    pub fn cipher(&self, key: &Object, parameters: &Item, iv: Option<&[u8]>) -> Result<Mechanism> {
         mechanism::for_cipher(parameters, key.algorithm()?, iv, self.payload.optional(AAD, Item::bytes)?)
     }
-}
-
-/// A part that is both the first and the last one is the whole operation.
-fn check_single_part(payload: &Item) -> Result<()> {
-    let is_set = |tag| payload.optional(tag, Item::boolean).map(Option::unwrap_or_default);
-    if is_set(Tag::INIT_INDICATOR)? != is_set(Tag::FINAL_INDICATOR)? {
-        return Err(
-            Reason::FeatureNotSupported.because("streaming is not supported: send all Data in one request")
-        );
-    }
-    Ok(())
 }
 
 /// The payload's Data, if it is within the limit.
@@ -178,8 +165,8 @@ fn unpad(padded: &[u8]) -> Result<&[u8]> {
     data.ok_or_else(|| Reason::CryptographicFailure.because("the decrypted Data has no PKCS5 padding"))
 }
 
-fn random_iv(bytes: usize) -> Result<Vec<u8>> {
-    let mut iv = vec![0; bytes];
-    getrandom::fill(&mut iv).map_err(|error| Reason::GeneralFailure.because(error))?;
-    Ok(iv)
+pub(crate) fn random_bytes(length: usize) -> Result<Vec<u8>> {
+    let mut bytes = vec![0; length];
+    getrandom::fill(&mut bytes).map_err(|error| Reason::GeneralFailure.because(error))?;
+    Ok(bytes)
 }

@@ -40,6 +40,7 @@ pub(crate) enum Reason {
     IllegalObjectType = 0x28,
     IncompatibleCryptographicUsageMask = 0x29,
     InvalidAttributeValue = 0x2D,
+    InvalidCorrelationValue = 0x2E,
     InvalidObjectType = 0x30,
 
     NonUniqueNameAttribute = 0x35,
@@ -80,6 +81,7 @@ impl Reason {
             | AttributeSingleValued
             | BadCryptographicParameters
             | InvalidAttributeValue
+            | InvalidCorrelationValue
             | InvalidObjectType
             | NonUniqueNameAttribute => InvalidField,
 

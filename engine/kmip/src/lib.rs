@@ -21,6 +21,7 @@ mod key_material; // the formats of keys (pure)
 mod mac_ops; // MAC, MACVerify
 mod mechanism; // cryptographic parameters as mechanisms (pure)
 mod message; // headers and batches (pure)
+mod multi_part; // operations whose data comes in several requests
 mod names; // the names of the values of enumerations
 mod object; // an object as it is stored (pure)
 mod object_attributes; // an object's KMIP attributes (pure)

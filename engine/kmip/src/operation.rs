@@ -21,7 +21,7 @@ pub(crate) enum Operation {
     OnObjects(ObjectOperation),
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ObjectOperation {
     Create,
     CreateKeyPair,

@@ -3,6 +3,7 @@
 use crate::Tag;
 use crate::failure::{Reason, Result, unsupported};
 use crate::message::{Header, Version, batch_item, response};
+use crate::multi_part::MultiPart;
 use crate::operation::{self, Call, Operation};
 use crate::slot::Slot;
 use crate::ttlv::{self, Item, secret};
@@ -25,6 +26,8 @@ pub struct Session {
     /// The login for the password of the last request. Further requests with that password use its ticket.
     #[new(default)]
     login: Option<(Option<SecretBytes>, ObjectClient<Slot>)>,
+    #[new(default)]
+    multi_part: MultiPart,
 }
 
 /// What the operations of one request share.
@@ -99,17 +102,16 @@ impl Session {
             Operation::DiscoverVersions => operation::discover_versions(payload),
             Operation::Query => operation::query(payload, batch.version),
             Operation::OnObjects(operation) => {
-                let objects = self.log_in(&batch.header.pin).await?;
+                let (objects, multi_part) = self.log_in(&batch.header.pin).await?;
                 let (version, now) = (batch.version, batch.now);
-                Call { objects, version, now, payload, placeholder: &mut batch.placeholder }
-                    .execute(operation)
-                    .await
+                let call = Call { objects, version, now, payload, placeholder: &mut batch.placeholder };
+                multi_part.execute(call, operation).await
             }
         }
     }
 
-    /// The client for this password, which logs in with its first call.
-    async fn log_in(&mut self, pin: &Option<SecretBytes>) -> Result<&ObjectClient<Slot>> {
+    /// The client for this password, which logs in with its first call, and the unfinished operations.
+    async fn log_in(&mut self, pin: &Option<SecretBytes>) -> Result<(&ObjectClient<Slot>, &mut MultiPart)> {
         let partition = match self.partition {
             Some(partition) => partition,
             None => *self.partition.insert(oldest_grant(&self.slot).await?),
@@ -133,7 +135,7 @@ impl Session {
                 (pin.clone(), objects.with_pin(pin.clone().unwrap_or_else(|| secret(&[]))))
             }
         };
-        Ok(&self.login.insert(login).1)
+        Ok((&self.login.insert(login).1, &mut self.multi_part))
     }
 }
 
