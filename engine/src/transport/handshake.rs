@@ -94,7 +94,7 @@ pub(super) fn removed(subject: &CertSubject) -> ApiError {
         CertSubject::Application(identity) => format!(
             "the client '{}' with this certificate is not one that this member knows: if it was removed, \
              let an operator add it again with 'keyraft client add', with --replace if the name is still listed; \
-             if it has just been added, this member will learn of it",
+             if it was renewed, give it the new certificate; if it has just been added, this member will learn of it",
             identity.name
         ),
     })

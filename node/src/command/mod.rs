@@ -39,6 +39,7 @@ pub(crate) mod status; // `status`
 mod streams; // reads and writes files
 
 pub(crate) use client::{add as add_client, certify as certify_client};
+pub(crate) use client_enrollment::is_kmip_client;
 pub(crate) use key_lookup::with_label;
 pub(crate) use member_roles::invite;
 pub(crate) use operator::replace as replace_operator;

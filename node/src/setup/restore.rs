@@ -2,7 +2,7 @@
 //!
 //! An operator's old folder never works again, because it trusts only the keys of the old members. A client's old folder
 //! works if it reaches the new member and knows the backup's CA. Setup cannot tell that, so clients keep their old keys
-//! beside the new ones.
+//! beside the new ones. KMIP clients need nothing new, because the CA of their port stays.
 
 use super::files::{self, Installation};
 use super::plan::{Group, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
@@ -77,6 +77,9 @@ pub(super) async fn write_folders(
             .map(|()| all.join(format!("{kind}-{name}")))
     };
     for row in client.request(typed::clients()).await? {
+        if row.name != *own && command::is_kmip_client(client, &row.name).await? {
+            continue;
+        }
         let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };
         if !out.join(KEY).exists() {
             command::certify_client(

@@ -75,6 +75,8 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     check_grants(&old);
     old.json("key create ec:p256 --label kept");
     old.json("operator add ann --out ann");
+    old.json("client add db --kmip");
+    let db = old.json("client show db");
     old.json("backup create keys.backup");
     let ca = old.json("partition show ca");
     assert_eq!(old.stop(), Some(0));
@@ -88,6 +90,7 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     new.set_up(port, &format!("{RESTORE} --new-group"), 2, "exclude each other");
     new.set_up(port, RESTORE, 0, "setup --join");
     assert_eq!(new.json("partition show ca"), ca);
+    assert!(new.json("client show db") == db && !new.path("restored/client-db").exists());
     assert!(!new.path("recovery.key").exists() && !new.path("restored/client-a-m1").exists());
     new.sign_as("client", &pin).expect("the machine's applications sign");
     new.sign_as("restored/client-web", &pin).expect("the new folder works");
