@@ -21,6 +21,7 @@ mod kept; // deleted keys on disks and in backups
 mod key_adoption; // keys that a token already holds
 mod key_types; // the less common curves, sizes and HMAC keys
 mod kmip; // the KMIP port
+mod kmip_crypto; // KMIP's cryptographic operations and key formats
 mod kmip_enrollment; // the certificates of KMIP clients
 mod kmip_port;
 mod kmip_script; // runs scripts against KMIP ports
