@@ -32,12 +32,13 @@ for group in "${@:-build}"; do
             ;;
         test-long)
             # The recipes for servers. That for BIND installs its own packages, in its overlay.
-            packages+=(apache2 curl knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils git)
+            packages+=(apache2 curl knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils git jq)
             # Recipes for signatures and VPNs, and the programs that verify their results.
             packages+=(openssh-server osslsigncode gcab poppler-utils openvpn iputils-ping strongswan-charon strongswan-starter)
             packages+=(strongswan-swanctl libstrongswan-standard-plugins libstrongswan-extra-plugins libcharon-extra-plugins)
             # The recipe for ML-DSA unpacks a newer OpenSSL with it.
             packages+=(mmdebstrap)
+            command -v micromamba >/dev/null || echo "The recipe for MongoDB will fail: install micromamba, which Debian 12 lacks." >&2
             ;;
         test-tokens) packages+=(mmdebstrap libnss3-tools) ;;
         conformance) packages+=(softhsm2 openssl libhsm-bin) ;;

@@ -30,6 +30,8 @@ const FAULTS: [(&str, Option<MemberFault>, Duration); 5] = [
 const MONITORING_PORT: u16 = 9464;
 /// The KMIP port of each member.
 const KMIP_PORT: u16 = 5696;
+/// What the pages for MongoDB and Barbican ask of that port.
+const KMIP_SETTINGS: &str = "kmip_names = ['localhost']\nkmip_tls12 = true\n";
 /// How long the first check is repeated while a server starts.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// Minimum and maximum of the pause between two checks of a page. Within them, it is as long as the page's
@@ -110,7 +112,10 @@ async fn create_group() -> (Group, Network) {
         let text = std::fs::read_to_string(&path).expect("is there");
         write_private(
             &path,
-            &text.replace("[token]", &format!("metrics = {metrics:?}\nkmip = {kmip:?}\n[token]")),
+            &text.replace(
+                "[token]",
+                &format!("metrics = {metrics:?}\nkmip = {kmip:?}\n{KMIP_SETTINGS}[token]"),
+            ),
         );
     }
     group.create_group().await;
