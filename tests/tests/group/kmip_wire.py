@@ -3,7 +3,7 @@
     db = Connection("db", member=1, version=(2, 1))
     key = db.create(*aes(), name("master"))
     assert db.call("Get", key)["KeyFormatType"] == T.KeyFormatType.Raw
-    db.refused("ItemNotFound", "Get", T.UniqueIdentifier("0"))
+    db.refused("ObjectNotFound", "Get", T.UniqueIdentifier("0"))
 
 `T.Tag(value)` is a field whose type follows from the value, `T.Tag(fields...)` a structure, and `T.Tag.Name` an
 enumeration. Among fields, None is left out and a list is spliced in.
@@ -15,8 +15,13 @@ import ssl
 import subprocess
 from dataclasses import dataclass
 from functools import cache
+from importlib.machinery import PathFinder
+from importlib.util import find_spec, module_from_spec
 
-from kmip.core import enums
+# `from kmip.core import enums` would load all of PyKMIP, which takes half a second in every script.
+SPEC = PathFinder.find_spec("enums", [os.path.dirname(find_spec("kmip").origin) + "/core"])
+enums = module_from_spec(SPEC)
+SPEC.loader.exec_module(enums)
 
 
 class Long(int):
@@ -190,11 +195,12 @@ def port(member):
 class Connection:
     """A connection of the client whose files are in this directory. It verifies the server, and its name."""
 
-    def __init__(self, client, member=0, version=(1, 4), host="member.keyraft.internal", tls=ssl.TLSVersion.TLSv1_3):
+    def __init__(self, client, member=0, version=(1, 4), host="member.keyraft.internal", tls=ssl.TLSVersion.TLSv1_3,
+                 header=()):
         context = ssl.create_default_context(cafile=f"{client}/authority.pem")
         context.load_cert_chain(f"{client}/certificate.pem", f"{client}/key.pem")
         context.maximum_version = tls
-        self.version, self.is_kmip_2 = version, version >= (2, 0)
+        self.version, self.is_kmip_2, self.header = version, version >= (2, 0), header
         plain = socket.create_connection(("127.0.0.1", port(member)), timeout=120)
         self.socket = context.wrap_socket(plain, server_hostname=host)
 
@@ -211,7 +217,7 @@ class Connection:
         ids = [T.UniqueBatchItemID(bytes([n])) if len(requests) > 1 else None for n in range(len(requests))]
         items = [T.BatchItem(getattr(T.Operation, operation), item_id, T.RequestPayload(fields))
                  for item_id, (operation, *fields) in zip(ids, requests)]
-        head = T.RequestHeader(protocol_version(*self.version), header, T.BatchCount(len(items)))
+        head = T.RequestHeader(protocol_version(*self.version), self.header, header, T.BatchCount(len(items)))
         return self.exchange(T.RequestMessage(head, items)).all("BatchItem")
 
     def call(self, *request, header=()):

@@ -24,7 +24,9 @@ mod kmip; // the KMIP port
 mod kmip_crypto; // KMIP's cryptographic operations and key formats
 mod kmip_enrollment; // the certificates of KMIP clients
 mod kmip_port;
+mod kmip_products; // the requests of databases, hypervisors and storage
 mod kmip_script; // runs scripts against KMIP ports
+mod kmip_years; // five years of a database
 mod lagging; // applications at members that are not up to date
 mod limits; // quotas, and attacks on logins
 mod listener; // detecting two holders of an address
