@@ -139,7 +139,7 @@ async fn port_follows_its_settings_and_explains_what_fails() {
         &format!("kmip_certificate = '../own.pem'\nkmip_key = '../own.key'\nmetrics = '{metrics}'"),
     );
     let certificates = r#"new="openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-        $new -subj /CN=first -days 31 -out own.pem -keyout own.key; cp own.pem first.pem
+        $new -subj /CN=first -days 31 -out own.pem -keyout own.key; tee first.pem <own.pem >>own.key
         $new -subj '/CN=the "CA"' -days 20 -out ca.pem -keyout ca.key -addext keyUsage=keyCertSign
         $new -subj /CN=second -days 90 -out second.pem -keyout second.key -CA ca.pem -CAkey ca.key \
             -addext basicConstraints=CA:FALSE
@@ -156,6 +156,7 @@ async fn port_follows_its_settings_and_explains_what_fails() {
     check_handshakes(group, port, own).await;
     check_own_certificate(group, own, metrics).await;
     wait_logged([&group.members[0]], &[Event::KmipHandshakeFailed.code(), "the timeout is 10 s"]).await;
+    assert_eq!(group.members[1].log().matches(Event::KmipBlocksUnused.code()).count(), 1);
 }
 
 async fn check_handshakes(group: &Group, port: u16, without_tls12: u16) {

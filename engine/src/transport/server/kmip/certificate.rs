@@ -32,6 +32,8 @@ pub struct KmipCertificate {
     keys: Vec<Zeroizing<KeyPair>>,
     /// One for each key, in order of preference.
     presented: watch::Sender<Vec<Arc<CertifiedKey>>>,
+    /// The operator's files, just before they were first read.
+    first_stamps: Option<[ChangeStamp; 2]>,
     /// Why the last replacement has failed.
     problem: Mutex<Option<String>>,
 }
@@ -39,12 +41,20 @@ pub struct KmipCertificate {
 impl KmipCertificate {
     /// Reads the operator's files, or else creates keys. Blocks.
     pub(super) fn open(config: KmipConfig) -> io::Result<Self> {
+        let first_stamps =
+            config.certificate.as_ref().map(|(chain, key)| [change_stamp(chain), change_stamp(key)]);
         let (keys, presented) = match &config.certificate {
             Some((chain, key)) => (Vec::new(), vec![read_certificate(chain, key)?.into()]),
             // Some TLS 1.2 clients offer only cipher suites that need an RSA key.
             None => (pki::kmip::new_keys(config.tls12).map_err(io::Error::other)?, Vec::new()),
         };
-        Ok(Self { config, keys, presented: watch::Sender::new(presented), problem: Mutex::default() })
+        Ok(Self {
+            config,
+            keys,
+            presented: watch::Sender::new(presented),
+            first_stamps,
+            problem: Mutex::default(),
+        })
     }
 
     pub(crate) fn config(&self) -> &KmipConfig {
@@ -66,7 +76,7 @@ impl KmipCertificate {
 
     /// Reads the operator's files again whenever they change. Never returns.
     pub(crate) async fn reload_loop(&self, files: &(PathBuf, PathBuf)) {
-        let (mut seen, mut loaded) = (None, None);
+        let (mut seen, mut loaded) = (None, self.first_stamps);
         loop {
             let (chain, key) = files.clone();
             let poll = spawn_blocking(move || {
@@ -143,7 +153,9 @@ impl fmt::Debug for KmipCertificate {
 }
 
 /// Changes when a file is written or replaced, also behind a link or with its old modification time.
-fn change_stamp(path: &Path) -> Option<(u64, u64, i64, i64)> {
+type ChangeStamp = Option<(u64, u64, i64, i64)>;
+
+fn change_stamp(path: &Path) -> ChangeStamp {
     path.metadata().ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
 }
 
