@@ -66,15 +66,18 @@ async fn kmip_warning(
     member: MemberId,
 ) -> Result<Option<String>, CommandError> {
     let report = client.request_if_allowed(group, typed::certificates()).await?;
-    let ports: Vec<_> = report.iter().flat_map(|report| &report.expiries).map(|row| row.kind).collect();
-    let remedy = if ports.iter().any(|kind| matches!(kind, ExpiryKind::KmipPort(_))) {
-        "replace the KMIP CA with 'keyraft kmip-ca create'"
-    } else {
-        "revoke its kmip_certificate"
-    };
-    Ok(ports.iter().any(|kind| kind.member().is_some()).then(|| {
-format!("KMIP clients keep working, and would still trust {member}. If it may be in the wrong hands, {remedy}")
-}))
+    let kinds = || report.iter().flat_map(|report| &report.expiries).map(|row| row.kind);
+    // A member that is down reports no port, so those of the others count too.
+    let mut remedies = Vec::new();
+    if kinds().any(|kind| matches!(kind, ExpiryKind::KmipPort(_))) {
+        remedies.push("replace the KMIP CA with 'keyraft kmip-ca create'");
+    }
+    if kinds().any(|kind| matches!(kind, ExpiryKind::KmipOwn(_))) {
+        remedies.push("revoke its kmip_certificate if it has one");
+    }
+    let risk = format!("KMIP clients keep working, and would still trust {member}");
+    let advice = remedies.join(", and ");
+    Ok((!remedies.is_empty()).then(|| format!("{risk}. If it may be in the wrong hands, {advice}")))
 }
 
 /// `member forget`.

@@ -157,6 +157,11 @@ async fn port_follows_its_settings_and_explains_what_fails() {
     check_own_certificate(group, own, metrics).await;
     wait_logged([&group.members[0]], &[Event::KmipHandshakeFailed.code(), "the timeout is 10 s"]).await;
     assert_eq!(group.members[1].log().matches(Event::KmipBlocksUnused.code()).count(), 1);
+    let removal = remove_member_at(group, 0, "m2").await;
+    assert!(
+        removal.contains("kmip-ca create") && removal.contains("revoke its kmip_certificate"),
+        "{removal}"
+    );
 }
 
 async fn check_handshakes(group: &Group, port: u16, without_tls12: u16) {
