@@ -57,8 +57,8 @@ impl State {
     pub fn client_expiries(&self, now: UnixMillis) -> Vec<ClientExpiry> {
         let rows = self.client_details().flat_map(|(client, details)| {
             let row = |kind| move |at| ClientExpiry { client: client.clone(), at, kind };
-            let needed = details.connected_with.and_then(|tls| details.overlaps.get(&tls).copied());
-            let overlap = needed
+            let overlap = details
+                .end_of_key_in_use()
                 .map(row(ClientExpiryKind::OverlapUnused))
                 .or_else(|| details.overlap_end(now).map(row(ClientExpiryKind::Overlap)));
             [details.expires().map(row(ClientExpiryKind::Certificate)), overlap]
@@ -193,6 +193,11 @@ impl State {
         certificate: ClientCertificate,
         end: Option<UnixMillis>,
     ) -> Result<(), Rejection> {
+        // A full list loses its first key. Renewals that were never installed must not push out the one in use.
+        let in_use = self.clients.0.get(name).and_then(|details| details.connected_with);
+        if let Some(old) = self.partitions.old_client_keys.get_mut(name) {
+            old.valid.sort_by_key(|tls| Some(*tls) == in_use);
+        }
         self.replace_client_key(name.clone(), certificate.tls, true)?;
         let details = self.clients.0.entry(name.clone()).or_default();
         let newest = details.certificate.insert(certificate).tls;

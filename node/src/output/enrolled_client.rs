@@ -39,7 +39,8 @@ pub fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
     let json =
         json!({"client": name, "folder": folder.display().to_string(), "members": members, "files": paths});
     let mut json = with_details(json, Some(details));
-    let mut text = match (purpose, details.overlaps.values().max().filter(|end| **end > Clock.unix())) {
+    let now = Clock.unix();
+    let mut text = match (purpose, details.end_of_key_in_use().or(details.overlap_end(now))) {
         (EnrollmentPurpose::Add(new), _) => {
             let partition = new.partition.as_ref().unwrap_or(name);
             json["partition"] = json!(partition);
@@ -54,7 +55,8 @@ pub fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
             )
         }
         (EnrollmentPurpose::Renew { .. }, Some(end)) => {
-            format!("the client {name} has a new certificate. Its old key works until {}", format_utc(*end))
+            let verb = if end > now { "works" } else { "worked" };
+            format!("the client {name} has a new certificate. Its old key {verb} until {}", format_utc(end))
         }
         (EnrollmentPurpose::Renew { .. }, None) => {
             format!("the client {name} has a new certificate. Members accept only certificates with its key")

@@ -179,6 +179,11 @@ def renew():
     assert "old certificate of the client db" in output("status").stdout
     until(lambda: fetches("db2") or "old certificate of the client db" not in output("status").stdout)
 
+    end = run("client renew ed --overlap 5d --out uninstalled")["overlap_ends"]
+    for number in range(9):
+        assert f"works until {end}" in output(f"client renew ed --out uninstalled{number}").stdout
+    fetches("ed")
+
 
 def until(is_recorded):
     """A member that does not reach the primary in time records a certificate at a later connection."""

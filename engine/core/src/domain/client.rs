@@ -61,6 +61,11 @@ impl ClientDetails {
         self.certificate.as_ref().filter(|it| it.used_by != CertificateUse::Module).map(|it| it.expires)
     }
 
+    /// When the key ends with which it connects, if a renewal has replaced that. The time can be in the past.
+    pub fn end_of_key_in_use(&self) -> Option<UnixMillis> {
+        self.overlaps.get(&self.connected_with?).copied()
+    }
+
     /// When the next of its old certificates stops working.
     pub fn overlap_end(&self, now: UnixMillis) -> Option<UnixMillis> {
         self.overlaps.values().copied().filter(|end| *end > now).min()
