@@ -1,7 +1,7 @@
 //! The expiry of certificates, and the CA of the KMIP ports.
 
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{Fingerprint, MemberId};
+use keyraft_core::domain::{ApplicationName, Fingerprint, MemberId};
 use serde::{Deserialize, Serialize};
 
 /// A request about the CA of the KMIP ports. The order of the variants is the wire format.
@@ -71,4 +71,6 @@ pub struct CertificateReport {
     pub expiries: Vec<Expiry>,
     /// The members whose KMIP port cannot replace its certificate, with the reason and what helps.
     pub problems: Vec<(MemberId, String)>,
+    /// The KMIP clients whose newest TLS key the last backup lacks.
+    pub newer_than_backup: Vec<ApplicationName>,
 }

@@ -17,6 +17,7 @@ impl Diagnostics {
             now: self.cx.clock.unix(),
             expiries: self.kmip_port.iter().flat_map(|port| port.expiries(me)).collect(),
             problems: self.kmip_port.iter().filter_map(|port| Some((me, port.problem()?))).collect(),
+            newer_than_backup: Vec::new(),
         }
     }
 
@@ -49,6 +50,7 @@ impl Diagnostics {
             all.expiries.extend(report.expiries);
             all.problems.extend(report.problems);
         }
+        all.newer_than_backup = self.cx.state.read(State::clients_newer_than_backup);
         all.expiries.sort_by_key(|expiry| expiry.at);
         Answer::Certificates(all)
     }

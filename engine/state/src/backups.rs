@@ -4,7 +4,7 @@ use super::apply::{Applied, malformed};
 use super::{Effects, Phase, State, shared};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{BackupPoint, FeatureLevel, ObjectId};
+use keyraft_core::domain::{ApplicationName, BackupPoint, FeatureLevel, ObjectId};
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -29,6 +29,15 @@ impl State {
     /// The number of secret and private keys that the last backup lacks.
     pub fn keys_newer_than_backup(&self) -> u64 {
         self.backups.newer_keys
+    }
+
+    /// The KMIP clients that a group restored from the last backup would refuse. Empty without a backup.
+    pub fn clients_newer_than_backup(&self) -> Vec<ApplicationName> {
+        let Some(last) = &self.backups.last else { return Vec::new() };
+        self.client_details()
+            .filter(|(_, details)| details.key_changed > last.index && details.expires().is_some())
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Describes a backup of this state.

@@ -122,6 +122,7 @@ impl State {
         {
             self.check_certificate(&name, new)?;
         }
+        let key_before = self.applications.key_of(&name);
         match change {
             ClientChange::Add(certificate, new) => {
                 // A copy, because a rejected client must leave no partition behind.
@@ -134,6 +135,9 @@ impl State {
             ClientChange::Renew(certificate, end) => self.renew_client(&name, certificate, end)?,
             ClientChange::SetKeys(keys) => self.details_mut(&name).keys = Some(keys),
             ClientChange::Connected(certificate) => self.record_connection(&name, certificate),
+        }
+        if self.applications.key_of(&name) != key_before {
+            self.details_mut(&name).key_changed = index;
         }
         Ok(())
     }

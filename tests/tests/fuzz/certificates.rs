@@ -14,7 +14,11 @@ pub fn requests() -> [ClientRequest; 2] {
 pub fn answers() -> [Answer; 2] {
     let expiries =
         vec![Expiry { kind: ExpiryKind::KmipOwn(MemberId(2)), name: "CN=kms".into(), at: UnixMillis(9) }];
-    let report =
-        CertificateReport { now: UnixMillis(5), expiries, problems: vec![(MemberId(2), "no file".into())] };
+    let report = CertificateReport {
+        now: UnixMillis(5),
+        expiries,
+        problems: vec![(MemberId(2), "no file".into())],
+        newer_than_backup: vec!["db".parse().expect("is a name")],
+    };
     [Answer::Certificates(report), Answer::KmipAuthorities(vec![vec![7; 40]])]
 }

@@ -167,6 +167,7 @@ pub fn answers() -> Vec<Answer> {
         certificate: Some(certificate()),
         overlaps: [(TLS, TIME)].into(),
         connected_with: Some(TLS),
+        key_changed: LogIndex(9),
     };
     let mut answers = vec![Answer::Partitions(vec![row]), Answer::ClientDetails([(name(), details)].into())];
     answers.extend(of_slot.map(|answer| Answer::Slot(Box::new(SlotReply::new(LogIndex(9), answer)))));

@@ -1,5 +1,6 @@
 """The steps of kmip_enrollment.rs. Each folder in `clients` belongs to a client that has registered one key."""
 import os
+import re
 import shlex
 import shutil
 import ssl
@@ -161,7 +162,12 @@ def repeat():
     assert shown("csr")["keys"] == "protected"
 
 
+def newer_than_backup():
+    return re.findall(r"backup lacks the certificate of the client (\w+)", output("status").stdout)
+
+
 def renew():
+    run("backup create before.backup")
     assert "client renew rsa" in output("status").stdout
     old = Connection("clients/rsa")
     old.locate()
@@ -183,6 +189,11 @@ def renew():
     for number in range(9):
         assert f"works until {end}" in output(f"client renew ed --out uninstalled{number}").stdout
     fetches("ed")
+
+    run("client add late --kmip")
+    until(lambda: newer_than_backup() == ["db", "ed", "late", "rsa"])
+    run("backup create after.backup")
+    until(lambda: newer_than_backup() == [])
 
 
 def until(is_recorded):
@@ -214,6 +225,7 @@ def fetch():
 def after_three_days():
     assert is_refused(lambda: Connection("clients/db"))
     run("client renew db --out clients/db3")
+    assert newer_than_backup() == ["db"]
     fetches("db2")
     fetches("db3")
     assert is_refused(lambda: Connection("clients/db")), "the next overlap does not bring it back"

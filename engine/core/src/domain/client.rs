@@ -1,6 +1,6 @@
 //! What a group records about a client from feature level 6 on. The order of all variants is the log format.
 
-use super::{ClientRole, Fingerprint, KeyAlgorithm, LoginMethod, Name};
+use super::{ClientRole, Fingerprint, KeyAlgorithm, LogIndex, LoginMethod, Name};
 use crate::clock::UnixMillis;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
@@ -53,6 +53,8 @@ pub struct ClientDetails {
     pub overlaps: BTreeMap<Fingerprint, UnixMillis>,
     /// The newest TLS key with which it has connected to a KMIP port.
     pub connected_with: Option<Fingerprint>,
+    /// The last [`ClientChange`] that has given it another TLS key, or else 0.
+    pub key_changed: LogIndex,
 }
 
 impl ClientDetails {

@@ -39,6 +39,12 @@ impl CertificateView {
         view.notes.extend(report.problems.iter().map(|(member, why)| {
             format!("the KMIP port of {member} cannot replace its certificate: {}", printable(why))
         }));
+        view.notes.extend(report.newer_than_backup.iter().map(|client| {
+            format!(
+                "the last backup lacks the certificate of the client {client}, so a restored group would refuse it: \
+                 run 'keyraft backup create FILE'"
+            )
+        }));
         if report.expiries.iter().any(|expiry| expiry.kind != ExpiryKind::KmipAuthority) {
             view.text =
                 format!("\n\n{}", table(&["CERTIFICATE", "AT", "VALID UNTIL", "NAME"], rows.into_iter()));
