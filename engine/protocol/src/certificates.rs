@@ -71,6 +71,8 @@ pub struct CertificateReport {
     pub expiries: Vec<Expiry>,
     /// The members whose KMIP port cannot replace its certificate, with the reason and what helps.
     pub problems: Vec<(MemberId, String)>,
+    /// The KMIP ports of the members that have answered, as `host:port`.
+    pub ports: Vec<String>,
     /// The KMIP clients whose newest TLS key the last backup lacks.
     pub newer_than_backup: Vec<ApplicationName>,
 }

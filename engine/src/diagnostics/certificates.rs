@@ -17,8 +17,20 @@ impl Diagnostics {
             now: self.cx.clock.unix(),
             expiries: self.kmip_port.iter().flat_map(|port| port.expiries(me)).collect(),
             problems: self.kmip_port.iter().filter_map(|port| Some((me, port.problem()?))).collect(),
+            ports: self.kmip_address().into_iter().collect(),
             newer_than_backup: Vec::new(),
         }
+    }
+
+    /// A port that listens on all addresses is reached at the member's advertised host.
+    fn kmip_address(&self) -> Option<String> {
+        let listen = self.kmip_port.as_ref()?.config().listen;
+        if !listen.ip().is_unspecified() {
+            return Some(listen.to_string());
+        }
+        let advertised =
+            self.cx.state.read(|state| state.member(self.cx.me).map(|row| row.info.address.clone()))?;
+        Some(format!("{}:{}", advertised.rsplit_once(':')?.0, listen.port()))
     }
 
     /// Also those of the KMIP CA and of the clients.
@@ -49,6 +61,7 @@ impl Diagnostics {
         for report in join_all(others.into_iter().map(ask)).await.into_iter().flatten() {
             all.expiries.extend(report.expiries);
             all.problems.extend(report.problems);
+            all.ports.extend(report.ports);
         }
         all.newer_than_backup = self.cx.state.read(State::clients_newer_than_backup);
         all.expiries.sort_by_key(|expiry| expiry.at);

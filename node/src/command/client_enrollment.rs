@@ -82,6 +82,7 @@ impl Folder<'_> {
         let previous =
             client.request(typed::client_details()).await?.remove(name).and_then(|it| it.certificate);
         let used_by = self.used_by(&purpose, previous.as_ref());
+        let kmip_servers = client.request(typed::certificates()).await?.ports;
         let (source, key) = self.source(previous)?;
 
         let enrollment = Enrollment { name: name.clone(), purpose, source, used_by };
@@ -121,6 +122,7 @@ impl Folder<'_> {
                 folder: out,
                 files: shown,
                 members,
+                kmip_servers,
             }))
         };
         let help =

@@ -1,12 +1,11 @@
 //! What an operator enters in a product after `client add` and `client renew`.
 
-use super::{CommandOutput, name_value_table};
+use super::{CommandOutput, name_value_table, printable};
 use crate::time_format::format_utc;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{CertificateUse, ClientDetails, LoginMethod};
 use keyraft_protocol::{Enrollment, EnrollmentPurpose};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// A client that has got a certificate.
@@ -21,6 +20,8 @@ pub struct EnrolledClient<'a> {
     pub files: Vec<(&'static str, PathBuf)>,
     /// The addresses of the members.
     pub members: Vec<String>,
+    /// Those of their KMIP ports.
+    pub kmip_servers: Vec<String>,
 }
 
 /// `client add` and `client renew`.
@@ -31,6 +32,7 @@ pub fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
         folder,
         files,
         members,
+        kmip_servers,
     } = client;
     let mut lines: Vec<_> =
         files.iter().map(|(meaning, path)| (*meaning, path.display().to_string())).collect();
@@ -39,6 +41,7 @@ pub fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
     let json =
         json!({"client": name, "folder": folder.display().to_string(), "members": members, "files": paths});
     let mut json = with_details(json, Some(details));
+    json["kmip_servers"] = json!(kmip_servers);
     let now = Clock.unix();
     let mut text = match (purpose, details.end_of_key_in_use().or(details.overlap_end(now))) {
         (EnrollmentPurpose::Add(new), _) => {
@@ -62,16 +65,19 @@ pub fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
             format!("the client {name} has a new certificate. Members accept only certificates with its key")
         }
     };
-    if *used_by != CertificateUse::Module {
-        let hosts: BTreeSet<_> =
-            members.iter().filter_map(|address| Some(address.rsplit_once(':')?.0)).collect();
-        lines.push(("KMIP servers", Vec::from_iter(hosts).join(", ")));
-        lines.push(("KMIP port", "that of 'kmip' in each member's keyraft.toml, usually 5696".into()));
+    if *used_by != CertificateUse::Module && !kmip_servers.is_empty() {
+        lines.push(("KMIP servers", printable(&kmip_servers.join(", "))));
     }
     let table = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
     text.push_str(&format!(". Give it these settings, and keep its key secret:\n\n{table}\n\n"));
     text.extend(details.expires().map(|end| format!("The certificate expires at {}. ", format_utc(end))));
     text.push_str("Earlier backups do not know this certificate: run 'keyraft backup create'");
+    if *used_by == CertificateUse::Kmip && kmip_servers.is_empty() {
+        let warning = "no member that has answered has a KMIP port: add kmip = \"0.0.0.0:5696\" to [member] in each \
+                       keyraft.toml, and restart the members one by one";
+        text.push_str(&format!("\nwarning: {warning}"));
+        json["warning"] = warning.into();
+    }
     CommandOutput { text, json }
 }
 

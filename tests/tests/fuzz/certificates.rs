@@ -18,6 +18,7 @@ pub fn answers() -> [Answer; 2] {
         now: UnixMillis(5),
         expiries,
         problems: vec![(MemberId(2), "no file".into())],
+        ports: vec!["kms:5696".into()],
         newer_than_backup: vec!["db".parse().expect("is a name")],
     };
     [Answer::Certificates(report), Answer::KmipAuthorities(vec![vec![7; 40]])]

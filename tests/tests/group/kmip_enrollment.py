@@ -9,7 +9,7 @@ import sys
 from datetime import datetime, timezone
 from pathlib import Path
 
-from kmip_wire import Connection, T, aes, key_block, keyraft, name
+from kmip_wire import Connection, T, aes, key_block, keyraft, name, port
 
 VALUE = bytes(range(32))
 P256 = "ec -pkeyopt ec_paramgen_curve:P-256"
@@ -190,7 +190,8 @@ def renew():
         assert f"works until {end}" in output(f"client renew ed --out uninstalled{number}").stdout
     fetches("ed")
 
-    run("client add late --kmip")
+    added = run("client add late --kmip")
+    assert added["kmip_servers"] == [f"127.0.0.1:{port(member)}" for member in (0, 1)] and "warning" not in added
     until(lambda: newer_than_backup() == ["db", "ed", "late", "rsa"])
     run("backup create after.backup")
     until(lambda: newer_than_backup() == [])

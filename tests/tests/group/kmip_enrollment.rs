@@ -44,6 +44,13 @@ async fn clients_of_all_kinds_keep_their_keys_through_renewals_a_removal_and_a_r
     restored.group.start(0).await;
     restored.group.wait_in_sync().await;
     restored.run(SCRIPT, &["fetch", "after_three_days"]);
+
+    restored.group.kill(0);
+    restored.group.members[0].edit_config("kmip = ", "# kmip = ");
+    restored.group.start(0).await;
+    restored.group.wait_in_sync().await;
+    let added = restored.group.json(0, &["client", "add", "early", "--kmip"]).await;
+    assert!(added["warning"].to_string().contains("has a KMIP port"), "{added}");
 }
 
 #[test]
