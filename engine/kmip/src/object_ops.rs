@@ -103,17 +103,28 @@ impl Call<'_> {
             None => key_block::write(&object, format)?,
             Some(specification) => self.wrap(&object, format, specification).await?,
         };
-        // A database needs its key even if nothing can be changed, for example without a quorum.
-        if object.stored.fields().contains(&Tag::FRESH.boolean(true))
-            && let Some(settings) = self.objects.requests().settings(Duration::ZERO).await
+        self.clear_fresh(&object).await;
+        Ok(vec![object.object_type(), object.identifier(), value])
+    }
+
+    /// A database needs its key in time even if nothing can be changed, for example without a quorum.
+    async fn clear_fresh(&self, object: &Object) {
+        // Below feature level 6, a new value is appended.
+        if object.stored.fields().iter().rfind(|item| item.tag == Tag::FRESH)
+            != Some(&Tag::FRESH.boolean(true))
         {
-            let mark = |_: &Object, edit: &mut Edit| {
+            return;
+        }
+        let slot = self.objects.requests();
+        let change = async {
+            let Some(settings) = slot.settings(Duration::ZERO).await else { return };
+            let clear = |_: &Object, edit: &mut Edit| {
                 edit.store(Tag::FRESH.boolean(false));
                 Ok(())
             };
-            let _ = self.change(id, settings, &mark).await;
-        }
-        Ok(vec![object.object_type(), object.identifier(), value])
+            let _ = self.change(object.row.object, settings, &clear).await;
+        };
+        slot.run_within(limits::KMIP_FRESH_WAIT, Box::pin(change)).await;
     }
 
     async fn wrap(&self, object: &Object, format: Option<u32>, specification: &Item) -> Result<Item> {
@@ -213,5 +224,33 @@ impl Call<'_> {
         }
         self.objects.delete(object.row.object).await?;
         Ok(vec![object.identifier()])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::slot::Slot;
+    use futures::FutureExt;
+    use keyraft_client::objects::ObjectClient;
+    use keyraft_core::domain::{Attributes, ObjectClass};
+    use keyraft_protocol::ObjectRow;
+
+    #[test]
+    fn get_waits_for_a_silent_group_only_if_fresh_and_until_the_timer_ends() {
+        let waits = |slot: &Slot, fresh: &[bool]| {
+            let (class, attributes) = (ObjectClass::Data, Attributes::new());
+            let row =
+                ObjectRow { object: ObjectId(1), class, algorithm: None, attributes, warnings: Vec::new() };
+            let stored = Tag::ATTRIBUTES.structure(fresh.iter().map(|flag| Tag::FRESH.boolean(*flag)));
+            let (objects, payload) =
+                (&ObjectClient::new(slot.clone(), 0), &Tag::REQUEST_PAYLOAD.structure([]));
+            let call = Call { objects, version: Version::V1_4, now: 0, payload, placeholder: &mut None };
+            call.clear_fresh(&Object { row, stored }).now_or_never().is_none()
+        };
+        let silent = Slot::new(|_| std::future::pending().boxed());
+        assert!(waits(&silent, &[true]));
+        assert!(!waits(&silent, &[true, false]));
+        assert!(!waits(&silent.with_timer(|_| async {}.boxed()), &[true]));
     }
 }

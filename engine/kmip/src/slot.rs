@@ -2,7 +2,7 @@
 
 use crate::failure::{self, Reason};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, pending, select};
 use keyraft_client::objects::SendRequest;
 use keyraft_core::domain::{FeatureLevel, KeyDefaults};
 use keyraft_protocol::{Answer, ApiError, ClientRequest};
@@ -48,6 +48,7 @@ impl Settings {
 pub struct Slot {
     send: AsyncFunction<ClientRequest, SlotResult>,
     settings: AsyncFunction<Duration, Option<Settings>>,
+    sleep: fn(Duration) -> BoxFuture<'static, ()>,
 }
 
 impl Slot {
@@ -56,7 +57,7 @@ impl Slot {
         send: impl Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync + 'static,
     ) -> Self {
         let settings = |_| async { Some(Settings { level: FeatureLevel::FIFTH, keys: None }) }.boxed();
-        Self { send: Arc::new(send), settings: Arc::new(settings) }
+        Self { send: Arc::new(send), settings: Arc::new(settings), sleep: |_| pending::<()>().boxed() }
     }
 
     /// Enables what needs feature level 6. `settings` reads them at the read index, and keeps trying for the given
@@ -67,6 +68,17 @@ impl Slot {
         settings: impl Fn(Duration) -> BoxFuture<'static, Option<Settings>> + Send + Sync + 'static,
     ) -> Self {
         Self { settings: Arc::new(settings), ..self }
+    }
+
+    /// Limits the wait for changes that an answer does not depend on.
+    #[must_use]
+    pub fn with_timer(self, sleep: fn(Duration) -> BoxFuture<'static, ()>) -> Self {
+        Self { sleep, ..self }
+    }
+
+    /// Cancels `work` after this time.
+    pub(crate) async fn run_within(&self, limit: Duration, work: BoxFuture<'_, ()>) {
+        select(work, (self.sleep)(limit)).await;
     }
 
     pub(crate) async fn settings(&self, patience: Duration) -> Option<Settings> {

@@ -24,5 +24,7 @@ pub const KMIP_REQUEST_MAX: Duration = Duration::from_secs(120);
 pub const KMIP_IDLE_MAX: Duration = Duration::from_secs(3600);
 /// Attempts to change an object that other connections change too. One of them wins each round.
 pub const KMIP_CHANGE_TRIES: u32 = 64;
+/// How long a Get waits for the change of the attribute Fresh.
+pub const KMIP_FRESH_WAIT: Duration = Duration::from_secs(2);
 /// The Lease Time of all objects: how long a client should use its copy before it asks again.
 pub const KMIP_LEASE_SECONDS: u32 = 3600;

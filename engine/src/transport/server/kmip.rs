@@ -124,6 +124,7 @@ impl Connection {
             async move { client.send_within(limits::OVERALL, request).await }.boxed()
         })
         .with_settings(move |patience| this.clone().settings(patience).boxed())
+        .with_timer(|time| sleep(time).boxed())
     }
 
     async fn settings(self, patience: Duration) -> Option<keyraft_kmip::Settings> {
