@@ -43,8 +43,8 @@ impl Edit {
 
     /// The instances that an attribute had before, by their index.
     fn instances(&self, name: &str) -> Vec<Item> {
-        let all = self.before.as_ref().map_or(&self.stored, |(attributes, _)| attributes);
-        all.iter().filter(|item| attributes::name(item) == name).cloned().collect()
+        let all = self.before.iter().flat_map(|(attributes, _)| attributes);
+        all.filter(|item| attributes::name(item) == name).cloned().collect()
     }
 
     /// The positions of an attribute's instances among the stored items.
@@ -160,7 +160,13 @@ impl Edit {
                     attribute.require(Tag::ATTRIBUTE_NAME)?.text()?;
                     attribute.require(Tag::ATTRIBUTE_VALUE)?;
                 }
-                match self.positions(&attributes::name(attribute)).get(index) {
+                // A new object can get thousands of attributes, and has none to replace.
+                let positions = if self.before.is_some() {
+                    self.positions(&attributes::name(attribute))
+                } else {
+                    Vec::new()
+                };
+                match positions.get(index) {
                     Some(at) => self.stored[*at] = attribute.clone(),
                     None => self.stored.push(attribute.clone()),
                 }
