@@ -157,6 +157,10 @@ impl Call<'_> {
         settings.require_replacing("ReKey")?;
         let old = self.read(id).await?;
         let (algorithm, template) = self.replacement(&old, settings)?;
+        if old.row.bytes(A::OWNER).is_some() && !old.flag(A::EXTRACTABLE) {
+            // Another client's key looks like this, and then this fails. Its owner could not fetch the new key.
+            self.objects.fetch(id).await?;
+        }
         let (new, is_ours) =
             match self.create_one(&NewObject::Generated(algorithm), &template, settings, Some(id)).await {
                 Err(failure) if failure.reason == Reason::NonUniqueNameAttribute => {

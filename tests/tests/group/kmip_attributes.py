@@ -239,6 +239,8 @@ def defaults(c):
     neighbour = Connection("neighbour")
     refused(neighbour, "PermissionDenied", "Get", readable)
     assert "Digest" not in neighbour.get_attributes(readable, "Digest")
+    keyraft("client", "grant", "client:neighbour", "--partition", "db", "--role", "officer")
+    assert "belongs to client:db" in refused(neighbour, "PermissionDenied", "ReKey", readable)
 
 
 keyraft("client", "add", "neighbour", "--partition", "db", "--out", "neighbour")
