@@ -161,6 +161,8 @@ impl Call<'_> {
             // Another client's key looks like this, and then this fails. Its owner could not fetch the new key.
             self.objects.fetch(id).await?;
         }
+        // The old key may be protected. A client could fetch the new one by its Name before it is deleted again.
+        self.change(id, settings, &|_, _| Ok(())).await?;
         let (new, is_ours) =
             match self.create_one(&NewObject::Generated(algorithm), &template, settings, Some(id)).await {
                 Err(failure) if failure.reason == Reason::NonUniqueNameAttribute => {
@@ -180,7 +182,7 @@ impl Call<'_> {
                 Ok(())
             })
             .await;
-        // The old key may be protected, for example.
+        // The Link may exceed a quota, for example.
         if is_ours && handed_over.as_ref().is_err_and(|failure| !failure.is_transient) {
             self.objects.delete(new).await?;
         }
