@@ -75,7 +75,7 @@ impl Search {
                 Some((from, to)) => {
                     instances.any(|item| item.date().is_ok_and(|date| (from..=to).contains(&date)))
                 }
-                None if wanted.tag == Tag::FRESH && instances.peek().is_none() => {
+                None if matches!(wanted.tag, Tag::FRESH | Tag::DIGEST) && instances.peek().is_none() => {
                     unknown = Some(wanted.tag);
                     true
                 }

@@ -239,6 +239,7 @@ def defaults(c):
     neighbour = Connection("neighbour")
     refused(neighbour, "PermissionDenied", "Get", readable)
     assert "Digest" not in neighbour.get_attributes(readable, "Digest")
+    refused(neighbour, "FeatureNotSupported", "Locate", neighbour.attributes(value(c, readable, "Digest")))
     keyraft("client", "grant", "client:neighbour", "--partition", "db", "--role", "officer")
     assert "belongs to client:db" in refused(neighbour, "PermissionDenied", "ReKey", readable)
 
