@@ -54,6 +54,13 @@ impl Dates {
         }
     }
 
+    /// True if the stored attributes `new` still say when the object was created and compromised.
+    pub fn keeps_history(old: &[u8], new: &[u8]) -> bool {
+        [Tag::INITIAL_DATE, Tag::COMPROMISE_DATE, Tag::COMPROMISE_OCCURRENCE_DATE]
+            .into_iter()
+            .all(|tag| ttlv::first_date(old, tag).is_none_or(|date| ttlv::first_date(new, tag) == Some(date)))
+    }
+
     /// True if they may replace `old`. An end that has come is as final as a revocation, and so needs CKA_DESTROYABLE.
     pub fn can_follow(&self, old: &Self, is_destroyable: bool, now: i64) -> bool {
         let ends = [(old.protect_stop, self.protect_stop), (old.deactivation, self.deactivation)];

@@ -161,6 +161,14 @@ fn kmip_attributes_are_replaced_only_by_who_knows_them() {
     assert!(!replace(&old, &later, 6, 10), "the key is deactivated");
     assert!(!replace(&old, &later, 5, 9) && !replace(&later, &later, 6, 9));
     assert!(!replace(&old, &stored(Tag::INITIAL_DATE, 1), 6, 9), "it would look registered");
+    for tag in [Tag::INITIAL_DATE, Tag::COMPROMISE_DATE, Tag::COMPROMISE_OCCURRENCE_DATE] {
+        let key = secret(&[(A::KMIP_ATTRIBUTES, stored(tag, 1))]);
+        let set = |date| {
+            let change = [(A::KMIP_PREVIOUS, stored(tag, 1)), (A::KMIP_ATTRIBUTES, stored(tag, date))].into();
+            crate::virtual_slot::kmip_change::apply(&key, &change, USER.role, FeatureLevel::SIXTH, 9).is_ok()
+        };
+        assert_eq!([1, 2].map(set), [true, false], "{tag}");
+    }
 }
 
 #[test]
