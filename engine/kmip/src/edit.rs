@@ -17,6 +17,8 @@ pub(crate) struct Edit {
     now: i64,
     settings: Settings,
     state: KeyState,
+    /// The state without the effect of dates. A member whose clock is ahead must not make that permanent.
+    stored_state: KeyState,
     /// What the object had before, and its CKA_KEYRAFT_KMIP_ATTRIBUTES. None for a new one.
     before: Option<(Vec<Item>, Vec<u8>)>,
     stored: Vec<Item>,
@@ -32,13 +34,29 @@ impl Edit {
         let mut stored = vec![Tag::INITIAL_DATE.date(now)];
         // A later change then needs no room in a quota.
         stored.extend(settings.can_replace().then(|| Tag::LAST_CHANGE_DATE.date(now)));
-        Self { now, settings, state: KeyState::PreActive, before: None, stored, changed: Attributes::new() }
+        Self {
+            now,
+            settings,
+            state: KeyState::PreActive,
+            stored_state: KeyState::PreActive,
+            before: None,
+            stored,
+            changed: Attributes::new(),
+        }
     }
 
     pub fn of(object: &Object, settings: Settings, now: i64) -> Self {
         let before = Some((object.attributes(now), object.stored_bytes().to_vec()));
         let stored = object.stored.fields().to_vec();
-        Self { now, settings, state: object.state(now), before, stored, changed: Attributes::new() }
+        Self {
+            now,
+            settings,
+            state: object.state(now),
+            stored_state: KeyState::of(&object.row.attributes),
+            before,
+            stored,
+            changed: Attributes::new(),
+        }
     }
 
     /// The instances that an attribute had before, by their index.
@@ -189,7 +207,7 @@ impl Edit {
         let tolerance =
             if self.settings.is_readable() { 0 } else { limits::CLOCK_TOLERANCE.as_secs().cast_signed() };
         if is_activation && date <= self.now + tolerance {
-            self.state = KeyState::Active;
+            (self.state, self.stored_state) = (KeyState::Active, KeyState::Active);
         } else {
             self.settings.require_replacing(format_args!("enforcing this {tag}"))?;
         }
@@ -232,7 +250,7 @@ impl Edit {
                 Reason::WrongKeyLifecycleState.because(format!("the object is {} already", self.state))
             );
         }
-        self.state = next;
+        (self.state, self.stored_state) = (next, next);
         self.store(date.date(self.now));
         Ok(())
     }
@@ -247,7 +265,7 @@ impl Edit {
 
     /// The new state, without what else was recorded.
     pub fn state_only(&self) -> Attributes {
-        [(A::STATE, self.state.value())].into()
+        [(A::STATE, self.stored_state.value())].into()
     }
 
     /// The attributes to set. The slot refuses them if another change has come first.
@@ -269,7 +287,7 @@ impl Edit {
                 format!("the attributes of an object have at most {} bytes", limits::ATTRIBUTE_MAX_BYTES);
             return Err(Reason::InvalidField.because(text));
         }
-        self.changed.extend([(A::KMIP_ATTRIBUTES, V::Bytes(stored)), (A::STATE, self.state.value())]);
+        self.changed.extend([(A::KMIP_ATTRIBUTES, V::Bytes(stored)), (A::STATE, self.stored_state.value())]);
         Ok(self.changed)
     }
 }

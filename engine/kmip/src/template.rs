@@ -202,6 +202,21 @@ mod tests {
     }
 
     #[test]
+    fn change_at_a_member_whose_clock_is_ahead_deactivates_nothing() {
+        let settings = Settings { level: FeatureLevel::SIXTH, keys: None };
+        let mut key = created(&[activation(NOW)]).expect("is valid");
+        for (attribute, now) in
+            [(Tag::DEACTIVATION_DATE.date(NOW + 5), NOW), (Tag::COMMENT.text("a"), NOW + 9)]
+        {
+            let (mut edit, mut row) = (Edit::of(&key, settings, now), key.row.clone());
+            edit.add(&attribute).expect("is valid");
+            row.attributes.extend(edit.finish().expect("fits"));
+            key = Object::new(row);
+        }
+        assert_eq!([NOW, NOW + 5].map(|now| key.state(now)), [KeyState::Active, KeyState::Deactivated]);
+    }
+
+    #[test]
     fn identifier_has_one_spelling() {
         let read = |text| identifier(&Tag::UNIQUE_IDENTIFIER.text(text)).ok();
         assert_eq!(["7", "07", "+7", ""].map(read), [Some(ObjectId(7)), None, None, None]);
