@@ -5,12 +5,33 @@ import os
 import re
 
 from cryptography.hazmat.decrepit.ciphers.modes import CFB, OFB
-from cryptography.hazmat.primitives import cmac, hashes, serialization as ser
-from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa, x448, x25519
+from cryptography.hazmat.primitives import cmac, hashes
+from cryptography.hazmat.primitives import serialization as ser
+from cryptography.hazmat.primitives.asymmetric import (
+    ec,
+    ed448,
+    ed25519,
+    padding,
+    rsa,
+    x448,
+    x25519,
+)
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.padding import PKCS7
-from kmip_wire import Big, Connection, Date, Enumeration, Long, T, aes, aes_key, key_block, secret_data, usage
+from kmip_wire import (
+    Big,
+    Connection,
+    Date,
+    Enumeration,
+    Long,
+    T,
+    aes,
+    aes_key,
+    key_block,
+    secret_data,
+    usage,
+)
 
 Algorithm, Mode, Padding = T.CryptographicAlgorithm, T.BlockCipherMode, T.PaddingMethod
 With, Curve, IV = T.CryptographicParameters, T.RecommendedCurve, T.IVCounterNonce

@@ -6,7 +6,7 @@ import shutil
 import ssl
 import subprocess
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 from kmip_wire import Connection, T, aes, key_block, keyraft, name, port
@@ -14,11 +14,11 @@ from kmip_wire import Connection, T, aes, key_block, keyraft, name, port
 VALUE = bytes(range(32))
 P256 = "ec -pkeyopt ec_paramgen_curve:P-256"
 SUBJECT = "'/DC=com/DC=example/O=Müller AG/OU=one/OU=two+L=Bonn/CN=idrac/emailAddress=a@example.com'"
-FOLDERS = "db2 rsa2 csr p521 ed v1 chain".split()
+FOLDERS = ["db2", "rsa2", "csr", "p521", "ed", "v1", "chain"]
 
 
 def tool(line):
-    result = subprocess.run(shlex.split(line), capture_output=True, text=True)
+    result = subprocess.run(shlex.split(line), check=False, capture_output=True, text=True)
     assert result.returncode == 0, result
     return result.stdout
 
@@ -29,7 +29,7 @@ def run(line):
 
 def output(line):
     command = [os.environ["KMIP_PROGRAM"], "--config", "a/keyraft.toml", *line.split()]
-    return subprocess.run(command, capture_output=True, text=True)
+    return subprocess.run(command, check=False, capture_output=True, text=True)
 
 
 def fails(line, text):
@@ -49,7 +49,7 @@ def shown(client):
 
 
 def days_until(time):
-    return round((datetime.fromisoformat(time) - datetime.now(timezone.utc)).total_seconds() / 86400)
+    return round((datetime.fromisoformat(time) - datetime.now(UTC)).total_seconds() / 86400)
 
 
 def fetches(folder):
@@ -144,7 +144,7 @@ def refuse():
     shutil.copy("ca/in", "ca/certificate.pem")
     for folder in "ann", "ca":
         shutil.copy("clients/db/authority.pem", folder)
-        assert is_refused(lambda: Connection(folder))
+        assert is_refused(lambda folder=folder: Connection(folder))
     run("client add taken --kmip --partition taken --keys protected")
     assert (shown("taken")["grants"], shown("taken")["keys"]) == ({"taken": "officer"}, "protected")
 
