@@ -48,17 +48,16 @@ async fn database_keeps_its_keys_for_five_years_and_status_announces_each_task()
         match week {
             32 | 96 | 140 => site.kmip.group.kill(site.members.start),
             64 => site.restart_members().await,
-            184 | 224 => site.members.clone().for_each(|index| site.kmip.group.kill(index)),
+            184 => site.members.clone().for_each(|index| site.kmip.group.kill(index)),
             _ => {}
         }
-        let tasks_before = site.done.len();
         while let Some(task) = eventually(async || site.announced_task().await).await {
             site.carry_out(task).await;
         }
         if week % 24 == 16 {
             site.command("smk rotate --wait").await;
         }
-        if week % 24 == 16 || site.done.len() > tasks_before {
+        if week % 24 == 16 || site.done.last().is_some_and(|done| done.0 == week && done.1 != Backup) {
             site.run_database("start");
         }
         clock.advance(4 * 7 * 24);
@@ -67,16 +66,15 @@ async fn database_keeps_its_keys_for_five_years_and_status_announces_each_task()
 
     let weeks = |task| site.done.iter().filter(|done| done.1 == task).map(|done| done.0).collect::<Vec<_>>();
     assert_eq!(weeks(Replace), [32, 96, 140]);
-    assert_eq!(weeks(Restore), [184, 224]);
-    // The first restore is from before a renewal. Neither changes a file of the database.
-    assert_eq!(weeks(Renew), [84, 168, 184, 252]);
+    assert_eq!(weeks(Restore), [184]);
+    assert_eq!(weeks(Renew), [84, 168, 252]);
     assert_eq!(weeks(Install), [84, 168, 252]);
-    assert_eq!(weeks(Backup), [0, 52, 104, 156, 208, 260]);
+    assert_eq!(weeks(Backup), [0, 52, 84, 104, 156, 168, 208, 252, 260]);
 }
 
 impl Installation {
     async fn create() -> (Self, WallClock) {
-        let mut kmip = KmipGroup::prepare(&[Embedded; 12], "kmip_names = ['kmip.example.com']");
+        let mut kmip = KmipGroup::prepare(&[Embedded; 9], "kmip_names = ['kmip.example.com']");
         let clock = WallClock::new(&kmip.group.path(""));
         kmip.group.environment = clock.environment();
         let (public, recovery_key) = new_key(&kmip.group, "recovery");
@@ -135,7 +133,7 @@ impl Installation {
             Ok(Some(Install))
         } else if says("notes", "keyraft client renew db") {
             Ok(Some(Renew))
-        } else if status["backup"]["newer_keys"] != 0 {
+        } else if status["backup"]["newer_keys"] != 0 || says("notes", "keyraft backup create") {
             Ok(Some(Backup))
         } else {
             (status["notes"] == json!([])).then_some(None).ok_or_else(unexpected)
@@ -150,11 +148,6 @@ impl Installation {
             Backup => {
                 self.last_backup = format!("{}.backup", self.week);
                 self.command(&format!("backup create {}", self.last_backup)).await;
-            }
-            // The backup is older than the certificate that the database has.
-            Renew if self.done.contains(&(self.week, Restore)) => {
-                self.command("client renew db --certificate db/certificate.pem --out unused").await;
-                self.run_database("start");
             }
             Renew => {
                 self.command(&format!("client renew db --days {DAYS} --out db-{}", self.week)).await;
