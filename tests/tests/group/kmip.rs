@@ -1,6 +1,8 @@
 //! The KMIP port, with clients that others have written: PyKMIP and OpenBao.
 
 use crate::audit::wait_for_record;
+use crate::kmip_script::KmipGroup;
+use crate::upgrade::tar;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, Curve, KeyAlgorithm, KeyState};
 use keyraft_core::events::Event;
@@ -16,6 +18,7 @@ use keyraft_tests::clients::{
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::objects;
 use keyraft_tests::logs::wait_logged;
+use keyraft_tests::releases::{recorded, recording};
 use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use serde_json::Value;
 use std::cell::RefCell;
@@ -79,8 +82,26 @@ async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
 
 #[tokio::test]
 async fn names_attributes_dates_and_searches_follow_the_specification() {
-    let group = crate::kmip_script::KmipGroup::form(&[Embedded; 3], "", &["db", "other"]).await;
+    let group = KmipGroup::form(&[Embedded; 3], "", &["db", "other"]).await;
     group.run("kmip_attributes.py", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kmip_clients_of_all_releases_find_their_objects() {
+    if let Some(archive) = recording("kmip.tar.gz") {
+        let mut kmip = KmipGroup::form(&[Embedded], "", &["db"]).await;
+        kmip.run("kmip_released.py", &["record"]);
+        keyraft_tests::stores::write_checkpoints(&kmip.group).await;
+        kmip.group.stop(0).await;
+        tar(&kmip.group, "--create", &archive, &["a/data", "db"]);
+    }
+    for archive in recorded("kmip.tar.gz") {
+        let mut kmip = KmipGroup::prepare(&[Embedded], "");
+        tar(&kmip.group, "--extract", &archive, &[]);
+        kmip.group.start(0).await;
+        kmip.group.wait_in_sync().await;
+        kmip.run("kmip_released.py", &["check"]);
+    }
 }
 
 #[tokio::test]

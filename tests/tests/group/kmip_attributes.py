@@ -5,7 +5,6 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import pkcs11
 from kmip_wire import (
     Connection,
     Date,
@@ -22,6 +21,8 @@ from kmip_wire import (
     secret_data,
     usage,
 )
+
+import pkcs11
 
 ECB = [T.CryptographicParameters(T.BlockCipherMode.ECB), T.Data(bytes(16))]
 HOUR = 3600
