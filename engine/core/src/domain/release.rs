@@ -24,6 +24,8 @@ impl FeatureLevel {
     pub const FIFTH: Self = Self(5);
     /// Adds the KMIP port's own CA, and what else docs/UPGRADING.md lists for level 6.
     pub const SIXTH: Self = Self(6);
+    /// Adds locked groups.
+    pub const LOCKED_GROUPS: Self = Self(7);
 }
 
 impl Default for FeatureLevel {
@@ -92,7 +94,7 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::SIXTH,
+        newest_level: FeatureLevel::LOCKED_GROUPS,
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
