@@ -19,6 +19,7 @@ pub mod ids; // identifiers and counters
 pub mod input_lengths; // the lengths that keys and mechanisms permit
 pub mod key_state; // the life cycle of a key
 pub mod key_types; // key types
+pub mod lock; // the SMK of a locked group
 pub mod login; // roles and users of a login
 pub mod management; // changes to host configurations, bindings and operators
 pub mod mechanism; // mechanisms with their parameters
@@ -60,6 +61,7 @@ pub use key_types::{
     Curve, HmacHash, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_MAX_BITS,
     RSA_NUMBERS, SlhDsa, WEAK_RSA_BITS,
 };
+pub use lock::{LockedSmk, LockedSmkId, WayOut};
 pub use login::{LoginForChanges, LoginMethod, Principal, Role};
 pub use management::{Certification, ManagementChange};
 pub use mechanism::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MechanismInfo, Parameters};
