@@ -62,7 +62,8 @@ pub struct Member {
     pub socket: SocketClient,
     /// Its id, once it has joined.
     pub id: MemberId,
-    kind: TokenKind,
+    /// The type of its token.
+    pub kind: TokenKind,
     /// Its network namespace, if it has one.
     pub namespace: Option<String>,
     /// The error of its wall clock in the syntax of faketime (`+25h`), from its next start.

@@ -9,6 +9,7 @@ pub mod disk; // a full disk
 pub mod group; // a group of processes
 pub mod haproxy; // a load balancer
 pub mod keys; // creates, uses and deletes keys over a member's socket
+pub mod locked; // locked groups and their ceremonies
 pub mod logs; // waits for lines in the logs of members
 mod machine; // limits the groups that run at once
 pub mod member_faults; // faults that programs must not notice
