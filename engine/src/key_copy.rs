@@ -242,7 +242,7 @@ impl KeyCopies {
                 return Err(ApiError::new(FailureKind::Refused, text));
             }
             // These would name a key of this group, even its SMK, with attributes of the sender's choice.
-            WrapAlgorithm::Rfc5649 | WrapAlgorithm::InToken => {
+            WrapAlgorithm::Rfc5649 | WrapAlgorithm::InToken | WrapAlgorithm::Locked { .. } => {
                 return Err(refuse_copy("the sender's key is not a cloned key".into()));
             }
         }

@@ -98,7 +98,7 @@ impl Keyring {
             let listed: BTreeSet<_> = listed.collect();
             listed.into_iter().filter(|algorithm| may_pass_by_value(state, *algorithm)).collect()
         });
-        Ok(TransferMode { generation, in_memory, cloning: self.clone_recipients(generation)? })
+        Ok(TransferMode { generation, in_memory, cloning: self.clone_recipients(generation)?, locked: None })
     }
 }
 

@@ -119,7 +119,10 @@ impl TokenInner {
                 ObjectState::Complete(Some(Tag::Smk(g, generation))) if Some(g) == group => {
                     inventory.smks.push(generation)
                 }
-                ObjectState::Complete(Some(Tag::Key(g, _) | Tag::Smk(g, _))) => {
+                ObjectState::Complete(Some(Tag::LockedSmk(g, id))) if Some(g) == group => {
+                    inventory.locked_smks.push(id)
+                }
+                ObjectState::Complete(Some(Tag::Key(g, _) | Tag::Smk(g, _) | Tag::LockedSmk(g, _))) => {
                     *others.entry(g).or_default() += 1
                 }
                 ObjectState::Complete(None) => inventory.foreign += 1,

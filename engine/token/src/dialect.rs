@@ -208,6 +208,12 @@ impl Dialect {
         self.forms.values().any(|form| form.contains(&adaptation))
     }
 
+    /// True if any kind of key is unwrapped without this attribute.
+    pub fn unwraps_without(&self, attribute: A) -> bool {
+        let mut forms = self.forms.iter().filter(|(scope, _)| scope.is_none_or(Scope::is_unwrap));
+        forms.any(|(_, form)| form.contains(&Adaptation::Omit(attribute)))
+    }
+
     pub fn allows(&self, adaptation: Adaptation) -> bool {
         !self.never.contains(&adaptation)
     }
@@ -268,7 +274,9 @@ pub(super) fn adapt_template(form: &Form, scope: Scope, template: &Template) -> 
     let bytes = |attribute, value: &[u8]| Some((attribute, V::Bytes(value.to_vec())));
     form.iter().fold(template.clone(), |adapted, adaptation| {
         let change = match *adaptation {
-            Adaptation::Omit(attribute) => return adapted.without(attribute),
+            Adaptation::Omit(attribute) if !template.required.contains(&attribute) => {
+                return adapted.without(attribute);
+            }
             Adaptation::ValueLen if scope.is_unwrap() => {
                 template.length.map(|n| (A::VALUE_LEN, V::Number(n)))
             }

@@ -14,7 +14,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::pkcs11_names::return_value;
 use keyraft_core::domain::{
-    Generation, KeyAlgorithm, MechanismError, ObjectId, UnsupportedReason, is_indeterminate,
+    Generation, KeyAlgorithm, LockedSmkId, MechanismError, ObjectId, UnsupportedReason, is_indeterminate,
 };
 use keyraft_core::limits;
 use std::path::PathBuf;
@@ -302,6 +302,17 @@ pub enum TokenError {
         "one more wrong PIN would lock the token, so none was tried. Log in with the vendor's tool first"
     )]
     LastPinTry,
+    /// No ceremony has delivered this locked SMK.
+    #[error("the token does not have the locked SMK {0}: 'keyraft ceremony request' begins its delivery")]
+    NoLockedSmk(LockedSmkId),
+    /// A key would have to leave a locked SMK that no ceremony has opened for this.
+    #[error(
+        "the key is under the locked SMK {0}, and only a ceremony moves it from there: see 'keyraft status'"
+    )]
+    NotOpened(LockedSmkId),
+    /// One of keyraft's own keys is still in the token.
+    #[error("the token still has {0} after destroying it: check its storage")]
+    OwnKeyNotDestroyed(&'static str),
 }
 
 impl From<Fault> for TokenError {
@@ -316,10 +327,12 @@ impl TokenError {
     pub fn cause(&self) -> TokenErrorCause {
         match self {
             Self::Call { cause, .. } => *cause,
-            Self::Missing(_) | Self::UnknownSession | Self::NotARecipient => TokenErrorCause::Missing,
+            Self::Missing(_) | Self::UnknownSession | Self::NotARecipient | Self::NoLockedSmk(_) => {
+                TokenErrorCause::Missing
+            }
             Self::Busy(_) | Self::TooLong(_) => TokenErrorCause::Limit,
             Self::BadInput(_) => TokenErrorCause::Caller(CKR_ARGUMENTS_BAD),
-            Self::Foreign(_) => TokenErrorCause::Refused,
+            Self::Foreign(_) | Self::NotOpened(_) => TokenErrorCause::Refused,
             Self::UnknownKind(_) | Self::WrongCheckValue => {
                 TokenErrorCause::Caller(CKR_ATTRIBUTE_VALUE_INVALID)
             }
@@ -354,6 +367,7 @@ impl TokenError {
             | Self::NotImported(..)
             | Self::NoSmk(_)
             | Self::SmkNotDestroyed(_)
+            | Self::OwnKeyNotDestroyed(_)
             | Self::ForeignSmk(_)
             | Self::Unbound
             | Self::FailsWithRightData(_)

@@ -173,18 +173,30 @@ impl Token {
     /// # Errors
     /// The token cannot import one of them.
     pub async fn is_same_secret(&self, keys: [(Generation, EnvelopeContent); 2]) -> Result<bool> {
-        self.with_session(Work::Write, move |inner, _| {
+        self.with_session(Work::Write, move |inner, worker| {
             // RFC 5649 is deterministic: equal keys give equal bytes.
+            let locked = keys.each_ref().map(|(_, content)| content.locked_smk());
+            if locked[0].is_some() && locked[0] == locked[1] {
+                let [one, other] =
+                    keys.each_ref().map(|(_, content)| content.wrapped.as_ref().map(|key| &key.bytes));
+                return Ok(one == other);
+            }
             let _exclusive = inner.object_lock.write();
             let session = &inner.owner_session;
             let mut temporary = TempObjects::new(session);
             let wrapping = temporary.add(generate_wrapping_key(session)?);
             let [one, other] = keys.map(|(generation, mut content)| -> Result<Vec<u8>> {
                 content.record.attributes.insert(A::EXTRACTABLE, V::Bool(true));
+                // A locked key cannot be wrapped, so the results of an operation are compared.
+                let by_use = content.record.algorithm.filter(|_| locked != [None; 2]);
+                content.record.attributes.extend(by_use.map(|key| (key_check::usage(key), V::Bool(true))));
                 let material =
                     KeyMaterial::new(inner, generation, &content.record, content.wrapped.as_ref())?;
                 let copy = temporary.add(material.make(inner, false, None)?);
-                Ok(session.wrap(&session.rfc5649(), wrapping, copy)?)
+                match by_use {
+                    Some(algorithm) => key_check::fingerprint(worker, copy, algorithm),
+                    None => Ok(session.wrap(&session.rfc5649(), wrapping, copy)?),
+                }
             });
             Ok(one? == other?)
         })

@@ -398,9 +398,9 @@ impl TokenInner {
             return Ok(length);
         }
         let mut temporary = TempObjects::new(session);
-        let wrapping = match incoming.transfer.cloning {
-            Some(_) => temporary.add(generate_object_key(session)?),
-            None => self.smk(incoming.transfer.generation)?,
+        let wrapping = match incoming.transfer {
+            TransferMode { cloning: None, locked: None, generation, .. } => self.smk(generation)?,
+            _ => temporary.add(generate_object_key(session)?),
         };
         let wrapped = session.wrap(&session.rfc5649(), wrapping, key)?;
         let length = wrapped.len().saturating_sub(WRAP_OVERHEAD_BYTES);

@@ -1,7 +1,7 @@
 //! The list of the group's keys in a token. It is in memory, so these functions never call the token.
 
 use super::{KeySource, Token};
-use keyraft_core::domain::{ContentKey, GroupId, ObjectId, Version};
+use keyraft_core::domain::{ContentKey, Generation, GroupId, ObjectId, Version};
 use std::sync::Arc;
 
 impl Token {
@@ -26,6 +26,12 @@ impl Token {
     /// The objects in the token, from memory.
     pub fn imported_objects(&self) -> Vec<ObjectId> {
         self.workers.state.index.lock().keys.keys().copied().collect()
+    }
+
+    /// The generation from which a key that could be locked was imported as an unlocked one. Such a copy can be changed
+    /// in the token, so the key has to be imported again once it is locked.
+    pub fn imported_unlocked_in(&self, object: ObjectId) -> Option<Generation> {
+        self.workers.state.index.lock().keys.get(&object)?.unlocked_in
     }
 
     /// The version of an object in the token. 0 means that a copy was found at the start and is not verified yet.

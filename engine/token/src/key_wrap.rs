@@ -24,7 +24,7 @@ pub(super) struct GeneratedKey {
 }
 
 /// True if the temporary key needs a usage, because it was requested or because the check uses it.
-fn is_needed(algorithm: KeyAlgorithm, requested: &Attributes, usage: A) -> bool {
+pub(super) fn is_needed(algorithm: KeyAlgorithm, requested: &Attributes, usage: A) -> bool {
     usage == key_check::usage(algorithm) || requested.get(&usage) == Some(&V::Bool(true))
 }
 
@@ -298,7 +298,7 @@ pub(super) fn read_copy(
 }
 
 /// An extractable key with another template. A temporary key carries it, because the SMK unwraps only sensitive ones.
-fn copy(session: &Session, key: Handle, template: &Template) -> Result<Handle> {
+pub(super) fn copy(session: &Session, key: Handle, template: &Template) -> Result<Handle> {
     let mut temporary = TempObjects::new(session);
     let wrapping = temporary.add(generate_object_key(session)?);
     session.unwrap(&session.rfc5649(), wrapping, &session.wrap(&session.rfc5649(), wrapping, key)?, template)

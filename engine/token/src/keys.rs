@@ -4,6 +4,7 @@ use super::backend::Handle;
 use super::dialect::Adaptation;
 use super::error::retry;
 use super::key_wrap::{self, GeneratedKey};
+use super::locked_smk::{unwrap_locked, wrap_locked};
 use super::session::Session;
 use super::tag::Tag;
 use super::temp_objects::TempObjects;
@@ -14,7 +15,7 @@ use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_DEVICE_ERROR, CKR_GENERAL_ER
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    Generation, KeyAlgorithm, ObjectId, Residency, UnsupportedReason, WrapAlgorithm, WrappedKey,
+    Generation, KeyAlgorithm, ObjectId, Residency, Unlocked, UnsupportedReason, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::key_encoding::{PublicKey, trim};
 use keyraft_core::limits;
@@ -49,7 +50,14 @@ impl TokenInner {
                 Some(generated) => generated,
                 None => key_wrap::generate_as(session, &mut temporary, algorithm, template())?,
             };
-            self.wrap_for_replication(session, transfer, algorithm, requested, &generated, None)
+            let mut key =
+                self.wrap_for_replication(session, transfer, algorithm, requested, &generated, None)?;
+            if let Some(WrappedKey { algorithm: WrapAlgorithm::Locked { was_unlocked, .. }, .. }) =
+                &mut key.wrapped
+            {
+                *was_unlocked = false;
+            }
+            Ok(key)
         })();
         drop(temporary);
         RwLockWriteGuard::unlock_fair(exclusive);
@@ -177,6 +185,11 @@ impl TokenInner {
         if let Some(recipients) = &transfer.cloning {
             return self.clone_key(session, recipients, algorithm, requested, key);
         }
+        if let Some(smk) = transfer.locked.filter(|_| Unlocked::by_attributes(algorithm, requested).is_none())
+        {
+            let bytes = wrap_locked(session, self.locked_smk(smk)?, algorithm, requested, key)?;
+            return Ok(WrappedKey { algorithm: WrapAlgorithm::Locked { smk, was_unlocked: true }, bytes });
+        }
         let smk = (&session.rfc5649(), self.smk(transfer.generation)?);
         let bytes = key_wrap::wrap_and_verify(session, smk, algorithm, requested, key)?;
         Ok(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes })
@@ -210,11 +223,13 @@ impl TokenInner {
         wrapped: Option<&WrappedKey>,
     ) -> Result<()> {
         let material = KeyMaterial::new(self, name.generation, record, wrapped)?;
+        let unlocked_in = material.could_be_locked().then_some(name.generation);
         let key = ImportedKey { name, tag: Tag::Key(self.group()?, name), material };
         let before = {
             let mut index = self.state.index.lock();
             let is_complete = |copies: &Copies| {
-                copies.verified == Some(name) && (copies.usable().is_some() || self.is_on_demand())
+                (copies.verified, copies.unlocked_in) == (Some(name), unlocked_in)
+                    && (copies.usable().is_some() || self.is_on_demand())
             };
             if index.keys.get(&name.object).is_some_and(is_complete) {
                 return Ok(());
@@ -253,6 +268,8 @@ impl TokenInner {
         if import_result.is_err() {
             (after.verified, after.session_copy) = (before.verified, before.session_copy);
         }
+        let keeps_old = import_result.is_err() || cleanup_result.is_err() && key.material.is_locked();
+        after.unlocked_in = if keeps_old { before.unlocked_in } else { unlocked_in };
         after.tagged.extend(leftover);
         let mut index = self.state.index.lock();
         index.being_replaced = None;
@@ -383,11 +400,14 @@ pub(super) struct KeyMaterial<'a> {
 enum Source<'a> {
     /// The wrapped key, and the handle of the SMK.
     Wrapped(&'a [u8], Handle),
+    /// The same for a locked SMK.
+    Locked(&'a [u8], Handle),
     Cloned(&'a [u8], Generation),
     Value(&'a [u8]),
 }
 
 impl<'a> KeyMaterial<'a> {
+    /// The caller holds the exclusive lock.
     pub fn new(
         inner: &TokenInner,
         generation: Generation,
@@ -402,6 +422,9 @@ impl<'a> KeyMaterial<'a> {
             Some(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes }) => {
                 Source::Wrapped(bytes, inner.smk(generation)?)
             }
+            Some(WrappedKey { algorithm: WrapAlgorithm::Locked { smk, .. }, bytes }) => {
+                Source::Locked(bytes, inner.locked_smk(*smk)?)
+            }
             Some(WrappedKey { algorithm: WrapAlgorithm::Cloned, bytes }) => Source::Cloned(bytes, generation),
             Some(WrappedKey { algorithm: WrapAlgorithm::InEnvelope, bytes }) => Source::Value(bytes),
             Some(WrappedKey { algorithm: WrapAlgorithm::InToken, .. }) => {
@@ -414,6 +437,15 @@ impl<'a> KeyMaterial<'a> {
         };
         inner.check_supported(algorithm, matches!(source, Source::Value(_)))?;
         Ok(Self { record, algorithm, source })
+    }
+
+    fn is_locked(&self) -> bool {
+        matches!(self.source, Source::Locked(..))
+    }
+
+    fn could_be_locked(&self) -> bool {
+        matches!(self.source, Source::Wrapped(..))
+            && Unlocked::by_attributes(self.algorithm, &self.record.attributes).is_none()
     }
 
     /// Creates one copy with attributes that all tokens accept, owned by the owner session. The caller holds
@@ -432,6 +464,7 @@ impl<'a> KeyMaterial<'a> {
         let session = &inner.owner_session;
         let make = |template: &Template| match self.source {
             Source::Wrapped(blob, smk) => session.unwrap(&session.rfc5649(), smk, blob, template),
+            Source::Locked(blob, smk) => unwrap_locked(session, smk, blob, template),
             Source::Cloned(bytes, generation) => inner.unwrap_clone(session, generation, bytes, template),
             Source::Value(value) => key_wrap::create(session, template.clone(), self.algorithm, value),
         };
@@ -462,7 +495,11 @@ impl ImportedKey<'_> {
         let session = &inner.owner_session;
         let is_protected = session.read_flag(copy, A::SENSITIVE) == Some(is_sensitive(&record.attributes))
             && session.read_flag(copy, A::EXTRACTABLE) == Some(record.flag(A::EXTRACTABLE));
-        if !is_protected {
+        // A copy from before the key was locked has the same version. Not every token has these attributes.
+        let is_as_new = |flag| session.read_flag(copy, flag) == session.read_flag(session_copy, flag);
+        if !is_protected
+            || self.material.is_locked() && ![A::MODIFIABLE, A::DERIVE].into_iter().all(is_as_new)
+        {
             return false;
         }
         // A failed operation can invalidate its session, so the checks use a separate one.

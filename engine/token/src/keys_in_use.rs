@@ -150,8 +150,10 @@ impl TokenInner {
         let (generation, content) =
             source.and_then(|source| source.load(object)).ok_or(TokenError::Missing(object))?;
         // Whatever prevents the import, the request is valid and another member can execute it.
-        self.import_session_object(generation, &content)
-            .map_err(|error| TokenError::NotImported(object, Box::new(error)))
+        self.import_session_object(generation, &content).map_err(|error| match error {
+            TokenError::NoLockedSmk(_) => error,
+            _ => TokenError::NotImported(object, Box::new(error)),
+        })
     }
 
     fn import_session_object(&self, generation: Generation, content: &EnvelopeContent) -> Result<Handle> {

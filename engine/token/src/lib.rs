@@ -10,6 +10,7 @@ mod cloning; // wraps and unwraps keys without an SMK
 mod cloning_key; // the key with which the token agrees on keys
 mod creation; // creates tokens, and sets their PINs
 mod crypto_ops; // operations with keys
+mod delivery; // transport keys that are used once, or replaced
 mod derivation; // C_DeriveKey for applications
 mod dialect; // the form in which a token wants its calls
 #[cfg(feature = "embedded")]
@@ -34,6 +35,8 @@ mod keys_in_use; // finds or imports the keys of an operation
 mod known_answers; // keys in the standard encoding
 mod known_key; // a wrapping key that this process knows
 mod library; // loads and reconnects the libraries of vendors
+mod locked_smk; // what a locked SMK is, and demands of keys
+mod locked_store; // the locked SMKs in this token
 #[cfg(feature = "test-hooks")]
 mod model; // a simulated token
 mod parameters; // tests the parameters of mechanisms
@@ -76,6 +79,7 @@ use model::backend;
 pub use model::{ModelToken, TokenFault};
 
 pub use creation::{finish_initialize, initialize, refuse_existing, unlock};
+pub use delivery::Delivery;
 pub use dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use error::{TokenError, TokenErrorCause};
 pub use finding::{Finding, RefusedCall, Verdict};
@@ -97,7 +101,8 @@ pub use task::Token;
 
 use error::Result;
 use keyraft_core::domain::{
-    Attributes, CloneRecipients, ContentKey, Generation, GroupId, KeyAlgorithm, Residency, WrappedKey,
+    Attributes, CloneRecipients, ContentKey, Generation, GroupId, KeyAlgorithm, LockedSmkId, Residency,
+    WrappedKey,
 };
 use std::collections::BTreeSet;
 use std::fmt;
@@ -231,6 +236,8 @@ pub struct TransferMode {
     pub in_memory: BTreeSet<KeyAlgorithm>,
     /// If set, keys are cloned for these recipients, and no SMK is used.
     pub cloning: Option<CloneRecipients>,
+    /// If set, this locked SMK wraps the keys that can be locked.
+    pub locked: Option<LockedSmkId>,
 }
 
 impl TransferMode {
@@ -243,7 +250,7 @@ impl TransferMode {
 impl From<Generation> for TransferMode {
     /// All types are wrapped.
     fn from(generation: Generation) -> Self {
-        Self { generation, in_memory: BTreeSet::new(), cloning: None }
+        Self { generation, in_memory: BTreeSet::new(), cloning: None, locked: None }
     }
 }
 
@@ -269,6 +276,8 @@ pub struct Inventory {
     pub other_groups: Vec<(GroupId, usize)>,
     /// SMKs of the bound group.
     pub smks: Vec<Generation>,
+    /// Its locked SMKs.
+    pub locked_smks: Vec<LockedSmkId>,
     /// Complete objects that were not created by keyraft.
     pub foreign: usize,
     /// Objects without any readable attribute.

@@ -2,6 +2,7 @@
 
 use super::backend::Handle;
 use super::key_wrap::GeneratedKey;
+use super::locked_smk::wrap_locked;
 use super::public_key::wrap_for;
 use super::session::Session;
 use super::smk::{Purpose, generate_extractable_smk, parse_rsa, smk_template};
@@ -11,7 +12,7 @@ use super::token_state::TokenInner;
 use super::watchdog::Work;
 use super::{Result, Token, TokenError, TransferMode, key_wrap};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, Generation, KeyAlgorithm, WrapAlgorithm, WrappedKey,
+    AttributeRecord, AttributeType as A, Generation, KeyAlgorithm, LockedSmkId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_core::limits;
@@ -36,7 +37,7 @@ impl Token {
     }
 
     /// Wraps a key of generation `from` as `to` specifies, and verifies the result. The copies of the key that
-    /// operations use are not touched.
+    /// operations use are not touched. A locked key stays locked, and changes its SMK only while that is opened.
     ///
     /// # Errors
     /// The token does not support the key, lacks one of the SMKs, or fails.
@@ -76,6 +77,27 @@ impl Token {
     pub async fn retire_smk(&self, generation: Generation) -> Result<()> {
         self.with_session(Work::Write, move |inner, _| inner.retire_smk(generation)).await
     }
+
+    /// Destroys the session copies of the retired SMKs before a generation. Session objects under them become unusable.
+    ///
+    /// # Errors
+    /// The token fails, or still has one.
+    pub async fn drop_retired_smks(&self, before: Generation) -> Result<()> {
+        self.exclusively(move |inner| {
+            let retired = inner.state.index.lock().retired_smks.clone();
+            for (generation, copy) in retired.range(..before) {
+                inner.destroy_own(*copy, "a retired SMK")?;
+                inner.state.index.lock().retired_smks.remove(generation);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// The retired SMKs that still have a session copy, from memory.
+    pub fn retired_smks(&self) -> Vec<Generation> {
+        self.workers.state.index.lock().retired_smks.keys().copied().collect()
+    }
 }
 
 impl TokenInner {
@@ -100,6 +122,11 @@ impl TokenInner {
         record: &AttributeRecord,
         wrapped: &WrappedKey,
     ) -> Result<WrappedKey> {
+        if let WrapAlgorithm::Locked { smk: old, was_unlocked } = wrapped.algorithm {
+            let smk = to.locked.ok_or(TokenError::NotOpened(old))?;
+            let bytes = self.change_locked_smk(session, (old, smk), record, &wrapped.bytes)?;
+            return Ok(WrappedKey { algorithm: WrapAlgorithm::Locked { smk, was_unlocked }, bytes });
+        }
         // An EC key is wrapped anew where that is possible, which repairs a short scalar.
         let repairs = matches!(record.algorithm, Some(KeyAlgorithm::Ec(_)));
         if let Some(recipients) = to.cloning.as_ref().filter(|_| wrapped.algorithm == WrapAlgorithm::Cloned) {
@@ -109,6 +136,32 @@ impl TokenInner {
             return self.change_recipients(session, from, &wrapped.bytes, recipients);
         }
         self.wrap_anew(session, from, to, record, wrapped)
+    }
+
+    fn change_locked_smk(
+        &self,
+        session: &Session,
+        (old, new): (LockedSmkId, LockedSmkId),
+        record: &AttributeRecord,
+        blob: &[u8],
+    ) -> Result<Vec<u8>> {
+        if old == new {
+            return Ok(blob.to_vec());
+        }
+        let opened = self.state.index.lock().locked.opened.get(&old).copied();
+        let (opened, _) = opened.filter(|(_, to)| *to == new).ok_or(TokenError::NotOpened(old))?;
+        let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
+        self.check_exported(algorithm, false)?;
+        let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO)).filter(|_| algorithm.is_pair());
+        let template = key_wrap::checkable(key_wrap::carrier(session, algorithm, 0), true, true)
+            .with_point(public.as_ref());
+        let mut temporary = TempObjects::new(session);
+        let key = temporary.add(session.unwrap(&session.rfc5649(), opened, blob, &template)?);
+        let mut key = GeneratedKey { key, public };
+        if let Some(copy) = key_wrap::standard_copy(session, &key, self.state.profile.is_embedded())? {
+            key.key = temporary.add(copy);
+        }
+        wrap_locked(session, self.locked_smk(new)?, algorithm, &record.attributes, &key)
     }
 
     fn wrap_anew(
@@ -136,10 +189,10 @@ impl TokenInner {
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
         self.check_exported(algorithm, false)?;
         let extractable = key_wrap::checkable(key_wrap::carrier(session, algorithm, 0), true, true);
-        let unwrapped = if wrapped.algorithm == WrapAlgorithm::Cloned {
-            self.unwrap_clone(session, from, &wrapped.bytes, &extractable)?
-        } else {
-            session.unwrap(&session.rfc5649(), self.smk(from)?, &wrapped.bytes, &extractable)?
+        let unwrapped = match wrapped.algorithm {
+            WrapAlgorithm::Cloned => self.unwrap_clone(session, from, &wrapped.bytes, &extractable)?,
+            WrapAlgorithm::Locked { smk, .. } => return Err(TokenError::NotOpened(smk)),
+            _ => session.unwrap(&session.rfc5649(), self.smk(from)?, &wrapped.bytes, &extractable)?,
         };
         let key = GeneratedKey {
             key: temporary.add(unwrapped),

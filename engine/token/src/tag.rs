@@ -1,7 +1,7 @@
 //! Identifies keyraft's objects in a token by their CKA_ID, the only attribute that all tokens store and can
 //! search by. The CKA_ID that an application sees is in the object's record.
 
-use keyraft_core::domain::{ContentKey, Generation, GroupId, ObjectId, Version};
+use keyraft_core::domain::{ContentKey, Generation, GroupId, LockedSmkId, ObjectId, Version};
 
 const PREFIX: &str = "kr1:";
 /// Ends the CKA_ID of a public half, in tokens that refuse two objects with the same one.
@@ -14,6 +14,8 @@ pub enum Tag {
     Key(GroupId, ContentKey),
     /// The SMK of a group. In a restored group without an SMK, the recovery key in its place.
     Smk(GroupId, Generation),
+    /// A locked SMK of a group.
+    LockedSmk(GroupId, LockedSmkId),
     /// Both halves of this member's cloning key for a group.
     Cloning(GroupId),
     /// This member's transport key.
@@ -32,6 +34,7 @@ impl Tag {
                 format!("{PREFIX}{group}:{}.{}.{}", name.object.0, name.version.0, name.generation.0)
             }
             Self::Smk(group, generation) => format!("{PREFIX}{group}:smk.{}", generation.0),
+            Self::LockedSmk(group, id) => format!("{PREFIX}{group}:locked.{id}"),
             Self::Cloning(group) => format!("{PREFIX}{group}:cloning"),
             Self::Transport => format!("{PREFIX}transport"),
             Self::Unlock => format!("{PREFIX}unlock"),
@@ -51,10 +54,13 @@ impl Tag {
                 let (group, name) = rest.split_once(':')?;
                 let group = data_encoding::HEXLOWER.decode(group.as_bytes()).ok()?;
                 let group = GroupId(group.try_into().ok()?);
-                match name.strip_prefix("smk.") {
-                    Some(generation) => Self::Smk(group, Generation(generation.parse().ok()?)),
+                match name.split_once('.') {
+                    Some(("locked", id)) => {
+                        Self::LockedSmk(group, LockedSmkId(u128::from_str_radix(id, 16).ok()?.to_be_bytes()))
+                    }
+                    Some(("smk", generation)) => Self::Smk(group, Generation(generation.parse().ok()?)),
                     None if name == "cloning" => Self::Cloning(group),
-                    None => Self::Key(group, content_key(name)?),
+                    _ => Self::Key(group, content_key(name)?),
                 }
             }
         };
@@ -85,6 +91,7 @@ mod tests {
         for tag in [
             Tag::Key(group, name),
             Tag::Smk(group, Generation(9)),
+            Tag::LockedSmk(group, LockedSmkId([7; 16])),
             Tag::Cloning(group),
             Tag::Transport,
             Tag::Unlock,

@@ -108,6 +108,18 @@ impl Token {
         self.run_task(Work::Write, move |inner, _| work(inner).map_err(|error| inner.classify(error))).await
     }
 
+    /// The same under the exclusive lock.
+    pub(super) async fn exclusively<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&TokenInner) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.run_task(Work::Write, move |inner, _| {
+            let _exclusive = inner.object_lock.write();
+            work(inner).map_err(|error| inner.diagnose(error))
+        })
+        .await
+    }
+
     /// The number of tasks that wait for the token's threads, and of calls since it was opened.
     pub fn load(&self) -> (usize, u64) {
         (self.workers.queue.waiting(), self.workers.calls.load(Ordering::Relaxed))

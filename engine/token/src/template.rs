@@ -17,6 +17,8 @@ pub(super) struct Template {
     pub length: Option<u64>,
     /// The public key of an EC key, for tokens that do not compute it.
     pub point: Option<Vec<u8>>,
+    /// Attributes that no dialect omits.
+    pub required: Vec<A>,
 }
 
 impl Template {
@@ -26,6 +28,13 @@ impl Template {
             Some(at) if self.list[at].0 == attribute => self.list[at].1 = value,
             at => self.list.insert(at.unwrap_or(self.list.len()), (attribute, value)),
         }
+        self
+    }
+
+    /// Adds an attribute once more, which no valid template does.
+    pub fn repeated(mut self, attribute: A, value: bool) -> Self {
+        let at = self.list.iter().position(|(other, _)| *other == attribute).map_or(0, |at| at + 1);
+        self.list.insert(at, (attribute, AttributeValue::Bool(value)));
         self
     }
 

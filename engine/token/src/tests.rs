@@ -123,7 +123,7 @@ fn keys_imported_by_value_leave_no_readable_copy() {
     let generation = Generation(1);
     inner.create_smk(&session, generation, None).unwrap();
     let kinds = [KeyAlgorithm::Ed25519, KeyAlgorithm::ODD_SECRET];
-    let transfer = TransferMode { generation, in_memory: kinds.into(), cloning: None };
+    let transfer = TransferMode { generation, in_memory: kinds.into(), cloning: None, locked: None };
     for (object, kind) in (1..).map(ObjectId).zip(kinds) {
         let requested = Attributes::from([(A::SIGN, V::Bool(true))]);
         let new_key = inner.generate_and_wrap(&session, &transfer, kind, &requested).unwrap();

@@ -12,7 +12,8 @@ use super::watchdog::RunningCalls;
 use super::{Result, TokenError, TokenErrorCause, key_check};
 use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::domain::{
-    AttributeType as A, CloningKey, ContentKey, Generation, GroupId, ObjectId, TokenCapabilities, Version,
+    AttributeType as A, CloningKey, ContentKey, Generation, GroupId, LockedSmkId, ObjectId,
+    TokenCapabilities, Version,
 };
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock};
@@ -30,6 +31,8 @@ pub(super) struct Copies {
     pub tagged: Vec<(ContentKey, Handle)>,
     /// A session object without a tag, for operations.
     pub session_copy: Option<Handle>,
+    /// The generation from which a key that could be locked was imported as an unlocked one.
+    pub unlocked_in: Option<Generation>,
 }
 
 impl Copies {
@@ -46,6 +49,17 @@ pub(super) struct Smk {
     pub token: Handle,
     /// A session copy with the same protection, because operations with token objects are slow in kryoptic.
     pub session_copy: Handle,
+}
+
+/// What is known of locked SMKs besides their token objects, which are in [`Index::found`].
+#[derive(Default)]
+pub(super) struct LockedSmks {
+    /// Those whose token objects have failed their check.
+    pub damaged: BTreeSet<LockedSmkId>,
+    /// Session copies with the same restrictions, oldest first.
+    pub copies: Vec<(LockedSmkId, Handle)>,
+    /// Session copies that unwrap keys as extractable, each with the only SMK for which they may.
+    pub opened: BTreeMap<LockedSmkId, (Handle, LockedSmkId)>,
 }
 
 /// One of the member's RSA keys in the token.
@@ -69,6 +83,7 @@ pub(super) struct Index {
     pub smks: BTreeMap<Generation, Smk>,
     /// The session copies of retired SMKs.
     pub retired_smks: BTreeMap<Generation, Handle>,
+    pub locked: LockedSmks,
     pub member_keys: BTreeMap<Tag, MemberKey>,
     /// The private and the public cloning key, once they are verified.
     pub cloning_key: Option<(Handle, CloningKey)>,
@@ -268,6 +283,11 @@ impl TokenInner {
             Err(fault) => return Err(fault.into()),
         }
         Ok(!self.owner_session.exists(handle)?)
+    }
+
+    /// Destroys one of keyraft's own keys, which `what` names. The caller holds the exclusive lock.
+    pub fn destroy_own(&self, handle: Handle, what: &'static str) -> Result<()> {
+        retry(|| self.destroy(handle)?.then_some(()).ok_or(TokenError::OwnKeyNotDestroyed(what)))
     }
 
     /// Destroys an object of a failed step. It is tried repeatedly, because no list has the object for a later

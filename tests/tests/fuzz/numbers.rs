@@ -213,7 +213,7 @@ fn call() -> impl Strategy<Value = Call> {
 async fn keys(token: &Token) -> Vec<UsedKey> {
     let mut keys = Vec::new();
     let in_memory = token.profile().supported_in_memory.clone();
-    let transfer = TransferMode { generation: GENERATION, in_memory, cloning: None };
+    let transfer = TransferMode { generation: GENERATION, in_memory, cloning: None, locked: None };
     for (number, algorithm) in (0u8..).zip(KINDS) {
         let class = algorithm.resident_class();
         let all_usages = |class| usages_of(class, algorithm.key_type()).map(|usage| (usage, V::Bool(true)));

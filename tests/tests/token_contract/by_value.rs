@@ -26,7 +26,7 @@ const ED: KeyAlgorithm = KeyAlgorithm::Ed25519;
 /// The key types that a group of these members exports by value.
 pub fn transfer_mode(tokens: &[Token]) -> TransferMode {
     let in_memory = tokens.iter().flat_map(|t| t.profile().supported_in_memory.iter().copied()).collect();
-    TransferMode { generation: G1, in_memory, cloning: None }
+    TransferMode { generation: G1, in_memory, cloning: None, locked: None }
 }
 
 /// RFC 8410.

@@ -1,8 +1,11 @@
 //! The encrypted form in which an object is replicated.
 
 use super::Fingerprint;
+use super::attribute::{AttributeType as A, AttributeValue as V, Attributes};
 use super::attribute_record::AttributeRecord;
 use super::ids::{Generation, ObjectId, Version};
+use super::key_types::KeyAlgorithm;
+use super::lock::LockedSmkId;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -22,6 +25,61 @@ pub enum WrapAlgorithm {
     InToken,
     /// Wrapped for certain tokens, without an SMK: an encoded [`ClonedKey`](super::ClonedKey).
     Cloned,
+    /// RFC 5649 under a locked SMK. From feature level 7.
+    Locked {
+        /// The SMK that wraps it.
+        smk: LockedSmkId,
+        /// False only for a key that was generated in a token, and never wrapped in another way.
+        was_unlocked: bool,
+    },
+}
+
+impl WrapAlgorithm {
+    /// The locked SMK, if one wraps the key.
+    pub fn locked_smk(self) -> Option<LockedSmkId> {
+        if let Self::Locked { smk, .. } = self { Some(smk) } else { None }
+    }
+}
+
+/// Why a private or secret key is not under a locked SMK.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
+pub enum Unlocked {
+    /// CKA_SENSITIVE is false.
+    #[display("it is not sensitive")]
+    Readable,
+    /// X25519 and X448.
+    #[display("keys of its type can only derive")]
+    OnlyDerives,
+    /// CKA_EXTRACTABLE is true.
+    #[display("it is extractable")]
+    Extractable,
+    /// CKA_DERIVE is true.
+    #[display("it may derive")]
+    Derives,
+    /// Its envelope holds its value.
+    #[display("it is replicated by value")]
+    ByValue,
+    /// It was registered by KMIP, and has no owner.
+    #[display("an operator can release it to a client")]
+    Releasable,
+    /// Nothing prevents it.
+    #[display("it was not rewrapped under a locked SMK yet")]
+    NotYet,
+}
+
+impl Unlocked {
+    /// What in the type or the attributes of a key keeps it from being locked.
+    pub fn by_attributes(algorithm: KeyAlgorithm, attributes: &Attributes) -> Option<Self> {
+        let is = |attribute, value| attributes.get(&attribute) == Some(&V::Bool(value));
+        [
+            (is(A::SENSITIVE, false), Self::Readable),
+            (algorithm.is_montgomery(), Self::OnlyDerives),
+            (is(A::EXTRACTABLE, true), Self::Extractable),
+            (is(A::DERIVE, true), Self::Derives),
+        ]
+        .into_iter()
+        .find_map(|(holds, reason)| holds.then_some(reason))
+    }
 }
 
 /// A key wrapped by the SMK, or its plain value where wrapping is impossible. Wiped when dropped, never
@@ -55,6 +113,13 @@ pub struct EnvelopeContent {
     pub record: AttributeRecord,
     /// The key. None for certificates, data objects, public keys, and keys whose value is in the record.
     pub wrapped: Option<WrappedKey>,
+}
+
+impl EnvelopeContent {
+    /// The locked SMK, if one wraps its key.
+    pub fn locked_smk(&self) -> Option<LockedSmkId> {
+        self.wrapped.as_ref()?.algorithm.locked_smk()
+    }
 }
 
 /// An encrypted [`EnvelopeContent`]: AES-256-GCM, with group, object id, version and generation as associated

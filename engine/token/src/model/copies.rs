@@ -13,6 +13,16 @@ impl ModelToken {
         self.state.lock().objects.copies().collect()
     }
 
+    /// The number of session keys that unwrap and do not wrap: one-time transport keys, and opened SMKs.
+    pub fn unwrapping_session_keys(&self) -> usize {
+        self.state.lock().objects.unwrapping_session_keys()
+    }
+
+    /// The only recovery key that a simulated token imports, as PKCS#8.
+    pub fn recovery_key() -> Option<zeroize::Zeroizing<Vec<u8>>> {
+        super::oaep::recovery_key()
+    }
+
     /// The CKA_ID of each object, as text.
     pub fn tags(&self) -> Vec<String> {
         self.state.lock().objects.ids().map(|id| String::from_utf8_lossy(id).into_owned()).collect()

@@ -24,6 +24,11 @@ pub(super) fn pair(index: usize) -> Option<Zeroizing<Vec<u8>>> {
     PrivateKey::from_pkcs1(keys.nth(index % PAIR_COUNT)?)?.pkcs8()
 }
 
+/// The only private key that a simulated token imports.
+pub(super) fn recovery_key() -> Option<Zeroizing<Vec<u8>>> {
+    pair(PAIR_COUNT - 1)
+}
+
 /// Key 0 or 1 of the real token with the number $KEYRAFT_TEST_TOKEN, because the search for primes would be half of the
 /// work of creating a group. None if the keys are used up.
 pub(in super::super) fn test_member_key(key: usize) -> Option<Zeroizing<Vec<u8>>> {

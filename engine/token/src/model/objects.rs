@@ -92,6 +92,8 @@ pub(super) struct Objects {
     pub login: Option<bool>,
     /// Keys of a group whose last copy was destroyed, until a test reads them.
     pub destroyed: Vec<ObjectId>,
+    /// How many one-time transport keys it has generated.
+    one_time_keys: usize,
     next: u64,
 }
 
@@ -104,6 +106,12 @@ impl Objects {
     /// The CKA_ID of all token objects.
     pub fn token_object_ids(&self) -> impl Iterator<Item = &[u8]> {
         self.table.values().filter(|object| object.owner.is_none()).map(|object| object.bytes(A::ID))
+    }
+
+    /// The number of session keys that unwrap, and do not wrap.
+    pub fn unwrapping_session_keys(&self) -> usize {
+        let in_sessions = self.table.values().filter(|object| object.owner.is_some());
+        in_sessions.filter(|key| key.flag(A::UNWRAP) && !key.flag(A::WRAP)).count()
     }
 
     fn next_handle(&mut self) -> u64 {
@@ -205,7 +213,7 @@ impl Objects {
         self.insert_secret(session, attributes, value, CKR_KEY_SIZE_RANGE)
     }
 
-    /// C_GenerateKeyPair: only for the member's own two keys. The first unwraps and the second decrypts.
+    /// C_GenerateKeyPair: only for the member's own keys, which either unwrap or decrypt.
     pub fn generate_pair(
         &mut self,
         session: u64,
@@ -217,14 +225,20 @@ impl Objects {
             return Err(CKR_MECHANISM_INVALID);
         }
         let bits = public.attributes().iter().find(|(attribute, _)| *attribute == A::MODULUS_BITS);
+        let is_member_size = bits.is_some_and(|(_, bits)| *bits == V::Number(MEMBER_KEY_BITS));
         let mut privates = supported_attributes(private)?;
         let has = |usage| privates.get(&usage) == Some(&V::Bool(true));
         let index = match (has(A::UNWRAP), has(A::DECRYPT)) {
+            // Three keys in turn, which none of the seven next tokens has.
+            (true, false) if !has(A::TOKEN) && is_member_size => {
+                self.one_time_keys += 1;
+                pairs + 16 * (1 + self.one_time_keys % 3)
+            }
             (true, false) => pairs,
             (false, true) => pairs + 1,
             _ => return Err(CKR_KEY_SIZE_RANGE),
         };
-        if bits.is_none_or(|(_, bits)| *bits != V::Number(MEMBER_KEY_BITS)) {
+        if !is_member_size {
             return Err(CKR_KEY_SIZE_RANGE);
         }
         let pair = oaep::pair(index).ok_or(CKR_FUNCTION_FAILED)?;
@@ -239,8 +253,16 @@ impl Objects {
         Ok((public, self.insert(session, privates, pair)))
     }
 
-    /// C_CreateObject: secrets by value, and RSA public keys.
+    /// C_CreateObject: secrets by value, RSA public keys, and the recovery key.
     pub fn create(&mut self, session: u64, template: &Template) -> Result<Handle, CK_RV> {
+        if template.get_bytes(A::PRIVATE_EXPONENT).is_some()
+            && let Some(key) = oaep::recovery_key()
+            && oaep::public(&key)
+                .is_some_and(|(modulus, _)| template.get_bytes(A::MODULUS) == Some(&modulus[..]))
+        {
+            let known = template.attributes().iter().filter(|(attribute, _)| SUPPORTED.contains(attribute));
+            return Ok(self.insert(session, known.cloned().collect(), key));
+        }
         let mut attributes = supported_attributes(template)?;
         if let Some(V::Bytes(value)) = attributes.remove(&A::VALUE) {
             return self.insert_secret(

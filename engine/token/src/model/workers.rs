@@ -63,10 +63,12 @@ impl ModelWorkers {
         self.owner.lock().take();
     }
 
-    /// Executes the waiting tasks. Must be called within a runtime.
+    /// Executes the waiting tasks. Outside of a runtime, they wait for the next one.
     pub fn start_worker(self: &Arc<Self>) {
         let Some(owner) = self.owner.lock().clone() else { return };
-        if self.busy.load(Ordering::Relaxed) < limits::TOKEN_THREADS {
+        if self.busy.load(Ordering::Relaxed) < limits::TOKEN_THREADS
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
             self.busy.fetch_add(1, Ordering::Relaxed);
             tokio::spawn(work(owner, RunningTask(self.clone())));
         }
