@@ -68,6 +68,7 @@ mod throwaway; // the objects of a rehearsal
 mod token_info; // what a token says about itself
 mod token_state; // the state of an open token
 mod watchdog; // detects calls that hang
+mod ways_out; // tries to get a locked key out of the token
 mod worker_pool; // the threads that call the token
 mod wrong_data; // tells wrong data from a failing device
 

@@ -55,16 +55,22 @@ pub(super) fn result(
         ),
         TokenRole::None => ("none", "The token cannot be a member, and does not decrypt with RSA-OAEP"),
     };
+    let locked = match (found.role.is_member(), found.keeps_locked_keys) {
+        (false, _) => "",
+        (true, true) => " It refuses all tried ways to get a locked key out.",
+        (true, false) => " It does not keep the promise of a locked group.",
+    };
     let untested =
         if write || !found.role.is_member() { "" } else { " Add --write to test stored keys too." };
     let text = format!(
-        "\nrole: {role}\n{meaning}.{untested}\n\n{}",
+        "\nrole: {role}\n{meaning}.{locked}{untested}\n\n{}",
         section.clone().map(to_text).unwrap_or_default()
     );
     let mut json = unfinished(steps, write).json;
     json["token"] = json!(found.identity);
     json["dialect"] = json!(found.dialect);
     json["role"] = json!(role);
+    json["keeps_locked_keys"] = json!(found.keeps_locked_keys);
     json["section"] = json!(section.map(redact).map(to_text));
     CommandOutput { text: text.trim_end().into(), json }
 }

@@ -184,3 +184,46 @@ async fn check_init_and_join_explain_a_refusal_alike_and_the_group_stays_as_it_i
         assert_eq!(group.status(1).await.members.len(), 1);
     }
 }
+
+#[tokio::test]
+async fn check_finds_the_ways_out_that_a_token_leaves_open() {
+    let group = prepare(&[Shim, Embedded]);
+    let embedded = group.json(1, &["token", "check"]).await;
+    assert_eq!(step(&embedded, "keep locked keys from the host")["verdict"], "limited");
+    assert_eq!(embedded["keeps_locked_keys"], false);
+
+    let profile = group.path("device.profile");
+    group.members[0].set_shim_variable("KEYRAFT_SHIM_PROFILE", &profile.display().to_string());
+    let attributes = "refuse to unwrap a locked key with other attributes";
+    for (rules, expected) in [
+        ("", &[][..]),
+        // It accepts a shorter length, and ignores it.
+        ("C_UnwrapKey drop CKA_VALUE_LEN", &[]),
+        ("new drop CKA_UNWRAP_TEMPLATE", &[attributes]),
+        (
+            "new drop CKA_UNWRAP_TEMPLATE CKA_MODIFIABLE CKA_COPYABLE",
+            &[
+                attributes,
+                "refuse to copy a locked key with other attributes",
+                "refuse to change a locked key",
+            ],
+        ),
+        (
+            "new CKA_ALLOWED_MECHANISMS set CKA_DECRYPT=true\nnew drop CKA_ALLOWED_MECHANISMS",
+            &["refuse to use the locked SMK with another mechanism"],
+        ),
+        (
+            "new CKA_ALLOWED_MECHANISMS set CKA_DERIVE=true\nnew drop CKA_ALLOWED_MECHANISMS",
+            &["refuse to derive from a locked key"],
+        ),
+    ] {
+        write_private(&profile, rules);
+        let report = run_json(&group, "token check").await;
+        let refused =
+            report["steps"].as_array().expect("has steps").iter().filter(|step| step["verdict"] != "ok");
+        let open: Vec<_> =
+            refused.filter_map(|step| step["step"].as_str().filter(|name| name.contains("locked"))).collect();
+        assert_eq!(open, expected, "{rules}: {report:#}");
+        assert_eq!(report["keeps_locked_keys"], expected.is_empty());
+    }
+}

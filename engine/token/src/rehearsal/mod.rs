@@ -45,6 +45,8 @@ pub struct Suitability {
     pub dialect: Vec<String>,
     /// The number of sessions to configure, if it has too few for the present one.
     pub sessions: Option<usize>,
+    /// True if it refuses every way to get a locked key out.
+    pub keeps_locked_keys: bool,
 }
 
 /// Finds the token, without a login.
@@ -63,7 +65,13 @@ pub async fn rehearse(config: &TokenConfig, write: bool, observer: &dyn Observer
     let found = blocking(config, |config| environment::describe(&config)).await?;
     found.findings.into_iter().for_each(|finding| observer.report(finding));
     let role = if found.decrypts_oaep { TokenRole::Sealing } else { TokenRole::None };
-    let mut result = Suitability { identity: found.identity, role, dialect: Vec::new(), sessions: None };
+    let mut result = Suitability {
+        identity: found.identity,
+        role,
+        dialect: Vec::new(),
+        sessions: None,
+        keeps_locked_keys: false,
+    };
     let steps = match Steps::open(config, write, observer).await {
         Err(TokenError::Unsuitable(finding)) => {
             observer.report(*finding);
@@ -77,7 +85,9 @@ pub async fn rehearse(config: &TokenConfig, write: bool, observer: &dyn Observer
     observer.report(Finding::ok("dialect", dialect));
     let only_imports = async {
         result.sessions = life::count_sessions(&steps, config.settings.sessions).await?;
-        life::rehearse_member(&steps).await
+        let only_imports = life::rehearse_member(&steps).await?;
+        result.keeps_locked_keys = protection::check_ways_out(&steps).await?;
+        Ok(only_imports)
     }
     .await;
     steps.close().await;

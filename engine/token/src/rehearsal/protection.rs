@@ -1,4 +1,4 @@
-//! Asks the token for the rehearsal's own SMK in the ways that it should refuse.
+//! Asks the token for the rehearsal's own SMK, and for locked keys, in the ways that it should refuse.
 
 use super::steps::{Steps, limitation};
 use crate::backend::Operation;
@@ -8,8 +8,9 @@ use crate::smk::{Purpose, SMK};
 use crate::temp_objects::TempObjects;
 use crate::token_state::TokenInner;
 use crate::watchdog::Work;
+use crate::ways_out::ATTEMPTS;
 use crate::{Finding, RecoveryKey, Result, TokenErrorCause, template};
-use keyraft_core::domain::{AttributeType as A, Generation, ObjectClass};
+use keyraft_core::domain::{AttributeType as A, Generation, ObjectClass, WayOut};
 use zeroize::Zeroizing;
 
 /// Returns what the token gives for the SMK with this generation and blob.
@@ -63,4 +64,31 @@ pub(super) async fn check_protection(
         });
     }
     Ok(())
+}
+
+/// Returns true if the token gives no locked key away.
+pub(super) async fn check_ways_out(steps: &Steps<'_>) -> Result<bool> {
+    const REMEDY: &str = "A locked group takes this token only after 'keyraft token accept'";
+    let open = steps.timed(Work::Batch, steps.token.ways_out()).await;
+    let Some(open) = steps.attempt("hold a locked SMK", "Use this token in an ordinary group", open)? else {
+        return Ok(false);
+    };
+    if open.contains(&WayOut::HostMemory) {
+        steps.observer.report(limitation(
+            "keep locked keys from the host",
+            WayOut::HostMemory.to_string(),
+            REMEDY,
+        ));
+        return Ok(false);
+    }
+    for (way, attempt, _) in ATTEMPTS {
+        let step = format!("refuse to {attempt}");
+        let is_open = open.contains(&way);
+        steps.observer.report(if is_open {
+            limitation(&step, way.to_string(), REMEDY)
+        } else {
+            Finding::ok(step, "")
+        });
+    }
+    Ok(open.is_empty())
 }
