@@ -66,6 +66,15 @@ pub struct Traffic {
 type Direction = [u8; 12];
 
 impl Traffic {
+    /// Only the TCP packets from and to these ports.
+    pub fn at_ports(mut self, ports: &[u16]) -> Self {
+        let is_wanted = |[.., a, b, c, d]: Direction| {
+            [[a, b], [c, d]].iter().any(|port| ports.contains(&u16::from_be_bytes(*port)))
+        };
+        self.frames.retain(|frame| segment(frame).is_some_and(|(direction, ..)| is_wanted(direction)));
+        self
+    }
+
     /// The total length of all frames.
     pub fn bytes(&self) -> usize {
         self.frames.iter().map(Vec::len).sum()

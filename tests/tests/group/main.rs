@@ -52,6 +52,7 @@ mod rotation; // the rotation of the SMK
 mod secrets; // no plaintext keys
 mod service_modes; // active-passive and distributed
 mod standby; // standby members and recovery
+mod stolen_host;
 mod store_attacks; // altered and rolled back stores
 mod streams; // long MACs and AES-GCM
 mod telemetry; // diagnostics
