@@ -46,6 +46,7 @@ mod proofs; // what `init` tries before a group depends on it
 mod public_key; // reads and creates public keys
 mod raw; // templates and mechanisms as C structures
 mod recovery_key; // RSA operations outside of the token
+mod recovery_session; // the work with the private recovery key
 pub mod rehearsal; // a member's life with throw-away keys
 mod rotation; // replaces the SMK
 mod session; // creates keys in the token's dialect, and checks their protection
@@ -90,6 +91,7 @@ pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use library::reconnect;
 pub use pin_key::{PinKeyDevice, PinKeyError, SealedSecret, replace_pins};
 pub use recovery_key::RecoveryKey;
+pub use recovery_session::{RecoverySession, StoredSmk};
 pub use rotation::GeneratedSmk;
 pub use session_object_cache::{KeySource, UsedKey};
 pub use settings::{TokenSettings, TokenTimeouts};

@@ -4,7 +4,7 @@
 use super::backend::{Handle, Module, Operation, Session, User};
 use super::key_uri::KeyUri;
 use super::template::Template;
-use super::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, TokenSettings, slot};
+use super::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError, TokenSettings, library, slot};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::rsa::{
     OAEP_SHA1_MGF1SHA1, OAEP_SHA256_MGF1SHA256, OaepPublicEncryptingKey, PublicEncryptingKey,
@@ -12,6 +12,7 @@ use aws_lc_rs::rsa::{
 use cryptoki_sys::{
     CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKK_RSA,
     CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKM_SHA256, CKO_PRIVATE_KEY, CKO_PUBLIC_KEY,
+    CKR_CRYPTOKI_ALREADY_INITIALIZED,
 };
 use keyraft_core::domain::{AttributeType as A, Mechanism, Parameters, TokenIdentity};
 use keyraft_core::key_encoding::PublicKey;
@@ -51,7 +52,7 @@ impl Drop for InitializedModule {
     }
 }
 
-/// The device of a [`KeyUri`]. Nothing else in the process may use its library. All methods block.
+/// The device of a [`KeyUri`]. All methods block.
 pub struct PinKeyDevice {
     /// Its token.
     pub identity: TokenIdentity,
@@ -59,7 +60,9 @@ pub struct PinKeyDevice {
     slot: u64,
     /// Keeps the login, and is dropped before the module.
     login: Option<Session>,
-    module: InitializedModule,
+    module: &'static Module,
+    /// None if other parts of the process use the library.
+    _initialized: Option<InitializedModule>,
 }
 
 impl PinKeyDevice {
@@ -72,13 +75,25 @@ impl PinKeyDevice {
         let module =
             Module::load(&uri.module).map_err(|reason| TokenError::Module { path: path(), reason })?;
         let module: &'static Module = Box::leak(Box::new(module));
-        module
-            .initialize(None)
-            .map_err(|fault| TokenError::NotInitialized { path: path(), code: fault.code })?;
-        let module = InitializedModule(module);
-        let tokens = module.0.slots().map_err(TokenError::from)?.into_iter().filter_map(|slot| {
-            let info =
-                module.0.token_info(slot).ok().filter(|info| info.flags & CKF_TOKEN_INITIALIZED != 0)?;
+        match module.initialize(None).map_err(|fault| fault.code) {
+            Ok(()) => Self::find(uri, module, Some(InitializedModule(module))),
+            Err(CKR_CRYPTOKI_ALREADY_INITIALIZED) => Self::find(uri, module, None),
+            Err(code) => Err(TokenError::NotInitialized { path: path(), code }.into()),
+        }
+    }
+
+    /// The same with a library that stays initialised, because a member's token may use it too.
+    pub(super) fn connect_shared(uri: &KeyUri) -> Result<Self> {
+        Self::find(uri, library::load(&uri.module, None)?, None)
+    }
+
+    pub(super) fn slot(&self) -> (&'static Module, u64) {
+        (self.module, self.slot)
+    }
+
+    fn find(uri: &KeyUri, module: &'static Module, initialized: Option<InitializedModule>) -> Result<Self> {
+        let tokens = module.slots().map_err(TokenError::from)?.into_iter().filter_map(|slot| {
+            let info = module.token_info(slot).ok().filter(|info| info.flags & CKF_TOKEN_INITIALIZED != 0)?;
             Some((slot, slot::identity_of(info)))
         });
         let (mut matching, others): (Vec<_>, Vec<_>) =
@@ -88,7 +103,9 @@ impl PinKeyDevice {
             Some(_) if !matching.is_empty() => {
                 Err(unusable("several tokens match the URI: add token or serial"))
             }
-            Some((slot, identity)) => Ok(Self { identity, uri: uri.clone(), slot, login: None, module }),
+            Some((slot, identity)) => {
+                Ok(Self { identity, uri: uri.clone(), slot, login: None, module, _initialized: initialized })
+            }
         }
     }
 
@@ -97,7 +114,7 @@ impl PinKeyDevice {
     /// # Errors
     /// The device refuses the PIN, or fails.
     pub fn log_in(&mut self, pin: Option<&Pin>) -> Result<(), TokenError> {
-        let info = self.module.0.token_info(self.slot)?;
+        let info = self.module.token_info(self.slot)?;
         if pin.is_some() || info.flags & CKF_PROTECTED_AUTHENTICATION_PATH != 0 {
             let config = TokenConfig {
                 source: ModuleSource::Library { path: self.uri.module.clone() },
@@ -107,7 +124,7 @@ impl PinKeyDevice {
                 fips: None,
                 settings: TokenSettings::default(),
             };
-            self.login = Some(slot::open_user_session(self.module.0, self.slot, &info, &config)?);
+            self.login = Some(slot::open_user_session(self.module, self.slot, &info, &config)?);
         }
         Ok(())
     }
@@ -147,11 +164,11 @@ impl PinKeyDevice {
             .ok_or_else(|| unusable("the device's result does not decrypt the sealed PIN"))
     }
 
-    fn open(&self) -> Result<Session, TokenError> {
-        Ok(self.module.0.open(self.slot)?)
+    pub(super) fn open(&self) -> Result<Session, TokenError> {
+        Ok(self.module.open(self.slot)?)
     }
 
-    fn find_key(&self, session: &Session) -> Result<(Handle, PublicKey)> {
+    pub(super) fn find_key(&self, session: &Session) -> Result<(Handle, PublicKey)> {
         let find = |class| {
             let mut template = Template::default().number(A::CLASS, class).number(A::KEY_TYPE, CKK_RSA);
             for (name, attribute) in [("object", A::LABEL), ("id", A::ID)] {

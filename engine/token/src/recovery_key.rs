@@ -1,17 +1,20 @@
 //! RSA operations outside of the token: encryption to a member's key or to the offline recovery key, and
 //! decryption with the latter.
 
+use super::backend::{Handle, Operation, Session};
 use super::dialect::OaepHash;
-use super::{Result, TokenError, known_answers};
+use super::session::Device;
+use super::{KeyUri, Pin, PinKeyDevice, PinKeyError, Result, TokenError, known_answers};
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rsa::{
     KeySize, OAEP_SHA1_MGF1SHA1, OAEP_SHA256_MGF1SHA256, OaepAlgorithm, OaepPrivateDecryptingKey,
     OaepPublicEncryptingKey, PrivateDecryptingKey, PublicEncryptingKey,
 };
-use keyraft_core::domain::KeyAlgorithm;
-use keyraft_core::key_encoding::{PrivateKey, PublicKey};
+use cryptoki_sys::{CKF_LOGIN_REQUIRED, CKF_PROTECTED_AUTHENTICATION_PATH, CKF_USER_PIN_FINAL_TRY};
+use keyraft_core::domain::{AttributeType as A, KeyAlgorithm};
+use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 use std::fmt;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 use zeroize::Zeroizing;
 
 fn padding(hash: OaepHash) -> &'static OaepAlgorithm {
@@ -43,12 +46,28 @@ pub(super) fn encrypt(recipient: &[u8], hash: OaepHash, plaintext: &[u8]) -> Res
     Ok(out)
 }
 
-/// The private offline recovery key. It is read from a file, so it has to pass through this process. It is
-/// wiped when dropped, and never printed.
+/// The private offline recovery key. One from a file is wiped when dropped, and never printed.
 pub struct RecoveryKey {
-    pkcs8: Zeroizing<Vec<u8>>,
+    private: Private,
     public: PublicKey,
 }
+
+enum Private {
+    Pkcs8(Zeroizing<Vec<u8>>),
+    InToken(Box<RecoveryToken>),
+}
+
+/// The token that has a recovery key, logged in.
+pub(super) struct RecoveryToken {
+    pub device: PinKeyDevice,
+    pub key: Handle,
+    /// Its dialect once it is tested, or None if it only decrypts.
+    pub wrapping: OnceLock<Option<Arc<Device>>>,
+    /// Some libraries keep a handle valid only while the session that found it is open.
+    _session: Session,
+}
+
+const NOT_DECRYPTED: TokenError = TokenError::BadInput("the recovery key does not decrypt it");
 
 impl RecoveryKey {
     /// Reads a private key in DER: PKCS#8, or PKCS#1 as written by older versions of OpenSSL.
@@ -62,7 +81,42 @@ impl RecoveryKey {
             (KeyAlgorithm::Rsa { .. }, [modulus, exponent, ..]) => PublicKey::from_numbers(modulus, exponent),
             _ => None,
         };
-        Ok(Self { public: public.ok_or(INVALID)?, pkcs8: key.pkcs8().ok_or(INVALID)? })
+        Ok(Self { public: public.ok_or(INVALID)?, private: Private::Pkcs8(key.pkcs8().ok_or(INVALID)?) })
+    }
+
+    /// Logs in to a token, and finds the key in it. The PIN is tried once. Blocks.
+    ///
+    /// # Errors
+    /// The token refuses the PIN, not exactly one key matches, or it does not decrypt.
+    pub fn in_token(uri: &KeyUri, pin: Option<&Pin>) -> Result<Self, PinKeyError> {
+        let unusable = |reason: &str| PinKeyError::Unusable(reason.into());
+        let mut device = PinKeyDevice::connect_shared(uri)?;
+        // There may be no other copy of this key.
+        if flags(&device)? & CKF_USER_PIN_FINAL_TRY != 0 {
+            return Err(TokenError::LastPinTry.into());
+        }
+        device.log_in(pin).map_err(|error| match error {
+            TokenError::PinLocked => {
+                unusable("the token has locked its PIN: unlock it with the vendor's tool")
+            }
+            error => error.into(),
+        })?;
+        let session = device.open()?;
+        let (key, public) = device.find_key(&session)?;
+        if session.read_flag_if_present(key, A::DECRYPT) == Ok(Some(false)) {
+            return Err(unusable("a recovery key needs CKA_DECRYPT, because it also decrypts envelope keys"));
+        }
+        let token = RecoveryToken { device, key, wrapping: OnceLock::new(), _session: session };
+        Ok(Self { private: Private::InToken(Box::new(token)), public })
+    }
+
+    /// False if the token of a URI asks for its PIN itself, or needs none. Blocks.
+    ///
+    /// # Errors
+    /// The library cannot be used, or not exactly one token matches.
+    pub fn needs_pin(uri: &KeyUri) -> Result<bool, PinKeyError> {
+        let flags = flags(&PinKeyDevice::connect_shared(uri)?)?;
+        Ok(flags & (CKF_LOGIN_REQUIRED | CKF_PROTECTED_AUTHENTICATION_PATH) == CKF_LOGIN_REQUIRED)
     }
 
     /// Its public key, SubjectPublicKeyInfo in DER.
@@ -94,8 +148,24 @@ impl RecoveryKey {
     }
 
     /// The key, PKCS#8 in DER, for a token that unwraps with it.
-    pub(super) fn pkcs8(&self) -> &[u8] {
-        &self.pkcs8
+    pub(super) fn pkcs8(&self) -> Result<&[u8]> {
+        match &self.private {
+            Private::Pkcs8(pkcs8) => Ok(pkcs8),
+            Private::InToken(_) => Err(TokenError::BadInput(
+                "a group that replicates by cloning is restored only with a recovery key from a file or from shares",
+            )),
+        }
+    }
+
+    pub(super) fn token(&self) -> Option<&RecoveryToken> {
+        if let Private::InToken(token) = &self.private { Some(token) } else { None }
+    }
+
+    /// Refuses what cannot be a ciphertext for this key, before a token sees it.
+    pub(super) fn check_length(&self, ciphertext: &[u8]) -> Result<()> {
+        let fits =
+            self.public.rsa_numbers().is_some_and(|[modulus, _]| trim(modulus).len() == ciphertext.len());
+        if fits { Ok(()) } else { Err(NOT_DECRYPTED) }
     }
 
     /// Decrypts what was encrypted to its public key (RSA-OAEP).
@@ -103,16 +173,27 @@ impl RecoveryKey {
     /// # Errors
     /// It was encrypted to another key, or altered.
     pub fn decrypt(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
-        const INVALID: TokenError = TokenError::BadInput("the recovery key does not decrypt it");
-        let key = PrivateDecryptingKey::from_pkcs8(&self.pkcs8).map_err(|_| INVALID)?;
-        let key = OaepPrivateDecryptingKey::new(key).map_err(|_| INVALID)?;
+        self.check_length(ciphertext)?;
+        if let Some(RecoveryToken { device, key, .. }) = self.token() {
+            return OaepHash::Sha1.or_other(|hash| {
+                Ok(device.open()?.run(Operation::Decrypt, &hash.mechanism(), *key, ciphertext)?)
+            });
+        }
+        let key = PrivateDecryptingKey::from_pkcs8(self.pkcs8()?).map_err(|_| NOT_DECRYPTED)?;
+        let key = OaepPrivateDecryptingKey::new(key).map_err(|_| NOT_DECRYPTED)?;
         OaepHash::Sha1.or_other(|hash| {
             let mut out = Zeroizing::new(vec![0; key.min_output_size()]);
-            let length = key.decrypt(padding(hash), ciphertext, &mut out, None).map_err(|_| INVALID)?.len();
+            let length =
+                key.decrypt(padding(hash), ciphertext, &mut out, None).map_err(|_| NOT_DECRYPTED)?.len();
             out.truncate(length);
             Ok(out)
         })
     }
+}
+
+fn flags(device: &PinKeyDevice) -> Result<u64> {
+    let (module, slot) = device.slot();
+    Ok(module.token_info(slot)?.flags)
 }
 
 impl fmt::Debug for RecoveryKey {

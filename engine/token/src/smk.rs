@@ -17,7 +17,7 @@ use keyraft_core::domain::{AttributeType as A, Generation, KeyAlgorithm, Mechani
 use keyraft_core::key_encoding::PublicKey;
 
 pub(super) const SMK: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
-const MEMBER_KEY: KeyAlgorithm = KeyAlgorithm::Rsa { bits: 3072 };
+pub(super) const MEMBER_KEY: KeyAlgorithm = KeyAlgorithm::Rsa { bits: 3072 };
 
 /// The purpose of each of the two RSA keys. If one key had both usages, C_Decrypt would return the SMK.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -167,31 +167,8 @@ impl TokenInner {
         Ok(())
     }
 
-    /// Imports an SMK that is wrapped for the offline recovery key. The token unwraps it. The recovery key is
-    /// a session object for this purpose only, and is removed before this returns.
-    pub fn restore_smk(
-        &self,
-        generation: Generation,
-        wrapped: &[u8],
-        self_blob: &[u8],
-        recovery: &RecoveryKey,
-    ) -> Result<()> {
-        if self_blob.is_empty() {
-            self.get_or_create_cloning_key()?;
-            return self.store_recovery_key(generation, recovery);
-        }
-        if !self.needs_smk(generation, self_blob)? {
-            return Ok(());
-        }
-
-        let _exclusive = self.object_lock.write();
-        let mut temporary = TempObjects::new(&self.owner_session);
-        let unwrapper = temporary.add(import_recovery_key(&self.owner_session, recovery, None)?);
-        self.unwrap_smk(generation, unwrapper, wrapped, self_blob)
-    }
-
     /// Stores the recovery key until a generation is retired, because none of its keys is cloned for this token.
-    fn store_recovery_key(&self, generation: Generation, recovery: &RecoveryKey) -> Result<()> {
+    pub fn store_recovery_key(&self, generation: Generation, recovery: &RecoveryKey) -> Result<()> {
         let (session, tag) = (&self.owner_session, Tag::Smk(self.group()?, generation));
         let _exclusive = self.object_lock.write();
         if self.has_generation(generation)? {
@@ -208,7 +185,7 @@ impl TokenInner {
     }
 
     /// False if the token already has this SMK. A different SMK is never replaced.
-    fn needs_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<bool> {
+    pub fn needs_smk(&self, generation: Generation, self_blob: &[u8]) -> Result<bool> {
         match self.has_smk(generation, self_blob)? {
             SmkPresence::Present => Ok(false),
             SmkPresence::Foreign if self.has_generation(generation)? => {
@@ -220,7 +197,7 @@ impl TokenInner {
 
     /// Unwraps an SMK as a token object, verifies it with its own blob, and destroys it if it is a different
     /// one. The caller holds the exclusive lock.
-    fn unwrap_smk(
+    pub fn unwrap_smk(
         &self,
         generation: Generation,
         unwrapper: Handle,
@@ -268,9 +245,8 @@ impl TokenInner {
     /// RFC 5649 protects the integrity, so only the right SMK unwraps its blob. An error means that the token
     /// is broken.
     fn can_unwrap(&self, smk: Handle, self_blob: &[u8]) -> Result<bool> {
-        let template = smk_template(None);
-        match retry(|| self.owner_session.unwrap(&self.owner_session.rfc5649(), smk, self_blob, &template)) {
-            Ok(copy) => Ok(self.owner_session.destroy(copy).map(|()| true)?),
+        match retry(|| check_self_blob(&self.owner_session, smk, self_blob)) {
+            Ok(()) => Ok(true),
             // Neither a vendor's code nor an error after the unwrapping says that this is another key.
             Err(
                 error @ (TokenError::Call { code: CKR_VENDOR_DEFINED.., .. }
@@ -283,6 +259,16 @@ impl TokenInner {
             },
         }
     }
+}
+
+/// Checks that a blob is this SMK under itself. The copy has to unwrap it too: otherwise any AES key under a locked SMK
+/// would pass that off as an ordinary one.
+pub(super) fn check_self_blob(session: &Session, smk: Handle, self_blob: &[u8]) -> Result<()> {
+    let mut temporary = TempObjects::new(session);
+    let unwrap = |key| session.unwrap(&session.rfc5649(), key, self_blob, &smk_template(None));
+    let copy = temporary.add(unwrap(smk)?);
+    temporary.add(unwrap(copy)?);
+    Ok(())
 }
 
 /// Adds the usage and the protection of one of the member's RSA keys.
@@ -313,7 +299,7 @@ pub(super) fn import_recovery_key(session: &Session, key: &RecoveryKey, tag: Opt
         session,
         tag.into_iter().fold(template, Template::tagged).read_only(),
         algorithm,
-        key.pkcs8(),
+        key.pkcs8()?,
     )
 }
 

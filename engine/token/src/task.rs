@@ -9,8 +9,8 @@ use super::token_state::TokenInner;
 use super::watchdog::Work;
 use super::worker_pool::{Task, WorkerPool};
 use super::{
-    Inventory, MemberKeys, NewSmk, RecoveryKey, Result, SmkPresence, TokenConfig, TokenError,
-    TokenErrorCause, TokenTimeouts, TransferMode, UsedKey, WrappedNewKey,
+    Inventory, MemberKeys, NewSmk, Result, SmkPresence, TokenConfig, TokenError, TokenErrorCause,
+    TokenTimeouts, TransferMode, UsedKey, WrappedNewKey,
 };
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
@@ -228,23 +228,6 @@ impl Token {
     pub async fn import_smk(&self, generation: Generation, wrapped: &[u8], self_blob: &[u8]) -> Result<()> {
         let (wrapped, self_blob) = (wrapped.to_vec(), self_blob.to_vec());
         self.write(move |inner| inner.import_smk(generation, &wrapped, &self_blob)).await
-    }
-
-    /// Imports an SMK that is wrapped for the offline recovery key, and verifies it with its own blob.
-    /// Repeating this is harmless.
-    ///
-    /// # Errors
-    /// It is not the SMK of this blob, the token has another one of this generation, or it cannot import an
-    /// RSA key.
-    pub async fn restore_smk(
-        &self,
-        generation: Generation,
-        wrapped: &[u8],
-        self_blob: &[u8],
-        recovery: Arc<RecoveryKey>,
-    ) -> Result<()> {
-        let (wrapped, self_blob) = (wrapped.to_vec(), self_blob.to_vec());
-        self.write(move |inner| inner.restore_smk(generation, &wrapped, &self_blob, &recovery)).await
     }
 
     /// Generates a key or key pair, and exports it as specified by `transfer`.

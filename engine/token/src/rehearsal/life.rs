@@ -83,7 +83,7 @@ pub(super) async fn rehearse_member(steps: &Steps<'_>) -> Result<bool> {
 
     let restore = async {
         steps.timed(Work::Batch, token.prove_restore(recovery.public())).await?;
-        let key = Arc::new(RecoveryKey::from_der(recovery.pkcs8())?);
+        let key = Arc::new(RecoveryKey::from_der(recovery.pkcs8()?)?);
         steps.timed(Work::Batch, token.restore_smk(OLD, &backup, &smk.self_blob, key)).await?;
         let presence = steps.timed(Work::Write, token.has_smk(OLD, &smk.self_blob)).await?;
         if presence == SmkPresence::Present { Ok(()) } else { Err(OTHER_SMK) }
