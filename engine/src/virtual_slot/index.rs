@@ -2,11 +2,12 @@
 //! selective attribute. Values are stored as keyed 64-bit hashes, so they are short, and nobody can cause
 //! collisions on purpose.
 
+use super::key_lock;
 use super::object_flags::{FLAGS, Flags, ObjectFlags};
 use super::redact::{has_public_value, remove_secret_value, visible};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
-    ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
+    ObjectClass, ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
 };
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -31,6 +32,8 @@ pub struct Entry {
     bytes: u32,
     /// True if tokens have to unwrap it. A rotation does not change that.
     pub is_wrapped: bool,
+    /// See [`key_lock::of`]. The rotation that locks a key changes this within a version.
+    pub lock: Option<KeyLock>,
 }
 
 impl Entry {
@@ -162,6 +165,7 @@ pub struct Index {
     hasher: EntryHasher,
     /// The length of all attribute values.
     bytes: usize,
+    lock_counts: [u64; 3],
 }
 
 impl Index {
@@ -183,6 +187,7 @@ impl Index {
             .iter()
             .filter(|hash| has_posting(**hash))
             .for_each(|hash| self.postings.insert(*hash, object));
+        self.count_lock(&entry, 1);
         self.bytes += entry.bytes as usize;
         self.entries.insert(object, Arc::new(entry));
     }
@@ -190,8 +195,25 @@ impl Index {
     /// Removes an object.
     pub fn remove(&mut self, object: ObjectId) {
         let Some(old) = self.entries.remove(&object) else { return };
+        self.count_lock(&old, -1);
         self.bytes -= old.bytes as usize;
         old.hashes.iter().for_each(|hash| self.postings.remove(*hash, object));
+    }
+
+    fn count_lock(&mut self, entry: &Entry, change: i64) {
+        let [locked, was_unlocked, unlocked] = &mut self.lock_counts;
+        let count = match entry.lock {
+            Some(KeyLock::Locked) => locked,
+            Some(KeyLock::WasUnlocked) => was_unlocked,
+            Some(KeyLock::Unlocked(_)) => unlocked,
+            None => return,
+        };
+        *count = count.saturating_add_signed(change);
+    }
+
+    /// The numbers of keys that are locked, that were unlocked, and that are unlocked.
+    pub fn lock_counts(&self) -> [u64; 3] {
+        self.lock_counts
     }
 
     /// The number of objects, and the length of all their attribute values.
@@ -262,7 +284,7 @@ impl EntryHasher {
     pub fn entry_of_content(&self, version: Version, content: &EnvelopeContent) -> Entry {
         let is_wrapped =
             content.wrapped.as_ref().is_some_and(|key| key.algorithm != WrapAlgorithm::InEnvelope);
-        Entry { is_wrapped, ..self.entry_of(version, &content.record) }
+        Entry { is_wrapped, lock: key_lock::of(content), ..self.entry_of(version, &content.record) }
     }
 
     fn entry_of(&self, version: Version, record: &AttributeRecord) -> Entry {
@@ -293,6 +315,7 @@ impl EntryHasher {
             hashes: hashes.as_slice().into(),
             bytes: u32::try_from(record.value_bytes()).unwrap_or(u32::MAX),
             is_wrapped: false,
+            lock: None,
         }
     }
 

@@ -106,6 +106,19 @@ pub fn check_not_registered(attributes: &Attributes) -> ApiResult<()> {
     }
 }
 
+/// True if a release would have to read the value of a key with these attributes.
+pub fn is_read_by_release(key: &Attributes) -> bool {
+    matches!(key.get(&A::KMIP_ATTRIBUTES), Some(V::Bytes(stored)) if is_created_by_kmip(stored))
+        && !key.contains_key(&A::OWNER)
+        && !was_generated(key)
+}
+
+fn was_generated(key: &Attributes) -> bool {
+    [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE]
+        .iter()
+        .any(|origin| key.get(origin) == Some(&V::Bool(true)))
+}
+
 /// The record of a key that an operator has released to `owner`. A key without an owner gets KMIP's defaults, because
 /// nothing shows whether its request had asked for more protection. The others keep theirs.
 ///
@@ -121,7 +134,7 @@ pub fn release(object: ObjectId, key: &AttributeRecord, owner: V) -> ApiResult<A
         }
         return Ok(released);
     }
-    if [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE].into_iter().any(|origin| key.flag(origin)) {
+    if was_generated(&key.attributes) {
         return refuse("it was generated in a token, and only keys from KMIP's Register are released");
     }
     if !key.class.is_resident() || !is_created_by_kmip(key.bytes(A::KMIP_ATTRIBUTES)) {

@@ -5,6 +5,7 @@ mod attribute_rules; // the attributes of each object class
 pub mod certificate; // the values of certificate objects
 pub mod index; // finds objects by their attributes
 pub mod inputs; // checks mechanisms and the lengths of inputs
+pub mod key_lock; // which keys a locked group locks
 pub mod key_owner; // the only client that gets the value of a registered key
 pub mod kmip_change; // replaces KMIP attributes
 pub mod mechanisms; // the mechanisms that all members support

@@ -51,6 +51,8 @@ pub struct ImportPlan {
     pub key_type: u64,
     /// CKA_VALUE_LEN, if it is in the template.
     pub value_len: Option<u64>,
+    /// True if CKA_DERIVE is not only a default.
+    pub names_derive: bool,
     /// Its attributes: the template, completed by the defaults.
     pub attributes: Attributes,
 }
@@ -367,7 +369,8 @@ pub fn unwrap_or_derive_template(
     if let Some(length) = value_len {
         value::secret_kind(key_type, length)?;
     }
-    Ok(ImportPlan { class, key_type, value_len, attributes: key_attributes(class, key_type, &template) })
+    let attributes = key_attributes(class, key_type, &template);
+    Ok(ImportPlan { class, key_type, value_len, names_derive: template.contains_key(&A::DERIVE), attributes })
 }
 
 /// Adds the requirements of the template in the key that is used.

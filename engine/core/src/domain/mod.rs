@@ -71,7 +71,9 @@ pub use mechanism_table::{
 };
 pub use member::{MemberInfo, Residency, TokenCapabilities, TokenIdentity, UnsupportedReason};
 pub use name::{ApplicationName, BadName, Name};
-pub use object::{ContentKey, Envelope, EnvelopeContent, ForeignObject, Unlocked, WrapAlgorithm, WrappedKey};
+pub use object::{
+    ContentKey, Envelope, EnvelopeContent, ForeignObject, KeyLock, Unlocked, WrapAlgorithm, WrappedKey,
+};
 pub use operation::{SessionObjectId, UseKind, is_indeterminate};
 pub use option_table::{OPTIONS, OptionInfo, OptionValue};
 pub use options::{

@@ -41,8 +41,22 @@ impl WrapAlgorithm {
     }
 }
 
-/// Why a private or secret key is not under a locked SMK.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
+/// Whether a private or secret key is under a locked SMK. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+pub enum KeyLock {
+    /// It has been since a token generated it.
+    #[display("locked")]
+    Locked,
+    /// It is, but its value may have been taken before.
+    #[display("was_unlocked")]
+    WasUnlocked,
+    /// It is not.
+    #[display("unlocked")]
+    Unlocked(Unlocked),
+}
+
+/// Why a key is not under a locked SMK. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum Unlocked {
     /// CKA_SENSITIVE is false.
     #[display("it is not sensitive")]
@@ -68,6 +82,11 @@ pub enum Unlocked {
 }
 
 impl Unlocked {
+    /// True if no change of the key's attributes locks it.
+    pub fn is_permanent(self) -> bool {
+        !matches!(self, Self::Extractable | Self::Derives | Self::NotYet)
+    }
+
     /// What in the type or the attributes of a key keeps it from being locked.
     pub fn by_attributes(algorithm: KeyAlgorithm, attributes: &Attributes) -> Option<Self> {
         let is = |attribute, value| attributes.get(&attribute) == Some(&V::Bool(value));
