@@ -118,6 +118,10 @@ pub(crate) fn decide<'a>(
             }
             Action::GenerateIv => decision.generates_iv = true,
         }
+        if matches!(rule.action, Action::Set(_) | Action::Default(_)) {
+            // SoftHSM refuses what follows CKA_MODIFIABLE=false, and no vendor's rule says so.
+            decision.template.sort_by_key(|(kind, _)| *kind == cryptoki_sys::CKA_MODIFIABLE);
+        }
     }
     decision
 }
