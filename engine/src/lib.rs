@@ -10,6 +10,7 @@ pub mod admission; // how a new member receives the SMK
 pub mod audit; // the audit log
 pub mod backup; // the backup file
 pub mod blocking; // blocking work
+mod ceremony; // hands on the locked SMK
 mod context; // what every feature needs
 pub mod data_dir; // a member's identity on disk
 mod diagnostics; // status, checks and recent operations

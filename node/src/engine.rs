@@ -503,6 +503,8 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::OtherMembersRunning(_)
         | StartError::OnlyVoter(_)
         | StartError::KeysNotCloned(_)
+        | StartError::NoLockedSmk(_)
+        | StartError::TokenNotAccepted { .. }
         | StartError::QuorumReachable(_) => Exit::Refused,
         StartError::NoMemberReachable(_) => Exit::Unreachable,
         StartError::Listen { .. } | StartError::OtherConfiguration { .. } => Exit::Config,

@@ -249,6 +249,26 @@ events! {
     RotationRecordAltered = "2006";
     /// A session object with CKA_TRUSTED was refused, because a removed member could have forged it.
     TrustedSessionObjectRefused = "2007";
+    /// A ceremony has begun.
+    CeremonyBegun = "2010";
+    /// This member's token has generated its one-time transport key.
+    TransportKeyGenerated = "2011";
+    /// This member's token has received the locked SMK, and destroyed its transport key.
+    LockedSmkReceived = "2012";
+    /// The answer of a ceremony was applied. A rotation runs on until all keys are rewrapped.
+    CeremonyApplied = "2013";
+    /// This member's token has no transport key or opened SMK of a ceremony any more.
+    CeremonyKeysDestroyed = "2014";
+    /// A ceremony has finished its work, was cancelled, has expired or has lost its receivers.
+    CeremonyEnded = "2015";
+    /// This member has destroyed a locked SMK that was retired or never installed.
+    LockedSmkDestroyed = "2016";
+    /// This member has replaced the transport key from before the group was locked.
+    TransportKeyReplaced = "2017";
+    /// This member's token would let a stolen host take locked keys.
+    TokenHasWaysOut = "2018";
+    /// This member could not examine its token or destroy a key in it, and tries again.
+    LockStepFailed = "2019";
 
     // 21: certificates and cloning domains
     /// The group has a new CA.

@@ -190,6 +190,8 @@ pub enum ClientRequest {
     Certificates,
     /// Reads or replaces the CA of the KMIP ports. Needs feature level 6.
     KmipAuthority(super::KmipAuthorityRequest),
+    /// The status or a ceremony of a locked group. Needs feature level 7.
+    Lock(super::LockRequest),
 }
 
 impl ClientRequest {
@@ -358,6 +360,8 @@ pub enum Answer {
     Certificates(super::CertificateReport),
     /// The answer to KmipAuthority: the certificate (DER) of the current CA, and of the next one if there is one.
     KmipAuthorities(Vec<Vec<u8>>),
+    /// The answer to Lock.
+    Lock(super::LockAnswer),
 }
 
 /// The action of `synchronize` for one object on one member.

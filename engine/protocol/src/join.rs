@@ -28,6 +28,13 @@ pub enum JoinRequest {
         /// The cloning handshake's third message.
         proof: Vec<u8>,
     },
+    /// The answer to LockedChallenge.
+    ProveLocked {
+        /// The cloning handshake's third message.
+        proof: Vec<u8>,
+        /// What the joining member has found in its token.
+        token: Box<keyraft_core::domain::TokenReport>,
+    },
 }
 
 /// An answer to a joining member. The order of the variants is the wire format.
@@ -46,6 +53,11 @@ pub enum JoinAnswer {
         delivery: Box<Delivery>,
         /// Whether it takes those places, for the operator.
         notice: String,
+    },
+    /// The challenge of a locked group, which also asks for the ways out of the token.
+    LockedChallenge {
+        /// The cloning handshake's second message.
+        challenge: Vec<u8>,
     },
 }
 

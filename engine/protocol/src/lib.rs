@@ -9,6 +9,7 @@ mod addresses; // leases for virtual addresses
 mod audit; // the heads of audit logs
 mod backup; // reading a backup
 mod caller_kind; // who calls the virtual slot
+mod ceremony; // locked groups
 mod certificates; // the expiry of certificates, and the KMIP CA
 mod client; // requests of clients
 mod coverage; // which members have which objects
@@ -44,6 +45,10 @@ pub use backup::{
     LeftOutObject, OpenedBackup, RestoreTarget,
 };
 pub use caller_kind::CallerKind;
+pub use ceremony::{
+    BeginCeremony, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyRequest, CeremonyStatus,
+    CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock,
+};
 pub use certificates::{CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest};
 pub use client::{
     Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, GroupStatus, MemberStatus, ObjectRow,

@@ -84,6 +84,10 @@ pub enum MemberRequest {
     DependentApplications,
     /// Asks for the certificates of this member's KMIP port. Needs feature level 6.
     Certificates,
+    /// A step of a ceremony. Needs feature level 7.
+    Ceremony(Box<super::CeremonyStep>),
+    /// CommitJoin in a locked group.
+    CommitLockedJoin(super::join::ProvenJoin, Box<keyraft_core::domain::TokenReport>),
 }
 
 /// The kinds of Raft requests.
@@ -220,4 +224,6 @@ pub enum MemberAnswer {
     DependentApplications(Vec<super::service::DependentApplication>),
     /// The answer to Certificates.
     Certificates(super::CertificateReport),
+    /// The answer to Ceremony.
+    Ceremony(super::CeremonyReply),
 }

@@ -4,6 +4,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::backup::{BackupRequest, KeyRestoreRequest};
+use super::ceremony::{BeginCeremony, LockRequest};
 use super::client::ClientRequest;
 use super::failure::{ApiError, FailureKind, InDoubt};
 use super::join::DomainChange;
@@ -212,6 +213,7 @@ impl ClientRequest {
                 .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
                 .since(FeatureLevel::THIRD),
             Self::Copies | Self::DependentApplications => diagnostic().since(FeatureLevel::THIRD),
+            Self::Lock(request) => lock_row(request).since(FeatureLevel::LOCKED_GROUPS),
             Self::Certificates => diagnostic().since(FeatureLevel::SIXTH),
             Self::KmipAuthority(request) => match request {
                 KmipAuthorityRequest::Show => diagnostic(),
@@ -283,6 +285,26 @@ fn key_copy_row(step: &KeyCopyRequest) -> RequestInfo {
         KeyCopyRequest::ImportInto { target, partition, .. } => {
             import(target.change.request).in_partition(*partition)
         }
+    }
+}
+
+fn lock_row(request: &LockRequest) -> RequestInfo {
+    let change = row(Route::Primary, InDoubt::Modification);
+    match request {
+        LockRequest::Status => row(Route::Here, InDoubt::Nothing).sent_by(ALL_OPERATORS).without_quorum(),
+        LockRequest::Begin(BeginCeremony { purpose, without, accept, .. }) => {
+            let without = without.iter().map(|member| format!(", without {member}"));
+            let accepted = accept.iter().map(|name| format!(", accepts the token of {name}"));
+            change.audited(
+                "ceremony request",
+                format!("{purpose}{}", String::from_iter(without.chain(accepted))),
+            )
+        }
+        LockRequest::Apply(answer) => {
+            change.audited("ceremony apply", format!("{} ({})", answer.request.id, answer.request.purpose))
+        }
+        LockRequest::Cancel => change.audited("ceremony cancel", ""),
+        LockRequest::AcceptToken(name) => change.audited("token accept", name),
     }
 }
 

@@ -3,6 +3,7 @@
 use super::activity::MemberActivity;
 use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
+use super::ceremony::{BeginCeremony, CeremonyAnswer, CeremonyRequest, LockAnswer, LockRequest, LockStatus};
 use super::client::{Answer, ClientRequest, ComparisonRow, GroupStatus};
 use super::coverage::{CoverageGaps, CoverageRow};
 use super::failure::ApiError;
@@ -13,7 +14,8 @@ use super::service::{Callers, DependentApplication};
 use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
-    ClientDetails, Fingerprint, ForeignObject, MemberId, Name, ObjectId, PartitionId, Places, VirtualAddress,
+    CeremonyId, ClientDetails, Fingerprint, ForeignObject, MemberId, Name, ObjectId, PartitionId, Places,
+    VirtualAddress,
 };
 use std::collections::BTreeMap;
 
@@ -80,6 +82,15 @@ requests! {
         R::AuditHeads(member), A::AuditHeads(rows) => rows;
     topology(renew: Option<Vec<u8>>) -> SignedTopology =
         R::Topology { application: None, host_config: None, renew }, A::Topology(signed) => signed;
+
+    lock_status() -> Option<LockStatus> =
+        R::Lock(LockRequest::Status), A::Lock(LockAnswer::Status(status)) => status.map(|status| *status);
+    begin_ceremony(begin: BeginCeremony) -> CeremonyRequest =
+        R::Lock(LockRequest::Begin(begin)), A::Lock(LockAnswer::Begun(request)) => *request;
+    apply_ceremony(answer: CeremonyAnswer) -> bool =
+        R::Lock(LockRequest::Apply(answer.into())), A::Lock(LockAnswer::Applied { repeated }) => repeated;
+    cancel_ceremony() -> Option<CeremonyId> = R::Lock(LockRequest::Cancel), A::Lock(LockAnswer::Cancelled(id)) => id;
+    accept_token(name: String) -> () = R::Lock(LockRequest::AcceptToken(name)), A::Done => ();
 
     check() -> Vec<String> = R::Check, A::Findings(lines) => lines;
     recover() -> Option<Vec<String>> = R::Recover, A::Findings(lines) => Some(lines), A::Done => None;

@@ -44,12 +44,26 @@ impl Admission {
             info.profile.identity = identity;
             // A state that no quorum has confirmed may lack the entry of a `recover`, which has replaced the data.
             let is_confirmed = self.quorum.is_confirmed();
-            let is_announced = self.announce_self(&info).await && is_confirmed;
+            let is_announced =
+                self.read_transport_key(&mut info).await && self.announce_self(&info).await && is_confirmed;
             tokio::select! {
                 () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if !is_announced => {}
                 Ok(()) = domains.changed() => {}
                 Ok(()) = reached.changed() => {}
                 _ = self.cx.level_above(level) => {}
+            }
+        }
+    }
+
+    /// Locking a group replaces the key. False while that is in progress, or if the token fails.
+    async fn read_transport_key(&self, info: &mut MemberInfo) -> bool {
+        match self.cx.state.read(|state| (state.is_locked(), state.lock().replacing.contains(&self.cx.me))) {
+            (false, _) => true,
+            (true, true) => false,
+            (true, false) => {
+                let Ok(keys) = self.token.get_or_create_member_keys().await else { return false };
+                info.transport_key = keys.transport_key;
+                true
             }
         }
     }

@@ -12,13 +12,13 @@ use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_
 use crate::keyring::{Dependencies, check_joining_token, passes_by_value_implicitly};
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
-use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole};
+use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
 };
-use keyraft_state::{Command, CommandResult, Phase, Rejection, State, SyncState};
+use keyraft_state::{Command, CommandResult, LockChange, Phase, Rejection, State, SyncState};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use tracing::{info, warn};
@@ -80,7 +80,8 @@ impl Admission {
                 FailureKind::Forbidden,
                 "joining needs an invitation: 'keyraft invite' creates one",
             )),
-            JoinRequest::Prove { proof } => self.prove(connection, &proof).await,
+            JoinRequest::Prove { proof } => self.prove(connection, &proof, None).await,
+            JoinRequest::ProveLocked { proof, token } => self.prove(connection, &proof, Some(*token)).await,
         }
     }
 
@@ -103,7 +104,8 @@ impl Admission {
                 let join = ProvenJoin { kind: JoinKind::NewToken(from), info };
                 self.challenge(connection, join, &hello, Vec::new()).await
             }
-            JoinRequest::Prove { proof } => self.prove(connection, &proof).await,
+            JoinRequest::Prove { proof } => self.prove(connection, &proof, None).await,
+            JoinRequest::ProveLocked { proof, token } => self.prove(connection, &proof, Some(*token)).await,
         }
     }
 
@@ -200,6 +202,12 @@ impl Admission {
     ) -> ApiResult<JoinAnswer> {
         self.check_delivers(&join)?;
         let info = &join.info;
+        let is_locked = self.cx.state.read(State::is_locked);
+        if is_locked {
+            // An older release could not decode the challenge.
+            let level = info.release.check_level(self.cx.feature_level());
+            level.map_err(|error| rejection_failure(&Rejection::UnsupportedLevel(error)))?;
+        }
         let joiner =
             JoinerIdentity { group: self.cx.group, transport_key: info.transport_key.clone(), tls: info.tls };
         let own_key = self.cx.state.read(|s| s.member(self.cx.me).map(|row| row.info.transport_key.clone()));
@@ -211,7 +219,11 @@ impl Admission {
         let step = ExpectHello::new(domain, member).and_then(|expect| expect.receive(hello, &joiner, nonce));
         let (expect, challenge) = step.map_err(|error| self.handshake_failure(&info.name, &error))?;
         self.joins.keep(connection, Pending { expect, join, signing_request })?;
-        Ok(JoinAnswer::Challenge { challenge })
+        Ok(if is_locked {
+            JoinAnswer::LockedChallenge { challenge }
+        } else {
+            JoinAnswer::Challenge { challenge }
+        })
     }
 
     fn handshake_failure(&self, name: &str, error: &HandshakeError) -> ApiError {
@@ -232,7 +244,12 @@ impl Admission {
         derive(move || domain.key(group)).await
     }
 
-    async fn prove(&self, connection: ConnectionId, proof: &[u8]) -> ApiResult<JoinAnswer> {
+    async fn prove(
+        &self,
+        connection: ConnectionId,
+        proof: &[u8],
+        token: Option<TokenReport>,
+    ) -> ApiResult<JoinAnswer> {
         let pending = self.joins.pending.lock().remove(&connection);
         let Some(Pending { expect, join, signing_request }) = pending else {
             return Err(ApiError::new(
@@ -243,15 +260,24 @@ impl Admission {
         let proven =
             expect.receive(proof).map_err(|error| self.handshake_failure(&join.info.name, &error))?;
         let member = match self.cx.consensus.current_leadership().leader {
-            Some(primary) if primary != self.cx.me => self.commit_join_at(primary, join).await?,
-            _ => self.commit_join(join).await?,
+            Some(primary) if primary != self.cx.me => self.commit_join_at(primary, join, token).await?,
+            _ => self.commit_join(join, token).await?,
         };
         self.deliver(proven, member, &signing_request).await
     }
 
     /// Lets the primary commit a join, and waits until this member has applied it.
-    async fn commit_join_at(&self, primary: MemberId, join: ProvenJoin) -> ApiResult<MemberId> {
-        let member = self.cx.call_primary(primary, calls::commit_join(join), limits::OVERALL).await?;
+    async fn commit_join_at(
+        &self,
+        primary: MemberId,
+        join: ProvenJoin,
+        token: Option<TokenReport>,
+    ) -> ApiResult<MemberId> {
+        let call = match token {
+            Some(token) => calls::commit_locked_join(join, token),
+            None => calls::commit_join(join),
+        };
+        let member = self.cx.call_primary(primary, call, limits::OVERALL).await?;
         self.quorum.wait_read_index_with_retry().await?;
         Ok(member)
     }
@@ -283,8 +309,23 @@ impl Admission {
     }
 
     /// Commits a join, at the primary. Repeating it returns the same member.
-    pub async fn commit_join(&self, ProvenJoin { kind, info }: ProvenJoin) -> ApiResult<MemberId> {
+    pub async fn commit_join(&self, join: ProvenJoin, token: Option<TokenReport>) -> ApiResult<MemberId> {
         self.check_is_primary()?;
+        if !self.cx.state.read(State::is_locked) {
+            return self.commit_member(join).await;
+        }
+        let token =
+            token.ok_or_else(|| ApiError::new(FailureKind::Busy, "the group was just locked: try again"))?;
+        let checked = self.cx.state.read(|state| state.check_token(&join.info.name, &token));
+        checked.map_err(|rejection| rejection_failure(&rejection))?;
+        let member = self.commit_member(join).await?;
+        // The member reports its locked SMKs when it runs, and has verified them.
+        let token = TokenReport { held: BTreeSet::new(), own_slot: BTreeSet::new(), ..token };
+        self.cx.propose_simple(Command::Lock(Box::new(LockChange::Report(member, token)))).await?;
+        Ok(member)
+    }
+
+    async fn commit_member(&self, ProvenJoin { kind, info }: ProvenJoin) -> ApiResult<MemberId> {
         match kind {
             JoinKind::NewMember(invite) => match self.admitted_before(&info) {
                 Some(member) => Ok(member),

@@ -236,7 +236,7 @@ impl AuditLog {
         step: impl FnOnce(JoinRequest) -> F,
     ) -> ApiResult<JoinAnswer> {
         self.check_may_record()?;
-        let is_proof = matches!(request, JoinRequest::Prove { .. });
+        let is_proof = matches!(request, JoinRequest::Prove { .. } | JoinRequest::ProveLocked { .. });
         let result = step(request).await;
         let mut record = Record { who: "unknown".into(), ..Record::new(action) };
         match &result {

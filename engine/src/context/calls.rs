@@ -5,13 +5,13 @@ use super::failures::{link_failure, unexpected_answer};
 use crate::transport::LinkError;
 use futures::future::join_all;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId};
+use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId, TokenReport};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditHeadRequest, CertificateReport, Channel, ClientRequest, Comparison,
-    DependentApplication, FailureKind, HeldAuditHeads, MemberActivity, MemberAnswer, MemberHealthReport,
-    MemberRequest, Operation, ProvenJoin, Request, Response, Roster, RotationAnswer, RotationRequest,
-    SeenProcesses, SlotCall, SourceBatch,
+    Answer, ApiError, ApiResult, AuditHeadRequest, CeremonyReply, CeremonyStep, CertificateReport, Channel,
+    ClientRequest, Comparison, DependentApplication, FailureKind, HeldAuditHeads, MemberActivity,
+    MemberAnswer, MemberHealthReport, MemberRequest, Operation, ProvenJoin, Request, Response, Roster,
+    RotationAnswer, RotationRequest, SeenProcesses, SlotCall, SourceBatch,
 };
 use std::time::Duration;
 
@@ -35,8 +35,11 @@ calls! {
     announce(info: MemberInfo) -> (): Ask::Announce(Box::new(info)), Got::Acknowledged => ();
     audit_head(what: AuditHeadRequest) -> HeldAuditHeads: Ask::AuditHead(what), Got::AuditHead(held) => held;
     callers() -> Vec<SeenProcesses>: Ask::Callers, Got::Callers(seen) => seen;
+    ceremony(step: CeremonyStep) -> CeremonyReply: Ask::Ceremony(Box::new(step)), Got::Ceremony(reply) => reply;
     certificates() -> CertificateReport: Ask::Certificates, Got::Certificates(report) => report;
     commit_join(join: ProvenJoin) -> MemberId: Ask::CommitJoin(join), Got::JoinCommitted(member) => member;
+    commit_locked_join(join: ProvenJoin, token: TokenReport) -> MemberId:
+        Ask::CommitLockedJoin(join, Box::new(token)), Got::JoinCommitted(member) => member;
     compare(index: LogIndex) -> Comparison: Ask::Compare(index), Got::Compared(comparison) => comparison;
     delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;
     dependents() -> Vec<DependentApplication>: Ask::DependentApplications, Got::DependentApplications(all) => all;

@@ -31,6 +31,9 @@ impl Diagnostics {
         if let Err(failure) = self.serving.check_may_answer() {
             findings.push(failure.message);
         }
+        if self.cx.state.read(|state| state.lacks_locked_smk(self.cx.me)) {
+            findings.push("the token lacks the locked SMK: 'keyraft ceremony request' asks for it".into());
+        }
         findings.extend(self.primary.disk_finding());
         findings.extend(self.audit.audit_finding());
         findings.extend(self.addresses.address_findings());

@@ -3,7 +3,9 @@
 //! import a known SMK and rewrap all keys with it.
 
 use super::EnvelopeKey;
-use keyraft_core::domain::{CloningKey, MemberId};
+use keyraft_core::codec::{self, CodecError};
+use keyraft_core::domain::{CloningKey, LockedSmkId, MemberId};
+use keyraft_protocol::{CeremonyAnswer, CeremonyRequest};
 use keyraft_state::{ClonedFor, Smk};
 use subtle::ConstantTimeEq;
 
@@ -36,6 +38,23 @@ pub fn copy_tag(key: &EnvelopeKey, of: &Smk, wrapped_smk: &[u8], encrypted_envel
         b"keyraft generation",
         &[&of.generation.0.to_be_bytes(), &of.self_blob, wrapped_smk, encrypted_envelope_key],
     )
+}
+
+/// The MAC of a generation's locked SMK.
+pub fn locked_smk_tag(key: &EnvelopeKey, smk: LockedSmkId) -> [u8; 32] {
+    key.mac(b"keyraft locked smk", &[&smk.0])
+}
+
+/// The MAC of a ceremony's request, whatever its field `tag` is.
+pub fn request_tag(key: &EnvelopeKey, request: &CeremonyRequest) -> Result<[u8; 32], CodecError> {
+    let untagged = CeremonyRequest { tag: [0; 32], ..request.clone() };
+    Ok(key.mac(b"keyraft ceremony request", &[&codec::encode(&untagged)?]))
+}
+
+/// The same for its answer.
+pub fn answer_tag(key: &EnvelopeKey, answer: &CeremonyAnswer) -> Result<[u8; 32], CodecError> {
+    let untagged = CeremonyAnswer { tag: [0; 32], ..answer.clone() };
+    Ok(key.mac(b"keyraft ceremony answer", &[&codec::encode(&untagged)?]))
 }
 
 /// Compares two MACs in constant time.

@@ -4,7 +4,7 @@ use super::Keyring;
 use super::exclusions::may_pass_by_value;
 use crate::context::rejection_failure;
 use crate::envelope::{EnvelopeKey, tags};
-use keyraft_core::domain::{CloneRecipients, Generation, MemberId, Replication};
+use keyraft_core::domain::{CloneRecipients, Generation, LockedSmkId, MemberId, Replication};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, GenerationStatus, SmkStatus};
 use keyraft_state::{Rejection, Smk, State};
@@ -91,6 +91,23 @@ impl Keyring {
         Ok(Some(copy.recipient))
     }
 
+    /// The locked SMK of a generation, after its MAC was verified. None if the group was not locked then.
+    pub fn locked_smk(&self, generation: Generation) -> ApiResult<Option<LockedSmkId>> {
+        let (first, stored) = self
+            .cx
+            .state
+            .read(|state| (state.lock().first, state.lock().generations.get(&generation).copied()));
+        if first.is_none_or(|first| generation < first) {
+            return Ok(None);
+        }
+        let (id, tag) = stored
+            .ok_or_else(|| ApiError::new(FailureKind::NotInSync, Rejection::StaleGeneration(generation)))?;
+        if !tags::is_equal(&tag, &tags::locked_smk_tag(&self.envelope_key(generation)?, id)) {
+            return Err(self.altered_record(&format!("the locked SMK of {generation}")));
+        }
+        Ok(Some(id))
+    }
+
     /// How new keys are exported from this member's token, so that every member that can import them does.
     pub fn transfer_mode(&self, generation: Generation) -> ApiResult<TransferMode> {
         let in_memory = self.cx.state.read(|state| {
@@ -98,7 +115,12 @@ impl Keyring {
             let listed: BTreeSet<_> = listed.collect();
             listed.into_iter().filter(|algorithm| may_pass_by_value(state, *algorithm)).collect()
         });
-        Ok(TransferMode { generation, in_memory, cloning: self.clone_recipients(generation)?, locked: None })
+        Ok(TransferMode {
+            generation,
+            in_memory,
+            cloning: self.clone_recipients(generation)?,
+            locked: self.locked_smk(generation)?,
+        })
     }
 }
 

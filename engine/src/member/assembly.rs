@@ -7,6 +7,7 @@ use crate::addresses::Addresses;
 use crate::admission::{Admission, DomainStore};
 use crate::audit::AuditLog;
 use crate::backup::Backups;
+use crate::ceremony::Ceremonies;
 use crate::context::{Context, Tasks};
 use crate::data_dir::Identity;
 use crate::diagnostics::Diagnostics;
@@ -99,6 +100,7 @@ pub(super) fn assemble(
     let access = feature!(Access, cx, quorum, keyring, processes, audit, quotas, primary, certificate);
     let rotation =
         feature!(Rotation, cx, token, keys, local_changes, quorum, keyring, audit, serving, config.dir);
+    let ceremonies = feature!(Ceremonies, cx, token, index, local_changes, quorum, keyring, audit, rotation);
     let logins = feature!(Logins, cx, keys, quorum, keyring, quotas, serving);
     let addresses = feature!(Addresses, cx, primary, serving);
     let admission = Arc::new(Admission::new(
@@ -214,6 +216,7 @@ pub(super) fn assemble(
     serving.spawn_tasks(tasks);
     rotation.spawn_tasks(tasks);
     objects.spawn_tasks(tasks);
+    ceremonies.spawn_tasks(tasks);
 
     let dispatcher = Dispatcher {
         cx,
@@ -231,6 +234,7 @@ pub(super) fn assemble(
         addresses,
         admission,
         backups,
+        ceremonies,
         operation_log,
         diagnostics,
         objects,

@@ -92,6 +92,9 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         {
             return Err(StartError::KeysNotCloned(me));
         }
+        if state.is_locked() && lacks_locked_smk(config, &identity, state).await? {
+            return Err(StartError::NoLockedSmk(me));
+        }
         let mut check = check_recovery(&identity, &surviving_log, epoch, &reachable);
         check.warnings.extend(missing_generations(&identity, state));
         let unsupported = unsupported_keys(config, &identity, &surviving_log, &*store).await;
@@ -202,6 +205,22 @@ async fn cloning_key(config: &MemberConfig, identity: &Identity) -> Result<Cloni
     key
 }
 
+/// Asks the survivor's token, because its state may be older or newer.
+async fn lacks_locked_smk(
+    config: &MemberConfig,
+    identity: &Identity,
+    state: &keyraft_state::State,
+) -> Result<bool, StartError> {
+    let token = open_token(config).await?;
+    token.set_group(identity.group);
+    let verified =
+        join_all(Vec::from_iter(state.locked_smks().map(|smk| token.verify_locked_smk(smk)))).await;
+    let held = token.locked_smks();
+    token.close().await;
+    verified.into_iter().try_for_each(|result| result.map(drop))?;
+    Ok(state.needs_locked_smk(|smk| !held.contains(&smk)))
+}
+
 /// The other members that answer as members of this group.
 async fn reachable_members(
     identity: &Identity,
@@ -255,6 +274,11 @@ pub(super) fn check_recovery(
              committed",
             surviving_log.uncertain
         ));
+    }
+    if state.is_locked() {
+        warnings.push(
+            "the lost tokens keep the locked SMK: replace it with 'keyraft ceremony request --rotate'".into(),
+        );
     }
     let pending = state.pending().count();
     if pending > 0 {

@@ -3,19 +3,25 @@
 use super::data_dir::{self, Identity, LockedGeneration};
 use super::{FIRST_MEMBER, MemberConfig, StartError, member_info, open_token, random};
 use crate::access::authority_context;
+use crate::ceremony::examine_token;
+use crate::context::rejection_failure;
 use crate::envelope::{EnvelopeKey, seal_bytes, tags};
-use crate::raft::{Consensus, ConsensusError, LinkFailure, RaftTransport};
+use crate::raft::{Consensus, LinkFailure, RaftTransport};
 use crate::transport::pki;
 use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
+use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{
     ClusterEpoch, FeatureLevel, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release,
-    Replication, Role,
+    Replication, Role, TokenReport,
 };
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
-use keyraft_state::{Authority, Bootstrap, Command, KmipAuthorityChange, Smk};
+use keyraft_state::{
+    Authority, Bootstrap, Command, CommandResult, KmipAuthorityChange, LockChange, LockRejection, Smk,
+    TaggedSmk,
+};
 use keyraft_token::{NewSmk, Token};
 use openraft::storage::RaftLogStorage;
 use std::sync::Arc;
@@ -36,6 +42,10 @@ pub struct InitGroup {
     pub user_pin: Option<SecretBytes>,
     /// Its security officer's PIN.
     pub so_pin: Option<SecretBytes>,
+    /// True for a locked group. It needs a recovery key.
+    pub locked: bool,
+    /// The names of the members, this one or later ones, whose tokens a locked group accepts despite their ways out.
+    pub accepted_tokens: Vec<String>,
 }
 
 /// What was created.
@@ -94,15 +104,59 @@ fn kmip_authority_commands(group: GroupId, key: &EnvelopeKey) -> Result<[Command
         .map(Command::ChangeKmipAuthority))
 }
 
+/// Tries the ways out of the token with which a locked group begins, and refuses one that is not accepted.
+pub(super) async fn check_first_token(
+    config: &MemberConfig,
+    token: &Token,
+    accepted: &[String],
+) -> Result<TokenReport, StartError> {
+    let report = examine_token(token).await?;
+    if !report.ways_out.is_empty() && !accepted.contains(&config.name) {
+        return Err(StartError::TokenNotAccepted { name: config.name.clone(), ways_out: report.ways_out });
+    }
+    Ok(report)
+}
+
+/// The recovery key of a group that is to be locked.
+fn key_for_locking(group: &InitGroup) -> Result<Option<&[u8]>, StartError> {
+    let rejection = match (group.replication, group.recovery_key.as_deref()) {
+        _ if !group.locked => return Ok(None),
+        (Replication::Smk, Some(key)) => return Ok(Some(key)),
+        (Replication::Smk, None) => LockRejection::NoRecoveryKey,
+        (Replication::Cloning, _) => LockRejection::Cloning,
+    };
+    Err(rejection_failure(&rejection.into()).into())
+}
+
+/// Creates the locked SMK in the token, and the commands that lock the group before its first key.
+async fn lock_commands(
+    config: &MemberConfig,
+    token: &Token,
+    group: &InitGroup,
+    key: &EnvelopeKey,
+) -> Result<Vec<Command>, StartError> {
+    let Some(recovery_key) = key_for_locking(group)? else { return Ok(Vec::new()) };
+    let mut report = check_first_token(config, token, &group.accepted_tokens).await?;
+    let smk = token.create_locked_smk(recovery_key).await?;
+    report.held.insert(smk.id());
+    let locked = TaggedSmk { tag: tags::locked_smk_tag(key, smk.id()), smk };
+    let changes =
+        [LockChange::Init(locked, MemberClock::default().unix()), LockChange::Report(FIRST_MEMBER, report)];
+    let accepted = group.accepted_tokens.iter().cloned().map(LockChange::Accept);
+    Ok(accepted.chain(changes).map(|change| Command::Lock(Box::new(change))).collect())
+}
+
 /// The first entries of the group's log.
 async fn initial_entries(
     consensus: &Consensus,
     bootstrap: Bootstrap,
     commands: Vec<Command>,
-) -> Result<(), ConsensusError> {
+) -> Result<(), StartError> {
     consensus.bootstrap(bootstrap).await?;
     for command in commands {
-        consensus.propose(command).await?;
+        if let (_, CommandResult::Rejected(rejection)) = consensus.propose(command).await? {
+            return Err(rejection_failure(&rejection).into());
+        }
     }
     Ok(())
 }
@@ -150,6 +204,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     store: Arc<dyn Store>,
 ) -> Result<InitReport, StartError> {
     data_dir::check_vacant(&config.dir)?;
+    key_for_locking(&group)?;
     let envelope_key = EnvelopeKey::from_bytes(random()?);
     let mut commands = pin_commands(&group, &envelope_key)?;
     data_dir::prepare(&config.dir)?;
@@ -161,6 +216,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     token.set_group(id);
     let keys = token.prove_member_keys().await?;
     let locked_envelope_key = token.encrypt_to_self(envelope_key.expose()).await?;
+    commands.extend(lock_commands(config, &token, &group, &envelope_key).await?);
     let smk = first_generation(&token, &group, &envelope_key).await?;
     let recoverable = smk.recovery.is_some();
 

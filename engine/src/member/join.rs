@@ -7,10 +7,11 @@ use super::{MemberConfig, StartError, member_info, open_token, random, setup_att
 use crate::admission::{
     ExpectChallenge, ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
 };
+use crate::ceremony::examine_token;
 use crate::context::{roster_of, unexpected_answer};
 use crate::discovery::SeedAddresses;
 use crate::keyring::Dependencies;
-use crate::transport::{JoinConnector, Links, Peers, Pinned, pki};
+use crate::transport::{Directory, JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use futures::TryFutureExt;
 use keyraft_core::domain::{FeatureLevel, GroupId, MemberId, Release};
@@ -37,6 +38,15 @@ pub struct JoinReport {
     pub member: MemberId,
     /// What depends on some of the members from now on.
     pub dependencies: Dependencies,
+    /// True if the group is locked: the running member gets the locked SMK only in a ceremony.
+    pub needs_ceremony: bool,
+}
+
+/// A handshake whose delivery is not decrypted yet.
+struct Admitted {
+    handshake: ExpectDelivery,
+    delivery: Delivery,
+    is_locked: bool,
 }
 
 /// Joins a group with an invitation. Identity and keys are on disk and in the token when this returns.
@@ -78,10 +88,10 @@ fn reuse_or_create_tls_key(config: &MemberConfig) -> Result<Zeroizing<Vec<u8>>, 
 
 fn save_identity(
     config: &MemberConfig,
-    (identity, dependencies): (Identity, Dependencies),
+    (identity, report): (Identity, JoinReport),
 ) -> Result<JoinReport, StartError> {
     data_dir::save(&config.dir, &identity)?;
-    Ok(JoinReport { group: identity.group, member: identity.member, dependencies })
+    Ok(report)
 }
 
 async fn join_with(
@@ -90,7 +100,7 @@ async fn join_with(
     connector: &dyn JoinConnector,
     token: &Token,
     tls_key: Zeroizing<Vec<u8>>,
-) -> Result<(Identity, Dependencies), StartError> {
+) -> Result<(Identity, JoinReport), StartError> {
     token.set_group(invitation.group);
     let keys = token.prove_member_keys().await?;
     token.prove_join().await?;
@@ -110,11 +120,14 @@ async fn join_with(
         };
         let admitted = async {
             let client = connector.connect(address, *key).await?;
-            run_handshake(handshake, open_request, |request| client.call(request, limits::OVERALL).err_into())
-                .await
+            run_handshake(token, handshake, open_request, |request| {
+                client.call(request, limits::OVERALL).err_into()
+            })
+            .await
         };
         match admitted.await {
-            Ok((handshake, delivery)) => return install_secrets(token, handshake, delivery, tls_key).await,
+            Ok(admitted) => return install_secrets(token, admitted, tls_key).await,
+            Err(error @ StartError::Token(_)) => return Err(error),
             // Another member may be the primary. A refusal by the primary is final.
             Err(error @ (StartError::Group(_) | StartError::Handshake(_))) if !is_temporary(&error) => {
                 return Err(error);
@@ -133,8 +146,22 @@ async fn join_with(
 /// identity. The member must not be running. Its store has the current addresses of the others.
 pub async fn rejoin_with_new_token<L: LogStorage>(
     config: &MemberConfig,
+    log: L,
+    store: Arc<dyn Store>,
+) -> Result<JoinReport, StartError> {
+    rejoin_through(config, log, store, |old, directory| {
+        // The new token cannot decrypt the envelope keys yet.
+        Arc::new(Links::new(transport_identity(old, None), transport_hello(old), directory))
+    })
+    .await
+}
+
+/// [`rejoin_with_new_token`] over other connections to the members.
+pub async fn rejoin_through<L: LogStorage>(
+    config: &MemberConfig,
     mut log: L,
     store: Arc<dyn Store>,
+    peers: impl FnOnce(&Identity, Arc<dyn Directory>) -> Arc<dyn Peers>,
 ) -> Result<JoinReport, StartError> {
     let mut old = data_dir::load(&config.dir)?;
     let state = raft::read_surviving_log(&mut log, &store).await?.state;
@@ -145,7 +172,8 @@ pub async fn rejoin_with_new_token<L: LogStorage>(
         return Err(StartError::NoOtherMember(old.member));
     }
     let token = open_token(config).await?;
-    let recovered = request_secrets(config, &old, &token).await;
+    let links = peers(&old, Arc::new(SeedAddresses(old.roster.clone())));
+    let recovered = request_secrets(config, &old, &token, &*links).await;
     token.close().await;
     save_identity(config, recovered?)
 }
@@ -154,14 +182,12 @@ async fn request_secrets(
     config: &MemberConfig,
     old: &Identity,
     token: &Token,
-) -> Result<(Identity, Dependencies), StartError> {
+    links: &dyn Peers,
+) -> Result<(Identity, JoinReport), StartError> {
     token.set_group(old.group);
     let keys = token.prove_member_keys().await?;
     token.prove_join().await?;
     let tls = pki::fingerprint(&old.certificate)?;
-    // The new token cannot decrypt the envelope keys yet.
-    let identity = transport_identity(old, None);
-    let links = Links::new(identity, transport_hello(old), Arc::new(SeedAddresses(old.roster.clone())));
     let others: Vec<_> = old.roster.0.iter().filter(|row| row.member != old.member).collect();
     let mut attempts = JoinAttempts::new(others.len());
     for row in others.into_iter().cycle() {
@@ -176,14 +202,16 @@ async fn request_secrets(
                 signing_request: Vec::new(),
                 hello,
             };
-            run_handshake(handshake, open_request, |request| send_join_request(&links, row.member, request))
-                .await
+            run_handshake(token, handshake, open_request, |request| {
+                send_join_request(links, row.member, request)
+            })
+            .await
         };
         match admitted.await {
-            Ok((handshake, delivery)) => {
+            Ok(admitted) => {
                 let Identity { feature_level, certificate, tls_key, .. } = old.clone();
-                let (new, dependencies) = install_secrets(token, handshake, delivery, tls_key).await?;
-                return Ok((Identity { feature_level, certificate, ..new }, dependencies));
+                let (new, report) = install_secrets(token, admitted, tls_key).await?;
+                return Ok((Identity { feature_level, certificate, ..new }, report));
             }
             Err(error) => {
                 if !attempts.continue_after(&row.address, &error).await {
@@ -196,7 +224,7 @@ async fn request_secrets(
 }
 
 async fn send_join_request(
-    links: &Links,
+    links: &dyn Peers,
     to: MemberId,
     request: JoinRequest,
 ) -> Result<JoinAnswer, StartError> {
@@ -220,31 +248,39 @@ async fn begin_handshake(
 }
 
 async fn run_handshake<F: Future<Output = Result<JoinAnswer, StartError>>>(
+    token: &Token,
     handshake: ExpectChallenge,
     open_request: JoinRequest,
     send: impl Fn(JoinRequest) -> F,
-) -> Result<(ExpectDelivery, Delivery), StartError> {
-    let JoinAnswer::Challenge { challenge } = send(open_request).await? else {
+) -> Result<Admitted, StartError> {
+    let answer = send(open_request).await?;
+    let is_locked = matches!(answer, JoinAnswer::LockedChallenge { .. });
+    let (JoinAnswer::Challenge { challenge } | JoinAnswer::LockedChallenge { challenge }) = answer else {
         return Err(unexpected_answer("the member").into());
     };
     let (handshake, proof) = handshake.receive(&challenge)?;
-    match send(JoinRequest::Prove { proof }).await? {
-        JoinAnswer::Admitted(delivery) => Ok((handshake, *delivery)),
+    let request = match is_locked {
+        true => JoinRequest::ProveLocked { proof, token: Box::new(examine_token(token).await?) },
+        false => JoinRequest::Prove { proof },
+    };
+    match send(request).await? {
+        JoinAnswer::Admitted(delivery) => Ok(Admitted { handshake, delivery: *delivery, is_locked }),
         JoinAnswer::AdmittedWithNotice { delivery, notice } => {
             tracing::warn!(code = Event::VacantPlaces.code(), "{notice}");
-            Ok((handshake, *delivery))
+            Ok(Admitted { handshake, delivery: *delivery, is_locked })
         }
-        JoinAnswer::Challenge { .. } => Err(unexpected_answer("the member").into()),
+        JoinAnswer::Challenge { .. } | JoinAnswer::LockedChallenge { .. } => {
+            Err(unexpected_answer("the member").into())
+        }
     }
 }
 
 /// Decrypts the delivery, imports the SMKs into the token, and encrypts the envelope keys to the token.
 async fn install_secrets(
     token: &Token,
-    handshake: ExpectDelivery,
-    delivery: Delivery,
+    Admitted { handshake, delivery, is_locked }: Admitted,
     tls_key: Zeroizing<Vec<u8>>,
-) -> Result<(Identity, Dependencies), StartError> {
+) -> Result<(Identity, JoinReport), StartError> {
     let Secrets { generations } = handshake.open(&delivery.sealed, delivery.group, delivery.member)?;
     let mut locked_generations = Vec::with_capacity(generations.len());
     for secrets in generations {
@@ -272,5 +308,6 @@ async fn install_secrets(
         roster: delivery.roster,
         generations: locked_generations,
     };
-    Ok((identity, dependencies))
+    let (group, member) = (identity.group, identity.member);
+    Ok((identity, JoinReport { group, member, dependencies, needs_ceremony: is_locked }))
 }

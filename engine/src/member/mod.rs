@@ -28,7 +28,7 @@ pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};
 pub use init::{InitGroup, InitReport, init};
-pub use join::{JoinReport, join, join_through, rejoin_with_new_token};
+pub use join::{JoinReport, join, join_through, rejoin_through, rejoin_with_new_token};
 pub use monitor::{Health, Monitor};
 pub use restart_backoff::RestartBackoff;
 pub use restore::Restore;
@@ -252,6 +252,23 @@ pub enum StartError {
          or 'keyraft force-restore --recovery-key' here"
     )]
     KeysNotCloned(MemberId),
+    /// The group is locked, and this member's token cannot unwrap all keys.
+    #[error(
+        "the token of {0} lacks the group's locked SMK. Run force-quorum at a member that was in sync, or 'keyraft \
+         force-restore --recovery-key' here"
+    )]
+    NoLockedSmk(MemberId),
+    /// The first token of a locked group has ways out.
+    #[error(
+        "the token of '{name}' would let a stolen host take the keys of a locked group: {}. Use another token, or \
+         accept that with --accept-token {name}", keyraft_core::domain::list_ways_out(.ways_out)
+    )]
+    TokenNotAccepted {
+        /// The member's name.
+        name: String,
+        /// The ways out.
+        ways_out: std::collections::BTreeSet<keyraft_core::domain::WayOut>,
+    },
     /// A majority is alive.
     #[error(
         "force-quorum is not needed: a quorum is reachable with {}. Start this member with 'keyraft serve'. \

@@ -70,6 +70,9 @@ fn leave_reason(state: &State, reports: &MemberReports, now: Instant, id: Member
     if let Some(TokenHealth::Failed(reason)) = report.map(|report| &report.token) {
         return Some(LeaveReason::TokenFailed(truncated(reason)));
     }
+    if state.lacks_locked_smk(id) {
+        return Some(State::awaits_ceremony());
+    }
     if reports.absent.contains(&id) {
         return Some(LeaveReason::Unreachable);
     }

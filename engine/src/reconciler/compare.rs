@@ -7,7 +7,9 @@ use super::stored_keys::open_stored;
 use crate::envelope::EnvelopeKeys;
 use crate::local_changes::LocalChanges;
 use crate::raft::AppliedState;
-use keyraft_core::domain::{ContentKey, EnvelopeContent, GroupId, MemberId, ObjectId};
+use keyraft_core::domain::{
+    ContentKey, EnvelopeContent, GroupId, KeyLock, MemberId, ObjectId, Unlocked, Version,
+};
 use keyraft_core::limits;
 use keyraft_state::State;
 use keyraft_token::Token;
@@ -73,13 +75,28 @@ impl Replica {
                 compared = state.objects().map(|(id, _)| id).chain(strays).chain(compared).collect();
             }
             compared.retain(|id| !scope.uncommitted.contains(id) || state.object(*id).is_some());
-            let imported_version = |id| self.token.imported_version(id);
+            let locked_in = |id| {
+                let generation = state.lock().first.and_then(|_| state.object(id))?.content.generation;
+                state.locked_smk(generation).map(|_| generation)
+            };
+            // Locking keeps a key's version, but a copy from before can be changed in the token.
+            let is_stale = |id| {
+                locked_in(id)
+                    .is_some_and(|now| self.token.imported_unlocked_in(id).is_some_and(|then| then != now))
+            };
+            let imported_version = |id| {
+                self.token.imported_version(id).map(|version| if is_stale(id) { Version(0) } else { version })
+            };
+            let awaits_lock = |id| {
+                self.index.entry(id).and_then(|entry| entry.lock) == Some(KeyLock::Unlocked(Unlocked::NotYet))
+            };
             let is_deleted_here = |id| self.local_changes.is_deleted(id);
             let plan = plan(state, self.me, imported_version, is_deleted_here, &compared, confirmed);
             let mut has_exclusions = false;
             let mut is_current = |id: ObjectId| {
                 let object = state.object(id).inspect(|object| has_exclusions |= !object.excluded.is_empty());
                 object.is_some_and(|object| self.index.version(id) == Some(object.content.version))
+                    && !(locked_in(id).is_some() && awaits_lock(id))
             };
             let outdated: Vec<ObjectId> = compared.iter().copied().filter(|id| !is_current(*id)).collect();
             Differences { compared, plan, outdated, has_exclusions }
@@ -137,13 +154,17 @@ impl Replica {
     }
 
     /// False while the key of an object cannot be imported yet. In a group without an SMK, it also has to be cloned for
-    /// this token.
+    /// this token. In a locked group, the token needs the locked SMK.
     pub(super) fn can_import(&self, name: ContentKey) -> bool {
         let is_cloned_for_others = |state: &State| {
             let cloning = state.smks().find(|smk| smk.generation == name.generation)?.cloning.as_ref()?;
             Some(!self.token.can_unwrap_clones(name.generation, &cloning.tokens))
         };
-        self.has_envelope_key(name) && self.state.read(is_cloned_for_others) != Some(true)
+        let locked =
+            self.state.read(|state| state.lock().generations.get(&name.generation).map(|(id, _)| *id));
+        locked.is_none_or(|id| self.token.locked_smks().contains(&id))
+            && self.has_envelope_key(name)
+            && self.state.read(is_cloned_for_others) != Some(true)
     }
 
     pub(super) fn open(&self, name: ContentKey) -> Result<EnvelopeContent, String> {

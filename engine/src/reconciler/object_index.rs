@@ -38,6 +38,11 @@ impl ObjectIndex {
         self.0.read().size()
     }
 
+    /// See [`Index::lock_counts`].
+    pub fn lock_counts(&self) -> [u64; 3] {
+        self.0.read().lock_counts()
+    }
+
     /// The entry of one object.
     pub fn entry(&self, object: ObjectId) -> Option<Arc<Entry>> {
         self.0.read().entry(object).cloned()

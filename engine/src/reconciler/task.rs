@@ -333,7 +333,9 @@ impl Reconciler {
                 }
             }
         }
-        let is_long = imports.len() > limits::IMPORT_BATCH;
+        // A member that waits for a ceremony comes here in every round.
+        let is_long =
+            imports.len() > limits::IMPORT_BATCH && imports.iter().any(|name| self.replica.can_import(*name));
         if is_long {
             info!(
                 code = Event::CatchingUp.code(),

@@ -165,6 +165,7 @@ impl Dispatcher {
             ClientRequest::SetMemberAddress { member, address } => {
                 Box::pin(self.processes.set_member_address(member, address)).await
             }
+            ClientRequest::Lock(request) => self.ceremonies.execute(request).boxed().await,
             ClientRequest::Copies => Ok(self.processes.copies().await),
             ClientRequest::Certificates => Ok(Box::pin(self.diagnostics.certificates()).await),
             ClientRequest::KmipAuthority(request) => {

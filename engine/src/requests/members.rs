@@ -74,7 +74,13 @@ impl Dispatcher {
                 MemberAnswer::RejoinWithNewToken(Box::new(answer))
             }
             MemberRequest::CommitJoin(join) => {
-                MemberAnswer::JoinCommitted(self.admission.commit_join(join).await?)
+                MemberAnswer::JoinCommitted(self.admission.commit_join(join, None).await?)
+            }
+            MemberRequest::CommitLockedJoin(join, token) => {
+                MemberAnswer::JoinCommitted(self.admission.commit_join(join, Some(*token)).await?)
+            }
+            MemberRequest::Ceremony(step) => {
+                MemberAnswer::Ceremony(self.ceremonies.answer_step(from, *step).await?)
             }
             MemberRequest::Lease { applied, fenced_since } => {
                 self.primary.grant(from, applied, fenced_since).await.map(|()| MemberAnswer::Acknowledged)?

@@ -15,6 +15,7 @@ use crate::addresses::Addresses;
 use crate::admission::Admission;
 use crate::audit::AuditLog;
 use crate::backup::Backups;
+use crate::ceremony::Ceremonies;
 use crate::context::Context;
 use crate::diagnostics::Diagnostics;
 use crate::diagnostics::operation_log::{OperationLog, slot_call_info};
@@ -228,6 +229,7 @@ pub(crate) struct Dispatcher {
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) backups: Arc<Backups>,
+    pub ceremonies: Arc<Ceremonies>,
     pub(crate) operation_log: Arc<OperationLog>,
     pub(crate) diagnostics: Arc<Diagnostics>,
     pub(crate) objects: Arc<Objects>,

@@ -4,10 +4,14 @@ use super::Rotation;
 use crate::context::{failpoints, internal, rejection_failure, token_failure};
 use crate::envelope::{EnvelopeKey, tags};
 use crate::transport::random_bytes;
-use keyraft_core::domain::{Generation, MemberId, Recipient, RecoveryCopy, Replication, RotationReason};
+use keyraft_core::domain::{
+    Generation, LockedSmk, MemberId, Recipient, RecoveryCopy, Replication, RotationReason,
+};
 use keyraft_core::events::Event;
 use keyraft_protocol::{Answer, ApiResult};
-use keyraft_state::{Installation, MemberCopy, Rejection, RotationChange, Smk, State};
+use keyraft_state::{
+    AnswerId, Command, Installation, LockChange, MemberCopy, Rejection, RotationChange, Smk, State, TaggedSmk,
+};
 use keyraft_token::GeneratedSmk;
 use std::collections::BTreeMap;
 use tracing::info;
@@ -28,9 +32,15 @@ impl Rotation {
             return Err(rejection_failure(&Rejection::StaleGeneration(after)));
         }
         if state.generation() == Some(after) {
-            self.install_generation(&state, RotationReason::Requested).await?;
+            self.install_generation(&state, RotationReason::Requested, None).await?;
         }
         Ok(Answer::Done)
+    }
+
+    /// Makes the locked SMK of an answer the current one, with a new generation. Runs at the primary.
+    pub async fn install_locked_smk(&self, smk: LockedSmk, answer: AnswerId) -> ApiResult<()> {
+        let state = self.cx.state.read(State::clone);
+        self.install_generation(&state, RotationReason::Requested, Some((smk, answer))).await
     }
 
     /// Starts a rotation if a removal, a new token or the schedule requires one.
@@ -39,7 +49,7 @@ impl Rotation {
         if let Some((reason, state)) =
             self.cx.state.read(|state| Some((state.rotation_due(now)?, state.clone())))
         {
-            return self.install_generation(&state, reason).await;
+            return self.install_generation(&state, reason, None).await;
         }
         if self
             .cx
@@ -68,12 +78,20 @@ impl Rotation {
     }
 
     /// The primary keeps nothing of the generation. It imports its own copy from the log, like every member.
-    async fn install_generation(&self, state: &State, reason: RotationReason) -> ApiResult<()> {
+    async fn install_generation(
+        &self,
+        state: &State,
+        reason: RotationReason,
+        new: Option<(LockedSmk, AnswerId)>,
+    ) -> ApiResult<()> {
         let generation = state.next_generation().map_err(|rejection| rejection_failure(&rejection))?;
         // After a restore, the token may have an SMK that the state does not know. Its number must not be reused.
         let stored = self.token.stored_smks().into_iter().max().unwrap_or_default();
         let generation = generation.max(Generation(stored.0.saturating_add(1)));
-        self.keyring.wait_for_generation(|_| state.generation()).await?;
+        let current = self.keyring.wait_for_generation(|_| state.generation()).await?;
+        let inherited = self.keyring.locked_smk(current)?;
+        let (new, answer) = new.unzip();
+        let locked = new.or_else(|| state.locked_smks().find(|smk| Some(smk.id()) == inherited).cloned());
         let mut members = state.required();
         members.extend(state.rotation().recipients.keys());
         let recipients = members
@@ -109,8 +127,15 @@ impl Rotation {
         }
 
         failpoints::point("rotation.generated").await;
-        let installation = Installation { smk, copies, at: self.cx.clock.unix(), reason };
-        self.propose_rotation(RotationChange::Install(Box::new(installation))).await?;
+        let installation = Box::new(Installation { smk, copies, at: self.cx.clock.unix(), reason });
+        let command = match locked {
+            Some(smk) => {
+                let locked = TaggedSmk { tag: tags::locked_smk_tag(&envelope_key, smk.id()), smk };
+                Command::Lock(Box::new(LockChange::Install { installation, locked, answer }))
+            }
+            None => Command::Rotation(RotationChange::Install(installation)),
+        };
+        self.propose(command).await?;
         info!(code = Event::GenerationInstalled.code(), %generation, %reason, "the SMK was rotated");
         self.audit.audit_event("smk install", format!("{generation}: {reason}"));
         Ok(())

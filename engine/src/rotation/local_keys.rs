@@ -52,7 +52,7 @@ impl Rotation {
             let rotation = state.rotation();
             let is_known = *rotation.confirmed.get(&self.cx.me)? >= generation
                 && rotation.recipients.contains_key(&self.cx.me);
-            (!is_known).then_some((generation, key))
+            (!is_known && !state.lock().replacing.contains(&self.cx.me)).then_some((generation, key))
         });
         let Some(((generation, key), primary)) =
             unconfirmed.zip(self.cx.consensus.current_leadership().leader)

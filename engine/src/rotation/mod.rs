@@ -7,6 +7,8 @@ mod rewrap; // the primary rewraps objects, and retires generations
 mod session_objects; // session objects of older generations
 mod tasks; // repeats these steps
 
+pub(crate) use tasks::is_transient;
+
 use crate::audit::AuditLog;
 use crate::context::{Context, calls};
 use crate::envelope::EnvelopeKeys;
@@ -97,7 +99,11 @@ impl Rotation {
     }
 
     async fn propose_rotation(&self, change: RotationChange) -> ApiResult<()> {
-        let proposal = Box::pin(self.cx.propose_simple(Command::Rotation(change)));
+        self.propose(Command::Rotation(change)).await
+    }
+
+    async fn propose(&self, command: Command) -> ApiResult<()> {
+        let proposal = Box::pin(self.cx.propose_simple(command));
         self.cx.run_until(self.cx.clock.now() + limits::OVERALL, proposal).await.map(drop)
     }
 }

@@ -20,7 +20,7 @@ enum Task {
 }
 
 /// True for the errors of an election or a concurrent change, which need no operator unless they last.
-fn is_transient(failure: &ApiError) -> bool {
+pub(crate) fn is_transient(failure: &ApiError) -> bool {
     use FailureKind::{Busy, Deadline, MemberLost, NoQuorum, NotInSync, NotPrimary, Stopping};
     matches!(failure.kind, Busy | Deadline | MemberLost | NoQuorum | NotInSync | NotPrimary { .. } | Stopping)
 }

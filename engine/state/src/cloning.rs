@@ -21,15 +21,9 @@ impl State {
 
     /// The same for the token with this cloning key.
     pub fn token_lacks_clones(&self, key: Option<CloningKey>) -> bool {
-        self.smks().filter(|smk| !is_recipient(smk, key)).any(|smk| {
-            Some(smk.generation) == self.generation()
-                || self
-                    .objects()
-                    .any(|(_, row)| row.class.is_resident() && row.content.generation == smk.generation)
-                || self
-                    .kept_after(None)
-                    .any(|row| row.class.is_resident() && row.content.generation == smk.generation)
-        })
+        self.smks()
+            .filter(|smk| !is_recipient(smk, key))
+            .any(|smk| Some(smk.generation) == self.generation() || self.has_keys_under(smk.generation))
     }
 
     /// The cloning keys that members have registered: the recipients of the next generation.

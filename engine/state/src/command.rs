@@ -295,6 +295,8 @@ pub enum Command {
     },
     /// Changes the CA of the KMIP ports.
     ChangeKmipAuthority(super::KmipAuthorityChange),
+    /// A change to a locked group.
+    Lock(Box<super::LockChange>),
 }
 
 /// Who changes objects or PINs, and in which partition. Its role is checked when the change is applied.
@@ -438,6 +440,7 @@ impl fmt::Display for Command {
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
             Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),
             Self::ChangeKmipAuthority(change) => write!(f, "ChangeKmipAuthority {change}"),
+            Self::Lock(change) => write!(f, "Lock {change}"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
             Self::SetPriority { member, priority } => write!(f, "SetPriority {member} {priority}"),
             Self::ConfirmFence { member, since } => write!(f, "ConfirmFence {member} since {since}"),

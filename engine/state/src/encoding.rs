@@ -1,6 +1,6 @@
 //! How the state is encoded in checkpoints, snapshots and backups. Its feature level selects the format: from level 3
-//! on, the vacant places follow the fields of the earlier levels, from level 4 on the partitions, and from level 6 on
-//! what KMIP clients need.
+//! on, the vacant places follow the fields of the earlier levels, from level 4 on the partitions, from level 6 on what
+//! KMIP clients need, and from level 7 on the lock.
 
 use super::State;
 use keyraft_core::domain::FeatureLevel;
@@ -23,9 +23,11 @@ fn write_fields<S: Serializer>(state: &&State, serializer: S) -> Result<S::Ok, S
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fourth = (&self.partitions, &self.backups, &self.deleted);
-        if self.feature_level >= FeatureLevel::SIXTH {
-            (Writing(self), &*self.vacancies, fourth, (&self.clients, &self.kmip_authorities))
-                .serialize(serializer)
+        let sixth = (&self.clients, &self.kmip_authorities);
+        if self.feature_level >= FeatureLevel::LOCKED_GROUPS {
+            (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock).serialize(serializer)
+        } else if self.feature_level >= FeatureLevel::SIXTH {
+            (Writing(self), &*self.vacancies, fourth, sixth).serialize(serializer)
         } else if self.feature_level >= FeatureLevel::PARTITIONS {
             (Writing(self), &*self.vacancies, fourth).serialize(serializer)
         } else if self.feature_level >= FeatureLevel::THIRD {
@@ -39,7 +41,7 @@ impl Serialize for State {
 impl<'de> Deserialize<'de> for State {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // A tuple has no length in the encoding, so its later parts can be absent.
-        deserializer.deserialize_tuple(4, Parts)
+        deserializer.deserialize_tuple(5, Parts)
     }
 }
 
@@ -64,6 +66,9 @@ impl<'de> Visitor<'de> for Parts {
         if state.feature_level >= FeatureLevel::SIXTH {
             (state.clients, state.kmip_authorities) =
                 parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?;
+        }
+        if state.feature_level >= FeatureLevel::LOCKED_GROUPS {
+            state.lock = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?);
         }
         Ok(state)
     }

@@ -98,6 +98,7 @@ impl Command {
                 FeatureLevel::PARTITIONS
             }
             Self::ChangeKmipAuthority(_) => FeatureLevel::SIXTH,
+            Self::Lock(_) => FeatureLevel::LOCKED_GROUPS,
             Self::Bootstrap(_)
             | Self::Invite { .. }
             | Self::RemoveMember { .. }

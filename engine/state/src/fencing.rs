@@ -58,12 +58,14 @@ impl State {
         }
         if row.info.transport_key != info.transport_key {
             next.rotation.forget_token_of(survivor);
+            next.lock_mut().replacing.clear();
         }
         // The survivor registers its keys again, because this state may be older than its token.
         next.rotation.recipients.clear();
         // The survivor's own token may be among the lost ones, and so may members that it has never heard of.
         next.rotation.exposed = self.generation();
         next.kmip_authorities.next = None;
+        next.begin_epoch_in_lock();
         let has_changed_mode = row.info.profile.fips != info.profile.fips;
         row.info = info.clone();
         row.sync_state = SyncState::InSync;

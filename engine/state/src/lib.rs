@@ -29,6 +29,8 @@ mod fixtures; // what tests start from
 mod grants; // the roles of clients in partitions
 mod kept; // the bounds of the deleted objects that are kept
 mod kmip_authority; // the CA of the KMIP ports
+mod lock; // locked groups
+mod lock_change; // their commands
 mod management; // host configurations, bindings and operators
 mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
@@ -64,6 +66,8 @@ pub use fencing::Fence;
 pub use grants::Grants;
 pub use kept::KeptObject;
 pub use kmip_authority::KmipAuthorityChange;
+pub use lock::{Lock, ReportedToken};
+pub use lock_change::{AnswerId, Ceremony, LockChange, LockRejection, TaggedSmk};
 pub use management_rejection::ManagementRejection;
 pub use partition_pins::{OldPin, PinId};
 pub use partition_rejection::PartitionRejection;
@@ -246,6 +250,8 @@ pub struct State {
     clients: clients::Clients,
     #[serde(skip)]
     kmip_authorities: kmip_authority::KmipAuthorities,
+    #[serde(skip)]
+    lock: Arc<Lock>,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

@@ -106,6 +106,7 @@ impl State {
         let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
         if member.info.transport_key != info.transport_key {
             self.rotation.forget_token_of(id);
+            std::sync::Arc::make_mut(&mut self.lock).replacing.remove(&id);
         }
         let has_changed_mode = member.info.profile.fips != info.profile.fips;
         member.info = info;
@@ -125,10 +126,12 @@ impl State {
     /// Removes a member. Creations and deletions no longer wait for its confirmation. All open invitations
     /// are revoked, because the removed member may have created or read one and could use it to join again.
     pub(super) fn remove_member(&mut self, id: MemberId) -> Applied {
+        self.check_not_last_holder(id)?;
         self.check_not_last(id)?;
         self.check_not_last_recipient(id)?;
         let removed = self.members.remove(&id).ok_or(Rejection::NoSuchMember(id))?;
         self.vacate_places(id, &removed.info.name);
+        self.lock_mut().accepted_names.remove(&removed.info.name);
         self.reserved.remove(&id);
         self.invites = OrdMap::new();
         self.forget_fence_of(id);
@@ -137,8 +140,9 @@ impl State {
     }
 
     pub(super) fn enter_in_sync(&mut self, index: LogIndex, id: MemberId) -> Applied {
+        let is_waiting = self.lacks_locked_smk(id);
         let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
-        if !matches!(member.sync_state, SyncState::OutOfSync(_)) {
+        if is_waiting || !matches!(member.sync_state, SyncState::OutOfSync(_)) {
             return Err(Rejection::WrongSyncState(id));
         }
         if matches!(member.sync_state, SyncState::OutOfSync(Some(_))) {

@@ -130,4 +130,7 @@ pub enum Rejection {
     /// A partition, a grant or a protected object.
     #[error(transparent)]
     Partition(#[from] PartitionRejection),
+    /// A change to a locked group.
+    #[error(transparent)]
+    Lock(#[from] super::LockRejection),
 }

@@ -99,6 +99,14 @@ impl State {
             || self.contents().any(|content| content.generation == generation)
     }
 
+    /// The same for secret and private keys only.
+    pub(super) fn has_keys_under(&self, generation: Generation) -> bool {
+        self.objects().any(|(_, row)| row.class.is_resident() && row.content.generation == generation)
+            || self
+                .kept_after(None)
+                .any(|row| row.class.is_resident() && row.content.generation == generation)
+    }
+
     /// True for an old, live generation that neither a member nor the state needs.
     pub fn can_retire(&self, generation: Generation) -> bool {
         self.is_live(generation)
@@ -158,11 +166,16 @@ impl State {
         // A CA that this member knows would be no remedy against it.
         self.kmip_authorities.next = None;
         self.rotation.confirmed.remove(&member);
+        self.remove_from_lock(member);
         self.rotation.forget_token_of(member);
     }
 
     pub(super) fn change_rotation(&mut self, change: RotationChange) -> Applied {
         match change {
+            // It was prepared before the group was locked.
+            RotationChange::Install(new) if self.is_locked() => {
+                Err(Rejection::StaleGeneration(new.smk.generation))
+            }
             RotationChange::Install(installation) => self.install_generation(*installation),
             RotationChange::Deliver { member, generation, copy } => {
                 self.check_copy(member, &copy)?;
@@ -181,6 +194,7 @@ impl State {
                     return Err(Rejection::StaleGeneration(generation));
                 }
                 self.smks.remove(&generation);
+                self.retire_in_lock(generation);
                 self.rotation.remove_copies(|_, of| of == generation);
                 Ok(Effects { group_data_changed: true, ..Effects::default() })
             }
@@ -191,7 +205,7 @@ impl State {
         }
     }
 
-    fn install_generation(&mut self, installation: Installation) -> Applied {
+    pub(super) fn install_generation(&mut self, installation: Installation) -> Applied {
         let Installation { smk, copies, at, reason } = installation;
         let generation = smk.generation;
         if generation < self.next_generation()? {
@@ -240,7 +254,7 @@ impl State {
     ) -> Applied {
         let row = self.members.get(&member).ok_or(Rejection::NoSuchMember(member))?;
         check_lengths([&recipient.unlock_key])?;
-        if row.info.transport_key != recipient.transport_key {
+        if row.info.transport_key != recipient.transport_key || self.lock.replacing.contains(&member) {
             return Err(Rejection::RecipientChanged(member));
         }
         if !self.is_live(generation) || Some(&generation) < self.rotation.confirmed.get(&member) {
@@ -282,7 +296,7 @@ impl State {
     }
 }
 
-fn check_lengths<'a>(keys: impl IntoIterator<Item = &'a Vec<u8>>) -> Result<(), Rejection> {
+pub(super) fn check_lengths<'a>(keys: impl IntoIterator<Item = &'a Vec<u8>>) -> Result<(), Rejection> {
     if keys.into_iter().any(|key| key.is_empty() || key.len() > PUBLIC_KEY_MAX_BYTES) {
         return Err(malformed("a public or wrapped key is empty or too long"));
     }

@@ -380,6 +380,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(crate::processes::requests());
     requests.extend(crate::partitions::requests().into_iter().map(Request::Client));
     requests.extend(crate::certificates::requests().map(Request::Client));
+    requests.extend(crate::ceremonies::requests(info()));
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
     requests
 }
@@ -515,6 +516,7 @@ pub fn responses() -> Vec<Response> {
         Response::Failed(ApiError::new(FailureKind::Refused, "a reason")),
     ]);
     responses.extend(crate::processes::responses());
+    responses.extend(crate::ceremonies::responses());
     responses
 }
 

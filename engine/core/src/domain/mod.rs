@@ -6,6 +6,7 @@ pub mod attribute; // attributes
 pub mod attribute_record; // the record of an object
 pub mod audit; // options for the audit log
 pub mod backup; // the moment of a backup
+pub mod ceremony; // the ceremonies of a locked group
 pub mod client; // the settings and certificates of clients
 mod cloning; // replication without a shared SMK
 pub mod cloning_domain; // names of cloning domains
@@ -44,6 +45,7 @@ pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
 pub use audit::{AuditFull, AuditKeep};
 pub use backup::BackupPoint;
+pub use ceremony::{CeremonyId, CeremonyPurpose, Receiver, TokenReport, list_ways_out};
 pub use client::{CertificateUse, ClientCertificate, ClientChange, ClientDetails, KeyDefaults, NewClient};
 pub use cloning::{CloneRecipients, ClonedKey, CloningKey, Replication};
 pub use cloning_domain::DomainId;

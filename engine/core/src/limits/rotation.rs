@@ -17,3 +17,9 @@ pub const REWRAP_PAUSE: Duration = Duration::from_millis(10);
 pub const ROTATION_TASK_PAUSE: Duration = Duration::from_millis(200);
 /// The longest time between two runs of a rotation task, and its pause after an error.
 pub const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time after which a ceremony expires, unless the operator sets another.
+pub const CEREMONY_LIFE_DEFAULT: Duration = Duration::from_secs(4 * 3600);
+/// The longest such time.
+pub const CEREMONY_LIFE_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// Locked SMKs in one ceremony, or in the report of one token.
+pub const LOCKED_SMKS_MAX: usize = 64;

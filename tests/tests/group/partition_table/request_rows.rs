@@ -9,8 +9,8 @@ use keyraft_core::domain::{ManagementChange as C, PartitionChange as P, *};
 use keyraft_protocol::{
     Adoption, BackupId, BackupRequest as B, CertificateSource, ClientRequest as R, CompareAndSet, CopyTarget,
     DomainChange, Enrollment, EnrollmentPurpose, JoinRequest, KeyAdoptionRequest, KeyCopyRequest,
-    KeyRestoreRequest, KmipAuthorityRequest as K, ManagementRequest as M, MemberRequest, OperatorCall,
-    ProcessRequest, Request, SlotCall, SlotRequest,
+    KeyRestoreRequest, KmipAuthorityRequest as K, LockRequest as L, ManagementRequest as M, MemberRequest,
+    OperatorCall, ProcessRequest, Request, SlotCall, SlotRequest,
 };
 
 /// An application with any role or none, a user of the socket, a read-only operator, an operator, and root.
@@ -25,6 +25,21 @@ const ROOT_TRIES: Row = [Forbidden, Forbidden, Forbidden, Forbidden, Invalid];
 
 const fn operators(result: Expected) -> Row {
     [Forbidden, Forbidden, Forbidden, result, result]
+}
+
+fn ceremony_answer() -> keyraft_protocol::CeremonyAnswer {
+    let request = keyraft_protocol::CeremonyRequest {
+        id: CeremonyId([0; 8]),
+        group: GroupId([0; 8]),
+        label: String::new(),
+        purpose: CeremonyPurpose::Deliver,
+        expires: UnixMillis(0),
+        recovery: RecoveryCopy { recipient: vec![1], smk: vec![1], envelope_key: vec![1], tag: [0; 32] },
+        smks: Vec::new(),
+        receivers: Vec::new(),
+        tag: [0; 32],
+    };
+    keyraft_protocol::CeremonyAnswer { request, new: None, wrapped: Vec::new(), tag: [0; 32] }
 }
 
 fn envelope() -> Envelope {
@@ -78,6 +93,13 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::Activity => [(R::Activity, LISTS)];
         R::Copies => [(R::Copies, LISTS)];
         R::Certificates => [(R::Certificates, LISTS)];
+        R::Lock(_) => [
+            (R::Lock(L::Status), LISTS),
+            (R::Lock(L::Begin(CeremonyPurpose::Rotate.into())), TRIES),
+            (R::Lock(L::Apply(ceremony_answer().into())), TRIES),
+            (R::Lock(L::Cancel), MANAGES),
+            (R::Lock(L::AcceptToken("later".into())), MANAGES)
+        ];
         R::KmipAuthority(_) => [
             (R::KmipAuthority(K::Show), LISTS),
             (R::KmipAuthority(K::Create), MANAGES),

@@ -1,0 +1,267 @@
+//! Locked groups: their status, and the ceremonies that hand on the locked SMK.
+
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    CeremonyId, CeremonyPurpose, Fingerprint, GroupId, LockedSmk, LockedSmkId, MemberId, Receiver,
+    RecoveryCopy, TokenReport, WayOut,
+};
+use keyraft_core::limits::{LOCKED_SMKS_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// What the group asks of the holder of the recovery key. It contains no secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CeremonyRequest {
+    /// The ceremony.
+    pub id: CeremonyId,
+    /// The group.
+    pub group: GroupId,
+    /// Its label.
+    pub label: String,
+    /// What the ceremony does.
+    pub purpose: CeremonyPurpose,
+    /// When the receivers destroy their transport keys, by the primary's clock.
+    pub expires: UnixMillis,
+    /// The recovery key, and the envelope key that authenticates request and answer.
+    pub recovery: RecoveryCopy,
+    /// The existing locked SMKs. Every receiver gets all of them.
+    pub smks: Vec<LockedSmk>,
+    /// The receivers.
+    pub receivers: Vec<Receiver>,
+    /// A MAC of all other fields.
+    pub tag: [u8; 32],
+}
+
+impl CeremonyRequest {
+    /// True if all fields are within their limits.
+    pub fn is_well_formed(&self) -> bool {
+        let keys = self.receivers.iter().map(|receiver| &receiver.transport_key);
+        let texts = self.receivers.iter().map(|receiver| &receiver.name);
+        (1..=MEMBERS_MAX).contains(&self.receivers.len())
+            && self.purpose != CeremonyPurpose::Copy
+            && self.smks.len() <= LOCKED_SMKS_MAX
+            && self.smks.is_empty() == (self.purpose == CeremonyPurpose::Lock)
+            && texts.chain([&self.label]).all(|text| text.len() <= TEXT_MAX_BYTES)
+            && are_bounded(keys.chain([
+                &self.recovery.recipient,
+                &self.recovery.smk,
+                &self.recovery.envelope_key,
+            ]))
+            && are_bounded(self.smks.iter().flat_map(|smk| [&smk.check, &smk.recovery]))
+    }
+}
+
+/// What the holder of the recovery key returns. Only the receivers' transport keys open it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CeremonyAnswer {
+    /// The request.
+    pub request: CeremonyRequest,
+    /// The new locked SMK, if the purpose creates one.
+    pub new: Option<LockedSmk>,
+    /// For each receiver in order, each of [`Self::smks`] wrapped for its transport key (RSA-OAEP).
+    pub wrapped: Vec<Vec<Vec<u8>>>,
+    /// A MAC of all other fields.
+    pub tag: [u8; 32],
+}
+
+impl CeremonyAnswer {
+    /// The locked SMKs of the request, then the new one.
+    pub fn smks(&self) -> impl Iterator<Item = &LockedSmk> {
+        self.request.smks.iter().chain(&self.new)
+    }
+
+    /// True if it has what its request asks for, and all fields are within their limits.
+    pub fn is_well_formed(&self) -> bool {
+        self.request.is_well_formed()
+            && self.new.is_some() == self.request.purpose.creates_smk()
+            && are_bounded(self.new.iter().flat_map(|smk| [&smk.check, &smk.recovery]))
+            && self.wrapped.len() == self.request.receivers.len()
+            && self.wrapped.iter().all(|row| row.len() == self.smks().count() && are_bounded(row.iter()))
+    }
+}
+
+fn are_bounded<'a>(mut keys: impl Iterator<Item = &'a Vec<u8>>) -> bool {
+    keys.all(|key| (1..=PUBLIC_KEY_MAX_BYTES).contains(&key.len()))
+}
+
+/// How a ceremony begins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BeginCeremony {
+    /// What it is to do. The group may have to finish an interrupted rotation instead.
+    pub purpose: CeremonyPurpose,
+    /// The time after which it expires. None for the default.
+    pub life_seconds: Option<u32>,
+    /// Members that take no part, and need their own ceremony later.
+    pub without: BTreeSet<MemberId>,
+    /// The names of the members whose present tokens are accepted despite their ways out.
+    pub accept: BTreeSet<String>,
+}
+
+impl From<CeremonyPurpose> for BeginCeremony {
+    fn from(purpose: CeremonyPurpose) -> Self {
+        Self { purpose, life_seconds: None, without: BTreeSet::new(), accept: BTreeSet::new() }
+    }
+}
+
+/// An operator's request. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum LockRequest {
+    /// Asks for the [`LockStatus`].
+    Status,
+    /// Begins a ceremony. Repeating it returns the same request while that can still be answered.
+    Begin(BeginCeremony),
+    /// Applies an answer. It can be repeated.
+    Apply(Box<CeremonyAnswer>),
+    /// Ends the running ceremony, if there is one.
+    Cancel,
+    /// Accepts one token of the member with this name: its present one if that needs it, or else its next one.
+    AcceptToken(String),
+}
+
+/// The answer to a [`LockRequest`], unless it is Done. The order of the variants is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LockAnswer {
+    /// None for an ordinary group in which no ceremony runs.
+    Status(Option<Box<LockStatus>>),
+    /// The answer to Begin.
+    Begun(Box<CeremonyRequest>),
+    /// The answer to Apply.
+    Applied {
+        /// True if this answer had been applied before, so that nothing has changed.
+        repeated: bool,
+    },
+    /// The ceremony that was running.
+    Cancelled(Option<CeremonyId>),
+}
+
+/// A locked group, as one member knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockStatus {
+    /// The current locked SMK. None until the ceremony that locks the group is applied.
+    pub smk: Option<LockedSmkId>,
+    /// Why a stolen host could yield locked keys, one sentence each.
+    pub reasons: Vec<String>,
+    /// What an operator has to do, one sentence each.
+    pub due: Vec<String>,
+    /// True if a former member has the current locked SMK, or it is older than `smk_rotation`.
+    pub rotation_due: bool,
+    /// True until all that is from before the group was locked has been replaced.
+    pub is_locking: bool,
+    /// True while keys are under an old locked SMK.
+    pub is_rewrapping: bool,
+    /// The running ceremony.
+    pub ceremony: Option<CeremonyStatus>,
+    /// The members that lack a locked SMK.
+    pub waiting: Vec<MemberId>,
+    /// All members.
+    pub members: Vec<MemberLock>,
+    /// The names whose next token is accepted.
+    pub accepted_names: Vec<String>,
+    /// The group's secret and private keys.
+    pub keys: KeyCounts,
+    /// What the answering member has, from its own memory.
+    pub own: CeremonyKeys,
+}
+
+impl LockStatus {
+    /// True if a stolen host yields no locked key.
+    pub fn holds(&self) -> bool {
+        self.reasons.is_empty()
+    }
+}
+
+/// A running ceremony.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CeremonyStatus {
+    /// Its id.
+    pub id: CeremonyId,
+    /// What it does.
+    pub purpose: CeremonyPurpose,
+    /// When it expires.
+    pub expires: UnixMillis,
+    /// Its receivers.
+    pub receivers: Vec<MemberId>,
+    /// True if its answer was applied, and the keys are being rewrapped.
+    pub is_applied: bool,
+}
+
+/// A member of a locked group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberLock {
+    /// Its id.
+    pub member: MemberId,
+    /// Its name.
+    pub name: String,
+    /// The locked SMKs in its token.
+    pub held: BTreeSet<LockedSmkId>,
+    /// The ways out of its token.
+    pub ways_out: BTreeSet<WayOut>,
+    /// True if it has some, and an operator has accepted them.
+    pub is_accepted: bool,
+    /// None if it does not answer.
+    pub live: Option<CeremonyKeys>,
+}
+
+/// What a member's process has of a ceremony. All of it is empty while none runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CeremonyKeys {
+    /// The ceremony in which it takes part.
+    pub ceremony: Option<CeremonyId>,
+    /// Its one-time transport key.
+    pub transport_key: Option<Fingerprint>,
+    /// The old locked SMKs that it has without restrictions.
+    pub opened: Vec<LockedSmkId>,
+}
+
+/// Keys by their protection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyCounts {
+    /// Locked since they were generated.
+    pub locked: u64,
+    /// Locked now, but not always.
+    pub was_unlocked: u64,
+    /// Not locked.
+    pub unlocked: u64,
+}
+
+/// A request between members. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum CeremonyStep {
+    /// Only asks for the reply.
+    Show,
+    /// Lets the member examine its token, and report it.
+    Examine,
+    /// Lets it generate its transport key.
+    Prepare(CeremonyId),
+    /// Asks whether it can receive this answer.
+    Check(Box<CeremonyAnswer>),
+    /// Lets it import the answer, and destroy its transport key.
+    Receive(Box<CeremonyAnswer>),
+    /// Lets it destroy what is left of a ceremony that has ended.
+    CleanUp,
+    /// Tells the primary about the sender's token.
+    Report(TokenReport),
+    /// Asks the primary to encrypt nothing more to the sender's lasting transport key.
+    RetireTransportKey,
+    /// Tells it the key that has replaced that one. SubjectPublicKeyInfo, DER.
+    SetTransportKey(Vec<u8>),
+}
+
+/// What a member has after a [`CeremonyStep`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CeremonyReply {
+    /// The ceremony in which it takes part.
+    pub ceremony: Option<CeremonyId>,
+    /// Its one-time transport key. SubjectPublicKeyInfo, DER.
+    pub transport_key: Option<Vec<u8>>,
+    /// True if its token unwraps by RSA-OAEP with SHA-256 instead of SHA-1.
+    pub oaep_sha256: bool,
+    /// The old locked SMKs that it has without restrictions.
+    pub opened: Vec<LockedSmkId>,
+}
+
+impl From<CeremonyReply> for CeremonyKeys {
+    fn from(CeremonyReply { ceremony, transport_key, opened, .. }: CeremonyReply) -> Self {
+        Self { ceremony, transport_key: transport_key.as_deref().map(Fingerprint::of), opened }
+    }
+}

@@ -1,0 +1,222 @@
+//! The ceremonies that hand on the locked SMK (docs/LOCKED_GROUPS.md). The replicated state says which one runs, and
+//! each receiver has its own part in memory. The primary keeps nothing, so another one can repeat any step.
+
+mod conduct; // the primary begins, applies and ends a ceremony
+mod own_token; // every member reports its token, and destroys what is obsolete in it
+mod part; // a receiver's transport key and opened SMKs
+
+pub(crate) use own_token::examine_token;
+
+use crate::audit::AuditLog;
+use crate::context::{Context, Tasks, calls, internal, token_failure};
+use crate::keyring::{Keyring, lock_status};
+use crate::local_changes::LocalChanges;
+use crate::quorum::Quorum;
+use crate::reconciler::ObjectIndex;
+use crate::rotation::{Rotation, is_transient};
+use crate::telemetry::LogThrottle;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use keyraft_core::domain::{Fingerprint, LockedSmkId, MemberId, TokenReport};
+use keyraft_core::events::Event;
+use keyraft_core::{codec, limits};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyStep, FailureKind,
+    KeyCounts, LockAnswer, LockRequest, LockStatus,
+};
+use keyraft_state::{AnswerId, Command, LockChange};
+use keyraft_token::{Token, TokenError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, OnceCell};
+use tracing::warn;
+
+/// Executes the steps of ceremonies.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
+pub(crate) struct Ceremonies {
+    cx: Arc<Context>,
+    token: Token,
+    index: Arc<ObjectIndex>,
+    local_changes: Arc<LocalChanges>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    audit: Arc<AuditLog>,
+    rotation: Arc<Rotation>,
+    /// Held by the primary while it begins, applies or ends a ceremony.
+    #[new(default)]
+    conducting: Mutex<()>,
+    /// Held while the token works on `part`, and never while another member is awaited.
+    #[new(default)]
+    changing_part: Mutex<()>,
+    #[new(default)]
+    part: parking_lot::Mutex<Option<part::Part>>,
+    /// The token is examined once after each start.
+    #[new(default)]
+    examined: OnceCell<TokenReport>,
+    /// The locked SMKs that have worked since the start. Held during a report, so that none overtakes another.
+    #[new(default)]
+    verified: Mutex<BTreeSet<LockedSmkId>>,
+}
+
+/// They are separate, so that nothing delays the expiry of a part.
+#[derive(Clone, Copy)]
+enum Task {
+    EndPart,
+    EndCeremony,
+    MaintainToken,
+}
+
+impl Ceremonies {
+    /// Executes an operator's request. All but Status run at the primary.
+    pub async fn execute(&self, request: LockRequest) -> ApiResult<Answer> {
+        Ok(Answer::Lock(match request {
+            LockRequest::Status => LockAnswer::Status(self.status().await.map(Box::new)),
+            LockRequest::Begin(begin) => LockAnswer::Begun(Box::new(self.begin(begin).await?)),
+            LockRequest::Apply(answer) => self.apply(answer).await?,
+            LockRequest::Cancel => LockAnswer::Cancelled(self.cancel().await?),
+            LockRequest::AcceptToken(name) => {
+                return self.propose(LockChange::Accept(name)).await.map(|()| Answer::Done);
+            }
+        }))
+    }
+
+    /// Executes a member's request. Boxed, because a step may send another one.
+    pub fn answer_step(&self, from: MemberId, step: CeremonyStep) -> BoxFuture<'_, ApiResult<CeremonyReply>> {
+        Box::pin(async move {
+            match step {
+                CeremonyStep::Show => {}
+                CeremonyStep::Examine => self.report_token().await?,
+                CeremonyStep::Prepare(id) => self.prepare_part(id).await?,
+                CeremonyStep::Check(answer) => {
+                    self.catch_up().await?;
+                    self.check_answer(&answer)?;
+                }
+                CeremonyStep::Receive(answer) => {
+                    self.receive(&answer).await?;
+                    self.report_token().await?;
+                }
+                CeremonyStep::CleanUp => {
+                    self.catch_up().await?;
+                    self.end_part_if_over().await?;
+                }
+                CeremonyStep::Report(report) => self.propose(LockChange::Report(from, report)).await?,
+                CeremonyStep::RetireTransportKey => {
+                    self.propose(LockChange::RetireTransportKey(from)).await?
+                }
+                CeremonyStep::SetTransportKey(key) => {
+                    self.propose(LockChange::SetTransportKey(from, key)).await?
+                }
+            }
+            Ok(self.own_reply())
+        })
+    }
+
+    async fn status(&self) -> Option<LockStatus> {
+        let read = || self.cx.state.read(|state| lock_status(state, self.cx.clock.unix()));
+        // An operator who has just applied an answer at another member expects to see that.
+        read()?;
+        self.quorum.catch_up(limits::HEALTH_REPORT_TIMEOUT).await;
+        let mut status = read()?;
+        let replies = self.cx.ask_all(|| calls::ceremony(CeremonyStep::Show), || self.own_reply()).await;
+        for (member, live) in
+            replies.into_iter().map(|(member, reply)| (member, reply.map(CeremonyKeys::from)))
+        {
+            let has_keys =
+                live.as_ref().is_some_and(|live| live.transport_key.is_some() || !live.opened.is_empty());
+            if has_keys && status.ceremony.is_none() {
+                status
+                    .reasons
+                    .push(format!("{} has not destroyed the keys of a ceremony yet", self.cx.named(member)));
+            }
+            if let Some(row) = status.members.iter_mut().find(|row| row.member == member) {
+                row.live = live;
+            }
+        }
+        let [locked, was_unlocked, unlocked] = self.index.lock_counts();
+        Some(LockStatus {
+            keys: KeyCounts { locked, was_unlocked, unlocked },
+            own: self.own_reply().into(),
+            ..status
+        })
+    }
+
+    /// Lets a member execute a step. It may be this one.
+    async fn send_step(&self, to: MemberId, step: CeremonyStep, limit: Duration) -> ApiResult<CeremonyReply> {
+        if to == self.cx.me {
+            return self.answer_step(to, step).await;
+        }
+        self.cx.call_member(to, calls::ceremony(step), limit).await
+    }
+
+    async fn propose(&self, change: LockChange) -> ApiResult<()> {
+        let proposal = Box::pin(self.cx.propose_simple(Command::Lock(Box::new(change))));
+        self.cx.run_until(self.cx.clock.now() + limits::OVERALL, proposal).await.map(drop)
+    }
+
+    async fn catch_up(&self) -> ApiResult<()> {
+        self.quorum.retry_read_index(limits::ATTEMPT).boxed().await.map(drop)
+    }
+
+    fn token_failure(&self) -> impl Fn(TokenError) -> ApiError {
+        |error| token_failure(self.cx.me, &error)
+    }
+
+    async fn repeat(self: Arc<Self>, task: Task) {
+        let (mut applied, warnings) = (self.cx.state.last_non_routine(), LogThrottle::default());
+        // An ordinary group needs no timer.
+        while self.cx.state.read(|state| !state.is_locked() && state.lock().ceremony.is_none())
+            && self.part.lock().is_none()
+            && self.token.locked_smks().is_empty()
+        {
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
+        loop {
+            let result = match task {
+                Task::EndPart => self.end_part_if_over().await,
+                Task::EndCeremony => self.watch_ceremony().await,
+                Task::MaintainToken => self.maintain_token().await,
+            };
+            if let Err(failure) = result
+                && !is_transient(&failure)
+            {
+                if warnings.should_log((), self.cx.clock.now()) {
+                    warn!(code = Event::LockStepFailed.code(), %failure, "a step that protects the locked SMK failed");
+                }
+                tokio::time::sleep(limits::ROTATION_CHECK_INTERVAL).await;
+            }
+            tokio::time::sleep(limits::ROTATION_TASK_PAUSE).await;
+        }
+    }
+
+    pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
+        for task in [Task::EndPart, Task::EndCeremony, Task::MaintainToken] {
+            tasks.spawn(self.clone().repeat(task));
+        }
+    }
+}
+
+/// Also checks the answer's form.
+fn identify(answer: &CeremonyAnswer) -> ApiResult<AnswerId> {
+    if !answer.is_well_formed() {
+        return Err(altered_answer());
+    }
+    Ok(AnswerId {
+        ceremony: answer.request.id,
+        hash: Fingerprint::of(&codec::encode(answer).map_err(internal)?),
+    })
+}
+
+fn altered_answer() -> ApiError {
+    refused(
+        "the answer was altered, or was not made with this group's recovery key. Nothing was changed: copy the file \
+         again, or repeat 'keyraft ceremony answer'",
+    )
+}
+
+fn refused(text: impl std::fmt::Display) -> ApiError {
+    ApiError::new(FailureKind::Refused, text)
+}
