@@ -27,7 +27,8 @@ pub use enrolled_client::{EnrolledClient, enrolled_client};
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;
 pub use key_lists::{
-    deleted_objects, deleted_row, describe_object, describe_objects, objects_with_protection,
+    deleted_objects, deleted_row, describe_lock, describe_object, describe_objects, objects_with_locks,
+    objects_with_protection,
 };
 pub use member_state::{recovery_json, recovery_text, synchronized, with_refused_keys};
 pub use operations::operations;

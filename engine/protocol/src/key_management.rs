@@ -2,8 +2,9 @@
 
 use super::Change;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{AttributeRecord, ObjectId, Principal};
+use keyraft_core::domain::{AttributeRecord, KeyLock, ObjectId, Principal};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// An operator's call. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -19,6 +20,17 @@ pub enum KeyManagement {
     Restore(Change, Vec<ObjectId>),
     /// Deletes an object, which is then kept for the whole time, as after ForceDestroy. The answer is Done.
     Destroy(Change, ObjectId),
+    /// Which of up to `limits::READ_AHEAD_MAX` objects are locked. The answer is Locks. Needs feature level 7.
+    ListLocks(Vec<ObjectId>),
+}
+
+/// A partition of a locked group, and some of its keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyLocks {
+    /// True if the partition takes no further unlocked keys.
+    pub refuses_unlocked: bool,
+    /// The private and secret keys among the named objects.
+    pub keys: BTreeMap<ObjectId, KeyLock>,
 }
 
 /// A deleted object that can be restored.

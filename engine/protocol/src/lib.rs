@@ -59,7 +59,7 @@ pub use failure::{ApiError, ApiResult, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use key_copy::{CopyTarget, KeyCopyAnswer, KeyCopyRequest};
-pub use key_management::{DeletedObject, KeyManagement};
+pub use key_management::{DeletedObject, KeyLocks, KeyManagement};
 pub use key_ref::{KeyRef, Sealed};
 pub use management::{
     CertificateSource, ClientRow, Enrollment, EnrollmentPurpose, GroupSettings, ManagementRequest,

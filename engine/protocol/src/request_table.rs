@@ -131,7 +131,7 @@ impl ClientRequest {
                 ManagementRequest::Change { change: ManagementChange::Partition(_, change), .. } => {
                     row(Primary, Modification)
                         .audited(change.label(), change.detail())
-                        .since(FeatureLevel::PARTITIONS)
+                        .since(change.feature_level())
                 }
                 ManagementRequest::Change { change: ManagementChange::Client(name, change), .. } => {
                     row(Primary, Modification)
@@ -324,6 +324,9 @@ fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
     {
         return row(Route::Here, request.in_doubt()).since(FeatureLevel::FIFTH);
     }
+    if matches!(request, SlotRequest::Manage(KeyManagement::ListLocks(_))) {
+        return row(Route::Here, request.in_doubt()).since(FeatureLevel::LOCKED_GROUPS);
+    }
     let has_partitions = matches!(slot, SlotName::Partition(_))
         || matches!(
             request,
@@ -349,7 +352,9 @@ fn is_listing(request: &SlotRequest) -> bool {
             | SlotRequest::Partitions
             | SlotRequest::Read(_)
             | SlotRequest::ReadAhead { .. }
-            | SlotRequest::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_))
+            | SlotRequest::Manage(
+                KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_) | KeyManagement::ListLocks(_)
+            )
     )
 }
 

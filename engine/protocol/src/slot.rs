@@ -8,7 +8,7 @@ use super::key_ref::{KeyRef, Sealed};
 use super::secret_bytes::SecretBytes;
 use super::stream::{StreamId, StreamStep};
 use super::topology::TopologyHint;
-use super::{CallTarget, DeletedObject, KeyManagement, SlotName};
+use super::{CallTarget, DeletedObject, KeyLocks, KeyManagement, SlotName};
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ClientId, ClientRole, ClusterEpoch, Generation, GroupId, LogIndex,
@@ -347,7 +347,9 @@ impl SlotRequest {
             | Self::Wrap { .. }
             | Self::Reseal { .. }
             | Self::Partitions
-            | Self::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_))
+            | Self::Manage(
+                KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_) | KeyManagement::ListLocks(_),
+            )
             | Self::Random { .. } => InDoubt::Nothing,
         }
     }
@@ -479,6 +481,8 @@ pub enum SlotAnswer {
     },
     /// The answer to [`StreamStep::Begin`].
     Stream(StreamId),
+    /// The answer to [`KeyManagement::ListLocks`]. None unless the group is locked.
+    Locks(Option<KeyLocks>),
 }
 
 /// A created object.

@@ -5,8 +5,10 @@ use super::partitions::partition_rows;
 use crate::context::{rejection_failure, unexpected};
 use crate::transport::pki;
 use crate::transport::pki::{OperatorSubject, PkiError};
+use crate::virtual_slot::key_lock;
 use keyraft_core::domain::{
-    ApplicationName, Certification, Fingerprint, GroupId, ManagementChange, Name, Principal,
+    ApplicationName, Certification, Fingerprint, GroupId, ManagementChange, Name, ObjectId, PartitionChange,
+    Principal,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -129,7 +131,30 @@ impl Access {
 
     async fn propose_management_change(&self, id: Change, change: ManagementChange) -> ApiResult<Answer> {
         let request = self.keyring.request_context(id.request, id.watermark, &change)?;
+        if let ManagementChange::Partition(from, PartitionChange::Move(objects, to)) = &change
+            && from != to
+        {
+            self.check_moved_keys(from, objects, to).await?;
+        }
         self.propose_in_context(request, change).await
+    }
+
+    /// The log checks all else about a move, but cannot see whether a key is locked.
+    async fn check_moved_keys(&self, from: &Name, objects: &[ObjectId], to: &Name) -> ApiResult<()> {
+        if !self.cx.state.read(State::is_locked) {
+            return Ok(());
+        }
+        self.quorum.wait_read_index().await?;
+        let ids = self
+            .cx
+            .state
+            .read(|state| [from, to].map(|name| state.partition_named(name).ok().map(|(id, _)| id)));
+        let [Some(from), Some(to)] = ids else { return Ok(()) };
+        let objects = objects.iter().take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX);
+        objects.filter_map(|object| self.cx.active_content(from, *object)).try_for_each(|name| {
+            let content = self.keyring.content(name)?;
+            self.cx.state.read(|state| key_lock::check_partition(state, to, &content))
+        })
     }
 
     pub(super) async fn propose_in_context(

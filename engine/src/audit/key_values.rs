@@ -120,6 +120,7 @@ impl ValueRequest {
             | SlotAnswer::Output(_)
             | SlotAnswer::Stream(_)
             | SlotAnswer::Partitions(_)
+            | SlotAnswer::Locks(_)
             | SlotAnswer::Deleted { .. }
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Resealed(_) => Vec::new(),

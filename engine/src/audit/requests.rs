@@ -208,7 +208,9 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         }
         SlotRequest::Info
         | SlotRequest::Partitions
-        | SlotRequest::Manage(KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_))
+        | SlotRequest::Manage(
+            KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_) | KeyManagement::ListLocks(_),
+        )
         | SlotRequest::Renew
         | SlotRequest::Reseal { .. }
         | SlotRequest::Find { .. }

@@ -3,11 +3,10 @@
 use super::{Objects, SlotError, SlotResult};
 use crate::context::{rejection_failure, unexpected};
 use crate::virtual_slot::policy::{CallerContext, may_touch};
-use crate::virtual_slot::{ObjectFlags, key_owner, kmip_change, template, visible};
+use crate::virtual_slot::{ObjectFlags, key_lock, key_owner, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
-    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, EnvelopeContent, ObjectId,
-    Version,
+    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, ObjectId, Version,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -52,10 +51,9 @@ impl Objects {
         let record = &old.content.record;
         may_touch(&ObjectFlags::of(record), A::MODIFIABLE, caller.role)?;
         let record = template::change(record, attributes, caller.role)?;
-        let content = EnvelopeContent { record, wrapped: old.content.wrapped.clone() };
-        let record = Some(visible(&content.record));
         let generation = self.keyring.writable_generation().await?;
-        let content = self.rotation.rewrap_content(content, old.generation, generation).await?;
+        let content = self.change_local_object(&old.content, record, old.generation, generation).await?;
+        let record = Some(visible(&content.record));
         // A token finds a session object by its name, so a changed object needs a new name.
         let key = self.seal_session(self.new_session_name(caller.partition)?, generation, content)?;
         Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
@@ -181,7 +179,7 @@ impl Objects {
                 caller.now,
             )?;
             let grows = !is_state_only && record.value_bytes() > old.record.value_bytes();
-            (EnvelopeContent { record, wrapped: old.wrapped }, grows)
+            (key_lock::with_record(&old, record)?, grows)
         };
         if grows {
             self.check_limits()?;

@@ -10,7 +10,7 @@ use crate::virtual_slot::mechanisms::unusable_hmac_warning;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
 use crate::virtual_slot::{
-    ObjectFlags, certificate, check_usable, inputs, key_owner, template, visible_to_creator,
+    ObjectFlags, certificate, check_usable, inputs, key_lock, key_owner, template, visible_to_creator,
 };
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID,
@@ -24,6 +24,7 @@ use keyraft_protocol::{
     ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
     SlotAnswer, SlotCall,
 };
+use keyraft_state::State;
 use keyraft_token::{UsedKey, WrappedNewKey};
 use std::time::Instant;
 use zeroize::Zeroizing;
@@ -99,6 +100,23 @@ impl ObjectSource {
             Self::Batch(parts) => parts.iter().any(|part| part.source.needs_token()),
             _ => true,
         }
+    }
+
+    /// See [`key_lock::remove_default_derive`].
+    fn remove_default_derive(&mut self, by: &CreateMethod) {
+        let is_requested =
+            templates_of(by).iter().any(|template| template.get(&A::DERIVE) == Some(&V::Bool(true)));
+        key_lock::remove_default_derive(match self {
+            _ if is_requested => return,
+            Self::Key { plan, .. } | Self::Value { plan, .. } => &mut plan.attributes,
+            Self::Pair { plan, .. } => &mut plan.private,
+            Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. }
+                if !plan.names_derive =>
+            {
+                &mut plan.attributes
+            }
+            _ => return,
+        });
     }
 
     /// True if one of them is private.
@@ -365,6 +383,19 @@ impl Objects {
                 return Err(ApiError::new(FailureKind::BadRequest, text).into());
             }
         };
+        Ok(self.complete_plan(source, by, caller)?)
+    }
+
+    /// What all ways of creating an object have in common.
+    fn complete_plan(
+        &self,
+        mut source: ObjectSource,
+        by: &CreateMethod,
+        caller: CallerContext,
+    ) -> ApiResult<ObjectSource> {
+        if self.cx.state.read(State::is_locked) {
+            source.remove_default_derive(by);
+        }
         if let ObjectSource::Unwrapped { plan, .. }
         | ObjectSource::Derived { plan, .. }
         | ObjectSource::Encapsulated { plan, .. } = &source
@@ -412,7 +443,7 @@ impl Objects {
         generation: Generation,
     ) -> ApiResult<Vec<EnvelopeContent>> {
         let token_error = |error| token_failure(self.cx.me, &error);
-        let (token, mode) = (&self.token, self.keyring.transfer_mode(generation)?);
+        let (token, mut mode) = (&self.token, self.keyring.transfer_mode(generation)?);
         let key_content = |plan: KeyPlan, created: WrappedNewKey, provenance| EnvelopeContent {
             record: template::key_record(plan, &created.public_attributes, provenance),
             wrapped: created.wrapped,
@@ -438,12 +469,13 @@ impl Objects {
                 Ok(vec![EnvelopeContent { record: public, wrapped: None }, private])
             }
             ObjectSource::Value { plan, value } => {
+                mode.locked.take_if(|_| key_owner::is_read_by_release(&plan.attributes));
                 let created = token.create_and_wrap(mode, plan.algorithm, &plan.attributes, value).await;
                 Ok(vec![key_content(plan.clone(), created.map_err(token_error)?, Provenance::Imported)])
             }
             ObjectSource::Record { generation: wrapped_under, content } => {
                 let from = wrapped_under.unwrap_or(generation);
-                Ok(vec![self.rotation.rewrap_content((**content).clone(), from, generation).await?])
+                Ok(vec![self.rotation.rewrap_unless_closed((**content).clone(), from, generation).await?])
             }
             ObjectSource::Kept(kept) => {
                 let rewrap = |(name, content): (ContentKey, _)| {
@@ -515,9 +547,9 @@ fn copy(original: &OpenedObject, template: &Attributes, role: Option<Role>) -> A
     let mut record = template::copy(&original.content.record, template, role)?;
     // It is only for the caller that has encapsulated the original.
     record.attributes.remove(&A::CIPHERTEXT);
-    let wrapped = original.content.wrapped.clone();
-    let generation = wrapped.is_some().then_some(original.generation);
-    Ok(ObjectSource::Record { generation, content: Box::new(EnvelopeContent { record, wrapped }) })
+    let content = Box::new(key_lock::with_record(&original.content, record)?);
+    let generation = content.wrapped.is_some().then_some(original.generation);
+    Ok(ObjectSource::Record { generation, content })
 }
 
 /// The part of a request that is the same when it is repeated: session objects are compared by name, whether

@@ -14,6 +14,7 @@ mod encapsulation; // checks encapsulations
 mod fallback; // the result of a request that is tried at several members (pure)
 mod find; // searches and reads objects
 mod forwarding; // calls that this member cannot execute
+mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
 mod replication; // replicates new objects
 mod stream_table; // the limits and lifetimes of streams (pure)
@@ -226,6 +227,7 @@ impl Objects {
                 KeyManagement::ListProtected(after) => {
                     Ok(Box::pin(self.list_protected(caller.partition, *after)).await)
                 }
+                KeyManagement::ListLocks(objects) => self.list_locks(caller.partition, objects),
                 KeyManagement::ForceDestroy(change, object) => {
                     Box::pin(self.delete(*change, *object, &author_of(call), DeletionKind::Forced)).await
                 }
@@ -382,6 +384,7 @@ impl Objects {
         }
         let Some(sealed) = sealed else { return Err(SlotError::Unknown(name)) };
         let content = self.keyring.open_sealed(name, sealed, code)?;
+        self.check_locked_smk_exists(sealed.generation, &content, code)?;
         Ok(self.session_objects.lock().keep(name, sealed.generation, content))
     }
 

@@ -51,7 +51,8 @@ impl Objects {
             }
             self.quotas.check_object_quota(&to.author, source.count())?;
             let expected = self.cx.consensus.expect_proposal();
-            let mut objects = self.cx.run_until(until, Box::pin(self.new_objects(source))).await?;
+            let mut objects =
+                self.cx.run_until(until, Box::pin(self.new_objects(source, to.author.partition))).await?;
             drop(expected);
             self.quotas.assign_owner(&mut objects, &to.author)?;
             step_ended("generate");
@@ -92,7 +93,7 @@ impl Objects {
     }
 
     /// Generates the objects in the token, and encrypts them.
-    async fn new_objects(&self, source: &ObjectSource) -> ApiResult<Vec<NewObject>> {
+    async fn new_objects(&self, source: &ObjectSource, partition: PartitionId) -> ApiResult<Vec<NewObject>> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
         if source.needs_token() {
@@ -109,6 +110,7 @@ impl Objects {
             // The type of an unwrapped or derived key is only known now.
             let record = &content.record;
             let excluded = self.check_key_type(record.algorithm.filter(|_| record.class.is_resident()))?;
+            self.check_lock(partition, generation, content)?;
             set_storage_attributes(&mut content.record, true, format!("{:016x}", id.0));
             let name = ContentKey { object: *id, version: FIRST_VERSION, generation };
             self.seal(name, content, &excluded)

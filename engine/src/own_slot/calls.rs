@@ -282,6 +282,7 @@ impl OwnSlot {
             ids = list.next_ids(contents.len() as u64).map_err(ApiError::from)?;
             let mut new_objects = Vec::new();
             for (object, mut content) in ids.iter().zip(contents) {
+                self.objects.check_lock(caller.partition, generation, &content)?;
                 set_storage_attributes(&mut content.record, true, format!("{:016x}", object.0));
                 let content_key = ContentKey { object: *object, version: FIRST_VERSION, generation };
                 new_objects.push(self.seal_direct(content_key, &content, change.request)?);
@@ -339,7 +340,9 @@ impl OwnSlot {
         let (old, opened) = self.local_changes.get(object).ok_or_else(not_found)?;
         may_touch(&opened.traits, A::MODIFIABLE, caller.role)?;
         let record = template::change(&opened.content.record, attributes, caller.role)?;
-        let body = EnvelopeContent { record, wrapped: opened.content.wrapped.clone() };
+        let changed =
+            self.objects.change_local_object(&opened.content, record, old.generation, old.generation);
+        let body = self.cx.run_until(until, Box::pin(changed)).await?;
         let next = ContentKey { version: Version(old.version.0 + 1), ..old };
         let request = check_not_adopted(list.object(object).ok_or_else(not_found)?)?.request;
         list.put(vec![self.seal_direct(next, &body, request)?])?;

@@ -40,8 +40,11 @@ impl AnswerView<'_> {
             SlotAnswer::Deleted { objects, .. } => {
                 objects.iter_mut().for_each(|kept| remove_value(&mut kept.record))
             }
-            SlotAnswer::Done | SlotAnswer::Info(_) | SlotAnswer::Found { .. } | SlotAnswer::Partitions(_) => {
-            }
+            SlotAnswer::Done
+            | SlotAnswer::Info(_)
+            | SlotAnswer::Found { .. }
+            | SlotAnswer::Partitions(_)
+            | SlotAnswer::Locks(_) => {}
             // None of its requests has these answers.
             SlotAnswer::Ticket(_)
             | SlotAnswer::Created(_)

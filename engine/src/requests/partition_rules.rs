@@ -169,6 +169,7 @@ impl PartitionAccess {
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Resealed(_)
             | SlotAnswer::Partitions(_)
+            | SlotAnswer::Locks(_)
             | SlotAnswer::Deleted { .. } => {}
         }
         Ok(())

@@ -2,8 +2,10 @@
 
 use super::Rotation;
 use crate::context::{failpoints, token_failure, unexpected_answer};
+use crate::virtual_slot::{key_lock, key_owner};
 use keyraft_core::domain::{
-    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, WrapAlgorithm, WrappedKey,
+    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyLock, LockedSmk, Unlocked,
+    WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -20,19 +22,45 @@ pub(super) fn smk_wrapped_key(content: &EnvelopeContent) -> Option<&WrappedKey> 
 }
 
 impl Rotation {
-    /// The same content with its key wrapped under generation `to`, by any member whose token can do that.
+    /// The same content with its key wrapped under generation `to`, by any member whose token can do that. A locked
+    /// generation locks every key that permits it, also if `from` is the same one.
     pub async fn rewrap_content(
         &self,
         content: EnvelopeContent,
         from: Generation,
         to: Generation,
     ) -> ApiResult<EnvelopeContent> {
-        let Some(key) = smk_wrapped_key(&content).filter(|_| from != to).cloned() else { return Ok(content) };
+        let (locked, has_ceremony) = self
+            .cx
+            .state
+            .read(|state| (state.locked_smk(to).map(LockedSmk::id), state.lock().ceremony.is_some()));
+        let changes = match content.locked_smk() {
+            Some(old) if Some(old) == locked => false,
+            Some(old) if !has_ceremony => return Err(key_lock::needs_ceremony(old)),
+            Some(_) => true,
+            None => {
+                from != to
+                    || locked.is_some() && key_lock::of(&content) == Some(KeyLock::Unlocked(Unlocked::NotYet))
+            }
+        };
+        let Some(key) = smk_wrapped_key(&content).filter(|_| changes).cloned() else { return Ok(content) };
         let request = RotationRequest::Rewrap { from, to, record: content.record.clone(), key };
         match Box::pin(self.ask_any_member(request)).await? {
             RotationAnswer::Rewrapped(key) => Ok(EnvelopeContent { wrapped: Some(key), ..content }),
             _ => Err(unexpected_answer("a member")),
         }
+    }
+
+    /// The same, but a key stays under an old locked SMK that no member has opened. That does for a session object.
+    pub async fn rewrap_unless_closed(
+        &self,
+        content: EnvelopeContent,
+        from: Generation,
+        to: Generation,
+    ) -> ApiResult<EnvelopeContent> {
+        let unchanged = content.locked_smk().map(|_| content.clone());
+        let rewrapped = self.rewrap_content(content, from, to).await;
+        rewrapped.or_else(|failure| unchanged.filter(|_| failure.kind == FailureKind::Refused).ok_or(failure))
     }
 
     pub async fn rewrap_here(
@@ -51,7 +79,11 @@ impl Rotation {
         // The token would report a missing SMK as its own failure.
         self.keyring.wait_for_generation(|_| Some(to)).await?;
         self.keyring.envelope_key(from)?;
-        let rewrapped = self.token.rewrap(from, self.keyring.transfer_mode(to)?, record, key).await;
+        let mut mode = self.keyring.transfer_mode(to)?;
+        if key.algorithm.locked_smk().is_none() && key_owner::is_read_by_release(&record.attributes) {
+            mode.locked = None;
+        }
+        let rewrapped = self.token.rewrap(from, mode, record, key).await;
         rewrapped.map_err(|error| token_failure(self.cx.me, &error))
     }
 

@@ -23,7 +23,11 @@ impl Rotation {
         let mut content = self.keyring.open_sealed(name, old, CKR_OBJECT_HANDLE_INVALID)?;
         let generation = self.keys.newest();
         if let Some(key) = smk_wrapped_key(&content).filter(|_| old.generation != generation) {
-            content.wrapped = Some(self.rewrap_here(old.generation, generation, &content.record, key).await?);
+            match self.rewrap_here(old.generation, generation, &content.record, key).await {
+                // Tokens keep a session copy of a locked SMK that they have opened, so the key stays usable under it.
+                Err(_) if content.locked_smk().is_some() => {}
+                rewrapped => content.wrapped = Some(rewrapped?),
+            }
         }
         let (key, nonce) = (self.keyring.envelope_key(generation)?, random_bytes().map_err(internal)?);
         sealed::seal((generation, &key), self.cx.group, name, &content, nonce).map_err(internal)

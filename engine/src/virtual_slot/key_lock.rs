@@ -4,10 +4,11 @@
 use super::key_owner;
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock, Name,
-    Unlocked, WrapAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
+    LockedSmkId, PartitionId, Unlocked, WrapAlgorithm,
 };
-use keyraft_protocol::{ApiError, ApiResult};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use keyraft_state::State;
 
 /// None unless the object holds a private or secret key. A reason that is permanent comes before the others.
 pub fn of(EnvelopeContent { record, wrapped }: &EnvelopeContent) -> Option<KeyLock> {
@@ -47,11 +48,13 @@ pub fn remove_default_derive(key: &mut Attributes) {
     }
 }
 
-/// Checks an object for a partition that refuses unlocked keys.
+/// Checks a token object that enters a partition.
 ///
 /// # Errors
-/// TEMPLATE_INCONSISTENT.
-pub fn check_locked(content: &EnvelopeContent, partition: &Name) -> ApiResult<()> {
+/// TEMPLATE_INCONSISTENT, if it is an unlocked key and the partition refuses those.
+pub fn check_partition(state: &State, id: PartitionId, content: &EnvelopeContent) -> ApiResult<()> {
+    let refusing = state.partition(id).filter(|_| state.refuses_unlocked_keys(id));
+    let Some(partition) = refusing.map(|partition| &partition.name) else { return Ok(()) };
     let Some(KeyLock::Unlocked(reason)) = of(content) else { return Ok(()) };
     let help = match reason {
         Unlocked::Readable => "Make it sensitive and not extractable",
@@ -66,4 +69,13 @@ pub fn check_locked(content: &EnvelopeContent, partition: &Name) -> ApiResult<()
          partition, or run 'keyraft partition set {partition} --unlocked-keys allow'"
     );
     Err(ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, text))
+}
+
+/// The error for a key that would have to move to the current locked SMK.
+pub fn needs_ceremony(old: LockedSmkId) -> ApiError {
+    let text = format!(
+        "the key is under the old locked SMK {old}, so it can be used, but not changed or stored anew. Only a ceremony \
+         moves it to the current one: see 'keyraft status'"
+    );
+    ApiError::new(FailureKind::Refused, text)
 }

@@ -2,7 +2,7 @@
 
 use super::apply::Applied;
 use super::{Author, Command, Effects, ObjectChange, PinChange, Rejection, RequestContext, State};
-use keyraft_core::domain::{FeatureLevel, ManagementChange, Release, Role};
+use keyraft_core::domain::{FeatureLevel, ManagementChange, PartitionChange, Release, Role};
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
 
 impl State {
@@ -78,6 +78,11 @@ impl Command {
                 FeatureLevel::PARTITIONS
             }
             Self::Admit { info, .. } | Self::Announce { info, .. } => info.profile.feature_level(),
+            Self::Manage { change, .. }
+                if matches!(**change, ManagementChange::Partition(_, PartitionChange::RefuseUnlocked(_))) =>
+            {
+                FeatureLevel::LOCKED_GROUPS
+            }
             Self::Manage { change, .. } if matches!(**change, ManagementChange::Client(..)) => {
                 FeatureLevel::SIXTH
             }

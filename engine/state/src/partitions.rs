@@ -16,6 +16,7 @@ use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +132,11 @@ impl State {
             usage.objects += self.objects.len().saturating_sub(self.partitions.placements.len()) as u64;
         }
         usage
+    }
+
+    /// True if a partition takes no further keys that are not locked.
+    pub fn refuses_unlocked_keys(&self, id: PartitionId) -> bool {
+        self.lock.refusing_unlocked.contains(&id)
     }
 
     /// The grants of clients.
@@ -345,7 +351,20 @@ impl State {
                 self.change_placements(id, objects, |at| Placement { protected: false, ..at })
             }
             PartitionChange::Purge(objects) => self.purge_objects(id, &objects),
+            PartitionChange::RefuseUnlocked(refuses) => self.refuse_unlocked_keys(id, refuses),
         }
+    }
+
+    fn refuse_unlocked_keys(&mut self, id: PartitionId, refuses: bool) -> Result<(), Rejection> {
+        if refuses && !self.is_locked() {
+            return Err(malformed(
+                "the group is not locked, so all keys would be refused: see 'keyraft lock --help'",
+            ));
+        }
+        let refusing = &mut Arc::make_mut(&mut self.lock).refusing_unlocked;
+        refusing.remove(&id);
+        refusing.extend(refuses.then_some(id));
+        Ok(())
     }
 
     fn create_partition(&mut self, name: Name, settings: PartitionSettings) -> Result<(), Rejection> {
@@ -383,7 +402,7 @@ impl State {
         self.partitions.all.remove(&id);
         self.partitions.pins.forget_partition(id);
         self.partitions.grants.forget_partition(id);
-        Ok(())
+        self.refuse_unlocked_keys(id, false)
     }
 
     fn change_placements(

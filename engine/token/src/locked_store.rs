@@ -114,6 +114,12 @@ impl Token {
         ids.collect()
     }
 
+    /// True if it has this locked SMK, at least as the session copy of a retired one. From memory.
+    pub fn can_use_locked_smk(&self, id: LockedSmkId) -> bool {
+        self.locked_smks().contains(&id)
+            || self.workers.state.index.lock().locked.copies.iter().any(|(other, _)| *other == id)
+    }
+
     /// True if the token has this locked SMK, and it works. A crash can leave one that has its tag but no value.
     ///
     /// # Errors

@@ -68,6 +68,11 @@ pub enum Key {
     },
     /// Drop deleted keys, so that they cannot be restored
     Purge(KeyPurge),
+    /// Lock a key of a locked group. It can never derive or be extracted again
+    Lock {
+        /// Object id, or a label that is unique
+        key: String,
+    },
     /// Refuse all changes and deletions of a key
     Protect {
         /// Object id, or a label, which selects a pair with its certificates

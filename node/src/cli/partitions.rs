@@ -30,10 +30,13 @@ pub enum PartitionCommand {
         /// Name of the partition
         name: Name,
     },
-    /// Change a partition's quotas, or how long it keeps deleted keys
+    /// Change a partition's quotas, how long it keeps deleted keys, or whether it takes unlocked keys
     Set {
         /// Name of the partition
         name: Name,
+        /// In a locked group: whether further keys that are not locked may enter it
+        #[arg(long, value_name = "RULE", value_parser = ["allow", "refuse"])]
+        unlocked_keys: Option<String>,
         /// The settings that change.
         #[command(flatten)]
         options: PartitionOptions,

@@ -27,15 +27,18 @@ pub(super) async fn run(
             create(client, name, options.settings(), pins).await
         }
         PartitionCommand::List => Ok(output::partitions(&client.request(typed::partitions()).await?)),
-        PartitionCommand::Show { name } => Ok(output::partition(&find(client, name).await?)),
-        PartitionCommand::Set { name, options } => {
-            let settings = options.settings();
-            if settings == PartitionSettings::default() {
-                let help = "use --keep-deleted, --objects, --bytes or --calls";
+        PartitionCommand::Show { name } => show(client, name).await,
+        PartitionCommand::Set { name, unlocked_keys, options } => {
+            let settings = Some(options.settings()).filter(|given| *given != PartitionSettings::default());
+            let rule = unlocked_keys.as_ref().map(|rule| PartitionChange::RefuseUnlocked(rule == "refuse"));
+            if settings.is_none() && rule.is_none() {
+                let help = "use --keep-deleted, --objects, --bytes, --calls or --unlocked-keys";
                 return Err(CommandError::usage("no setting was specified", help));
             }
-            client.objects()?.change_partition(name, PartitionChange::Set(settings)).await?;
-            Ok(output::partition(&find(client, name).await?))
+            for change in rule.into_iter().chain(settings.map(PartitionChange::Set)) {
+                client.objects()?.change_partition(name, change).await?;
+            }
+            show(client, name).await
         }
         PartitionCommand::Delete { name } => {
             client.objects()?.change_partition(name, PartitionChange::Delete).await?;
@@ -69,6 +72,12 @@ pub(super) async fn find(client: Requests<'_>, name: &Name) -> Result<PartitionR
             "see 'keyraft partition list'",
         )
     })
+}
+
+async fn show(client: Requests<'_>, name: &Name) -> Result<CommandOutput, CommandError> {
+    let row = find(client, name).await?;
+    let locks = Requests { partition: row.id, ..client }.objects()?.locks(&[]).await?;
+    Ok(output::partition(&row, locks.map(|locks| locks.refuses_unlocked)))
 }
 
 async fn create(

@@ -2,15 +2,25 @@
 
 use super::{CommandOutput, hex_of, object_json, printable, table, text_of};
 use crate::time_format::format_utc;
-use keyraft_core::domain::{AttributeType, ObjectId};
-use keyraft_protocol::{DeletedObject, ObjectRow};
+use keyraft_core::domain::{AttributeType, KeyLock, ObjectId};
+use keyraft_protocol::{DeletedObject, KeyLocks, ObjectRow};
 use serde_json::{Value, json};
 
-/// `key list`, and the results of commands that create objects. `more` is true if there are further objects.
+/// The results of commands that create objects. `more` is true if there are further objects.
 pub fn objects_with_protection(
     rows: &[ObjectRow],
     more: bool,
     is_protected: impl Fn(ObjectId) -> bool,
+) -> CommandOutput {
+    objects_with_locks(rows, more, is_protected, &KeyLocks::default())
+}
+
+/// `key list`.
+pub fn objects_with_locks(
+    rows: &[ObjectRow],
+    more: bool,
+    is_protected: impl Fn(ObjectId) -> bool,
+    locks: &KeyLocks,
 ) -> CommandOutput {
     let entries = rows.iter().map(|row| {
         let (mut cells, mut json, is_protected) =
@@ -18,10 +28,26 @@ pub fn objects_with_protection(
         cells.push(hex_of(&row.attributes, AttributeType::ID));
         cells.push(if is_protected { "yes" } else { "" }.into());
         json["protected"] = json!(is_protected);
+        cells.push(
+            locks.keys.get(&row.object).map(|lock| describe_lock(*lock, &mut json)).unwrap_or_default(),
+        );
         (cells, json)
     });
     // Only a table with rows leaves out its empty columns.
-    list(if rows.is_empty() { &["ID"] } else { &["ID", "PROTECTED"] }, entries, more)
+    list(if rows.is_empty() { &["ID"] } else { &["ID", "PROTECTED", "LOCK"] }, entries, more)
+}
+
+/// Adds the lock of a key to its JSON, and returns it as text.
+pub fn describe_lock(lock: KeyLock, json: &mut Value) -> String {
+    json["lock"] = json!(lock.to_string());
+    match lock {
+        KeyLock::Locked => "locked".into(),
+        KeyLock::WasUnlocked => "locked, but was unlocked".into(),
+        KeyLock::Unlocked(reason) => {
+            json["unlocked_because"] = json!(reason.to_string());
+            format!("unlocked: {reason}")
+        }
+    }
 }
 
 /// `key list --deleted`.

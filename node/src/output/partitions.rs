@@ -28,8 +28,8 @@ pub fn partitions(rows: &[PartitionRow]) -> CommandOutput {
     CommandOutput { text, json: json!({"partitions": rows.iter().map(row_json).collect::<Value>()}) }
 }
 
-/// `partition show`.
-pub fn partition(row: &PartitionRow) -> CommandOutput {
+/// `partition show`. Only a locked group has `refuses_unlocked`.
+pub fn partition(row: &PartitionRow, refuses_unlocked: Option<bool>) -> CommandOutput {
     let quota = |resource| row.quotas.get(&resource).map_or("unlimited".into(), u64::to_string);
     let pin = |is_set| if is_set { "set" } else { "not set" }.to_string();
     let mut lines = vec![
@@ -47,16 +47,21 @@ pub fn partition(row: &PartitionRow) -> CommandOutput {
         ("deleted", row.deleted.to_string()),
         ("clients", roles_text(&roles_in(row))),
     ];
+    let mut json = row_json(row);
+    if let Some(rule) = refuses_unlocked.map(|refuses| if refuses { "refuse" } else { "allow" }) {
+        lines.push(("unlocked keys", rule.into()));
+        json["unlocked_keys"] = json!(rule);
+    }
     if row.id.is_default() {
         lines.push(("socket users", "officers, unless their grants were changed".into()));
     }
     let text = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
-    CommandOutput { text, json: row_json(row) }
+    CommandOutput { text, json }
 }
 
 /// `partition create`.
 pub fn created_partition(row: &PartitionRow) -> CommandOutput {
-    let (name, shown) = (&row.name, partition(row));
+    let (name, shown) = (&row.name, partition(row, None));
     let steps = [
         ("Set the PIN with which applications log in", "pin set --role user --pin-file FILE"),
         ("Create a key", "key create ec:p256 --label LABEL"),

@@ -6,15 +6,16 @@ use keyraft_core::codec;
 use keyraft_core::domain::{
     AttributeType, BackupPoint, CertificateUse, Certification, ClientCertificate, ClientChange,
     ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId, KeyAlgorithm, KeyDefaults,
-    LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient, ObjectClass, ObjectId,
+    KeyLock, LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient, ObjectClass, ObjectId,
     PartitionChange, PartitionId, PartitionSettings, Principal, QuotaUsage, RecoveryCopy, Resource, Role,
+    Unlocked,
 };
 use keyraft_protocol::{
     Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, Batch, BatchPart, CallTarget,
     CertificateSource, Change, ClientRequest, Condition, CreateMethod, DeletedObject, Enrollment,
-    EnrollmentPurpose, GrantedPartition, KeyManagement, KeyRestoreRequest, LeftOutObject, ManagementRequest,
-    OpenedBackup, OperatorCall, PartitionRow, Persistence, RestoreTarget, SlotAnswer, SlotCall, SlotName,
-    SlotReply, SlotRequest,
+    EnrollmentPurpose, GrantedPartition, KeyLocks, KeyManagement, KeyRestoreRequest, LeftOutObject,
+    ManagementRequest, OpenedBackup, OperatorCall, PartitionRow, Persistence, RestoreTarget, SlotAnswer,
+    SlotCall, SlotName, SlotReply, SlotRequest,
 };
 use keyraft_state::{
     Author, Command, CommandResult, DeletionKind, ObjectChange, PartitionRejection, PinChange, PinHash,
@@ -59,6 +60,7 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         PartitionChange::Protect(vec![OBJECT]),
         PartitionChange::Unprotect(vec![OBJECT]),
         PartitionChange::Purge(vec![OBJECT]),
+        PartitionChange::RefuseUnlocked(true),
     ];
     let purposes = [
         Certification::AddClient { partition: name(), role: ClientRole::User, host_config: Some(name()) },
@@ -100,6 +102,7 @@ pub fn requests() -> Vec<ClientRequest> {
         (None, SlotRequest::Manage(KeyManagement::ForceDestroy(change, OBJECT))),
         (None, SlotRequest::Manage(KeyManagement::ListDeleted(Some(OBJECT)))),
         (None, SlotRequest::Manage(KeyManagement::Restore(change, vec![OBJECT]))),
+        (None, SlotRequest::Manage(KeyManagement::ListLocks(vec![OBJECT]))),
     ] {
         let at = CallTarget { member, partition: CA };
         let call = OperatorCall { at, seen: LogIndex(9), request, time_left_ms: 20_000 };
@@ -160,8 +163,13 @@ pub fn answers() -> Vec<Answer> {
         deleted: TIME,
         until: UnixMillis(9),
     };
-    let of_slot =
-        [SlotAnswer::Partitions(vec![granted]), SlotAnswer::Deleted { objects: vec![deleted], more: true }];
+    let locks =
+        KeyLocks { refuses_unlocked: true, keys: [(OBJECT, KeyLock::Unlocked(Unlocked::Derives))].into() };
+    let of_slot = [
+        SlotAnswer::Partitions(vec![granted]),
+        SlotAnswer::Deleted { objects: vec![deleted], more: true },
+        SlotAnswer::Locks(Some(locks)),
+    ];
     let details = ClientDetails {
         keys: Some(KeyDefaults::Readable),
         certificate: Some(certificate()),

@@ -4,7 +4,8 @@ use super::{ObjectClient, SendRequest};
 use crate::health::CallClass;
 use keyraft_core::domain::{ClientRole, ManagementChange, Name, ObjectId, PartitionChange, PartitionId};
 use keyraft_protocol::{
-    ApiError, DeletedObject, FailureKind, GrantedPartition, KeyManagement, KeyRef, SlotAnswer, SlotRequest,
+    ApiError, DeletedObject, FailureKind, GrantedPartition, KeyLocks, KeyManagement, KeyRef, SlotAnswer,
+    SlotRequest,
 };
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -116,6 +117,30 @@ impl<R: SendRequest> ObjectClient<R> {
                 return Ok(all);
             }
         }
+    }
+
+    /// Which of these objects are locked keys. None unless the group is locked.
+    ///
+    /// # Errors
+    /// This client is no operator, or the group does not answer in time.
+    pub async fn locks(&self, objects: &[ObjectId]) -> Result<Option<KeyLocks>, ApiError> {
+        let mut all = KeyLocks::default();
+        for part in
+            objects.chunks(keyraft_core::limits::READ_AHEAD_MAX).chain(objects.is_empty().then_some(objects))
+        {
+            let reply = self.call(SlotRequest::Manage(KeyManagement::ListLocks(part.to_vec()))).await;
+            match reply.map(|reply| reply.body.answer) {
+                Ok(SlotAnswer::Locks(Some(locks))) => {
+                    all.refuses_unlocked = locks.refuses_unlocked;
+                    all.keys.extend(locks.keys);
+                }
+                Ok(SlotAnswer::Locks(None)) | Err(ApiError { kind: FailureKind::Unsupported, .. }) => {
+                    return Ok(None);
+                }
+                other => return other.and(Err(ApiError::unexpected_answer())),
+            }
+        }
+        Ok(Some(all))
     }
 
     /// Deletes an object. If it is kept, later deletions never evict it.

@@ -1,5 +1,6 @@
 //! Partitions: the tokens that a group shows to its applications, and what each client may do in them.
 
+use super::FeatureLevel;
 use super::{GroupId, Name, ObjectId, Principal, Resource, SessionObjectId};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,8 @@ pub enum PartitionChange {
     Unprotect(Vec<ObjectId>),
     /// Drops deleted objects that are still kept.
     Purge(Vec<ObjectId>),
+    /// Sets whether it refuses further keys that are not locked.
+    RefuseUnlocked(bool),
 }
 
 impl PartitionChange {
@@ -81,7 +84,7 @@ impl PartitionChange {
     pub fn label(&self) -> &'static str {
         match self {
             Self::Create(_) => "partition create",
-            Self::Set(_) => "partition set",
+            Self::Set(_) | Self::RefuseUnlocked(_) => "partition set",
             Self::Delete => "partition delete",
             Self::Grant(..) => "client grant",
             Self::Revoke(_) => "client revoke",
@@ -105,8 +108,20 @@ impl PartitionChange {
             }
             Self::Grant(client, role) => format!("{client} as {role}"),
             Self::Revoke(client) => client.to_string(),
+            Self::RefuseUnlocked(refuses) => {
+                format!("unlocked-keys {}", if *refuses { "refuse" } else { "allow" })
+            }
             Self::Move(_, to) => format!("to {to}"),
             Self::Delete | Self::Protect(_) | Self::Unprotect(_) | Self::Purge(_) => String::new(),
+        }
+    }
+
+    /// The level that a group needs for it.
+    pub fn feature_level(&self) -> FeatureLevel {
+        if matches!(self, Self::RefuseUnlocked(_)) {
+            FeatureLevel::LOCKED_GROUPS
+        } else {
+            FeatureLevel::PARTITIONS
         }
     }
 
@@ -117,7 +132,12 @@ impl PartitionChange {
             | Self::Protect(objects)
             | Self::Unprotect(objects)
             | Self::Purge(objects) => objects,
-            Self::Create(_) | Self::Set(_) | Self::Delete | Self::Grant(..) | Self::Revoke(_) => &[],
+            Self::Create(_)
+            | Self::Set(_)
+            | Self::Delete
+            | Self::Grant(..)
+            | Self::Revoke(_)
+            | Self::RefuseUnlocked(_) => &[],
         }
     }
 }

@@ -179,6 +179,7 @@ fn changes() -> Vec<(C, Row)> {
         P::Protect(_) => [(P::Protect(objects()), TRIES)];
         P::Unprotect(_) => [(P::Unprotect(objects()), TRIES)];
         P::Purge(_) => [(P::Purge(objects()), TRIES)];
+        P::RefuseUnlocked(_) => [(P::RefuseUnlocked(false), MANAGES)];
         P::Delete => [(P::Delete, MANAGES)];
     };
     rows! { C:

@@ -1,0 +1,75 @@
+//! What a locked group adds to creating, changing and listing keys.
+
+use super::{Objects, SlotResult};
+use crate::virtual_slot::key_lock;
+use keyraft_core::domain::{AttributeRecord, EnvelopeContent, Generation, LockedSmk, ObjectId, PartitionId};
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyLocks, SlotAnswer};
+
+impl Objects {
+    /// Checks a new token object. A locked SMK lives only while a generation names it, so a key under any other than that of
+    /// its own generation would be lost.
+    pub fn check_lock(
+        &self,
+        partition: PartitionId,
+        generation: Generation,
+        content: &EnvelopeContent,
+    ) -> ApiResult<()> {
+        self.cx.state.read(|state| {
+            // The log rejects a retired generation, and the creation is repeated.
+            let is_other = |smk: &_| {
+                state.is_live(generation) && state.locked_smk(generation).map(LockedSmk::id) != Some(*smk)
+            };
+            match content.locked_smk().filter(is_other) {
+                Some(old) => Err(key_lock::needs_ceremony(old)),
+                None => key_lock::check_partition(state, partition, content),
+            }
+        })
+    }
+
+    /// An object that is not replicated with another record, moved from one generation to another or to the same.
+    pub async fn change_local_object(
+        &self,
+        old: &EnvelopeContent,
+        record: AttributeRecord,
+        from: Generation,
+        to: Generation,
+    ) -> ApiResult<EnvelopeContent> {
+        Box::pin(self.rotation.rewrap_unless_closed(key_lock::with_record(old, record)?, from, to)).await
+    }
+
+    /// Refuses a session object whose locked SMK this token will never have again. Another one may still have its copy.
+    pub(super) fn check_locked_smk_exists(
+        &self,
+        generation: Generation,
+        content: &EnvelopeContent,
+        code: u64,
+    ) -> ApiResult<()> {
+        let is_retired = |smk| {
+            self.cx.state.read(|state| state.generation() >= Some(generation) && !state.lock().is_live(smk))
+        };
+        if content.locked_smk().is_some_and(|smk| is_retired(smk) && !self.token.can_use_locked_smk(smk)) {
+            return Err(ApiError::pkcs11(
+                code,
+                "the session object's locked SMK was retired: create it again",
+            )
+            .doubtful());
+        }
+        Ok(())
+    }
+
+    /// Leaves out the objects that are no keys, or not in this partition.
+    pub(super) fn list_locks(&self, partition: PartitionId, objects: &[ObjectId]) -> SlotResult {
+        if objects.len() > limits::READ_AHEAD_MAX {
+            return Err(ApiError::new(FailureKind::BadRequest, "too many objects are named in one request"));
+        }
+        let setting =
+            self.cx.state.read(|state| state.is_locked().then(|| state.refuses_unlocked_keys(partition)));
+        let Some(refuses_unlocked) = setting else { return Ok(SlotAnswer::Locks(None)) };
+        let mut locks = KeyLocks { refuses_unlocked, keys: [].into() };
+        for name in objects.iter().filter_map(|object| self.cx.active_content(partition, *object)) {
+            locks.keys.extend(key_lock::of(&self.keyring.content(name)?).map(|lock| (name.object, lock)));
+        }
+        Ok(SlotAnswer::Locks(Some(locks)))
+    }
+}
