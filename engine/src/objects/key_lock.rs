@@ -38,26 +38,6 @@ impl Objects {
         Box::pin(self.rotation.rewrap_unless_closed(key_lock::with_record(old, record)?, from, to)).await
     }
 
-    /// Refuses a session object whose locked SMK this token will never have again. Another one may still have its copy.
-    pub(super) fn check_locked_smk_exists(
-        &self,
-        generation: Generation,
-        content: &EnvelopeContent,
-        code: u64,
-    ) -> ApiResult<()> {
-        let is_retired = |smk| {
-            self.cx.state.read(|state| state.generation() >= Some(generation) && !state.lock().is_live(smk))
-        };
-        if content.locked_smk().is_some_and(|smk| is_retired(smk) && !self.token.can_use_locked_smk(smk)) {
-            return Err(ApiError::pkcs11(
-                code,
-                "the session object's locked SMK was retired: create it again",
-            )
-            .doubtful());
-        }
-        Ok(())
-    }
-
     /// Leaves out the objects that are no keys, or not in this partition.
     pub(super) fn list_locks(&self, partition: PartitionId, objects: &[ObjectId]) -> SlotResult {
         if objects.len() > limits::READ_AHEAD_MAX {

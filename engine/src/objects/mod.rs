@@ -377,14 +377,16 @@ impl Objects {
         sealed: Option<&Sealed>,
         code: u64,
     ) -> Result<Arc<Opened>, SlotError> {
-        if let Some(opened) = self.session_objects.lock().get(name)
+        let known = self.session_objects.lock().get(name);
+        if let Some(opened) = known
             && self.keys.get_even_if_retired(opened.generation).is_some()
+            && self.rotation.check_smk_remains(opened.generation, &opened.content, code).is_ok()
         {
             return Ok(opened);
         }
         let Some(sealed) = sealed else { return Err(SlotError::Unknown(name)) };
         let content = self.keyring.open_sealed(name, sealed, code)?;
-        self.check_locked_smk_exists(sealed.generation, &content, code)?;
+        self.rotation.check_smk_remains(sealed.generation, &content, code)?;
         Ok(self.session_objects.lock().keep(name, sealed.generation, content))
     }
 

@@ -7,8 +7,8 @@ use crate::context::{internal, unexpected_answer};
 use crate::transport::random_bytes;
 use crate::virtual_slot::sealed;
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
-use keyraft_core::domain::SessionObjectId;
-use keyraft_protocol::{ApiResult, RotationAnswer, RotationRequest, Sealed};
+use keyraft_core::domain::{EnvelopeContent, Generation, SessionObjectId};
+use keyraft_protocol::{ApiError, ApiResult, RotationAnswer, RotationRequest, Sealed};
 
 impl Rotation {
     /// The same session object under the newest generation, from any member that still has its old one.
@@ -19,8 +19,36 @@ impl Rotation {
         }
     }
 
+    /// Refuses a session object of a locked group whose SMK this token will never have again. Another one may still have it.
+    pub fn check_smk_remains(
+        &self,
+        generation: Generation,
+        content: &EnvelopeContent,
+        code: u64,
+    ) -> ApiResult<()> {
+        let Some(key) = smk_wrapped_key(content) else { return Ok(()) };
+        let locked = key.algorithm.locked_smk();
+        let is_retired = self.cx.state.read(|state| {
+            let is_live = locked.map_or_else(|| state.is_live(generation), |smk| state.lock().is_live(smk));
+            state.is_locked() && state.generation() >= Some(generation) && !is_live
+        });
+        let remains = || match locked {
+            Some(smk) => self.token.can_use_locked_smk(smk),
+            None => self.token.can_use_smk(generation),
+        };
+        if is_retired && !remains() {
+            return Err(
+                ApiError::pkcs11(code, "the session object's SMK was retired: create it again").doubtful()
+            );
+        }
+        Ok(())
+    }
+
     pub(super) async fn reseal_here(&self, name: SessionObjectId, old: &Sealed) -> ApiResult<Sealed> {
         let mut content = self.keyring.open_sealed(name, old, CKR_OBJECT_HANDLE_INVALID)?;
+        if content.locked_smk().is_none() {
+            self.check_smk_remains(old.generation, &content, CKR_OBJECT_HANDLE_INVALID)?;
+        }
         let generation = self.keys.newest();
         if let Some(key) = smk_wrapped_key(&content).filter(|_| old.generation != generation) {
             match self.rewrap_here(old.generation, generation, &content.record, key).await {

@@ -2,7 +2,7 @@
 //! can choose that.
 
 use super::key_owner;
-use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_TEMPLATE_INCONSISTENT};
+use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
     LockedSmkId, PartitionId, Unlocked, WrapAlgorithm,
@@ -51,7 +51,7 @@ pub fn remove_default_derive(key: &mut Attributes) {
 /// Checks a token object that enters a partition.
 ///
 /// # Errors
-/// TEMPLATE_INCONSISTENT, if it is an unlocked key and the partition refuses those.
+/// ACTION_PROHIBITED, if it is an unlocked key and the partition refuses those.
 pub fn check_partition(state: &State, id: PartitionId, content: &EnvelopeContent) -> ApiResult<()> {
     let refusing = state.partition(id).filter(|_| state.refuses_unlocked_keys(id));
     let Some(partition) = refusing.map(|partition| &partition.name) else { return Ok(()) };
@@ -68,7 +68,7 @@ pub fn check_partition(state: &State, id: PartitionId, content: &EnvelopeContent
         "the partition '{partition}' refuses unlocked keys, and this key is one because {reason}. {help}, use another \
          partition, or run 'keyraft partition set {partition} --unlocked-keys allow'"
     );
-    Err(ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, text))
+    Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text))
 }
 
 /// The error for a key that would have to move to the current locked SMK.

@@ -86,6 +86,12 @@ impl Token {
         self.exclusively(move |inner| {
             let retired = inner.state.index.lock().retired_smks.clone();
             for (generation, copy) in retired.range(..before) {
+                // What it has unwrapped may be a modifiable copy of a key that is locked now.
+                let cached = inner.state.index.lock().cached_objects.session_objects();
+                for (name, handle) in cached {
+                    inner.destroy_own(handle, "a session object")?;
+                    inner.state.index.lock().cached_objects.remove(name);
+                }
                 inner.destroy_own(*copy, "a retired SMK")?;
                 inner.state.index.lock().retired_smks.remove(generation);
             }
@@ -94,9 +100,10 @@ impl Token {
         .await
     }
 
-    /// The retired SMKs that still have a session copy, from memory.
-    pub fn retired_smks(&self) -> Vec<Generation> {
-        self.workers.state.index.lock().retired_smks.keys().copied().collect()
+    /// True if it has this SMK, at least as the session copy of a retired one. From memory.
+    pub fn can_use_smk(&self, generation: Generation) -> bool {
+        let index = self.workers.state.index.lock();
+        index.smks.contains_key(&generation) || index.retired_smks.contains_key(&generation)
     }
 }
 

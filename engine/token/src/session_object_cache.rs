@@ -89,6 +89,12 @@ impl SessionObjectCache {
         self.objects.iter().min_by_key(|(_, object)| object.used).map(|(name, object)| (*name, object.handle))
     }
 
+    /// The copies of applications' session objects, and of the objects in the member's own slot.
+    pub fn session_objects(&self) -> Vec<(CachedObjectName, Handle)> {
+        let all = self.objects.iter().map(|(name, object)| (*name, object.handle));
+        all.filter(|(name, _)| matches!(name, CachedObjectName::Session(_))).collect()
+    }
+
     pub fn insert(&mut self, name: CachedObjectName, handle: Handle) {
         self.uses += 1;
         self.objects.insert(name, CachedObject { handle, used: self.uses });
