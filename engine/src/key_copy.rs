@@ -2,8 +2,11 @@
 //! primary, which asks other members for what its token cannot wrap.
 //! [`crate::admission::key_copy`] authenticates the groups.
 
+mod locked; // the ceremony for a locked key
+
 use crate::admission::key_copy::CopiedObjects;
 use crate::admission::{Admission, key_copy};
+use crate::ceremony::Ceremonies;
 use crate::context::{Context, calls, internal, token_failure, unexpected_answer};
 use crate::keyring::{Keyring, may_pass_by_value};
 use crate::objects::{Destination, ObjectSource, Objects};
@@ -14,7 +17,7 @@ use crate::serving::Serving;
 use crate::transport::random_bytes;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, CloneRecipients, CloningKey, Envelope,
-    EnvelopeContent, Generation, MemberId, ObjectId, PartitionId, WrapAlgorithm, WrappedKey,
+    EnvelopeContent, Generation, GroupId, MemberId, ObjectId, PartitionId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
@@ -22,6 +25,7 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, ClientRequest, CopyTarget, FailureKind, KeyCopyAnswer,
     KeyCopyRequest, RotationAnswer, RotationRequest,
 };
+use keyraft_state::command::RequestContext;
 use keyraft_token::{Token, TransferMode};
 use std::sync::Arc;
 use std::time::Instant;
@@ -39,6 +43,10 @@ pub(crate) struct KeyCopies {
     rotation: Arc<Rotation>,
     admission: Arc<Admission>,
     objects: Arc<Objects>,
+    ceremonies: Arc<Ceremonies>,
+    /// Two imports of one answer must not both find its ceremony running.
+    #[new(default)]
+    importing: tokio::sync::Mutex<()>,
 }
 
 impl KeyCopies {
@@ -59,6 +67,23 @@ impl KeyCopies {
             KeyCopyRequest::ImportInto { target, objects, partition, protected } => {
                 let to = Destination { protected, ..Destination::of_operator(partition) };
                 KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
+            }
+            KeyCopyRequest::PrepareLocked => {
+                KeyCopyAnswer::PreparedLocked(self.prepare_locked().await?.into())
+            }
+            KeyCopyRequest::ExportLocked { recipient, objects, partition, protected } => {
+                let request = self.export_locked(*recipient, &objects, partition, protected).await?;
+                KeyCopyAnswer::ExportedLocked(request.into())
+            }
+            KeyCopyRequest::ImportLocked { change, answer, part, partition } => {
+                let to = Destination {
+                    protected: answer.summary.protected,
+                    ..Destination::of_operator(partition)
+                };
+                KeyCopyAnswer::Imported(self.import_locked(change, &answer, part, &to, until).await?)
+            }
+            KeyCopyRequest::ReceiveLocked(answer, to) => {
+                KeyCopyAnswer::Received(self.receive_locked(&answer, to).await?)
             }
         };
         Ok(Answer::KeyCopy(Box::new(answer)))
@@ -143,14 +168,8 @@ impl KeyCopies {
     async fn export_copy(&self, target: &CopyTarget, objects: &[ObjectId]) -> ApiResult<Envelope> {
         check_count(objects.len())?;
         let domains = self.admission.domain_keys(target.group).await?;
-        let domain = key_copy::proved_domain(target, &domains).ok_or_else(|| {
-            refuse_copy(format!(
-                "group {} has not proved a cloning domain of {}. Give the members of both groups a common one with \
-                 'keyraft domain add'",
-                target.group,
-                self.cx.named(self.cx.me)
-            ))
-        })?;
+        let domain = key_copy::proved_domain(target, &domains)
+            .ok_or_else(|| no_common_domain(&self.cx, target.group))?;
         self.quorum.wait_read_index_with_retry().await?;
         let mut copied = CopiedObjects { source: self.cx.group, contents: Vec::new() };
         for object in objects {
@@ -163,18 +182,30 @@ impl KeyCopies {
         Ok(sealed)
     }
 
-    async fn clone_object(&self, object: ObjectId, recipient: CloningKey) -> ApiResult<EnvelopeContent> {
+    fn copyable_content(&self, object: ObjectId) -> ApiResult<(Generation, EnvelopeContent)> {
         let not_found = || ApiError::new(FailureKind::NotFound, format!("there is no object {object}"));
         let partition = self.cx.state.read(|state| state.placement(object).partition);
         let name = self.cx.active_content(partition, object).ok_or_else(not_found)?;
-        let mut content = self.keyring.content(name)?;
+        let content = self.keyring.content(name)?;
         if content.record.attributes.get(&A::COPYABLE) == Some(&V::Bool(false)) {
             return Err(refuse_copy(format!(
                 "object {object} has CKA_COPYABLE=false, so it stays in this group"
             )));
         }
+        Ok((name.generation, content))
+    }
+
+    async fn clone_object(&self, object: ObjectId, recipient: CloningKey) -> ApiResult<EnvelopeContent> {
+        let (generation, mut content) = self.copyable_content(object)?;
+        if content.locked_smk().is_some() {
+            let text = format!(
+                "object {object} is locked, so its copy is a ceremony with the recovery key: add --out REQUEST to \
+                 'keyraft key copy', which then prints the next steps"
+            );
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
         if let Some(key) = content.wrapped.as_mut().filter(|key| key.algorithm != WrapAlgorithm::InEnvelope) {
-            *key = self.clone_for(recipient, name.generation, &content.record, key).await?;
+            *key = self.clone_for(recipient, generation, &content.record, key).await?;
         }
         Ok(content)
     }
@@ -204,6 +235,17 @@ impl KeyCopies {
         for content in contents {
             received.push((generation, self.receive_object(target.change, content, generation).await?));
         }
+        self.create_copies(context, source, received, to, until).await
+    }
+
+    async fn create_copies(
+        &self,
+        context: RequestContext,
+        source: GroupId,
+        received: Vec<(Generation, EnvelopeContent)>,
+        to: &Destination,
+        until: Instant,
+    ) -> ApiResult<Vec<ObjectId>> {
         let objects =
             self.objects.create_and_replicate(context, &ObjectSource::Delegated(received), to, until).await?;
         info!(code = Event::ObjectsImported.code(), ?objects, from = %source, "objects of another group were created");
@@ -255,6 +297,14 @@ fn check_count(count: usize) -> ApiResult<()> {
         return Ok(());
     }
     Err(ApiError::new(FailureKind::BadRequest, "a copy consists of one object, or both keys of a pair"))
+}
+
+fn no_common_domain(cx: &Context, target: GroupId) -> ApiError {
+    refuse_copy(format!(
+        "group {target} has not proved a cloning domain of {}. Give the members of both groups a common one with \
+         'keyraft domain add'",
+        cx.named(cx.me)
+    ))
 }
 
 /// Logs a refusal that may be an attack, and returns its error.

@@ -6,15 +6,16 @@ use crate::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
 use crate::keyring::{Keyring, may_pass_by_value};
 use crate::objects::{Destination, ObjectSource, Objects};
 use crate::quorum::Quorum;
+use crate::virtual_slot::key_lock;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Envelope, EnvelopeContent, Generation, ObjectId, PartitionId,
-    WrapAlgorithm,
+    AttributeType as A, AttributeValue as V, Envelope, EnvelopeContent, Generation, KeyLock, ObjectId,
+    PartitionId, Unlocked, WrapAlgorithm,
 };
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, BackupAnswer, Change, FailureKind, KeyRestoreRequest, RestoreTarget,
 };
-use keyraft_state::Command;
+use keyraft_state::{Command, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Instant;
@@ -61,6 +62,9 @@ impl KeyRestores {
             }
             KeyRestoreRequest::Create { change, partition, generation, objects } => {
                 BackupAnswer::Restored(self.create(change, partition, generation, &objects, until).await?)
+            }
+            KeyRestoreRequest::LockedSmk(generation) => {
+                BackupAnswer::LockedSmk(self.cx.state.read(|state| state.locked_smk(generation).cloned()))
             }
         }))
     }
@@ -137,9 +141,17 @@ impl KeyRestores {
                     "the key was replicated by value: allow that with 'keyraft option set allow_inmemory_import true'",
                 ))
             }
+            _ if is_lockable(&content) && self.cx.state.read(State::is_locked) => Err(refused(
+                "the group is locked, and the key was not wrapped for that: use the members' release of keyraft",
+            )),
             _ => Ok(content),
         }
     }
+}
+
+/// True for a key that is not locked, and that a locked group would lock.
+pub(crate) fn is_lockable(content: &EnvelopeContent) -> bool {
+    key_lock::of(content) == Some(KeyLock::Unlocked(Unlocked::NotYet))
 }
 
 fn refused(text: &str) -> ApiError {

@@ -11,6 +11,7 @@ pub mod audit; // the audit log
 pub mod backup; // the backup file
 pub mod blocking; // blocking work
 mod ceremony; // hands on the locked SMK
+pub mod ceremony_answer; // answers a ceremony with the recovery key
 mod context; // what every feature needs
 pub mod data_dir; // a member's identity on disk
 mod diagnostics; // status, checks and recent operations

@@ -3,8 +3,8 @@
 use super::slot::Change;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    BackupPoint, CloneRecipients, Envelope, Generation, GroupId, LogIndex, MemberId, ObjectClass, ObjectId,
-    PartitionId, RecoveryCopy,
+    BackupPoint, CloneRecipients, Envelope, Generation, GroupId, LockedSmk, LogIndex, MemberId, ObjectClass,
+    ObjectId, PartitionId, RecoveryCopy,
 };
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +74,8 @@ pub enum BackupAnswer {
     Prepared(Box<RestoreTarget>),
     /// The answer to [`KeyRestoreRequest::Create`]: the new objects, in the same order.
     Restored(Vec<ObjectId>),
+    /// The answer to [`KeyRestoreRequest::LockedSmk`]. None in an ordinary group.
+    LockedSmk(Option<LockedSmk>),
 }
 
 /// A part of a backup file. The file is the concatenation of its pages.
@@ -141,6 +143,8 @@ pub enum KeyRestoreRequest {
         /// The objects under its envelope key, which proves that the sender has the recovery key.
         objects: Envelope,
     },
+    /// Asks for the locked SMK of the generation in the answer to Prepare. Needs feature level 7.
+    LockedSmk(Generation),
 }
 
 /// The generation for new keys, as the holder of the recovery key needs it.

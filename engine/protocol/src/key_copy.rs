@@ -1,7 +1,12 @@
 //! `key copy`: an operator of two groups carries these messages between them (docs/KEY_PROTECTION.md).
 
 use super::slot::Change;
-use keyraft_core::domain::{CloningKey, Envelope, GroupId, ObjectId, PartitionId};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    CeremonyId, CloningKey, Envelope, Generation, GroupId, KeyAlgorithm, Name, ObjectClass, ObjectId,
+    PartitionId, Receiver, RecoveryCopy, WrappedKey,
+};
+use keyraft_core::limits::{PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 
 /// A step of a copy. The order of the variants is the wire format.
@@ -34,6 +39,32 @@ pub enum KeyCopyRequest {
         /// Whether they are protected.
         protected: bool,
     },
+    /// Begins the ceremony in which the target group receives a locked key. This and the next need feature level 7.
+    PrepareLocked,
+    /// Asks the source group for the request to the holder of its recovery key.
+    ExportLocked {
+        /// The answer to PrepareLocked.
+        recipient: Box<CopyRecipient>,
+        /// The locked key, then its public key and its certificates.
+        objects: Vec<ObjectId>,
+        /// Their partition in the target group.
+        partition: Name,
+        /// Whether they are protected there.
+        protected: bool,
+    },
+    /// Creates one or two objects of an answer in the target group.
+    ImportLocked {
+        /// The id of the change.
+        change: Change,
+        /// The answer.
+        answer: Box<CopyAnswer>,
+        /// 0 for its first two objects, 1 for the next two, and so on.
+        part: u8,
+        /// The partition that it names.
+        partition: PartitionId,
+    },
+    /// From the primary: lets the receiver wrap the key of an answer for the current generation.
+    ReceiveLocked(Box<CopyAnswer>, Generation),
 }
 
 /// The answer to a [`KeyCopyRequest`]. The order of the variants is the wire format.
@@ -45,6 +76,12 @@ pub enum KeyCopyAnswer {
     Exported(Envelope),
     /// The answer to Import: the new objects, in the order of the export.
     Imported(Vec<ObjectId>),
+    /// The answer to PrepareLocked.
+    PreparedLocked(Box<CopyRecipient>),
+    /// The answer to ExportLocked.
+    ExportedLocked(Box<CopyRequest>),
+    /// The answer to ReceiveLocked.
+    Received(WrappedKey),
 }
 
 /// The receiver of one copy.
@@ -58,4 +95,102 @@ pub struct CopyTarget {
     pub token: CloningKey,
     /// A MAC of the other fields for each cloning domain of that member.
     pub proofs: Vec<[u8; 32]>,
+}
+
+/// The ceremony in which a group receives a locked key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyCeremony {
+    /// The target group.
+    pub group: GroupId,
+    /// True if that group is locked.
+    pub is_locked: bool,
+    /// The ceremony.
+    pub id: CeremonyId,
+    /// When it expires.
+    pub expires: UnixMillis,
+}
+
+/// The receiver of a locked key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CopyRecipient {
+    /// Its group.
+    pub target: CopyCeremony,
+    /// The member, and its one-time transport key.
+    pub receiver: Receiver,
+    /// A MAC of the other fields for each cloning domain of that member.
+    pub proofs: Vec<[u8; 32]>,
+}
+
+/// What the operator sees of the copy of a locked key. Request and answer are bound to all of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopySummary {
+    /// The source group.
+    pub source: GroupId,
+    /// The target group.
+    pub target: CopyCeremony,
+    /// Its member that receives the key.
+    pub receiver: Receiver,
+    /// The key, then its public key and its certificates.
+    pub objects: Vec<CopiedObject>,
+    /// Their partition in the target group.
+    pub partition: Name,
+    /// Whether they are protected there.
+    pub protected: bool,
+}
+
+impl CopySummary {
+    /// The most objects in one ceremony.
+    pub const OBJECTS_MAX: usize = 16;
+
+    fn is_well_formed(&self) -> bool {
+        (1..=Self::OBJECTS_MAX).contains(&self.objects.len())
+            && self.objects.iter().all(|object| object.label.len() <= TEXT_MAX_BYTES)
+            && self.receiver.name.len() <= TEXT_MAX_BYTES
+            && self.receiver.transport_key.len() <= PUBLIC_KEY_MAX_BYTES
+    }
+}
+
+/// An object in a [`CopySummary`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedObject {
+    /// Its class.
+    pub class: ObjectClass,
+    /// The type of a key.
+    pub algorithm: Option<KeyAlgorithm>,
+    /// The beginning of its label.
+    pub label: Vec<u8>,
+}
+
+/// What the source of a locked key asks of the holder of its recovery key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyRequest {
+    /// The copy.
+    pub summary: CopySummary,
+    /// The source's envelope key, for its recovery key.
+    pub recovery: RecoveryCopy,
+    /// The objects under that envelope key.
+    pub objects: Envelope,
+}
+
+impl CopyRequest {
+    /// True if all that is shown is within its limits.
+    pub fn is_well_formed(&self) -> bool {
+        self.summary.is_well_formed()
+    }
+}
+
+/// What that holder returns, for the target group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyAnswer {
+    /// The copy.
+    pub summary: CopySummary,
+    /// The objects under a key from the common domain. The key among them is wrapped for the receiver.
+    pub objects: Envelope,
+}
+
+impl CopyAnswer {
+    /// True if all that is shown is within its limits.
+    pub fn is_well_formed(&self) -> bool {
+        self.summary.is_well_formed()
+    }
 }

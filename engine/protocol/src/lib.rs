@@ -58,7 +58,10 @@ pub use create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
 pub use failure::{ApiError, ApiResult, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
-pub use key_copy::{CopyTarget, KeyCopyAnswer, KeyCopyRequest};
+pub use key_copy::{
+    CopiedObject, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary, CopyTarget,
+    KeyCopyAnswer, KeyCopyRequest,
+};
 pub use key_management::{DeletedObject, KeyLocks, KeyManagement};
 pub use key_ref::{KeyRef, Sealed};
 pub use management::{

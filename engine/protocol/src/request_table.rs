@@ -195,12 +195,13 @@ impl ClientRequest {
                 .shown_as("backup create")
                 .since(FeatureLevel::PARTITIONS),
             Self::KeyRestore(step) => match &**step {
-                KeyRestoreRequest::Prepare(_) => row(Primary, Nothing),
-                KeyRestoreRequest::Create { partition, .. } => {
-                    change().audited("backup restore", "").in_partition(*partition)
-                }
-            }
-            .since(FeatureLevel::PARTITIONS),
+                KeyRestoreRequest::Prepare(_) => row(Primary, Nothing).since(FeatureLevel::PARTITIONS),
+                KeyRestoreRequest::Create { partition, .. } => change()
+                    .audited("backup restore", "")
+                    .in_partition(*partition)
+                    .since(FeatureLevel::PARTITIONS),
+                KeyRestoreRequest::LockedSmk(_) => row(Primary, Nothing).since(FeatureLevel::LOCKED_GROUPS),
+            },
             Self::Backup(BackupRequest::Begin) => read().audited("backup create", ""),
 
             Self::Status => {
@@ -285,6 +286,20 @@ fn key_copy_row(step: &KeyCopyRequest) -> RequestInfo {
         KeyCopyRequest::ImportInto { target, partition, .. } => {
             import(target.change.request).in_partition(*partition)
         }
+        KeyCopyRequest::PrepareLocked => {
+            read.audited("ceremony request", "copy").since(FeatureLevel::LOCKED_GROUPS)
+        }
+        KeyCopyRequest::ExportLocked { recipient, .. } => read
+            .audited(
+                "key copy export",
+                format!("{} to group {}", recipient.target.id, recipient.target.group),
+            )
+            .since(FeatureLevel::LOCKED_GROUPS),
+        KeyCopyRequest::ImportLocked { answer, partition, .. } => row(Route::Primary, InDoubt::Creation)
+            .audited("key copy import", answer.summary.target.id)
+            .in_partition(*partition)
+            .since(FeatureLevel::LOCKED_GROUPS),
+        KeyCopyRequest::ReceiveLocked(..) => read.since(FeatureLevel::LOCKED_GROUPS),
     }
 }
 

@@ -131,6 +131,9 @@ requests! {
     prepare_key_restore(origins: Vec<ObjectId>) -> super::RestoreTarget =
         R::KeyRestore(super::KeyRestoreRequest::Prepare(origins).into()),
         A::Backup(BackupAnswer::Prepared(target)) => *target;
+    locked_smk(generation: keyraft_core::domain::Generation) -> Option<keyraft_core::domain::LockedSmk> =
+        R::KeyRestore(super::KeyRestoreRequest::LockedSmk(generation).into()),
+        A::Backup(BackupAnswer::LockedSmk(smk)) => smk;
     backup_page(id: BackupId, from: u64) -> BackupPage =
         R::Backup(BackupRequest::Page { id, from }), A::Backup(BackupAnswer::Page(page)) => page;
     foreign_objects(label: Option<String>) -> Vec<ForeignObject> =

@@ -35,7 +35,8 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
             let (action, detail) = request.info().audit?;
             let mut record = Record::new(action).with_detail(detail);
             if let ClientRequest::KeyCopy(step) = request
-                && let KeyCopyRequest::Export { objects, .. } = &**step
+                && let KeyCopyRequest::Export { objects, .. } | KeyCopyRequest::ExportLocked { objects, .. } =
+                    &**step
             {
                 record.objects.extend(objects.iter().take(limits::OBJECTS_PER_REQUEST_MAX));
             }

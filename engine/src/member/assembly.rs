@@ -178,7 +178,8 @@ pub(super) fn assemble(
         comparisons
     );
     let key_restores = feature!(KeyRestores, cx, quorum, keyring, objects);
-    let key_copies = feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects);
+    let key_copies =
+        feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects, ceremonies);
 
     audit.audit_event("member start", format!("group {}, epoch {}", cx.group, cx.epoch));
     let (me, group, state) = (cx.me, cx.group, cx.state.clone());

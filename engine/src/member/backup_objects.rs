@@ -2,15 +2,16 @@
 
 use super::restore_backup::VerifiedBackup;
 use crate::backup::BackupError;
-use crate::envelope::{EnvelopeError, EnvelopeKey};
-use crate::key_restore::RestoredObjects;
+use crate::ceremony_answer::{AnswerError, envelope_key};
+use crate::envelope::EnvelopeError;
+use crate::key_restore::{RestoredObjects, is_lockable};
 use keyraft_core::domain::{
-    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, Name, ObjectClass,
-    ObjectId, WrapAlgorithm,
+    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, LockedSmk, Name,
+    ObjectClass, ObjectId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_protocol::RestoreTarget;
 use keyraft_state::{Phase, State};
-use keyraft_token::{Token, TokenError, TransferMode};
+use keyraft_token::{StoredSmk, Token, TokenError, TransferMode};
 
 /// An object in a backup.
 #[derive(Clone)]
@@ -36,11 +37,33 @@ pub enum RewrapError {
     #[error("the running group has another recovery key than the backup")]
     OtherRecoveryKey,
     /// The temporary token refuses or fails.
-    #[error("the embedded token cannot wrap the key for the group's current SMK: {0}")]
+    #[error("the key cannot be wrapped for the group's current SMK: {0}")]
     Token(#[from] TokenError),
     /// The objects are too long.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
+    /// A locked key would leave the lock.
+    #[error("the backup is of a locked group, and the running group is not locked: run 'keyraft lock' first")]
+    NotLocked,
+    /// A stolen host could name a locked SMK of its own.
+    #[error(
+        "the group has another locked SMK than the key. Add --confirm with the fingerprint that 'keyraft ceremony \
+         answer' printed for the new locked SMK, or that 'keyraft status' shows on machines that you trust"
+    )]
+    Unconfirmed,
+    /// The backup or the member contradicts itself.
+    #[error(
+        "the backup or the member's answer was altered: a locked group has no cloned keys, and lists its SMKs"
+    )]
+    Altered,
+}
+
+/// The current locked SMK of the running group, as a member names it.
+pub struct LockedTarget {
+    /// Its record.
+    pub smk: LockedSmk,
+    /// True if the operator has given its fingerprint.
+    pub is_confirmed: bool,
 }
 
 impl VerifiedBackup {
@@ -75,11 +98,19 @@ impl VerifiedBackup {
         token: &Token,
         objects: &[BackupObject],
         target: &RestoreTarget,
+        locked: Option<&LockedTarget>,
         nonce: [u8; 12],
     ) -> Result<Envelope, RewrapError> {
-        let key = self.recovery.decrypt(&target.recovery.envelope_key).ok();
-        let key = key.and_then(|key| key.as_slice().try_into().ok()).ok_or(RewrapError::OtherRecoveryKey)?;
-        let key = EnvelopeKey::from_bytes(key);
+        let key = envelope_key(&target.recovery, &self.recovery).map_err(|error| match error {
+            AnswerError::Token(error) => error.into(),
+            _ => RewrapError::OtherRecoveryKey,
+        })?;
+        // Nothing tells the object key of a cloned key from a locked SMK in its place.
+        if (locked.is_some() || self.state().is_locked())
+            && self.state().smks().any(|smk| smk.self_blob.is_empty())
+        {
+            return Err(RewrapError::Altered);
+        }
         token.set_group(self.summary().group);
         // After a restore of the whole group, the target's number can name another SMK in this backup.
         let to = Generation(u32::MAX - target.generation.0);
@@ -92,7 +123,12 @@ impl VerifiedBackup {
                 .and_then(|smk| Some((smk, smk.recovery.as_ref()?)))
                 .ok_or(RewrapError::OtherRecoveryKey)?;
             let has_same_smk = target.cloning.is_none() && smk.self_blob == target.self_blob;
-            if let Some(wrapped) = &mut content.wrapped
+            if content.locked_smk().is_some() || locked.is_some() && is_lockable(&content) {
+                let ordinary =
+                    StoredSmk::Ordinary { recovery: copy.smk.clone(), self_blob: smk.self_blob.clone() };
+                let to = locked.ok_or(RewrapError::NotLocked)?;
+                content.wrapped = Some(self.wrap_locked(token, &content, ordinary, to).await?);
+            } else if let Some(wrapped) = &mut content.wrapped
                 && wrapped.algorithm != WrapAlgorithm::InEnvelope
                 && !has_same_smk
             {
@@ -104,6 +140,34 @@ impl VerifiedBackup {
             restored.objects.push((object.origin, content));
         }
         Ok(restored.seal(&key, nonce)?)
+    }
+
+    /// The key under the group's locked SMK. `ordinary` wraps it unless it is locked.
+    async fn wrap_locked(
+        &self,
+        token: &Token,
+        content: &EnvelopeContent,
+        ordinary: StoredSmk,
+        to: &LockedTarget,
+    ) -> Result<WrappedKey, RewrapError> {
+        let (key, current) = (content.wrapped.clone().ok_or(RewrapError::Altered)?, to.smk.id());
+        let (from, was_unlocked) = match key.algorithm {
+            WrapAlgorithm::Locked { smk, .. } if smk == current => return Ok(key),
+            WrapAlgorithm::Locked { .. } if !to.is_confirmed => return Err(RewrapError::Unconfirmed),
+            WrapAlgorithm::Locked { smk, was_unlocked } => {
+                let old = self.state().lock().smks.get(&smk).ok_or(RewrapError::Altered)?;
+                (StoredSmk::Locked(old.clone()), was_unlocked)
+            }
+            _ => (ordinary, true),
+        };
+        let (to, record) = (to.smk.clone(), content.record.clone());
+        let bytes = token.with_recovery_key(self.recovery.clone(), move |session| {
+            session.rewrap(&from, &to, &record, &key.bytes)
+        });
+        Ok(WrappedKey {
+            algorithm: WrapAlgorithm::Locked { smk: current, was_unlocked },
+            bytes: bytes.await?,
+        })
     }
 }
 

@@ -19,7 +19,7 @@ mod token_reopening; // decides when a failed token is opened anew
 
 pub use crate::data_dir::{self, old_data_dir};
 pub use crate::keyring::{Dependencies, Dependency, DependencyKind};
-pub use backup_objects::{BackupObject, RewrapError};
+pub use backup_objects::{BackupObject, LockedTarget, RewrapError};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
     unlock_stopped,

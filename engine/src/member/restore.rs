@@ -4,21 +4,24 @@
 
 use super::data_dir::{self, Identity, LockedGeneration};
 use super::force_quorum::{RecoveryPlan, check_recovery};
+use super::init::check_first_token;
 use super::{MemberConfig, StartError, member_info, open_token};
 use crate::access::authority_context;
+use crate::backup::BackupError;
+use crate::ceremony_answer::{self, AnswerError};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
 use crate::keyring::passes_by_value_implicitly;
 use crate::raft;
 use crate::transport::{JoinConnector, Pinned, pki};
 use futures::future::join_all;
-use keyraft_core::domain::{MemberId, MemberInfo, Release};
+use keyraft_core::domain::{MemberId, MemberInfo, Release, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::Roster;
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
 use keyraft_state::{Group, Smk, State};
-use keyraft_token::{RecoveryKey, Token, TokenErrorCause};
+use keyraft_token::{RecoveryKey, Token, TokenError, TokenErrorCause};
 use std::sync::Arc;
 
 /// The content of a data directory, after it was checked that the given recovery key can decrypt it.
@@ -26,6 +29,7 @@ pub struct Restore<L> {
     plan: RecoveryPlan<L>,
     group: Group,
     recovery: Arc<RecoveryKey>,
+    accepted: Vec<String>,
 }
 
 impl<L: LogStorage> Restore<L> {
@@ -57,7 +61,13 @@ impl<L: LogStorage> Restore<L> {
         let check = check_recovery(&identity, &surviving_log, group.epoch, &running);
         let command = "keyraft force-restore --recovery-key";
         let plan = RecoveryPlan { identity, surviving_log, check, command, info: None, log, store };
-        Ok(Self { plan, group, recovery: Arc::new(recovery) })
+        Ok(Self { plan, group, recovery: Arc::new(recovery), accepted: Vec::new() })
+    }
+
+    /// Accepts the token of the member with one of these names for a locked group, even if it has ways out.
+    #[must_use]
+    pub fn accepting(self, names: &[String]) -> Self {
+        Self { accepted: names.to_vec(), ..self }
     }
 
     /// Imports the group's SMKs into the configured token, and starts a new cluster epoch with this member
@@ -73,10 +83,14 @@ impl<L: LogStorage> Restore<L> {
             group: self.group,
             state: &self.plan.surviving_log.state,
             recovery: self.recovery,
+            accepted: &self.accepted,
         };
         let replaced = restored.replace_identity(config, &token).await;
         token.close().await;
-        let (identity, info) = replaced?;
+        let (identity, info, report) = replaced?;
+        if let Some(report) = report {
+            self.plan.surviving_log.state.record_restored_token(identity.member, report);
+        }
         self.plan.identity = identity;
         self.plan.info = Some(info);
         self.plan.force_new_cluster(config).await
@@ -89,16 +103,17 @@ pub(super) struct RestoredMember<'a> {
     pub group: Group,
     pub state: &'a State,
     pub recovery: Arc<RecoveryKey>,
+    pub accepted: &'a [String],
 }
 
 impl RestoredMember<'_> {
     /// The member's identity with this token. The TLS key is new too, because the old one may have been lost
-    /// with the token.
+    /// with the token. The report is for a locked group.
     pub async fn replace_identity(
         &self,
         config: &MemberConfig,
         token: &Token,
-    ) -> Result<(Identity, MemberInfo), StartError> {
+    ) -> Result<(Identity, MemberInfo, Option<TokenReport>), StartError> {
         let Group { id, epoch, authority, .. } = &self.group;
         let member = self.member;
         if passes_by_value_implicitly(self.state) && !token.profile().is_embedded() {
@@ -110,16 +125,15 @@ impl RestoredMember<'_> {
         }
         token.set_group(*id);
         let member_keys = token.get_or_create_member_keys().await?;
+        let report = self.restore_locked_smks(config, token).await?;
         let mut generations = Vec::new();
         let envelope_keys = EnvelopeKeys::default();
         for smk in self.state.smks() {
             let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
-            let result =
-                token.restore_smk(smk.generation, &copy.smk, &smk.self_blob, self.recovery.clone()).await;
-            result.map_err(|error| match error.cause() {
-                TokenErrorCause::Refused => StartError::RecoveryKeyRefused(error),
-                _ => StartError::Token(error),
-            })?;
+            token
+                .restore_smk(smk.generation, &copy.smk, &smk.self_blob, self.recovery.clone())
+                .await
+                .map_err(token_error)?;
             let key = envelope_key(smk, &self.recovery)?;
             generations.push(LockedGeneration {
                 generation: smk.generation,
@@ -150,19 +164,47 @@ impl RestoredMember<'_> {
             roster: Roster::default(),
             generations,
         };
-        Ok((identity, info))
+        Ok((identity, info, report))
+    }
+
+    /// Delivers them as a ceremony does, after the token was tried for ways out.
+    async fn restore_locked_smks(
+        &self,
+        config: &MemberConfig,
+        token: &Token,
+    ) -> Result<Option<TokenReport>, StartError> {
+        if !self.state.is_locked() {
+            return Ok(None);
+        }
+        let report = check_first_token(config, token, self.accepted).await?;
+        let delivery = token.begin_delivery().await?;
+        for smk in self.state.locked_smks() {
+            let (record, transport_key, hash) = (smk.clone(), delivery.public().to_vec(), token.oaep_hash());
+            let wrapped = token.with_recovery_key(self.recovery.clone(), move |session| {
+                session.deliver(&record, &transport_key, hash)
+            });
+            token.import_locked_smk(&delivery, smk, &wrapped.await.map_err(token_error)?).await?;
+        }
+        delivery.end().await?;
+        Ok(Some(report))
+    }
+}
+
+fn token_error(error: TokenError) -> StartError {
+    match error.cause() {
+        TokenErrorCause::Refused => StartError::RecoveryKeyRefused(error),
+        _ => StartError::Token(error),
     }
 }
 
 /// Decrypts the envelope key of one generation.
 pub(super) fn envelope_key(smk: &Smk, recovery: &RecoveryKey) -> Result<EnvelopeKey, StartError> {
     let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
-    if copy.recipient != recovery.public() {
-        return Err(StartError::OtherRecoveryKey);
-    }
-    let decrypted = recovery.decrypt(&copy.envelope_key)?;
-    let key: [u8; 32] = decrypted.as_slice().try_into().map_err(|_| StartError::OtherRecoveryKey)?;
-    Ok(EnvelopeKey::from_bytes(key))
+    ceremony_answer::envelope_key(copy, recovery).map_err(|error| match error {
+        AnswerError::OtherRecoveryKey(_) => StartError::OtherRecoveryKey,
+        AnswerError::Token(error) => error.into(),
+        _ => BackupError::Altered.into(),
+    })
 }
 
 /// The other members that answer with their TLS keys.

@@ -6,11 +6,13 @@ use super::{Identity, MemberConfig, StartError, data_dir, open_token};
 use crate::backup::{BackupError, BackupReader, Header};
 use crate::envelope::EnvelopeKey;
 use crate::raft::{ConsensusError, SurvivingLog};
-use keyraft_core::domain::{ClusterEpoch, Generation, MemberInfo, ObjectId, Release, WrapAlgorithm};
+use keyraft_core::domain::{
+    ClusterEpoch, Generation, MemberInfo, ObjectId, Release, TokenReport, WrapAlgorithm,
+};
 use keyraft_protocol::{BackupSummary, Roster, RosterRow};
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
-use keyraft_token::RecoveryKey;
+use keyraft_token::{RecoveryKey, TokenError};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
@@ -21,6 +23,7 @@ pub struct VerifiedBackup {
     pub(super) reader: BackupReader<BufReader<File>>,
     pub(super) keys: BTreeMap<Generation, EnvelopeKey>,
     pub(super) recovery: Arc<RecoveryKey>,
+    accepted: Vec<String>,
 }
 
 /// What was restored.
@@ -44,7 +47,10 @@ impl VerifiedBackup {
         if header.recipient != recovery.public() {
             return Err(StartError::OtherRecoveryKey);
         }
-        let file_key = recovery.decrypt(&header.file_key).ok().and_then(|key| key.as_slice().try_into().ok());
+        let file_key = match recovery.decrypt(&header.file_key) {
+            Err(TokenError::BadInput(_)) => None,
+            decrypted => decrypted?.as_slice().try_into().ok(),
+        };
         let file_key = EnvelopeKey::from_bytes(file_key.ok_or(BackupError::Altered)?);
         let mut reader = BackupReader::open(file, file_key)?;
         Release::current().check_level(reader.checkpoint().state.feature_level())?;
@@ -53,7 +59,13 @@ impl VerifiedBackup {
             keys.insert(smk.generation, envelope_key(smk, &recovery)?);
         }
         reader.read_objects::<BackupError>(&keys, |_, _, _| Ok(()))?;
-        Ok(Self { reader, keys, recovery: Arc::new(recovery) })
+        Ok(Self { reader, keys, recovery: Arc::new(recovery), accepted: Vec::new() })
+    }
+
+    /// Accepts the token of the member with one of these names for a locked group, even if it has ways out.
+    #[must_use]
+    pub fn accepting(self, names: &[String]) -> Self {
+        Self { accepted: names.to_vec(), ..self }
     }
 
     /// What it contains.
@@ -72,7 +84,7 @@ impl VerifiedBackup {
         data_dir::check_vacant(&config.dir)?;
         let backup = self.summary();
         let member = backup.member;
-        let (mut identity, info) = self.new_identity(config).await?;
+        let (mut identity, info, report) = self.new_identity(config).await?;
         let epoch = ClusterEpoch(identity.epoch.0 + 1);
         identity.epoch = epoch;
         identity.roster = Roster(vec![RosterRow { member, address: info.address.clone(), tls: info.tls }]);
@@ -83,6 +95,9 @@ impl VerifiedBackup {
         let mut surviving_log = SurvivingLog::of_checkpoint(self.reader.checkpoint().clone());
         surviving_log.state.count_as_backed_up(backup.created);
         surviving_log.state.reset_exclusions(member, &unsupported);
+        if let Some(report) = report {
+            surviving_log.state.record_restored_token(member, report);
+        }
         surviving_log.force_new_cluster(member, info, &mut log, &store).await?;
         let notice = format!("'keyraft backup restore', with a backup of log index {}", backup.index);
         data_dir::save_force_notice(&config.dir, &notice)?;
@@ -90,18 +105,23 @@ impl VerifiedBackup {
         Ok(RestoreReport { backup, epoch, unsupported, unsupported_kept })
     }
 
-    async fn new_identity(&self, config: &MemberConfig) -> Result<(Identity, MemberInfo), StartError> {
+    async fn new_identity(
+        &self,
+        config: &MemberConfig,
+    ) -> Result<(Identity, MemberInfo, Option<TokenReport>), StartError> {
         let state = &self.reader.checkpoint().state;
         let restored = RestoredMember {
             member: self.summary().member,
             group: state.group().cloned().ok_or(StartError::NotInGroup)?,
             state,
             recovery: self.recovery.clone(),
+            accepted: &self.accepted,
         };
         let token = open_token(config).await?;
         token.set_group(restored.group.id);
         // The member would destroy them when it starts, and they may be the last copies.
         let has_other_keys = token.stored_smks().iter().any(|generation| !self.keys.contains_key(generation))
+            || token.locked_smks().iter().any(|smk| !state.lock().smks.contains_key(smk))
             || token.imported_objects().iter().any(|object| state.object(*object).is_none());
         let replaced = match has_other_keys {
             true => Err(StartError::TokenHasOtherKeys),

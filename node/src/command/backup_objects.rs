@@ -11,9 +11,10 @@ use crate::output::{self, CommandOutput, printable};
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Name, ObjectClass, ObjectId, PartitionId,
+    AttributeType as A, AttributeValue as V, FeatureLevel, Generation, Name, ObjectClass, ObjectId,
+    PartitionId,
 };
-use keyraft_engine::member::{BackupObject, VerifiedBackup};
+use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
 use keyraft_protocol::{GrantedPartition, ObjectRow, typed};
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
 use serde_json::{Value, json};
@@ -37,6 +38,9 @@ pub(crate) fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput
         describe(&backup.summary()),
         state.partitions().count()
     );
+    let locked = state.lock().current().map(|smk| smk.to_string());
+    text.extend(locked.iter().map(|smk| format!("\nthe group is locked, with the locked SMK {smk}")));
+    json["locked_smk"] = locked.into();
     if lists {
         let mut rows = Vec::new();
         backup.for_each_object(|object| rows.push(output::backup_object(&object))).map_err(refused)?;
@@ -57,7 +61,8 @@ pub(super) async fn restore(
     process::apply_embedded_environment()?;
     process::harden_process()?;
     let mut backup = verify(&options.file, &options.recovery_key)?;
-    let (theirs, ours) = (backup.summary().group, client.status().await?.group);
+    let status = client.status().await?;
+    let (theirs, ours) = (backup.summary().group, status.group);
     if theirs != ours {
         let what = format!("the backup is of group {theirs}, and this is group {ours}");
         return Err(CommandError::new(
@@ -77,6 +82,8 @@ pub(super) async fn restore(
         token,
         partitions,
         allow_duplicate,
+        level: status.feature_level,
+        confirmed: None,
         lines: Vec::new(),
         rows: Vec::new(),
     };
@@ -90,7 +97,7 @@ pub(super) async fn restore(
 }
 
 /// An embedded token that has only session objects, so no key reaches its directory.
-fn temporary_token(dir: &Path) -> Result<Token, CommandError> {
+pub(super) fn temporary_token(dir: &Path) -> Result<Token, CommandError> {
     let mut random = [0; 16];
     fill_random(&mut random)?;
     let (source, pin) = (ModuleSource::Embedded { dir: dir.join("token") }, Pin::new(hex(&random)));
@@ -110,6 +117,9 @@ struct KeyRestore<'a> {
     token: Token,
     partitions: Vec<GrantedPartition>,
     allow_duplicate: bool,
+    level: FeatureLevel,
+    /// The fingerprint of the group's locked SMK, from the operator.
+    confirmed: Option<String>,
     lines: Vec<String>,
     rows: Vec<Value>,
 }
@@ -146,7 +156,8 @@ impl<'a> KeyRestore<'a> {
         let Some(first) = missing.first() else { return Ok(()) };
         let mut nonce = [0; 12];
         fill_random(&mut nonce)?;
-        let sealed = self.backup.rewrap(&self.token, &missing, &target, nonce).await;
+        let locked = self.locked_target(target.generation).await?;
+        let sealed = self.backup.rewrap(&self.token, &missing, &target, locked.as_ref(), nonce).await;
         let sealed =
             sealed.map_err(|error| refused(format!("{} was not restored: {error}", named(first))))?;
         let (partition, objects) = self.objects_of(partition)?;
@@ -155,6 +166,21 @@ impl<'a> KeyRestore<'a> {
             self.report(object, (new, partition), true);
         }
         Ok(())
+    }
+
+    async fn locked_target(&self, generation: Generation) -> Result<Option<LockedTarget>, CommandError> {
+        let smk = match self.level >= FeatureLevel::LOCKED_GROUPS {
+            true => self.client.request(typed::locked_smk(generation)).await?,
+            false => None,
+        };
+        if self.confirmed.is_some() && self.confirmed != smk.as_ref().map(|smk| smk.id().to_string()) {
+            return Err(CommandError::new(
+                Exit::Refused,
+                "--confirm is not the fingerprint of the locked SMK that the group names",
+                "unless it was mistyped or the SMK was rotated since, do not trust the member that has answered",
+            ));
+        }
+        Ok(smk.map(|smk| LockedTarget { smk, is_confirmed: self.confirmed.is_some() }))
     }
 
     fn objects_of(&self, name: &Name) -> Result<(PartitionId, Objects<'a>), CommandError> {

@@ -1,9 +1,10 @@
 //! Copies objects from another group or from a backup. Only operators may do that.
 
 use super::{ObjectClient, SendRequest};
-use keyraft_core::domain::{Envelope, Generation, ObjectId, PartitionId};
+use keyraft_core::domain::{Envelope, Generation, Name, ObjectId, PartitionId};
 use keyraft_protocol::{
-    Answer, ApiError, BackupAnswer, ClientRequest, KeyCopyAnswer, KeyCopyRequest, KeyRestoreRequest,
+    Answer, ApiError, BackupAnswer, ClientRequest, CopyAnswer, CopyRecipient, CopyRequest, KeyCopyAnswer,
+    KeyCopyRequest, KeyRestoreRequest,
 };
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -36,6 +37,52 @@ impl<R: SendRequest> ObjectClient<R> {
             other.send_key_copy(import).await
         };
         match other.with_change_id(copy).await? {
+            KeyCopyAnswer::Imported(objects) => Ok(objects),
+            _ => Err(ApiError::unexpected_answer()),
+        }
+    }
+
+    /// Begins the ceremony in which this group receives a locked key.
+    ///
+    /// # Errors
+    /// Another ceremony runs, or the group does not answer in time.
+    pub async fn prepare_locked_copy(&self) -> Result<Box<CopyRecipient>, ApiError> {
+        match self.send_key_copy(KeyCopyRequest::PrepareLocked).await? {
+            KeyCopyAnswer::PreparedLocked(recipient) => Ok(recipient),
+            _ => Err(ApiError::unexpected_answer()),
+        }
+    }
+
+    /// The request that lets the holder of this group's recovery key copy a locked key, which is the first object.
+    ///
+    /// # Errors
+    /// Like [`Self::copy_to`].
+    pub async fn export_locked(
+        &self,
+        recipient: Box<CopyRecipient>,
+        objects: Vec<ObjectId>,
+        partition: Name,
+        protected: bool,
+    ) -> Result<Box<CopyRequest>, ApiError> {
+        match self
+            .send_key_copy(KeyCopyRequest::ExportLocked { recipient, objects, partition, protected })
+            .await?
+        {
+            KeyCopyAnswer::ExportedLocked(request) => Ok(request),
+            _ => Err(ApiError::unexpected_answer()),
+        }
+    }
+
+    /// Creates the objects in one part of that holder's answer.
+    ///
+    /// # Errors
+    /// Its ceremony has ended, or the group refuses the objects or does not answer in time.
+    pub async fn import_locked(&self, answer: &CopyAnswer, part: u8) -> Result<Vec<ObjectId>, ApiError> {
+        let import = |change| {
+            let (answer, partition) = (answer.clone().into(), self.partition);
+            self.send_key_copy(KeyCopyRequest::ImportLocked { change, answer, part, partition })
+        };
+        match self.with_change_id(import).await? {
             KeyCopyAnswer::Imported(objects) => Ok(objects),
             _ => Err(ApiError::unexpected_answer()),
         }
