@@ -44,6 +44,32 @@ fn answer() -> Box<CeremonyAnswer> {
     Box::new(CeremonyAnswer { request, new: Some(smk()), wrapped: vec![vec![vec![7; 32]; 2]], tag: [8; 32] })
 }
 
+fn copy() -> (Box<CopyRecipient>, Box<CopyRequest>) {
+    let CeremonyRequest { group, recovery, mut receivers, .. } = answer().request;
+    let (target, receiver) =
+        (CopyCeremony { group, is_locked: true, id: ID, expires: AT }, receivers.remove(0));
+    let recipient = CopyRecipient { target, receiver: receiver.clone(), proofs: vec![[5; 32]] };
+    let objects = vec![CopiedObject { class: ObjectClass::Certificate, algorithm: None, label: vec![b'x'] }];
+    let partition = "ca".parse().expect("is a name");
+    let summary = CopySummary { source: group, target, receiver, objects, partition, protected: true };
+    let objects = Envelope { nonce: [7; 12], sealed: vec![3; 32] };
+    (recipient.into(), CopyRequest { summary, recovery, objects }.into())
+}
+
+fn copy_steps() -> [KeyCopyRequest; 4] {
+    let (recipient, request) = copy();
+    let partition = request.summary.partition.clone();
+    let answer = Box::new(CopyAnswer { summary: request.summary, objects: request.objects });
+    let client = ClientId { born: LogIndex(1), nonce: 2 };
+    let change = Change { request: RequestId { client, sequence: 3 }, watermark: 1 };
+    [
+        KeyCopyRequest::PrepareLocked,
+        KeyCopyRequest::ExportLocked { recipient, objects: vec![ObjectId(4)], partition, protected: true },
+        KeyCopyRequest::ReceiveLocked(answer.clone(), Generation(2)),
+        KeyCopyRequest::ImportLocked { change, answer, part: 1, partition: PartitionId(2) },
+    ]
+}
+
 pub fn requests(info: MemberInfo) -> Vec<Request> {
     let begin = BeginCeremony { without: [MEMBER].into(), accept: ["a".into()].into(), ..PURPOSE.into() };
     let of_operators = [
@@ -71,6 +97,8 @@ pub fn requests(info: MemberInfo) -> Vec<Request> {
     ];
     requests.extend(of_operators.map(|request| Request::Client(ClientRequest::Lock(request))));
     requests.extend(steps.map(|step| Request::Member(MemberRequest::Ceremony(step.into()))));
+    requests.extend(copy_steps().map(|step| Request::Client(ClientRequest::KeyCopy(step.into()))));
+    requests.push(Request::Client(typed::locked_smk(Generation(2)).request));
     requests
 }
 
@@ -111,6 +139,13 @@ pub fn responses() -> Vec<Response> {
     let mut responses = Vec::from(answers.map(|answer| Response::Client(Answer::Lock(answer))));
     responses.push(Response::Member(MemberAnswer::Ceremony(reply)));
     responses.push(Response::Join(JoinAnswer::LockedChallenge { challenge: vec![1; 50] }));
+    let copies = [
+        KeyCopyAnswer::PreparedLocked(copy().0),
+        KeyCopyAnswer::ExportedLocked(copy().1),
+        KeyCopyAnswer::Received(WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes: vec![1; 40] }),
+    ];
+    responses.extend(copies.map(|answer| Response::Client(Answer::KeyCopy(answer.into()))));
+    responses.push(Response::Client(Answer::Backup(BackupAnswer::LockedSmk(Some(smk())))));
     responses
 }
 

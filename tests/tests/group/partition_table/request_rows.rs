@@ -7,10 +7,11 @@ use cryptoki_sys::*;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ManagementChange as C, PartitionChange as P, *};
 use keyraft_protocol::{
-    Adoption, BackupId, BackupRequest as B, CertificateSource, ClientRequest as R, CompareAndSet, CopyTarget,
-    DomainChange, Enrollment, EnrollmentPurpose, JoinRequest, KeyAdoptionRequest, KeyCopyRequest,
-    KeyRestoreRequest, KmipAuthorityRequest as K, LockRequest as L, ManagementRequest as M, MemberRequest,
-    OperatorCall, ProcessRequest, Request, SlotCall, SlotRequest,
+    Adoption, BackupId, BackupRequest as B, CertificateSource, ClientRequest as R, CompareAndSet, CopyAnswer,
+    CopyCeremony, CopyRecipient, CopySummary, CopyTarget, DomainChange, Enrollment, EnrollmentPurpose,
+    JoinRequest, KeyAdoptionRequest, KeyCopyRequest, KeyRestoreRequest, KmipAuthorityRequest as K,
+    LockRequest as L, ManagementRequest as M, MemberRequest, OperatorCall, ProcessRequest, Request, SlotCall,
+    SlotRequest,
 };
 
 /// An application with any role or none, a user of the socket, a read-only operator, an operator, and root.
@@ -218,6 +219,7 @@ fn key_restores(setup: &Setup) -> Vec<(KeyRestoreRequest, Row)> {
     let (change, generation) = (setup.change(), setup.status.smk.current);
     rows! { K:
         K::Prepare(_) => [(K::Prepare(vec![UNUSED_HANDLE]), MANAGES)];
+        K::LockedSmk(_) => [(K::LockedSmk(generation), MANAGES)];
         K::Create { .. } => [(K::Create { change, partition: CA, generation, objects: envelope() }, TRIES)];
     }
 }
@@ -230,7 +232,26 @@ fn key_copies(setup: &Setup) -> Vec<(KeyCopyRequest, Row)> {
         token: CloningKey([[4; 32]; 2]),
         proofs: Vec::new(),
     };
+    let (group, partition) = (GroupId([1; 8]), "ca".parse::<Name>().expect("is a name"));
+    let ceremony = CopyCeremony { group, is_locked: false, id: CeremonyId([0; 8]), expires: UnixMillis(0) };
+    let receiver =
+        Receiver { member: MemberId(1), name: "a".into(), transport_key: vec![1], oaep_sha256: false };
+    let recipient = CopyRecipient { target: ceremony, receiver: receiver.clone(), proofs: Vec::new() }.into();
+    let summary = CopySummary {
+        source: group,
+        target: ceremony,
+        receiver,
+        objects: Vec::new(),
+        partition: partition.clone(),
+        protected: false,
+    };
+    let answer = Box::new(CopyAnswer { summary, objects: envelope() });
     rows! { K:
+        K::PrepareLocked => [(K::PrepareLocked, MANAGES)];
+        K::ExportLocked { .. } =>
+            [(K::ExportLocked { recipient, objects: vec![UNUSED_HANDLE], partition, protected: false }, TRIES)];
+        K::ReceiveLocked(..) => [(K::ReceiveLocked(answer.clone(), setup.status.smk.current), TRIES)];
+        K::ImportLocked { .. } => [(K::ImportLocked { change: setup.change(), answer, part: 0, partition: CA }, TRIES)];
         K::Prepare(_) => [(K::Prepare(setup.change()), MANAGES)];
         K::Export { .. } => [(K::Export { target: target(), objects: vec![UNUSED_HANDLE] }, TRIES)];
         K::Import { .. } => [(K::Import { target: target(), objects: envelope() }, TRIES)];
