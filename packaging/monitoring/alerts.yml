@@ -149,6 +149,24 @@ groups:
           summary: "{{ $labels.job }} has had no backup for a day, and {{ $value }} keys are in none"
           description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
 
+      - alert: KeyraftCeremonyDue
+        expr: max by (job) (keyraft_ceremony_due == 1 and keyraft_is_primary == 1)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} needs a ceremony with the recovery key"
+          description: "'keyraft status' says whether a member or a rotation waits for it."
+
+      - alert: KeyraftCeremonyRunsLong
+        expr: max by (job) (keyraft_ceremony_running == 1 and keyraft_is_primary == 1)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has had a ceremony running for an hour"
+          description: "Its keys are exposed meanwhile. Finish it, or run 'keyraft ceremony cancel'."
+
       - alert: KeyraftNotMonitored
         expr: absent(up{job=~"keyraft.*"})
         for: 5m

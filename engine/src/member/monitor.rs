@@ -3,8 +3,10 @@
 
 use crate::access::partition_rows;
 use crate::backup::backup_status;
+use crate::keyring::lock_status;
 use crate::requests::Dispatcher;
 use crate::telemetry::group_metrics;
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::{FeatureLevel, MemberId};
 use keyraft_protocol::FailureKind;
 use std::sync::{Arc, Weak};
@@ -60,7 +62,9 @@ impl Monitor {
             return Some(own);
         }
         let expiries = member.diagnostics.known_certificates().expiries;
-        let group = group_metrics(backup_status(&state), &partition_rows(member.cx.group, &state), &expiries);
+        let lock = lock_status(&state, Clock.unix()).unwrap_or_default();
+        let group =
+            group_metrics(backup_status(&state), &lock, &partition_rows(member.cx.group, &state), &expiries);
         Some(own.and_then(|own| Ok(own + &group?)))
     }
 }

@@ -1,8 +1,8 @@
-//! The metrics of backups, partitions and certificates. They are built at each scrape, so what is gone
+//! The metrics of backups, ceremonies, partitions and certificates. They are built at each scrape, so what is gone
 //! leaves no series. Pure.
 
 use keyraft_core::domain::Resource;
-use keyraft_protocol::{BackupStatus, Expiry, ExpiryKind, PartitionRow};
+use keyraft_protocol::{BackupStatus, Expiry, ExpiryKind, LockStatus, PartitionRow};
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -29,16 +29,22 @@ const COLUMNS: [Column; 6] = [
 /// The metrics in Prometheus' text format.
 pub fn group_metrics(
     backup: BackupStatus,
+    lock: &LockStatus,
     partitions: &[PartitionRow],
     expiries: &[Expiry],
 ) -> Result<String, std::fmt::Error> {
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let mut registry = Registry::with_prefix("keyraft");
     let last = backup.last.map_or(0, |at| at.0 / 1000);
+    let is_running = lock.ceremony.is_some();
+    let is_due = lock.rotation_due || !lock.waiting.is_empty() || (lock.is_rewrapping && !is_running);
     for (name, help, value) in [
         ("backup_possible", "1 if the group has a recovery key", backup.has_recovery_key.into()),
         ("backup_timestamp_seconds", "When the last backup was created, 0 if never", last),
         ("backup_newer_keys", "Secret and private keys that the last backup lacks", backup.newer_keys),
+        ("locked", "1 if the group is locked", lock.smk.is_some().into()),
+        ("ceremony_due", "1 if a member or a rotation waits for a ceremony", is_due.into()),
+        ("ceremony_running", "1 while a ceremony runs", is_running.into()),
     ] {
         registry.register(name, help, ConstGauge::new(signed(value)));
     }

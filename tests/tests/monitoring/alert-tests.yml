@@ -300,6 +300,41 @@ tests:
               summary: "Prometheus scrapes no keyraft member"
               description: "Set member.metrics, and list the members in a job whose name begins with 'keyraft'."
 
+  - name: a ceremony is late, and a member that is cut off misses its end
+    interval: 1m
+    input_series:
+      - series: 'keyraft_is_primary{job="keyraft",instance="a"}'
+        values: 1x90
+      - series: 'keyraft_is_primary{job="keyraft",instance="cut-off"}'
+        values: 0x90
+      - series: 'keyraft_ceremony_due{job="keyraft",instance="a"}'
+        values: 1x70 0x20
+      - series: 'keyraft_ceremony_due{job="keyraft",instance="cut-off"}'
+        values: 1x90
+      - series: 'keyraft_ceremony_running{job="keyraft",instance="a"}'
+        values: 1x70 0x20
+      - series: 'keyraft_ceremony_running{job="keyraft",instance="cut-off"}'
+        values: 1x90
+    alert_rule_test:
+      - { eval_time: 25m, alertname: KeyraftCeremonyDue, exp_alerts: [] }
+      - eval_time: 35m
+        alertname: KeyraftCeremonyDue
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft needs a ceremony with the recovery key"
+              description: "'keyraft status' says whether a member or a rotation waits for it."
+      - { eval_time: 80m, alertname: KeyraftCeremonyDue, exp_alerts: [] }
+      - { eval_time: 55m, alertname: KeyraftCeremonyRunsLong, exp_alerts: [] }
+      - eval_time: 65m
+        alertname: KeyraftCeremonyRunsLong
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft has had a ceremony running for an hour"
+              description: "Its keys are exposed meanwhile. Finish it, or run 'keyraft ceremony cancel'."
+      - { eval_time: 80m, alertname: KeyraftCeremonyRunsLong, exp_alerts: [] }
+
   - name: the first backup is late
     interval: 5m
     input_series:
