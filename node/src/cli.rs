@@ -3,9 +3,11 @@
 mod addresses; // `address`
 mod audit; // `audit`
 mod backup; // `backup`
+mod ceremony; // `lock`, `ceremony` and `recovery-key`
 mod client_certificate; // `client add` and `client renew`
 mod csr; // `key csr`
 mod dashboard; // `dashboard`
+mod demo; // `demo`
 mod diagnostics; // `status`, `explain` and `drill`
 mod domains; // `domain`
 mod durations; // arguments that are durations
@@ -30,9 +32,13 @@ pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};
 pub use addresses::{AddressAdd, AddressCommand};
 pub use audit::{AuditCommand, AuditExport, AuditFormat, AuditVerify};
 pub use backup::{BackupCommand, BackupFile, BackupRestore};
+pub use ceremony::{
+    AnswerOptions, CeremonyCommand, InitLock, KeyFiles, Lock, RecoveryKeyCommand, RequestOptions,
+};
 pub use client_certificate::{CertificateOptions, ClientAdd};
 pub use csr::KeyCsr;
 pub use dashboard::Dashboard;
+pub use demo::Demo;
 pub use diagnostics::{Drill, Explain, Status};
 pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
@@ -224,7 +230,11 @@ pub enum Command {
     SetupToken,
     /// Restore the backup on standard input for 'setup', with the secrets from the environment
     #[command(hide = true)]
-    SetupRestore,
+    SetupRestore {
+        /// As for 'setup'
+        #[arg(long)]
+        accept_token: Vec<String>,
+    },
     /// Create a group with this machine's token as its first member
     Init(Init),
     /// Print an invitation for one new member
@@ -239,6 +249,9 @@ pub enum Command {
         /// gives access to all keys
         #[arg(long)]
         with_secrets: bool,
+        /// The new member's name: let it join a locked group even if keys can be taken from its token
+        #[arg(long, value_name = "NAME")]
+        accept_token: Option<String>,
     },
     /// Join the group of an invitation
     Join(Join),
@@ -253,6 +266,14 @@ pub enum Command {
     /// Rotate the storage master key (SMK), which protects all keys of the group
     #[command(subcommand)]
     Smk(SmkCommand),
+    /// Lock the group for good, so that a stolen host yields no key. Begins a ceremony
+    Lock(Lock),
+    /// Hand on or replace the SMK of a locked group, with the offline recovery key
+    #[command(subcommand)]
+    Ceremony(CeremonyCommand),
+    /// Create a recovery key, or share it among several holders. Needs no member
+    #[command(subcommand)]
+    RecoveryKey(RecoveryKeyCommand),
     /// Show or replace the CA that KMIP clients trust
     #[command(subcommand)]
     KmipCa(KmipCaCommand),
@@ -315,6 +336,7 @@ pub enum Command {
     /// Continue with this member alone and the recovery key, after all tokens are lost. All members must be stopped
     #[command(
         mut_arg("recovery_key", |arg| arg.hide(false).required(true)),
+        mut_arg("accept_token", |arg| arg.hide(false)),
         mut_arg("discard_other_members", |arg| arg.hide(false)),
     )]
     ForceRestore(Recover),
@@ -326,7 +348,7 @@ pub enum Command {
     ForceQuorum(ForceQuorum),
     /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
     Migrate(Migrate),
-    /// Work with a token on this machine
+    /// Check, seal or accept a token
     #[command(subcommand)]
     Token(TokenCommand),
     /// Print an example configuration
@@ -348,7 +370,7 @@ pub struct Init {
     /// Label of the group's virtual token
     #[arg(long, default_value = "keyraft", value_parser = label)]
     pub label: String,
-    /// File with an RSA public key. Its private key, which should be kept offline, can decrypt all keys
+    /// File or pkcs11: URI of an RSA public key. Its private key, which should be kept offline, can decrypt all keys
     /// of the group
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
@@ -356,6 +378,9 @@ pub struct Init {
     /// own). It cannot be changed later
     #[arg(long, default_value_t, value_name = "smk|cloning")]
     pub replication: Replication,
+    /// Whether the group is locked.
+    #[command(flatten)]
+    pub lock: InitLock,
     /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,
@@ -384,14 +409,18 @@ pub struct Join {
     mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("The same in an environment variable")),
 )]
 pub struct Recover {
-    /// File (mode 600) with the private recovery key. Use it if the group has lost all of its tokens: a
+    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares.
+    /// Use it if the group has lost all of its tokens: a
     /// new token receives all keys from this member's data directory. The other members must be stopped, and
     /// have to join again
-    #[arg(long, value_name = "FILE", hide = true)]
-    pub recovery_key: Option<PathBuf>,
+    #[arg(long, value_name = "KEY", hide = true)]
+    pub recovery_key: Vec<PathBuf>,
     /// Restore even if other members are running. The restored group continues without them
     #[arg(long, alias = "yes-this-loses-the-others", requires = "recovery_key", hide = true)]
     pub discard_other_members: bool,
+    /// For a locked group, this member's name: accept its token even if keys can be taken from it
+    #[arg(long, value_name = "NAME", requires = "recovery_key", hide = true)]
+    pub accept_token: Option<String>,
     /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,
@@ -519,45 +548,11 @@ pub enum ConfigCommand {
     Example,
 }
 
-/// Options of `demo`.
-#[derive(Debug, Args)]
-pub struct Demo {
-    /// Number of members
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]
-    pub members: u8,
-    /// Working directory. It must be empty or not exist
-    #[arg(long, value_name = "DIR")]
-    pub dir: Option<PathBuf>,
-    /// Keep the group running, and print how to connect to it
-    #[arg(long)]
-    pub keep: bool,
-    /// "embedded", or the path or name of a PKCS#11 library, such as libsofthsm2.so
-    #[arg(long, default_value = "embedded")]
-    pub token: String,
-    /// Label of the group's virtual token
-    #[arg(long, default_value = "demo", value_parser = label)]
-    pub label: String,
-    /// User PIN of the temporary tokens and of the group's virtual token
-    #[arg(long, default_value = "1234-demo", value_parser = pin)]
-    pub pin: String,
-    /// Security officer's PIN of the temporary tokens and of the group's virtual token
-    #[arg(long, default_value = "5678-demo", value_parser = pin)]
-    pub so_pin: String,
-}
-
 fn label(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > limits::TEXT_MAX_BYTES || text.chars().any(char::is_control) {
         return Err(format!("use 1 to {} bytes of text without control characters", limits::TEXT_MAX_BYTES));
     }
     Ok(text.to_string())
-}
-
-fn pin(text: &str) -> Result<String, String> {
-    // SoftHSM and the embedded token accept 4 to 255 bytes.
-    if (4..=255).contains(&text.len()) && !text.chars().any(char::is_control) {
-        return Ok(text.to_string());
-    }
-    Err("use 4 to 255 bytes of text without control characters".into())
 }
 
 #[cfg(test)]

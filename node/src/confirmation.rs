@@ -28,7 +28,7 @@ pub(crate) fn confirm(plan: &str) -> Result<(), CommandError> {
 }
 
 /// Asks if the command line alone shows that something is lost. `key delete`, `key purge`, `member remove`,
-/// `option set` and `force-quorum` ask by themselves, once they know what that is.
+/// `option set`, `lock` and `force-quorum` ask by themselves, once they know what that is.
 pub(crate) fn confirm_command(cli: &Cli) -> Result<(), CommandError> {
     match consequence(&cli.command).filter(|_| should_ask(cli.global.yes, cli.global.json)) {
         Some(consequence) => confirm(&format!("This {}. That cannot be undone.", printable(&consequence))),
@@ -69,6 +69,9 @@ fn consequence(command: &Command) -> Option<String> {
         Command::Key(KeyCommand { action: Key::Release { key, to }, .. }) => {
             format!("discloses the value of the key '{key}' to the client {to}")
         }
+        Command::Key(KeyCommand { action: Key::Lock { key }, .. }) => {
+            format!("locks the key '{key}', which can then neither derive nor be extracted")
+        }
         Command::Member(Member::Forget { .. }) => {
             "drops the member's vacant places in host configurations and address orders".into()
         }
@@ -84,8 +87,11 @@ fn consequence(command: &Command) -> Option<String> {
         Command::Token(TokenCommand::SealPin(options)) if options.so_pin_file.is_some() => {
             "replaces both PINs of the token, which then opens only with the device".into()
         }
+        Command::Token(TokenCommand::Accept { name }) => {
+            format!("lets the member '{name}' hold locked keys in a token from which they can be taken")
+        }
         Command::Recover(options) | Command::ForceRestore(options)
-            if options.recovery_key.is_some() && !options.discard_other_members =>
+            if !options.recovery_key.is_empty() && !options.discard_other_members =>
         {
             "removes all other members from the group, and loses the changes that only they have".into()
         }

@@ -52,6 +52,8 @@ pub struct CreatedMember {
     pub member: MemberId,
     /// True if an offline recovery key can decrypt the group's keys.
     pub recoverable: bool,
+    /// True if the group is locked, and this member's token lacks its SMK.
+    pub needs_ceremony: bool,
     /// What depends on some of the members, if the group has just admitted it.
     pub dependencies: Option<member::Dependencies>,
 }
@@ -142,6 +144,7 @@ pub async fn recover(config: &Config, storage: Storage) -> Result<CreatedMember,
         group: report.group,
         member: report.member,
         recoverable: true,
+        needs_ceremony: report.needs_ceremony,
         dependencies: Some(report.dependencies),
     })
 }

@@ -111,6 +111,11 @@ impl CommandError {
         Self::new(Exit::Unexpected, format!("{doing}: {error}"), "")
     }
 
+    /// Names the file or option that it concerns.
+    pub(crate) fn about(self, subject: impl fmt::Display) -> Self {
+        Self { message: format!("{subject}: {}", self.message), ..self }
+    }
+
     /// For a command that changes no keys, so that the list of keys says nothing about its outcome.
     pub(crate) fn without_key_hint(self) -> Self {
         Self {

@@ -8,10 +8,12 @@ use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{FeatureLevel, Name, ObjectId, PartitionId, Places};
+use keyraft_core::domain::{CeremonyPurpose, FeatureLevel, Name, ObjectId, PartitionId, Places};
 use keyraft_core::limits;
 use keyraft_protocol::typed::TypedRequest;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, PartitionRow, typed};
+use keyraft_protocol::{
+    Answer, ApiError, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow, typed,
+};
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -128,6 +130,15 @@ impl<'a> Requests<'a> {
             }
             result => Ok(Some(result?)),
         }
+    }
+
+    /// The state of a locked group. None for an ordinary one, and as for [`Self::request_if_allowed`].
+    pub async fn lock_status(self, group: &GroupStatus) -> Result<Option<LockStatus>, CommandError> {
+        let lock = self.request_if_allowed(group, typed::lock_status()).await?.flatten();
+        // An ordinary group also holds a ceremony to receive a key from a locked one.
+        Ok(lock.filter(|lock| {
+            lock.smk.is_some() || lock.ceremony.as_ref().is_some_and(|it| it.purpose == CeremonyPurpose::Lock)
+        }))
     }
 
     /// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also

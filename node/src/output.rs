@@ -9,6 +9,7 @@ mod enrolled_client; // `client add` and `client renew`
 mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
 mod key_lists; // lists of existing and deleted objects
+mod lock; // ceremonies, and locked groups in `status`
 mod member_state; // roles and recovery of members
 mod operations; // `explain`
 mod partitions; // partitions, clients and their grants
@@ -29,6 +30,10 @@ pub use key_adoption::adopted;
 pub use key_lists::{
     deleted_objects, deleted_row, describe_lock, describe_object, describe_objects, objects_with_locks,
     objects_with_protection,
+};
+pub use lock::{
+    CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ROTATE_COMMAND, applied_answer, ceremony_request,
+    receiver_name, running_ceremony,
 };
 pub use member_state::{recovery_json, recovery_text, synchronized, with_refused_keys};
 pub use operations::operations;

@@ -1,20 +1,22 @@
 //! Parses the command line, executes the command, and returns the exit code.
 
 use crate::cli::{
-    AuditCommand, BackupCommand, BackupRestore, Cli, ClientCommand, Command, ConfigCommand, CreateToken,
-    Global, GroupPins, Init, Join, Key, KeyCommand, Recover, TokenCommand,
+    AnswerOptions, AuditCommand, BackupCommand, BackupRestore, CeremonyCommand, Cli, ClientCommand, Command,
+    ConfigCommand, CreateToken, Global, GroupPins, Init, Join, Key, KeyCommand, Recover, TokenCommand,
 };
 use crate::config::{self, Config, LogSection};
 use crate::confirmation::confirm_command;
 use crate::engine::{self, CreatedMember, InitGroup, NewMember, SocketClient};
 use crate::exit::{CommandError, Exit};
 use crate::exit_pipe::ExitSender;
-use crate::inputs::{Inputs, recovery_key};
+use crate::inputs::Inputs;
 use crate::member_client::{MemberClient, Requests};
 use crate::operator_client::OperatorClient;
 use crate::output::{self, CommandOutput};
+use crate::recovery_key::{self, KeyInToken};
 use crate::secret::{self, SecretPurpose, SecretSource};
 use crate::{command, demo, manuals, process, serve, setup, supervisor, token_check};
+use keyraft_core::domain::Replication;
 use keyraft_engine::member::old_data_dir;
 use keyraft_protocol::SecretBytes;
 use serde_json::json;
@@ -103,10 +105,17 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Dashboard(options) => runtime(false)?
             .block_on(async { crate::dashboard::run(connect(cli).await?, options, cli.global.json).await }),
         Command::SetupToken => engine::create_first_token(&prepare_offline_command(cli)?),
-        Command::SetupRestore => setup::restore_member(&prepare_offline_command(cli)?, &runtime(true)?),
+        Command::SetupRestore { accept_token } => {
+            setup::restore_member(&prepare_offline_command(cli)?, accept_token, &runtime(true)?)
+        }
         Command::Setup(options) => setup::run(cli, options, runtime(false)?),
-        Command::Invite { options, standby, with_secrets: true } => {
-            invite_with_secrets(cli, options.life, *standby)
+        Command::Invite { options, standby, with_secrets: true, accept_token } => {
+            invite_with_secrets(cli, options.life, *standby, accept_token.as_deref())
+        }
+        Command::RecoveryKey(command) => print(cli, &recovery_key::files::run(command)?),
+        Command::Ceremony(CeremonyCommand::Answer(options)) => answer(cli, options),
+        Command::Ceremony(CeremonyCommand::Show { file: Some(file), .. }) => {
+            print(cli, &command::ceremony_answer::show(file)?)
         }
         Command::Manuals { dir } => manuals::write(dir),
         Command::Init(options) => init(cli, options),
@@ -122,22 +131,6 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Recover(options) | Command::ForceRestore(options) if !is_member_running(cli)? => {
             recover(cli, options)
         }
-        Command::Recover(options) | Command::ForceRestore(options) if options.recovery_key.is_some() => {
-            Err(CommandError::usage(
-                "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
-                "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this \
-             command again",
-            ))
-        }
-        Command::Recover(options) if options.token.create_token => Err(CommandError::usage(
-            "--create-token creates a new token, but the member is still running with its old one",
-            "stop the member, then run this command again. To continue with the old token, omit \
-             --create-token",
-        )),
-        Command::Recover(options) if so_pin_source(&options.token).is_some() => Err(CommandError::usage(
-            "the security officer's PIN unlocks a token, but the member is still running with it",
-            "stop the member, then run this command again",
-        )),
         Command::ForceQuorum(options) => {
             let config = prepare_offline_command(cli)?;
             print(
@@ -166,12 +159,36 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             ))
         }
         _ => runtime(false)?.block_on(async {
+            check_running_recovery(&cli.command)?;
             confirm_command(cli)?;
             match command::run(Requests::new(&*connect(cli).await?, cli.global.deadline()), cli).await? {
                 Some(output) => print(cli, &output),
                 None => Ok(()),
             }
         }),
+    }
+}
+
+/// Refuses the options of `recover` that are for a stopped member.
+fn check_running_recovery(command: &Command) -> Result<(), CommandError> {
+    match command {
+        Command::Recover(options) | Command::ForceRestore(options) if !options.recovery_key.is_empty() => {
+            Err(CommandError::usage(
+                "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
+                "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this \
+             command again",
+            ))
+        }
+        Command::Recover(options) if options.token.create_token => Err(CommandError::usage(
+            "--create-token creates a new token, but the member is still running with its old one",
+            "stop the member, then run this command again. To continue with the old token, omit \
+             --create-token",
+        )),
+        Command::Recover(options) if so_pin_source(&options.token).is_some() => Err(CommandError::usage(
+            "the security officer's PIN unlocks a token, but the member is still running with it",
+            "stop the member, then run this command again",
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -186,12 +203,12 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
             | Command::Join(_)
             | Command::Setup(_)
             | Command::SetupToken
-            | Command::SetupRestore
+            | Command::SetupRestore { .. }
             | Command::Invite { with_secrets: true, .. }
             | Command::ForceQuorum(_)
             | Command::ForceRestore(_)
             | Command::Migrate(_)
-            | Command::Token(_)
+            | Command::Token(TokenCommand::Check(_) | TokenCommand::SealPin(_))
             | Command::Backup(BackupCommand::Restore { keys: None, .. }),
         ) => Err(CommandError::usage(
             "this command works on the data directory of a member, not over the network",
@@ -277,7 +294,10 @@ fn is_member_running(cli: &Cli) -> Result<bool, CommandError> {
     Ok(is_named || std::os::unix::net::UnixStream::connect(socket_path(cli)?).is_ok())
 }
 
-fn created_member_output(text: String, created: &CreatedMember) -> CommandOutput {
+fn created_member_output(mut text: String, created: &CreatedMember) -> CommandOutput {
+    if created.needs_ceremony {
+        text += &format!("\n{}:\n    {}", output::CEREMONY_IS_NEXT, output::REQUEST_COMMAND);
+    }
     let output = CommandOutput::line(text, created_member_json(created));
     match &created.dependencies {
         Some(dependencies) => crate::output::DependencyView::new(dependencies, |_| true).append_to(output),
@@ -286,16 +306,24 @@ fn created_member_output(text: String, created: &CreatedMember) -> CommandOutput
 }
 
 fn created_member_json(created: &engine::CreatedMember) -> serde_json::Value {
-    json!({"group": created.group.to_string(), "member": created.member.to_string(), "recoverable": created.recoverable})
+    json!({
+        "group": created.group.to_string(), "member": created.member.to_string(),
+        "recoverable": created.recoverable, "needs_ceremony": created.needs_ceremony,
+    })
 }
 
 /// `recover` for a member that is not running.
 fn recover(cli: &Cli, options: &Recover) -> Result<(), CommandError> {
     let config = prepare_offline_command(cli)?;
     let runtime = runtime(true)?;
-    if let Some(key) = &options.recovery_key {
-        let restore =
-            runtime.block_on(command::restore::examine(&config, key, options.discard_other_members))?;
+    if !options.recovery_key.is_empty() {
+        let restore = runtime
+            .block_on(command::restore::examine(
+                &config,
+                &options.recovery_key,
+                options.discard_other_members,
+            ))?
+            .accepting(options.accept_token.as_slice());
         prepare_token(&config, &options.token, &runtime)?;
         return print(cli, &runtime.block_on(command::restore::finish(&config, restore))?);
     }
@@ -360,8 +388,8 @@ fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
             let mut inputs = Inputs::default();
             let so_pin = inputs.take(new_token_so_pin(&options.token)).flatten();
             let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
-            let recovery_key = options.recovery_key.as_deref().map(recovery_key).transpose();
-            let recovery_key = inputs.take(recovery_key).flatten();
+            inputs.take(options.lock.check_name(&config.name));
+            let recovery_key = inputs.take(initial_recovery_key(options)).flatten();
             let (user_pin, so_pin) = group_pins(&options.pins, &mut inputs);
             inputs.check()?;
             let label = options.label.clone();
@@ -371,6 +399,8 @@ fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
                 replication: options.replication,
                 user_pin,
                 so_pin,
+                locked: options.lock.locked,
+                accepted_tokens: options.lock.accept_token.iter().cloned().collect(),
                 ..InitGroup::default()
             };
             runtime(true)?.block_on(member.ok_or_else(secrets_not_read)?.init(group))?
@@ -383,6 +413,11 @@ fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
              'keyraft pin set --role user'"
         );
     }
+    if options.lock.locked
+        && let Err(problem) = recovery_key::files::check_absent(&config.path)
+    {
+        eprintln!("warning: {problem}");
+    }
     if !created.recoverable {
         eprintln!("warning: no --recovery-key was specified: if all tokens are lost, all keys are lost too");
     }
@@ -392,6 +427,18 @@ fn init(cli: &Cli, options: &Init) -> Result<(), CommandError> {
     );
     print(cli, &created_member_output(text, &created))?;
     engine::clear_attempt(&config)
+}
+
+fn initial_recovery_key(options: &Init) -> Result<Option<Vec<u8>>, CommandError> {
+    let Some(key) = &options.recovery_key else { return Ok(None) };
+    let what = match options.replication {
+        Replication::Cloning if options.lock.locked => "cannot be locked",
+        Replication::Cloning if KeyInToken::parse(key)?.is_some() => {
+            "cannot be restored with a recovery key in a token"
+        }
+        _ => return recovery_key::read_public(key).map(Some),
+    };
+    Err(CommandError::usage(format!("a group that replicates by cloning {what}"), "omit --replication"))
 }
 
 fn secrets_not_read() -> CommandError {
@@ -424,20 +471,22 @@ fn client_config(cli: &Cli, sockets: &[PathBuf]) -> Result<(), CommandError> {
     print(cli, &output::client_config(&absolute))
 }
 
-fn invite_with_secrets(cli: &Cli, life: u64, is_standby: bool) -> Result<(), CommandError> {
+fn invite_with_secrets(
+    cli: &Cli,
+    life: u64,
+    is_standby: bool,
+    accepted: Option<&str>,
+) -> Result<(), CommandError> {
     let config = Config::load(&cli.global.config)?;
     // The device's library needs its environment.
     let config = if config.domain_secret.is_sealed() { load_member_config(cli)? } else { config };
     runtime(false)?.block_on(async {
-        print(
-            cli,
-            &setup::invite(
-                Requests::new(&*connect(cli).await?, cli.global.deadline()),
-                &config,
-                command::invite(life, is_standby),
-            )
-            .await?,
-        )
+        let member = connect(cli).await?;
+        let client = Requests::new(&*member, cli.global.deadline());
+        if let Some(name) = accepted {
+            command::ceremony::accept_token(client, name).await?;
+        }
+        print(cli, &setup::invite(client, &config, command::invite(life, is_standby)).await?)
     })
 }
 
@@ -480,9 +529,20 @@ fn run_join<T>(
 fn restore_backup(cli: &Cli, options: &BackupRestore) -> Result<(), CommandError> {
     let config = prepare_offline_command(cli)?;
     let so_pin = new_token_so_pin(&options.token)?;
-    let verify = || command::backup::verify(&options.file, &options.recovery_key);
+    let verify = || {
+        Ok(command::backup::verify(&options.file, &options.recovery_key)?
+            .accepting(options.accept_token.as_slice()))
+    };
     let restore = command::backup::restore(&config, verify, so_pin.as_ref().map(|pin| pin.as_str()));
     print(cli, &runtime(true)?.block_on(restore)?)
+}
+
+fn answer(cli: &Cli, options: &AnswerOptions) -> Result<(), CommandError> {
+    process::apply_embedded_environment()?;
+    process::harden_process()?;
+    // Few users may keep memory out of swap, and the others have to answer too.
+    let _ = process::lock_memory();
+    print(cli, &runtime(false)?.block_on(command::ceremony_answer::answer(options, cli.global.json))?)
 }
 
 fn check(cli: &Cli) -> Result<(), CommandError> {

@@ -42,6 +42,8 @@ pub enum SecretPurpose {
     PartitionSoPin,
     /// The private recovery key, for `recover`.
     RecoveryKey,
+    /// The PIN of the token with the recovery key.
+    RecoveryKeyPin,
     /// The user PIN of an existing token, for `setup`.
     SetupTokenPin,
     /// The secret of the cloning domain, for `setup` and `token seal-pin`.
@@ -69,6 +71,7 @@ impl SecretPurpose {
             Self::NewPin => format!("--pin-{kind}"),
             Self::SetupTokenPin => format!("--token-pin-{kind}"),
             Self::SetupDomainSecret => format!("--domain-secret-{kind}"),
+            Self::RecoveryKeyPin => "the PIN of --recovery-key".into(),
             Self::RecoveryKey => "--recovery-key".into(),
         }
     }
@@ -89,7 +92,9 @@ impl SecretPurpose {
                 "for a new token: (umask 077; openssl rand -hex 16 > {path}); for an existing one, write its \
                  user PIN to the file"
             ),
-            Self::DevicePin => format!("write the device's user PIN to {path}, with mode 600"),
+            Self::DevicePin | Self::RecoveryKeyPin => {
+                format!("write the device's user PIN to {path}, with mode 600")
+            }
             Self::RecoveryKey => format!("copy the private key that was kept offline to {path}"),
             // OpenSSL's PKCS#11 engine reads at most 31 characters from a PIN file.
             _ => format!("(umask 077; openssl rand -hex 12 > {path})"),
@@ -315,19 +320,26 @@ pub fn key_file_password(file: Option<&Path>) -> Result<Zeroizing<Vec<u8>>, Comm
     if let Some(value) = std::env::var_os(KEY_PASSWORD_VARIABLE) {
         return Ok(value.into_encoded_bytes().into());
     }
-    // Standard input may be the key. A script that has redirected both must not wait for an answer.
-    let is_interactive = io::stdin().is_terminal() || io::stderr().is_terminal();
-    match is_interactive.then(ask_password) {
-        Some(Ok(line)) if line.ends_with(b"\n") => Ok(line),
-        Some(Ok(_)) => Err(CommandError::new(Exit::Interrupted, "no password was entered", "")),
-        None | Some(Err(_)) => Err(CommandError::usage(
+    ask_hidden("the file's password")?.ok_or_else(|| {
+        CommandError::usage(
             "the file is encrypted, and there is no terminal to ask for its password",
             format!("add --password-file FILE, or set {KEY_PASSWORD_VARIABLE}"),
-        )),
+        )
+    })
+}
+
+/// Asks for a secret without an echo, and returns it with its line break. None without a terminal.
+pub(crate) fn ask_hidden(what: &str) -> Result<Option<Zeroizing<Vec<u8>>>, CommandError> {
+    // Standard input may be the key. A script that has redirected both must not wait for an answer.
+    let is_interactive = io::stdin().is_terminal() || io::stderr().is_terminal();
+    match is_interactive.then(|| read_hidden_line(what)) {
+        Some(Ok(line)) if line.ends_with(b"\n") => Ok(Some(line)),
+        Some(Ok(_)) => Err(CommandError::new(Exit::Interrupted, "no password was entered", "")),
+        None | Some(Err(_)) => Ok(None),
     }
 }
 
-fn ask_password() -> io::Result<Zeroizing<Vec<u8>>> {
+fn read_hidden_line(what: &str) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut terminal = File::options().read(true).write(true).open("/dev/tty")?;
     let normal = termios::tcgetattr(&terminal)?;
     let mut hidden = normal.clone();
@@ -336,7 +348,7 @@ fn ask_password() -> io::Result<Zeroizing<Vec<u8>>> {
     hidden.special_codes[SpecialCodeIndex::VEOL] = normal.special_codes[SpecialCodeIndex::VINTR];
     termios::tcsetattr(&terminal, OptionalActions::Now, &hidden)?;
     let mut line = Zeroizing::new(vec![0; SECRET_FILE_MAX_BYTES]);
-    let length = write!(terminal, "Enter the file's password: ").and_then(|()| terminal.read(&mut line));
+    let length = write!(terminal, "Enter {what}: ").and_then(|()| terminal.read(&mut line));
     termios::tcsetattr(&terminal, OptionalActions::Now, &normal)?;
     writeln!(terminal)?;
     line.truncate(length?);

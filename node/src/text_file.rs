@@ -37,6 +37,43 @@ pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<()
     replace().map_err(|e: io::Error| CommandError::io(format_args!("writing {}", path.display()), &e))
 }
 
+/// An error if [`create_file`] would fail, for commands that have an effect before they write.
+pub(crate) fn check_creatable(path: &Path) -> Result<(), CommandError> {
+    let result = match path.symlink_metadata() {
+        Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+        Err(_) if path.as_os_str().as_encoded_bytes().ends_with(b"/") => {
+            Err(io::ErrorKind::IsADirectory.into())
+        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Err(_) => tempfile::tempfile_in(directory_of(path)).map(drop),
+    };
+    result.map_err(|error| creation_error(path, &error))
+}
+
+/// Creates a file with mode 600 atomically, and never in the place of another.
+pub(crate) fn create_file(path: &Path, text: &str) -> Result<(), CommandError> {
+    let create = || {
+        let mut file = tempfile::NamedTempFile::new_in(directory_of(path))?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist_noclobber(path)?;
+        File::open(directory_of(path))?.sync_all()
+    };
+    create().map_err(|error| creation_error(path, &error))
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn creation_error(path: &Path, error: &io::Error) -> CommandError {
+    let what = match error.kind() {
+        io::ErrorKind::AlreadyExists => format!("{} exists, and is not replaced", path.display()),
+        _ => format!("cannot write {}: {error}", path.display()),
+    };
+    CommandError::usage(what, "use another --out")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,6 +5,8 @@
 mod conventions;
 #[path = "commands/key_safety.rs"]
 mod key_safety;
+#[path = "commands/locked.rs"]
+mod locked;
 #[path = "commands/openssl.rs"]
 mod openssl;
 #[path = "../../tests/src/ports.rs"]

@@ -5,6 +5,8 @@
 
 #[path = "fuzz/ceremonies.rs"]
 mod ceremonies; // samples of locked groups
+#[path = "fuzz/ceremony_files.rs"]
+mod ceremony_files; // requests, answers and shares
 #[path = "fuzz/certificates.rs"]
 mod certificates; // samples of expiries and the KMIP CA
 #[path = "fuzz/disk.rs"]

@@ -128,6 +128,13 @@ impl KeySpec {
         self.with(A::ID, AttributeValue::Bytes(id.into()))
     }
 
+    /// The key also derives, for example by ECDH. In a locked group it does not by default, because such a key is not
+    /// locked.
+    #[must_use]
+    pub fn derives(self) -> Self {
+        self.with(A::DERIVE, AttributeValue::Bool(true))
+    }
+
     /// Allows other keys to wrap this one (CKA_EXTRACTABLE).
     #[must_use]
     pub fn extractable(self) -> Self {

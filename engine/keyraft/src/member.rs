@@ -283,6 +283,9 @@ impl Member {
 
     /// Resolves when this member has all keys of the group and serves. Before that, the others execute its operations.
     ///
+    /// In a locked group, a new member gets the keys only by an operator's ceremony. The commands reach it with
+    /// `--socket` and the file `keyraft.sock` in its data directory.
+    ///
     /// # Errors
     /// The member was stopped.
     pub async fn ready(&self) -> Result<(), Error> {

@@ -40,9 +40,9 @@ pub enum BackupCommand {
 pub struct BackupFile {
     /// File written by 'keyraft backup create'
     pub file: PathBuf,
-    /// File (mode 600) with the private recovery key
-    #[arg(long, value_name = "FILE")]
-    pub recovery_key: PathBuf,
+    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    #[arg(long, value_name = "KEY", required = true)]
+    pub recovery_key: Vec<PathBuf>,
 }
 
 /// Options of `backup restore`.
@@ -50,9 +50,15 @@ pub struct BackupFile {
 pub struct BackupRestore {
     /// File written by 'keyraft backup create'
     pub file: PathBuf,
-    /// File (mode 600) with the private recovery key
-    #[arg(long, value_name = "FILE")]
-    pub recovery_key: PathBuf,
+    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    #[arg(long, value_name = "KEY", required = true)]
+    pub recovery_key: Vec<PathBuf>,
+    /// For a locked group, this member's name: accept its token even if keys can be taken from it
+    #[arg(long, value_name = "NAME", conflicts_with = "keys")]
+    pub accept_token: Option<String>,
+    /// With --key: the fingerprint of the group's current locked SMK, which is needed if that was rotated since the backup
+    #[arg(long, value_name = "FINGERPRINT", requires = "keys")]
+    pub confirm: Option<String>,
     /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,

@@ -11,17 +11,17 @@ const EXAMPLES_SHOWN: usize = 3;
 /// For commands with many subcommands: the command, a heading, and the subcommands below it.
 const TASKS: &[(&str, &str, &str)] = &[
     ("keyraft", "Everyday commands", "status key client partition pin backup dashboard"),
-    ("keyraft", "Set up a member", "setup invite init join serve token config demo"),
+    ("keyraft", "Set up a member", "setup invite init join serve token recovery-key config demo"),
     (
         "keyraft",
         "Manage the group",
-        "member option operator host-config address domain smk kmip-ca settings step-down",
+        "member option operator host-config address domain smk ceremony kmip-ca settings step-down",
     ),
     ("keyraft", "Diagnose and repair", "check coverage explain audit drill recover"),
-    ("keyraft", DANGEROUS, "synchronize force-quorum force-restore migrate"),
+    ("keyraft", DANGEROUS, "lock synchronize force-quorum force-restore migrate"),
     ("keyraft key", "Everyday commands", "list show create import csr"),
     ("keyraft key", "Use a key", "sign verify encrypt decrypt encapsulate decapsulate"),
-    ("keyraft key", "Manage keys", "protect unprotect move copy adopt restore"),
+    ("keyraft key", "Manage keys", "protect unprotect lock move copy adopt restore"),
     ("keyraft key", DANGEROUS, "delete purge release"),
     ("keyraft client", "Everyday commands", "list show add renew config authority"),
     ("keyraft client", "Manage access", "grant revoke set quota"),

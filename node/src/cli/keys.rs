@@ -104,6 +104,9 @@ pub enum Key {
         /// The partition in the other group. By default the one with the same name
         #[arg(long, value_name = "NAME")]
         to_partition: Option<Name>,
+        /// For a locked key: write the request for 'keyraft ceremony answer' to this file
+        #[arg(long, value_name = "REQUEST")]
+        out: Option<PathBuf>,
     },
     /// Let one client, and no other, fetch a key that was registered by KMIP
     Release {

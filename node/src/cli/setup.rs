@@ -47,10 +47,16 @@ pub struct Setup {
     /// Label of a new group's virtual token. By default keyraft
     #[arg(long, env = "KEYRAFT_LABEL", value_parser = super::label)]
     pub label: Option<String>,
-    /// File with the public recovery key of a new group. By default setup creates a key pair. With --restore, the
-    /// private key (mode 600)
-    #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "FILE")]
-    pub recovery_key: Option<PathBuf>,
+    /// File or pkcs11: URI of the public recovery key of a new group. By default setup creates a key pair. With
+    /// --restore, the private key: a file (mode 600), a URI or, repeated, the files of its shares
+    #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "KEY")]
+    pub recovery_key: Vec<PathBuf>,
+    /// Create a locked group, whose keys cannot be taken from a member's token. Needs --recovery-key
+    #[arg(long, env = "KEYRAFT_LOCKED", value_parser = BoolishValueParser::new())]
+    pub locked: bool,
+    /// With --locked or --restore, this member's name: accept its token even if keys can be taken from it
+    #[arg(long, env = "KEYRAFT_ACCEPT_TOKEN", value_name = "NAME")]
+    pub accept_token: Option<String>,
     /// Create a group without a recovery key. It cannot be backed up, and its keys are lost with its tokens
     #[arg(long, env = "KEYRAFT_NO_RECOVERY_KEY", value_parser = BoolishValueParser::new())]
     pub no_recovery_key: bool,

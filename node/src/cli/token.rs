@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
-/// Commands for a token on this machine.
+/// Commands for tokens.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Rehearse a member's life on a token with test keys, and print its role and configuration. Needs no group, and
@@ -12,6 +12,12 @@ pub enum TokenCommand {
     /// Give the embedded token a random PIN that only the device of token.pin_key decrypts. Creates the token if there
     /// is none. The member must be stopped
     SealPin(SealPin),
+    /// Let a member join or recover in a locked group even if keys can be taken from its token. The group's promise
+    /// then does not hold
+    Accept {
+        /// The member's name
+        name: String,
+    },
 }
 
 /// Options of `token check`.

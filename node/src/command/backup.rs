@@ -15,7 +15,7 @@ use keyraft_protocol::{BackupId, BackupRequest, BackupSummary, ClientRequest, Op
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Writes a backup. The file gets its name when it is complete and on disk.
 pub(super) async fn create(
@@ -129,8 +129,8 @@ pub async fn restore(
     Ok(CommandOutput::line(text, json))
 }
 
-pub(crate) fn verify(file: &Path, recovery_key: &Path) -> Result<VerifiedBackup, CommandError> {
-    verify_with(file, super::restore::read_recovery_key(recovery_key)?)
+pub(crate) fn verify(file: &Path, recovery_key: &[PathBuf]) -> Result<VerifiedBackup, CommandError> {
+    verify_with(file, crate::recovery_key::read_private(recovery_key)?)
 }
 
 pub(crate) fn verify_with(file: &Path, key: RecoveryKey) -> Result<VerifiedBackup, CommandError> {

@@ -14,6 +14,7 @@ use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, FeatureLevel, Generation, Name, ObjectClass, ObjectId,
     PartitionId,
 };
+use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
 use keyraft_protocol::{GrantedPartition, ObjectRow, typed};
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
@@ -83,7 +84,10 @@ pub(super) async fn restore(
         partitions,
         allow_duplicate,
         level: status.feature_level,
-        confirmed: None,
+        confirmed: options
+            .confirm
+            .as_deref()
+            .map(|text| without_blanks(text).to_ascii_lowercase().replace([':', '-'], "")),
         lines: Vec::new(),
         rows: Vec::new(),
     };

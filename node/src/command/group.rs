@@ -29,7 +29,10 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<CommandOutput, CommandError> {
     match command {
-        Command::Invite { options, standby, .. } => {
+        Command::Invite { options, standby, accept_token, .. } => {
+            if let Some(name) = accept_token {
+                super::ceremony::accept_token(client, name).await?;
+            }
             Ok(member_roles::invitation(&client.request(member_roles::invite(options.life, *standby)).await?))
         }
         Command::Check => check(client, json).await,
@@ -90,11 +93,16 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
         // A copy refuses the other requests, which would be repeated until their deadline.
         if is_copy { Err(Ok(Risks { is_copy, copies, ..Risks::default() })) } else { Ok(copies) }
     };
-    let dependents = client.request_if_allowed(group, typed::dependent_applications());
+    let dependents = async {
+        (
+            client.request_if_allowed(group, typed::dependent_applications()).await,
+            client.lock_status(group).await,
+        )
+    };
     // One after the other, because a command has five connections.
     let in_turn = async { (client.places(group).await, dependencies(client, group).await) };
     let others = async { Ok(tokio::join!(dependents, in_turn)) };
-    let (copies, (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
+    let (copies, ((dependents, lock), (places, dependencies))) = match tokio::try_join!(copies, others) {
         Ok(all) => all,
         Err(result) => return result,
     };
@@ -105,6 +113,7 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
     Ok(Risks {
         places: places?,
         backup,
+        lock: lock?,
         certificates,
         dependencies: dependencies?,
         dependents,

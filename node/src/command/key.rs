@@ -61,8 +61,16 @@ pub(super) async fn run(
         Key::Move { key, to, allow_duplicate } => {
             move_key(&objects, partition, key, to, *allow_duplicate).await?
         }
-        Key::Copy { key, to, to_partition } => {
-            key_copy::run(&objects, key, to, to_partition.as_ref().unwrap_or(partition), client.limit).await?
+        Key::Copy { key, to, to_partition, out } => {
+            key_copy::run(
+                &objects,
+                key,
+                to,
+                to_partition.as_ref().unwrap_or(partition),
+                out.as_deref(),
+                client.limit,
+            )
+            .await?
         }
         Key::Release { key, to } => {
             let object = lookup.find(key, KeyRole::Private).await?.object;

@@ -1,14 +1,19 @@
-//! `key copy`: clones a key into another group.
+//! `key copy`: clones a key into another group, or begins and ends the ceremony for a locked one.
 
 use super::key_lookup::KeyLookup;
 use super::key_selection::ids_of;
+use crate::ceremony_file::{self, RequestFile};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{Objects, Requests};
 use crate::operator_client::OperatorClient;
-use crate::output::{self, CommandOutput};
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Name};
+use crate::output::{self, CommandOutput, printable, receiver_name};
+use crate::secret::shell_quote;
+use crate::text_file::check_creatable;
+use crate::time_format::format_utc;
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock, Name, ObjectClass, ObjectId};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, ObjectRow};
+use keyraft_protocol::{ApiError, CopyAnswer, CopySummary, FailureKind, ObjectRow, typed};
+use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,6 +22,7 @@ pub(super) async fn run(
     key: &str,
     folder: &Path,
     partition: &Name,
+    out: Option<&Path>,
     limit: Duration,
 ) -> Result<CommandOutput, CommandError> {
     if !folder.is_dir() {
@@ -29,8 +35,17 @@ pub(super) async fn run(
     let mut originals = KeyLookup::new(source).find_object_or_pair(key).await?;
     // One request copies the pair, and further ones its certificates.
     originals.sort_by_key(|row| row.algorithm.is_none());
+    let locks = source.locks(&ids_of(&originals)).await?.unwrap_or_default().keys;
+    let is_locked = locks.values().any(|lock| !matches!(lock, KeyLock::Unlocked(_)));
+    if is_locked && out.is_none() {
+        return Err(CommandError::new(
+            Exit::Refused,
+            "the key is locked, so its copy is a ceremony with this group's recovery key",
+            "add --out REQUEST. Then run 'keyraft ceremony answer', and 'keyraft ceremony apply' in the other group",
+        ));
+    }
     let other = OperatorClient::connect(folder, None, limit).await?;
-    let target =
+    let group =
         Requests::new(&other, limit).in_partition(partition).await.map_err(|problem| match problem.exit {
             Exit::NotFound => CommandError::new(
                 Exit::NotFound,
@@ -41,9 +56,14 @@ pub(super) async fn run(
         })?;
     let ids = ids_of(&originals);
     let is_protected = source.protected().await?.iter().any(|object| ids.contains(object));
-    let target = target.objects()?.protecting(is_protected);
+    let target = group.objects()?.protecting(is_protected);
     for original in &originals {
-        check_label_is_free(&target, partition, original).await?;
+        check_label_is_free(&target, partition, original.class, original.bytes(A::LABEL).unwrap_or_default())
+            .await?;
+    }
+    if let Some(out) = out.filter(|_| is_locked) {
+        originals.sort_by_key(|row| !row.class.is_resident());
+        return request(source, group, ids_of(&originals), (partition, is_protected), out).await;
     }
     let explain = |failure: ApiError| match failure.kind {
         FailureKind::Unsupported if is_protected => CommandError::new(
@@ -55,31 +75,123 @@ pub(super) async fn run(
     };
     let mut rows = Vec::new();
     for part in ids.chunks(limits::OBJECTS_PER_REQUEST_MAX) {
-        let copies = source.copy_to(&target, part).await.map_err(|mut failure| {
-            if !rows.is_empty() {
-                failure.message += &format!(". Copied before that:{}", output::describe_objects(&rows));
-            }
-            explain(failure)
-        })?;
+        let copies =
+            source.copy_to(&target, part).await.map_err(|failure| explain(with_copied(failure, &rows)))?;
         for copy in copies {
             rows.push(target.read(copy).await?);
         }
     }
-    Ok(output::objects_with_protection(&rows, false, |_| is_protected))
+    let unused = out
+        .map(|_| "the key is not locked, so it was copied at once, and no request was written".to_string());
+    let view = output::objects_with_protection(&rows, false, |_| is_protected);
+    Ok(if unused.is_some() { view.with_warnings(unused.as_slice()) } else { view })
+}
+
+/// Begins the ceremony in the target group, and writes the source's request.
+async fn request(
+    source: &Objects<'_>,
+    target: Requests<'_>,
+    objects: Vec<ObjectId>,
+    (partition, protected): (&Name, bool),
+    out: &Path,
+) -> Result<CommandOutput, CommandError> {
+    check_creatable(out)?;
+    let recipient = target.objects()?.prepare_locked_copy().await?;
+    let exported = source.export_locked(recipient, objects, partition.clone(), protected).await;
+    let written = exported.map_err(CommandError::from).and_then(|request| {
+        let view = describe(&request.summary);
+        ceremony_file::write(out, &RequestFile::Copy(request)).map(|()| view)
+    });
+    if written.is_err() {
+        // If this fails too, the transport key expires.
+        let _ = target.request(typed::cancel_ceremony()).await;
+    }
+    let mut view = written?;
+    view.json["file"] = out.to_string_lossy().into();
+    view.text += &format!(
+        "\n\nNext, note the fingerprint on the receiver's own machine:\n    keyraft ceremony show\n\
+         Then take the request to the machine with this group's recovery key:\n    \
+         keyraft ceremony answer {} --recovery-key KEY --out ANSWER",
+        shell_quote(out)
+    );
+    Ok(view)
+}
+
+/// `ceremony apply` in the target group.
+pub(super) async fn apply(client: Requests<'_>, answer: &CopyAnswer) -> Result<CommandOutput, CommandError> {
+    let CopySummary { target, objects, partition, protected, .. } = &answer.summary;
+    let here = client.status().await?.group;
+    if here != target.group {
+        let what = format!("the answer is for group {}, and this is group {here}", target.group);
+        return Err(CommandError::new(Exit::Refused, what, "apply it in the group that receives the key"));
+    }
+    let target = client.in_partition(partition).await?.objects()?;
+    for object in objects {
+        check_label_is_free(&target, partition, object.class, &object.label).await?;
+    }
+    let mut rows = Vec::new();
+    for (_, part) in objects.chunks(limits::OBJECTS_PER_REQUEST_MAX).zip(0..) {
+        for copy in target.import_locked(answer, part).await.map_err(|failure| with_copied(failure, &rows))? {
+            rows.push(target.read(copy).await?);
+        }
+    }
+    Ok(output::objects_with_protection(&rows, false, |_| *protected))
+}
+
+/// What the operator confirms.
+pub(super) fn describe(summary: &CopySummary) -> CommandOutput {
+    let CopySummary { source, target, receiver, partition, .. } = summary;
+    let expires = format_utc(target.expires);
+    let mut text = format!(
+        "ceremony {} of group {}\npurpose: copy a locked key of group {source} into the partition '{partition}'",
+        target.id, target.group
+    );
+    let mut objects = Vec::<Value>::new();
+    for object in &summary.objects {
+        let (label, kind) =
+            (String::from_utf8_lossy(&object.label), object.algorithm.map(|kind| kind.to_string()));
+        // Enough spaces would make the rest of a label look like a line of its own.
+        let shown = Vec::from_iter(printable(&label).split_whitespace()).join(" ");
+        text += format!("\n  '{shown}': {} {}", object.class, kind.as_deref().unwrap_or_default()).trim_end();
+        objects.push(json!({"class": object.class.to_string(), "label": label, "type": kind}));
+    }
+    let lock = if target.is_locked { "locked" } else { "NOT locked: a stolen host there yields the key" };
+    let fingerprint = receiver.fingerprint().to_string();
+    text += &format!(
+        "\nthe target group is {lock}\nexpires {expires}\n\nThis transport key gets the key, and no other:\n  {}\n    {fingerprint}",
+        receiver_name(receiver)
+    );
+    let json = json!({
+        "ceremony": target.id.to_string(), "group": target.group.to_string(), "purpose": "copy", "expires": expires,
+        "source": source.to_string(), "target_locked": target.is_locked, "partition": partition.to_string(),
+        "objects": objects,
+        "receivers": [{"member": receiver.member.to_string(), "name": receiver.name, "fingerprint": fingerprint}],
+    });
+    CommandOutput { text, json }
+}
+
+fn with_copied(mut failure: ApiError, rows: &[ObjectRow]) -> ApiError {
+    if !rows.is_empty() {
+        failure.message += &format!(". Copied before that:{}", output::describe_objects(rows));
+    }
+    failure
 }
 
 /// A second object of the same class and label would break the applications that search for the first one.
 async fn check_label_is_free(
     target: &Objects<'_>,
     partition: &Name,
-    original: &ObjectRow,
+    class: ObjectClass,
+    label: &[u8],
 ) -> Result<(), CommandError> {
-    let Some(label) = original.bytes(A::LABEL).filter(|label| !label.is_empty()) else { return Ok(()) };
-    let template = [(A::CLASS, V::Number(original.class.number())), (A::LABEL, V::Bytes(label.to_vec()))];
+    if label.is_empty() {
+        return Ok(());
+    }
+    let template = [(A::CLASS, V::Number(class.number())), (A::LABEL, V::Bytes(label.to_vec()))];
     let Some(existing) = target.find(&template.into(), None).await?.0.pop() else { return Ok(()) };
     Err(CommandError::new(
         Exit::Refused,
-        format!("the other group already has object {existing} with this label. Nothing was copied"),
+        format!("the target group already has object {existing} with this label. Nothing was copied"),
         format!("'keyraft --operator FOLDER key show {existing} --partition {partition}' shows it"),
     ))
 }

@@ -4,6 +4,8 @@ mod addresses; // virtual addresses
 pub(crate) mod audit; // `audit`
 pub(crate) mod backup; // `backup`
 pub(crate) mod backup_objects; // `backup verify`, `backup list` and `backup restore --key`
+pub(crate) mod ceremony; // `ceremony`, `lock` and `token accept`
+pub(crate) mod ceremony_answer; // the steps of a ceremony that need no member
 mod client; // applications with a certificate
 mod client_enrollment; // `client renew`, and `client add` for KMIP
 mod client_files; // the requests, certificates and keys of clients
@@ -11,6 +13,7 @@ mod credentials; // writes the folder of an application or an operator
 mod dependencies; // what only some members can do
 mod domain; // cloning domains
 mod drill; // `drill`
+mod fingerprints; // confirms transport keys
 pub(crate) mod force_quorum; // `force-quorum`
 mod group; // the group and its members
 pub(crate) use group::{coverage, risks};
@@ -44,7 +47,7 @@ pub(crate) use key_lookup::with_label;
 pub(crate) use member_roles::invite;
 pub(crate) use operator::replace as replace_operator;
 
-use crate::cli::{AuditCommand, BackupCommand, Cli, Command};
+use crate::cli::{AuditCommand, BackupCommand, Cli, Command, TokenCommand};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
@@ -60,6 +63,9 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         Command::Key(command) => key::run(client, command, cli.global.json).await,
         Command::Status(_) => status::show(client, &cli.global).await.map(|()| None),
         Command::Smk(command) => smk::run(client, command).await.map(Some),
+        Command::Ceremony(command) => ceremony::run(client, command, &cli.global).await.map(Some),
+        Command::Lock(options) => ceremony::lock(client, options, &cli.global).await.map(Some),
+        Command::Token(TokenCommand::Accept { name }) => ceremony::accept_token(client, name).await.map(Some),
         Command::KmipCa(command) => kmip_ca::run(client, command).await.map(Some),
         Command::Member(command) => group::member(client, command, &cli.global).await.map(Some),
         Command::Client(command) => client::run(client, command).await.map(Some),

@@ -33,6 +33,7 @@ pub(super) async fn remove_member(
     // Asked before the removal, because this member may be the removed one.
     let mut places = client.places(&rest).await?;
     let kmip_warning = kmip_warning(client, &rest, member).await?;
+    let has_locked_smk = client.lock_status(&rest).await?.is_some_and(|lock| lock.smk.is_some());
     rest.members.retain(|row| row.member != member);
     let mut addresses = client.request(typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
@@ -43,6 +44,12 @@ pub(super) async fn remove_member(
     ));
     warnings.extend(output::domain_warnings(&rest));
     warnings.extend(kmip_warning);
+    warnings.extend(has_locked_smk.then(|| {
+        format!(
+            "the token of {member} keeps the locked SMK that it has, so a ceremony is due: run '{}'",
+            output::ROTATE_COMMAND
+        )
+    }));
     let left = places.of(member);
     if let Some(name) = name.filter(|_| rest.feature_level >= FeatureLevel::THIRD) {
         places.vacate(member, &name);

@@ -422,7 +422,7 @@ fn sealed_source(
 }
 
 /// The `pin-source` of a PKCS#11 URI. Programs (`|`) and files of other hosts are not supported.
-fn pin_source(dir: &Path, text: &str) -> Option<SecretSource> {
+pub(crate) fn pin_source(dir: &Path, text: &str) -> Option<SecretSource> {
     match text.split_once(':').unwrap_or(("file", text)) {
         (_, name) if name.is_empty() || name.starts_with('|') => None,
         ("file", name) if name.starts_with("//") && !name.starts_with("///") => None,

@@ -1,8 +1,9 @@
 //! What to do about the problems that `status` has found. Pure.
 
 use super::snapshot::Snapshot;
+use crate::output::{REQUEST_COMMAND, ROTATE_COMMAND};
 use keyraft_core::events::Event;
-use keyraft_protocol::{MemberHealthReport, MemberStatus, TokenHealth};
+use keyraft_protocol::{LockStatus, MemberHealthReport, MemberStatus, TokenHealth};
 use serde::Serialize;
 
 /// One thing to do.
@@ -37,7 +38,14 @@ pub(super) fn steps(
                     may still have a quorum, so check one of them too.";
         steps.push(step(text, Some("keyraft status"), Some(Event::PrimaryUnknown)));
     }
-    steps.extend(members.iter().filter_map(|member| member_step(member, snapshot.report(member.member))));
+    let lock = snapshot.risks.as_ref().ok().and_then(|risks| risks.lock.as_ref());
+    let only_waits = |id| {
+        lock.is_some_and(|lock| lock.waiting.contains(&id))
+            && snapshot.report(id).is_some_and(|report| report.token == TokenHealth::Healthy)
+    };
+    let others = members.iter().filter(|member| !only_waits(member.member));
+    steps.extend(others.filter_map(|member| member_step(member, snapshot.report(member.member))));
+    steps.extend(lock.and_then(ceremony_step));
     if steps.is_empty() {
         steps.push(step(
             "Examine the members that are named above, on their machines.",
@@ -52,6 +60,19 @@ pub(super) fn steps(
 pub(super) fn add_server_step() -> Step {
     let text = "Add a second member to the host configurations that are named above.";
     step(text, Some("keyraft host-config list"), None)
+}
+
+fn ceremony_step(lock: &LockStatus) -> Option<Step> {
+    let (text, command) = if lock.ceremony.is_some() {
+        ("Finish the running ceremony, or cancel it.", "keyraft ceremony show")
+    } else if lock.rotation_due {
+        ("Replace the locked SMK by a ceremony with the recovery key.", ROTATE_COMMAND)
+    } else if lock.is_rewrapping || !lock.waiting.is_empty() {
+        ("Hold a ceremony with the recovery key.", REQUEST_COMMAND)
+    } else {
+        return None;
+    };
+    Some(step(text, Some(command), None))
 }
 
 fn member_step(member: &MemberStatus, report: Option<&MemberHealthReport>) -> Option<Step> {

@@ -31,6 +31,8 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
     notes.extend(
         risks.as_ref().err().map(|why| format!("what depends on one member is not known: {why}").into()),
     );
+    let lock = known_risks.lock.as_ref().map(output::LockView::new).unwrap_or_default();
+    notes.extend(lock.text.trim_start().lines().map(Value::from));
     let mut steps = advice::steps(snapshot, has_findings, can_change, is_redundant);
     if verdict["single_member_host_configs"].get(0).is_some() {
         steps.push(advice::add_server_step());

@@ -42,6 +42,7 @@ impl NewMember {
             group: report.group,
             member: report.member,
             recoverable: report.recoverable,
+            needs_ceremony: false,
             dependencies: None,
         })
     }
@@ -69,6 +70,7 @@ impl NewMember {
             group: report.group,
             member: report.member,
             recoverable: true,
+            needs_ceremony: report.needs_ceremony,
             dependencies: Some(report.dependencies),
         })
     }
@@ -122,6 +124,7 @@ pub fn existing_member(config: &Config) -> Result<CreatedMember, CommandError> {
     Ok(CreatedMember {
         group: identity.group,
         member: identity.member,
+        needs_ceremony: false,
         recoverable: true,
         dependencies: None,
     })

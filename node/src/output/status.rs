@@ -12,7 +12,7 @@ use super::addresses::AddressRow;
 use super::dependencies::DependencyView;
 use super::member_state::{recovery_text, sync_state};
 use super::vacancies::Vacancy;
-use super::{CommandOutput, members, options, printable, smk, table};
+use super::{CommandOutput, LockView, members, options, printable, smk, table};
 use crate::exit::Exit;
 use crate::time_format::{format_duration, format_utc};
 use certificates::CertificateView;
@@ -219,6 +219,8 @@ pub struct Risks {
     pub backup: Option<keyraft_protocol::BackupStatus>,
     /// The certificates of KMIP ports and clients.
     pub certificates: Option<keyraft_protocol::CertificateReport>,
+    /// None for an ordinary group.
+    pub lock: Option<keyraft_protocol::LockStatus>,
 }
 
 /// `status` of a group without [`Risks`].
@@ -248,7 +250,8 @@ pub fn status_with_risks(
     let addresses: Vec<_> =
         addresses.iter().map(|address| AddressRow::new(address, reports.unwrap_or_default())).collect();
     let mut problems: Vec<String> = copies.iter().map(|copy| printable(copy)).collect();
-    let mut notes = notes(status, &rows);
+    let lock = risks.lock.as_ref().map(LockView::new).unwrap_or_default();
+    let mut notes = [lock.notes, notes(status, &rows)].concat();
     notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
     notes.extend(dependents.iter().map(dependent_applications::warning));
     let serves = |id| rows.iter().any(|row| row.member.member == id && row.serves());
@@ -263,7 +266,7 @@ pub fn status_with_risks(
         ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
     } else {
         problems.extend(findings(status, &rows));
-        problems.extend(certificates.problems);
+        problems.extend([lock.problems, certificates.problems].concat());
         problems.extend(dependencies.problems(status.smk.is_rotating()));
         problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
         let outage =
@@ -272,7 +275,7 @@ pub fn status_with_risks(
             "{}\n\n{}\n\n{}{}\n\n{}\n\n{}",
             list(&notes),
             service.text,
-            group_summary(status),
+            group_summary(status) + &lock.text,
             certificates.text,
             member_table(COLUMNS, &rows),
             member_table(DETAIL_COLUMNS, &rows)
@@ -293,6 +296,7 @@ pub fn status_with_risks(
     json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();
     dependencies.add_fields(&mut json);
     json["members_to_spare"] = members_to_spare(status, &rows, json["can_change"] == true, &dependencies);
+    json["lock"] = lock.json;
     json["service"] = service.json;
     json["certificates"] = certificates.json.into();
     json["verdict"] = summary.split([':', ',']).next().map(str::to_lowercase).into();

@@ -4,11 +4,11 @@
 use super::plan::{Group, Mode, Plan, random_pin};
 use crate::cli::{DEFAULT_CONFIG, Setup};
 use crate::client_folder;
-use crate::command::restore::first_private_key;
 use crate::config::Config;
 use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit};
 use crate::passwd;
+use crate::recovery_key::{self, PrivateKeySource, first_private_key};
 use crate::text_file::{Access, replace_file};
 use crate::{key_file, secret};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
@@ -31,8 +31,8 @@ pub(super) const TOKEN_SO_PIN: &str = "token-so-pin";
 pub(super) const DOMAIN_SECRET: &str = "domain-secret";
 pub(super) const USER_PIN: &str = "user-pin";
 const SO_PIN: &str = "so-pin";
-pub(super) const RECOVERY_KEY: &str = "recovery.key";
-pub(super) const RECOVERY_PUBLIC_KEY: &str = "recovery.pem";
+pub(super) const RECOVERY_KEY: &str = recovery_key::files::PRIVATE;
+pub(super) const RECOVERY_PUBLIC_KEY: &str = recovery_key::files::PUBLIC;
 pub(super) const CLIENT_FOLDER: &str = "client";
 /// The new folders for the clients and operators of a backup.
 pub(super) const RESTORED_FOLDERS: &str = "restored";
@@ -210,12 +210,12 @@ impl Installation {
             (self.path(RECOVERY_KEY), fs::read_to_string(self.path(RECOVERY_PUBLIC_KEY)).ok());
         let is_used = match &plan.group {
             Group::New { recovery_key: Some(key), .. } => public.as_deref() == Some(key.public.as_str()),
-            Group::Restored { recovery_key, .. } => {
+            Group::Restored { recovery_key: PrivateKeySource::Pkcs8(key), .. } => {
                 let bytes = Zeroizing::new(fs::read(&path).unwrap_or_default());
                 let file = key_file::read(&bytes, &mut || secret::key_file_password(None));
-                file.and_then(|file| first_private_key(&file)).is_ok_and(|pem| pem == *recovery_key)
+                file.and_then(|file| first_private_key(&file)).is_ok_and(|found| found == *key)
             }
-            Group::New { .. } | Group::Existing(_) => false,
+            Group::New { .. } | Group::Existing(_) | Group::Restored { .. } => false,
         };
         if is_used || !path.exists() {
             return Ok(());

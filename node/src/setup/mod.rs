@@ -23,13 +23,13 @@ use crate::cli::{Cli, Setup};
 use crate::config::Config;
 use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit};
-use crate::output::CommandOutput;
+use crate::output::{self, CommandOutput};
 use crate::{client_folder, command, member_client, process};
 use files::{Installation, Progress};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ApplicationName, MemberId, PartitionChange, PartitionId, PartitionSettings};
 use keyraft_core::limits;
-use keyraft_protocol::GroupStatus;
+use keyraft_protocol::{GroupStatus, LockStatus};
 use plan::Mode;
 use processes::StartedMember;
 use serde_json::json;
@@ -82,10 +82,13 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
     let status =
         runtime.block_on(configure_group(&installation, &config, mode, &mut member, cli.global.deadline()));
     let stopped = member.stop_if_temporary();
-    let status = status?;
+    let (status, lock) = status?;
     stopped?;
     installation.finish()?;
-    command::print(&summary(&installation, &config, &status, mode, options.serve), cli.global.json)?;
+    command::print(
+        &summary(&installation, &config, &status, lock.as_ref(), mode, options.serve),
+        cli.global.json,
+    )?;
     if options.serve { Err(processes::serve(&installation)) } else { Ok(()) }
 }
 
@@ -96,7 +99,7 @@ async fn configure_group(
     mode: Mode,
     member: &mut StartedMember,
     limit: Duration,
-) -> Result<GroupStatus, CommandError> {
+) -> Result<(GroupStatus, Option<LockStatus>), CommandError> {
     let client = SocketClient::new(config.socket.clone());
     let status = wait_until_in_sync(&client, &config.socket, member).await?;
     let client = member_client::Requests::new(&client, limit);
@@ -115,7 +118,8 @@ async fn configure_group(
     }
     let topology = client_folder::committed_topology(client).await?;
     installation.install_client(&topology, &client_folder::kmip_authorities(client).await?)?;
-    Ok(status)
+    let lock = client.lock_status(&status).await?;
+    Ok((status, lock))
 }
 
 async fn keep_deleted_keys(client: member_client::Requests<'_>) -> Result<(), CommandError> {
@@ -139,6 +143,7 @@ async fn wait_until_in_sync(
             Ok(status) if status.members.iter().any(|m| m.member == status.answered_by && m.in_sync) => {
                 return Ok(status);
             }
+            Ok(status) if awaits_ceremony(client, &status).await => return Ok(status),
             Ok(_) => "it is not in sync".to_string(),
             Err(problem) => problem.message,
         };
@@ -150,6 +155,12 @@ async fn wait_until_in_sync(
         }
         tokio::time::sleep(limits::RECONNECT_MIN).await;
     }
+}
+
+/// True if the member has reached a locked group, and cannot get in sync without a person.
+async fn awaits_ceremony(client: &SocketClient, status: &GroupStatus) -> bool {
+    let lock = member_client::Requests::new(client, limits::ATTEMPT).lock_status(status).await;
+    status.primary.is_some() && matches!(lock, Ok(Some(lock)) if lock.waiting.contains(&status.answered_by))
 }
 
 /// The name of the client for a member's machine. The id makes it unique, also if the machine joins again.
@@ -167,6 +178,7 @@ fn summary(
     installation: &Installation,
     config: &Config,
     status: &GroupStatus,
+    lock: Option<&LockStatus>,
     mode: Mode,
     serves: bool,
 ) -> CommandOutput {
@@ -189,6 +201,12 @@ fn summary(
     if !installation.uses_systemd && !serves {
         let command = format!("keyraft --config {} setup --serve", installation.config.display());
         step("Start the member", &command);
+    }
+    let needs_ceremony = lock.is_some_and(|lock| lock.waiting.contains(&member));
+    if needs_ceremony {
+        step(output::CEREMONY_IS_NEXT, output::REQUEST_COMMAND);
+    } else if lock.is_some_and(|lock| lock.rotation_due) {
+        step("Replace the locked SMK by a ceremony", output::ROTATE_COMMAND);
     }
     let recovery_key = Some(installation.path(files::RECOVERY_KEY)).filter(|path| path.exists());
     if let Some(path) = &recovery_key {
@@ -218,6 +236,7 @@ fn summary(
         "address": config.advertise,
         "config": installation.config,
         "recovery_key": recovery_key,
+        "needs_ceremony": needs_ceremony,
         "keep_deleted_seconds": (mode == Mode::NewGroup).then_some(KEEP_DELETED_SECONDS),
         "restored_folders": Some(installation.path(files::RESTORED_FOLDERS)).filter(|path| path.exists()),
     });

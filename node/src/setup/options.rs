@@ -7,13 +7,13 @@ use super::plan::{
     random_hex, random_pin,
 };
 use super::{address, questions, restore};
-use crate::cli::Setup;
+use crate::cli::{InitLock, Setup};
 use crate::config::Config;
 use crate::encoding::to_pem;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
+use crate::recovery_key::files::{check_absent, generate};
+use crate::recovery_key::{PrivateKeySource, read_public};
 use crate::secret::{SecretPurpose, SecretSource};
-use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
-use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
 use keyraft_token::TokenSettings;
 use std::fs::File;
 use std::io::{IsTerminal, Read};
@@ -38,10 +38,11 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
         }
     };
     let config = config_text(&options, invitation.as_ref(), installation)?;
-    Config::parse(&installation.config, &config).map_err(|problem| {
+    let parsed = Config::parse(&installation.config, &config).map_err(|problem| {
         let what = format!("the options give an invalid configuration: {}", problem.message);
         CommandError::usage(what, problem.help)
     })?;
+    let lock = lock(&options, invitation.is_some(), &parsed)?;
     let read = |path: &Option<PathBuf>, purpose| {
         path.clone().map(|path| SecretSource::File(path).read(purpose)).transpose()
     };
@@ -53,7 +54,8 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             (restore::verify(&options, backup)?, user_pin)
         } else {
             let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
-            let group = Group::New { label, so_pin: random_pin()?, recovery_key: recovery_key(&options)? };
+            let group =
+                Group::New { label, so_pin: random_pin()?, recovery_key: recovery_key(&options)?, lock };
             (group, Some(user_pin.map_or_else(random_pin, Ok)?))
         };
         let generate =
@@ -67,7 +69,7 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             group,
         });
     };
-    if options.label.is_some() || options.recovery_key.is_some() || options.no_recovery_key {
+    if options.label.is_some() || !options.recovery_key.is_empty() || options.no_recovery_key {
         let what = "the label and the recovery key are chosen when a group is created";
         return Err(CommandError::usage(what, "omit --label, --recovery-key and --no-recovery-key"));
     }
@@ -159,31 +161,54 @@ fn initialize_args(path: &Path) -> Result<String, CommandError> {
 }
 
 fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>, CommandError> {
-    match (&options.recovery_key, options.no_recovery_key) {
-        (Some(_), true) => Err(CommandError::usage(
+    match (&options.recovery_key[..], options.no_recovery_key) {
+        ([_, ..], true) => Err(CommandError::usage(
             "--recovery-key and --no-recovery-key exclude each other",
             "use one of them",
         )),
-        (None, true) => Ok(None),
-        (Some(path), false) => {
-            let public = to_pem("PUBLIC KEY", &crate::inputs::recovery_key(path)?);
-            Ok(Some(RecoveryKey { public, private: None }))
+        ([], true) => Ok(None),
+        ([path], false) => {
+            Ok(Some(RecoveryKey { public: to_pem("PUBLIC KEY", &read_public(path)?), private: None }))
         }
-        (None, false) => {
-            let failed =
-                |_| CommandError::new(Exit::Unexpected, "no recovery key was generated", "try again");
-            let key = PrivateDecryptingKey::generate(KeySize::Rsa3072).map_err(failed)?;
-            let public: PublicKeyX509Der = key.public_key().as_der().map_err(failed)?;
-            let private: Pkcs8V1Der = key.as_der().map_err(failed)?;
-            let private = Some(Zeroizing::new(to_pem("PRIVATE KEY", private.as_ref())));
-            Ok(Some(RecoveryKey { public: to_pem("PUBLIC KEY", public.as_ref()), private }))
+        ([], false) => {
+            let key = generate()?;
+            let private = Some(Zeroizing::new(to_pem("PRIVATE KEY", &key)));
+            let public = to_pem("PUBLIC KEY", PrivateKeySource::Pkcs8(key).open()?.public());
+            Ok(Some(RecoveryKey { public, private }))
+        }
+        (_, false) => {
+            Err(CommandError::usage("a new group has one --recovery-key", "give only the public key"))
         }
     }
+}
+
+fn lock(options: &Setup, joins: bool, config: &Config) -> Result<InitLock, CommandError> {
+    let lock = InitLock { locked: options.locked, accept_token: options.accept_token.clone() };
+    let (what, help) = if !lock.locked && (lock.accept_token.is_none() || options.restore.is_some()) {
+        return Ok(lock);
+    } else if joins || options.restore.is_some() {
+        (
+            "only the group itself decides that it is locked, and which tokens may join it",
+            "omit --locked. For --accept-token, run 'keyraft token accept NAME' on a member",
+        )
+    } else if !lock.locked {
+        ("--accept-token is for a locked group", "add --locked")
+    } else if options.recovery_key.is_empty() {
+        (
+            "--locked needs --recovery-key, because the private key must never be on a member's machine",
+            "run 'keyraft recovery-key create --out DIR' on a machine without a network, and bring recovery.pem here",
+        )
+    } else {
+        check_absent(&config.path)?;
+        return lock.check_name(&config.name).map(|()| lock);
+    };
+    Err(CommandError::usage(what, help))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::Exit;
 
     #[test]
     fn token_options_reach_the_configuration_as_they_are() {

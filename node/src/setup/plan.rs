@@ -1,9 +1,10 @@
 //! What will be set up.
 
-use crate::cli::Setup;
+use crate::cli::{InitLock, Setup};
 use crate::encoding::hex;
 use crate::engine::Invitation;
 use crate::exit::{CommandError, Exit};
+use crate::recovery_key::PrivateKeySource;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -70,9 +71,9 @@ pub(super) struct Plan {
 
 /// The group of the new member.
 pub(super) enum Group {
-    New { label: String, so_pin: Zeroizing<String>, recovery_key: Option<RecoveryKey> },
+    New { label: String, so_pin: Zeroizing<String>, recovery_key: Option<RecoveryKey>, lock: InitLock },
     Existing(Invitation),
-    Restored { backup: PathBuf, recovery_key: Zeroizing<String> },
+    Restored { backup: PathBuf, recovery_key: PrivateKeySource, accept_token: Option<String> },
 }
 
 /// A recovery key in PEM.

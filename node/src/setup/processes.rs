@@ -2,7 +2,7 @@
 //! Secrets reach them in the environment or on standard input.
 
 use super::files::{self, Installation};
-use super::plan::{Group, INVITATION_VARIABLE, Plan, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
+use super::plan::{Group, INVITATION_VARIABLE, Plan, TOKEN_SO_PIN_VARIABLE};
 use crate::exit::{CommandError, Exit};
 use crate::restart_note::RestartNote;
 use keyraft_core::limits;
@@ -43,13 +43,15 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
     let mut command = keyraft(installation)?;
     command.stdin(Stdio::null());
     match &plan.group {
-        Group::New { label, so_pin, recovery_key } => {
+        Group::New { label, so_pin, recovery_key, lock } => {
             eprintln!("creating the group");
             command.arg("init").arg(format!("--label={label}"));
             command.args(["--group-so-pin-env", "GROUP_SO_PIN"]).env("GROUP_SO_PIN", so_pin.as_str());
             if let Some(pin) = &plan.user_pin {
                 command.args(["--group-pin-env", "GROUP_PIN"]).env("GROUP_PIN", pin.as_str());
             }
+            command.args(lock.locked.then_some("--locked"));
+            command.args(lock.accept_token.iter().map(|name| format!("--accept-token={name}")));
             if recovery_key.is_some() {
                 command.arg("--recovery-key").arg(installation.path(files::RECOVERY_PUBLIC_KEY));
             }
@@ -63,10 +65,11 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
                 .and_then(|(reader, mut writer)| writer.write_all(text.as_bytes()).map(|()| reader));
             command.stdin(pipe.map_err(|e| CommandError::io("creating a pipe", &e))?);
         }
-        Group::Restored { backup, recovery_key } => {
+        Group::Restored { backup, recovery_key, accept_token } => {
             eprintln!("restoring the group");
             // The member's user cannot open the operator's files, and the recovery key must not be copied to a disk.
-            command.arg("setup-restore").env(RECOVERY_KEY_VARIABLE, recovery_key.as_str());
+            super::restore::pass_key(command.arg("setup-restore"), recovery_key);
+            command.args(accept_token.iter().map(|name| format!("--accept-token={name}")));
             command.stdin(File::open(backup).map_err(|e| files::file_error("opening", backup, &e))?);
         }
     }

@@ -17,8 +17,10 @@ pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, Co
     if mode == "restore" {
         eprintln!("Stop all old members of the group first.");
         options.restore = Some(ask("File of 'keyraft backup create'", "")?.as_str().into());
-        let given = options.recovery_key.clone().unwrap_or_default().display().to_string();
-        options.recovery_key = Some(ask("File with the private recovery key", &given)?.as_str().into());
+        let given = options.recovery_key.first().cloned().unwrap_or_default().display().to_string();
+        if options.recovery_key.len() < 2 {
+            options.recovery_key = vec![ask("File with the private recovery key", &given)?.as_str().into()];
+        }
     }
     let invitation = if mode == "join" {
         let answer = ask("Output of 'keyraft invite --with-secrets' on a member, or a file with it", "")?;
@@ -39,7 +41,7 @@ pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, Co
     if mode == "new" {
         let label = options.label.as_deref().unwrap_or(plan::DEFAULT_NAME);
         options.label = Some(ask("Label of the token that applications see", label)?.to_string());
-        if options.recovery_key.is_none() && !options.no_recovery_key {
+        if options.recovery_key.is_empty() && !options.locked && !options.no_recovery_key {
             let question = "Create a recovery key? Backups need it, and it cannot be added later";
             options.no_recovery_key = choose(question, &["yes", "no"], "yes")? == "no";
         }

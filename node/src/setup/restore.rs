@@ -8,11 +8,12 @@ use super::files::{self, Installation};
 use super::plan::{Group, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
 use crate::cli::Setup;
 use crate::client_folder::committed_topology;
-use crate::command::restore::{private_key, read_recovery_pem};
 use crate::command::{self, backup};
 use crate::config::Config;
+use crate::encoding::{Encoding, hex};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
+use crate::recovery_key::{KeyInToken, PIN_VARIABLE, PrivateKeySource};
 use crate::secret::{SecretPurpose, SecretSource, shell_quote};
 use crate::text_file::Access;
 use keyraft_client::operator_folder::KEY;
@@ -23,8 +24,10 @@ use keyraft_engine::member::VerifiedBackup;
 use keyraft_protocol::typed;
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 use tokio::runtime::Runtime;
+use zeroize::Zeroizing;
 
 /// How long setup waits for the restored group to raise its feature level and to replace its CA.
 const NEW_AUTHORITY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,22 +38,44 @@ pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group, CommandError
         let what = "a restored group keeps its label and its recovery key";
         return Err(CommandError::usage(what, "omit --label and --no-recovery-key"));
     }
-    let path = options.recovery_key.as_ref().ok_or_else(|| {
-        CommandError::usage("only the private recovery key decrypts a backup", "add --recovery-key FILE")
-    })?;
-    let recovery_key = read_recovery_pem(path)?;
-    let verified = backup::verify_with(file, private_key(&recovery_key, path)?)?;
+    if options.recovery_key.is_empty() {
+        return Err(CommandError::usage(
+            "only the private recovery key decrypts a backup",
+            "add --recovery-key FILE",
+        ));
+    }
+    let recovery_key = PrivateKeySource::read(&options.recovery_key)?;
+    let verified = backup::verify_with(file, recovery_key.open()?)?;
     eprintln!("the backup is intact: {}", backup::describe(&verified.summary()));
-    Ok(Group::Restored { backup: file.into(), recovery_key })
+    Ok(Group::Restored { backup: file.into(), recovery_key, accept_token: options.accept_token.clone() })
+}
+
+/// Puts the key, or its URI and PIN, into the environment of [`restore_member`].
+pub(super) fn pass_key(command: &mut Command, key: &PrivateKeySource) {
+    match key {
+        PrivateKeySource::Pkcs8(key) => command.env(RECOVERY_KEY_VARIABLE, Zeroizing::new(hex(key)).as_str()),
+        PrivateKeySource::Token(key) => command
+            .env(RECOVERY_KEY_VARIABLE, &key.text)
+            .envs(key.pin.iter().map(|pin| (PIN_VARIABLE, pin.as_str()))),
+    };
 }
 
 /// `setup-restore`, which runs as the member's user.
-pub(crate) fn restore_member(config: &Config, runtime: &Runtime) -> Result<(), CommandError> {
+pub(crate) fn restore_member(
+    config: &Config,
+    accepted: &[String],
+    runtime: &Runtime,
+) -> Result<(), CommandError> {
     let read = |name: &str, purpose| SecretSource::Environment(name.into()).read(purpose);
-    let key = private_key(
-        &read(RECOVERY_KEY_VARIABLE, SecretPurpose::RecoveryKey)?,
-        Path::new(RECOVERY_KEY_VARIABLE),
-    )?;
+    let text = read(RECOVERY_KEY_VARIABLE, SecretPurpose::RecoveryKey)?;
+    let key = match KeyInToken::parse(Path::new(text.as_str()))? {
+        Some(mut key) => {
+            key.pin = read(PIN_VARIABLE, SecretPurpose::RecoveryKeyPin).ok();
+            key.open()?
+        }
+        None => PrivateKeySource::Pkcs8(Encoding::Hex.decode(text.as_bytes(), RECOVERY_KEY_VARIABLE)?.into())
+            .open()?,
+    };
     // It is not set if the token exists.
     let so_pin = read(TOKEN_SO_PIN_VARIABLE, SecretPurpose::NewTokenSoPin).ok();
     let file = std::io::stdin()
@@ -58,7 +83,9 @@ pub(crate) fn restore_member(config: &Config, runtime: &Runtime) -> Result<(), C
         .try_clone_to_owned()
         .map_err(|e| CommandError::io("reading the backup", &e))?;
     let verify = || {
-        VerifiedBackup::open(file.into(), key).map_err(|error| CommandError::new(Exit::Refused, error, ""))
+        VerifiedBackup::open(file.into(), key)
+            .map(|backup| backup.accepting(accepted))
+            .map_err(|error| CommandError::new(Exit::Refused, error, ""))
     };
     runtime.block_on(backup::restore(config, verify, so_pin.as_ref().map(|pin| pin.as_str()))).map(drop)
 }

@@ -18,16 +18,18 @@ fn succeed(command: &mut Command) {
 
 impl Member {
     /// A machine with an empty directory `in`, and with the program where every user can run it.
-    fn bare() -> Self {
+    pub(super) fn bare() -> Self {
         let machine = Self { dir: tempfile::tempdir().expect("creates a directory"), child: None };
         fs::create_dir(machine.path("in")).expect("creates a directory");
         succeed(Command::new("cp").arg(env!("CARGO_BIN_EXE_keyraft")).arg(machine.path("keyraft")));
         machine
     }
 
-    fn setup_command(&self, options: &str) -> Command {
+    pub(super) fn setup_command(&self, options: &str) -> Command {
         let mut command = Command::new(self.path("keyraft"));
-        command.args(format!("--config keyraft.toml setup --name a --data data {options}").split(' '));
+        command
+            .args(format!("--config keyraft.toml setup --data data {options}").split(' '))
+            .env("KEYRAFT_NAME", "a");
         command.current_dir(self.dir.path()).env_remove("KEYRAFT_SOCKET").env_remove("NOTIFY_SOCKET");
         if rustix::process::geteuid().is_root() {
             succeed(Command::new("chown").args(["-R", &NOBODY.to_string()]).arg(self.dir.path()));
@@ -37,7 +39,7 @@ impl Member {
     }
 
     /// Expects this exit code and text. Starts the member after a success.
-    fn set_up(&mut self, port: u16, options: &str, code: i32, expected: &str) {
+    pub(super) fn set_up(&mut self, port: u16, options: &str, code: i32, expected: &str) {
         let options = format!("--listen 127.0.0.1:{port} --advertise 127.0.0.1:{port} {options}");
         let output = self.setup_command(&options).output().expect("runs");
         let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
@@ -51,7 +53,7 @@ impl Member {
         }
     }
 
-    fn expect_text(&self, line: &str, expected: &str) {
+    pub(super) fn expect_text(&self, line: &str, expected: &str) {
         let text = String::from_utf8(self.run_ok(line, b"")).expect("prints text");
         assert!(text.contains(expected), "keyraft {line}: {text}");
     }

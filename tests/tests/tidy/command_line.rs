@@ -5,9 +5,9 @@ use clap::{Command, Parser};
 use keyraft_node::cli::Cli;
 
 /// Actions that only one noun has. A synonym of a documented verb does not belong here.
-const OWN_VERBS: &str = "activate adopt authority check config copy csr decapsulate decrypt encapsulate encrypt \
-    example export forget grant import move protect purge push quota readmit refresh release renew revoke rotate seal \
-    sign standby unprotect verify";
+const OWN_VERBS: &str = "accept activate adopt authority check config copy csr decapsulate decrypt encapsulate encrypt \
+    example export forget grant import lock move protect purge push quota readmit refresh release renew revoke rotate seal \
+    sign split standby unprotect verify";
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|below| !below.is_hide_set())
@@ -59,7 +59,11 @@ fn one_action_has_one_verb() {
             );
         }
     }
-    assert_eq!(all.iter().filter(|(path, _)| path.contains("recover")).count(), 1);
+    // The recovery key is a noun, and no further spelling of that verb.
+    assert_eq!(
+        all.iter().filter(|(path, _)| path.replace(" recovery-key", "").contains("recover")).count(),
+        1
+    );
 }
 
 #[test]

@@ -1,0 +1,101 @@
+//! `ceremony answer` and `ceremony show FILE`, which need no member.
+
+use super::backup_objects::temporary_token;
+use super::{fingerprints, key_copy};
+use crate::ceremony_file::{self, AnswerFile, FileKind, RequestFile};
+use crate::cli::AnswerOptions;
+use crate::exit::{CommandError, Exit};
+use crate::output::{self, CommandOutput};
+use crate::recovery_key::read_private;
+use crate::recovery_key::shares::Share;
+use crate::secret::shell_quote;
+use crate::text_file::check_creatable;
+use keyraft_core::clock::Clock;
+use keyraft_engine::ceremony_answer;
+use serde_json::json;
+use std::path::Path;
+use std::sync::Arc;
+
+/// `ceremony answer`. The recovery key is read only after all fingerprints are confirmed.
+pub(crate) async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOutput, CommandError> {
+    let request: RequestFile = ceremony_file::read(&options.request)?;
+    check_creatable(&options.out)?;
+    if !is_json || std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+        eprintln!("{}\n", describe_request(&request).text);
+    }
+    fingerprints::confirm(request.receivers(), &options.confirm)?;
+    let key = Arc::new(read_private(&options.recovery_key)?);
+    let dir =
+        tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
+    let token = temporary_token(dir.path())?;
+    let answer = match &request {
+        RequestFile::Smk(request) => {
+            ceremony_answer::answer(request, key, &token).await.map(|answer| AnswerFile::Smk(answer.into()))
+        }
+        RequestFile::Copy(request) => ceremony_answer::answer_copy(request, key, &token)
+            .await
+            .map(|answer| AnswerFile::Copy(answer.into())),
+    };
+    token.close().await;
+    let answer = answer
+        .map_err(|error| CommandError::new(Exit::Refused, error, "").about(options.request.display()))?;
+    ceremony_file::write(&options.out, &answer)?;
+
+    let (mut json, file) = (describe_answer(&answer).json, shell_quote(&options.out));
+    json["file"] = options.out.to_string_lossy().into();
+    let mut text = format!("wrote the answer to {file}");
+    text.extend(json["new_smk"].as_str().map(|smk| format!("\nnew locked SMK {smk}")));
+    text += &format!("\n\nNext, take it to the receivers' group:\n    keyraft ceremony apply {file} --wait");
+    // The clock of a machine without a network is often wrong, so only the group refuses an expired ceremony.
+    let is_expired = matches!(&request, RequestFile::Smk(request) if request.expires < Clock.unix());
+    let warning = is_expired.then(|| "by this machine's clock the ceremony has expired".to_string());
+    Ok(CommandOutput { text, json }.with_warnings(warning.as_slice()))
+}
+
+/// `ceremony show FILE`.
+pub(crate) fn show(path: &Path) -> Result<CommandOutput, CommandError> {
+    let (bytes, file) = (ceremony_file::read_bytes(path)?, shell_quote(path));
+    let (kind, view, next) = match FileKind::of(&bytes) {
+        Some(FileKind::Share) => (
+            "share",
+            ceremony_file::decode(&bytes).map(|share| describe_share(&share)),
+            format!("ceremony answer REQUEST --out ANSWER --recovery-key {file} --recovery-key ..."),
+        ),
+        Some(FileKind::Answer) => (
+            "answer",
+            ceremony_file::decode(&bytes).map(|answer| describe_answer(&answer)),
+            format!("ceremony apply {file} --wait"),
+        ),
+        Some(FileKind::Request) | None => (
+            "request",
+            ceremony_file::decode(&bytes).map(|request| describe_request(&request)),
+            format!("ceremony answer {file} --recovery-key KEY --out ANSWER"),
+        ),
+    };
+    let mut view = view.map_err(|problem| problem.about(path.display()))?;
+    view.json["kind"] = kind.into();
+    view.text += &format!("\n\nNext, this {kind} is for:\n    keyraft {next}");
+    Ok(view)
+}
+
+fn describe_request(request: &RequestFile) -> CommandOutput {
+    match request {
+        RequestFile::Smk(request) => output::ceremony_request(request, None),
+        RequestFile::Copy(request) => key_copy::describe(&request.summary),
+    }
+}
+
+fn describe_answer(answer: &AnswerFile) -> CommandOutput {
+    match answer {
+        AnswerFile::Smk(answer) => output::ceremony_request(&answer.request, answer.new.as_ref()),
+        AnswerFile::Copy(answer) => key_copy::describe(&answer.summary),
+    }
+}
+
+fn describe_share(share: &Share) -> CommandOutput {
+    let json = json!({
+        "recovery_key": share.key.to_string(), "split": share.split(), "number": share.number(),
+        "shares": share.count(), "threshold": share.threshold,
+    });
+    CommandOutput::line(share.describe(), json)
+}

@@ -1,0 +1,181 @@
+//! Ceremonies, and the part of `status` about a locked group.
+
+use super::{CommandOutput, printable};
+use crate::time_format::format_utc;
+use keyraft_core::domain::{CeremonyId, CeremonyPurpose, Fingerprint, LockedSmk, MemberId, Receiver};
+use keyraft_protocol::{CeremonyRequest, CeremonyStatus, GroupStatus, KeyCounts, LockStatus};
+use serde_json::{Value, json};
+
+/// What a member of a locked group needs after `join`, `recover` or `setup`.
+pub const CEREMONY_IS_NEXT: &str =
+    "The group is locked, so this member gets its keys only by a ceremony. While it runs, begin one";
+/// The command for that.
+pub const REQUEST_COMMAND: &str = "keyraft ceremony request --out REQUEST";
+/// The command that replaces the locked SMK.
+pub const ROTATE_COMMAND: &str = "keyraft ceremony request --rotate --out REQUEST";
+
+/// A request, and the SMK that its answer brings. Its texts are not trusted, and all fingerprints are computed here.
+pub fn ceremony_request(request: &CeremonyRequest, new: Option<&LockedSmk>) -> CommandOutput {
+    let CeremonyRequest { id, group, label, purpose, receivers, .. } = request;
+    let (recovery_key, expires) = (Fingerprint::of(&request.recovery.recipient), format_utc(request.expires));
+    let smks: Vec<_> = request.smks.iter().map(|smk| smk.id().to_string()).collect();
+    let new = new.map(|smk| smk.id().to_string());
+    let mut text = format!(
+        "ceremony {id} of group {group} '{}'\npurpose: {}\nexpires {expires}\nrecovery key {recovery_key}",
+        plain(label),
+        purpose_text(*purpose)
+    );
+    text.extend(smks.iter().map(|smk| format!("\nlocked SMK {smk}")));
+    text.extend(new.iter().map(|smk| format!("\nnew locked SMK {smk}")));
+    text += "\n\nThese transport keys get access to all locked keys:";
+    text.extend(receivers.iter().map(|row| format!("\n  {}\n    {}", receiver_name(row), row.fingerprint())));
+    let receivers = receivers.iter().map(|row| {
+        json!({"member": row.member.to_string(), "name": row.name, "fingerprint": row.fingerprint().to_string()})
+    });
+    let json = json!({
+        "ceremony": id.to_string(), "group": group.to_string(), "label": label, "purpose": purpose.to_string(),
+        "expires": expires, "recovery_key": recovery_key.to_string(), "smks": smks, "new_smk": new,
+        "receivers": receivers.collect::<Value>(),
+    });
+    CommandOutput { text, json }
+}
+
+/// A receiver's id and name.
+pub fn receiver_name(receiver: &Receiver) -> String {
+    format!("{} ('{}')", receiver.member, plain(&receiver.name))
+}
+
+/// Enough spaces would make the rest of a name look like a line of its own.
+fn plain(text: &str) -> String {
+    printable(text).split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn purpose_text(purpose: CeremonyPurpose) -> &'static str {
+    match purpose {
+        CeremonyPurpose::Deliver => "deliver the locked SMK to new tokens",
+        CeremonyPurpose::Lock => "lock the group, which cannot be undone",
+        CeremonyPurpose::Rotate => "rotate the locked SMK",
+        CeremonyPurpose::Copy => "receive a key from another group",
+        CeremonyPurpose::Finish => "finish an interrupted rotation of the locked SMK",
+    }
+}
+
+/// `ceremony show`. `is_one_member` says that both answers are from the member that the operator has chosen.
+pub fn running_ceremony(
+    group: &GroupStatus,
+    lock: Option<&LockStatus>,
+    is_one_member: bool,
+) -> CommandOutput {
+    let (member, ceremony) = (group.answered_by, lock.and_then(|lock| lock.ceremony.as_ref()));
+    let own =
+        lock.and_then(|lock| lock.own.transport_key).filter(|_| is_one_member).map(|key| key.to_string());
+    let mut text = ceremony.map_or("no ceremony is running".into(), ceremony_line);
+    match &own {
+        Some(key) => text += &format!("\nfingerprint of this member, {member}:\n    {key}"),
+        None if is_one_member
+            && ceremony.is_some_and(|it| !it.is_applied && it.receivers.contains(&member)) =>
+        {
+            text += &format!("\n{member} has restarted, and lost its transport key: repeat the request");
+        }
+        None => {}
+    }
+    text += &match (lock, ceremony) {
+        (None, _) => "\n\nThe group is not locked: see 'keyraft lock --help'".into(),
+        (_, Some(ceremony)) if !ceremony.is_applied => {
+            "\n\nNext, confirm each receiver's own fingerprint in 'keyraft ceremony answer'".into()
+        }
+        (Some(lock), _) => next_step(lock),
+    };
+    let json =
+        json!({"ceremony": ceremony.map(ceremony_json), "member": member.to_string(), "fingerprint": own});
+    CommandOutput { text, json }
+}
+
+/// `ceremony apply`.
+pub fn applied_answer(
+    id: CeremonyId,
+    is_repeated: bool,
+    work: Option<String>,
+    lock: &LockStatus,
+) -> CommandOutput {
+    let view = LockView::new(lock);
+    let json = json!({"done": true, "ceremony": id.to_string(), "repeated": is_repeated, "finished": work.is_none(), "lock": view.json});
+    let verb = if is_repeated { "was applied before" } else { "is applied" };
+    let rest = match work {
+        Some(work) => format!(", but {work}\n\nNext, follow its progress with 'keyraft status'"),
+        None => format!("{}{}", view.text, next_step(lock)),
+    };
+    CommandOutput::line(format!("the answer of ceremony {id} {verb}{rest}"), json)
+}
+
+fn next_step(lock: &LockStatus) -> String {
+    match &lock.due[..] {
+        [] => "\n\nNext, check 'keyraft status'. No further ceremony is due".into(),
+        due => format!(
+            "\n\nNext:{}",
+            due.iter().map(|step| format!("\n  - {}", printable(step))).collect::<String>()
+        ),
+    }
+}
+
+fn ceremony_line(CeremonyStatus { id, purpose, expires, receivers, is_applied }: &CeremonyStatus) -> String {
+    let state = if *is_applied { "rewraps keys" } else { "waits for its answer" };
+    format!(
+        "ceremony {id} ({purpose}) for {} {state}, and expires at {}",
+        ids(receivers).join(", "),
+        format_utc(*expires)
+    )
+}
+
+fn ceremony_json(CeremonyStatus { id, purpose, expires, receivers, is_applied }: &CeremonyStatus) -> Value {
+    json!({
+        "id": id.to_string(), "purpose": purpose.to_string(), "expires": format_utc(*expires),
+        "receivers": ids(receivers), "applied": is_applied,
+    })
+}
+
+fn ids(members: &[MemberId]) -> Vec<String> {
+    members.iter().map(ToString::to_string).collect()
+}
+
+/// The part of `status` about a locked group. The default is that of an ordinary group.
+#[derive(Default)]
+pub struct LockView {
+    /// The ceremonies that are due.
+    pub problems: Vec<String>,
+    /// Why the promise does not hold.
+    pub notes: Vec<String>,
+    /// Lines, each after a line break.
+    pub text: String,
+    /// The field `lock`.
+    pub json: Value,
+}
+
+impl LockView {
+    /// Describes a locked group.
+    pub fn new(lock: &LockStatus) -> Self {
+        let (KeyCounts { locked, was_unlocked, unlocked }, smk) =
+            (lock.keys, lock.smk.map(|smk| smk.to_string()));
+        let mut text = format!(
+            "\nlocked SMK {}, the promise {}\nkeys: {locked} locked, {was_unlocked} locked but once unlocked, {unlocked} unlocked",
+            smk.as_deref().unwrap_or("not yet delivered"),
+            if lock.holds() { "holds" } else { "does not hold" }
+        );
+        text.extend(lock.ceremony.iter().map(|ceremony| format!("\n{}", ceremony_line(ceremony))));
+        let reasons =
+            lock.reasons.iter().map(|why| format!("the promise of a locked group does not hold: {why}"));
+        let accepted = lock
+            .accepted_names
+            .iter()
+            .map(|name| format!("the next token of '{name}' is accepted, even if keys can be taken from it"));
+        let json = json!({
+            "smk": smk, "holds": lock.holds(), "reasons": lock.reasons, "due": lock.due,
+            "rotation_due": lock.rotation_due, "locking": lock.is_locking, "rewrapping": lock.is_rewrapping,
+            "ceremony": lock.ceremony.as_ref().map(ceremony_json), "waiting": ids(&lock.waiting),
+            "accepted_names": lock.accepted_names,
+            "keys": {"locked": locked, "was_unlocked": was_unlocked, "unlocked": unlocked},
+        });
+        let notes = reasons.chain(accepted).map(|note| printable(&note)).collect();
+        Self { problems: lock.due.iter().map(|step| printable(step)).collect(), notes, text, json }
+    }
+}

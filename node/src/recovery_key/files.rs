@@ -1,0 +1,115 @@
+//! Creates a recovery key, and writes it or its shares.
+
+use super::private::{PrivateKeySource, decode};
+use super::shares;
+use crate::cli::{KeyFiles, RecoveryKeyCommand};
+use crate::encoding::to_pem;
+use crate::exit::{CommandError, Exit};
+use crate::output::CommandOutput;
+use crate::process;
+use crate::secret::shell_quote;
+use crate::text_file::{check_creatable, create_file};
+use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
+use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
+use keyraft_core::domain::Fingerprint;
+use serde_json::json;
+use std::fs;
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
+
+/// The name of the file with the private key.
+pub(crate) const PRIVATE: &str = "recovery.key";
+/// The name of the file with the public key.
+pub(crate) const PUBLIC: &str = "recovery.pem";
+
+/// Executes the commands of `recovery-key`.
+pub(crate) fn run(command: &RecoveryKeyCommand) -> Result<CommandOutput, CommandError> {
+    process::harden_process()?;
+    match command {
+        RecoveryKeyCommand::Create(files) => {
+            let public = shell_quote(&files.out.join(PUBLIC));
+            let next = format!(
+                "Take only the public key to the first member:\n    keyraft init --locked --recovery-key {public}"
+            );
+            write(&generate()?, files, &next)
+        }
+        RecoveryKeyCommand::Split { key, files } => match PrivateKeySource::read(key)? {
+            PrivateKeySource::Pkcs8(key) => {
+                write(&key, files, "Then destroy the whole key and all earlier shares, which still work.")
+            }
+            PrivateKeySource::Token(_) => Err(CommandError::usage(
+                "a recovery key in a token cannot be split, because it does not leave the token",
+                "use the token's own means to share its PIN or its backup",
+            )),
+        },
+    }
+}
+
+/// A new private key, PKCS#8 in DER.
+pub(crate) fn generate() -> Result<Zeroizing<Vec<u8>>, CommandError> {
+    let failed = |_| CommandError::new(Exit::Unexpected, "no recovery key was generated", "try again");
+    let key: Pkcs8V1Der =
+        PrivateDecryptingKey::generate(KeySize::Rsa3072).and_then(|key| key.as_der()).map_err(failed)?;
+    Ok(key.as_ref().to_vec().into())
+}
+
+/// An error if the private key is where `setup` leaves it: next to a member's configuration.
+pub(crate) fn check_absent(config: &Path) -> Result<(), CommandError> {
+    let path = config.with_file_name(PRIVATE);
+    if !path.exists() {
+        return Ok(());
+    }
+    Err(CommandError::new(
+        Exit::Refused,
+        format!(
+            "the private recovery key {} is on this machine, and would give a thief all keys",
+            path.display()
+        ),
+        "move it to a machine without a network, and erase it here and in this machine's backups",
+    ))
+}
+
+fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput, CommandError> {
+    let (key, dir) = (decode(pkcs8)?, &options.out);
+    let fingerprint = Fingerprint::of(key.public());
+    let mut json = json!({
+        "fingerprint": fingerprint.to_string(), "public": dir.join(PUBLIC).to_string_lossy(),
+        "private": null, "shares": [], "threshold": options.threshold,
+    });
+    let (mut files, advice): (Vec<_>, _) = if let Some((count, threshold)) =
+        options.shares.zip(options.threshold)
+    {
+        let paths = (1..=count).map(|number| dir.join(format!("share-{number}")));
+        json["shares"] = paths.clone().map(|path| path.display().to_string()).collect();
+        let advice = format!(
+            "give each share to another holder, and delete it here. Any {threshold} of the {count} give all keys of the group."
+        );
+        (paths.zip(shares::split(pkcs8, fingerprint, count, threshold)?).collect(), advice)
+    } else {
+        json["private"] = dir.join(PRIVATE).to_string_lossy().into();
+        let advice = format!("keep {PRIVATE} offline. It gives all keys of the group.");
+        (vec![(dir.join(PRIVATE), to_pem("PRIVATE KEY", pkcs8).into())], advice)
+    };
+    // It is written last, so that no group can be created with a key whose shares are incomplete.
+    let public = to_pem("PUBLIC KEY", key.public());
+    if !fs::read_to_string(dir.join(PUBLIC)).is_ok_and(|existing| existing == public) {
+        files.push((dir.join(PUBLIC), public.into()));
+    }
+    create_all(dir, &files)?;
+    let mut text = format!("recovery key {fingerprint}\n");
+    text.extend(files.iter().map(|(path, _)| format!("wrote {}\n", path.display())));
+    Ok(CommandOutput::line(format!("{text}\nNext, {advice}\n{next}"), json))
+}
+
+/// Creates all files or none.
+fn create_all(dir: &Path, files: &[(PathBuf, Zeroizing<String>)]) -> Result<(), CommandError> {
+    fs::create_dir_all(dir).map_err(|error| {
+        CommandError::usage(format!("cannot create {}: {error}", dir.display()), "use another --out")
+    })?;
+    files.iter().try_for_each(|(path, _)| check_creatable(path))?;
+    for (done, (path, text)) in files.iter().enumerate() {
+        create_file(path, text)
+            .inspect_err(|_| files[..done].iter().for_each(|(path, _)| _ = fs::remove_file(path)))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,11 @@
+//! The recovery key, as `--recovery-key` names it: in a file, in shares, or in a token.
+
+pub(crate) mod files; // `recovery-key create` and `recovery-key split`
+mod private; // reads the private key
+mod public; // reads the public key
+pub mod shares; // secret sharing
+mod uri; // a key in a token
+
+pub(crate) use private::{PrivateKeySource, first_private_key, read_private};
+pub(crate) use public::read_public;
+pub(crate) use uri::{KeyInToken, PIN_VARIABLE};
