@@ -18,7 +18,7 @@ use keyraft_core::domain::{FeatureLevel, GroupId, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Channel, Delivery, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, Request, Response,
+    Channel, Delivery, FailureKind, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, Request, Response,
 };
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
@@ -173,7 +173,7 @@ pub async fn rejoin_through<L: LogStorage>(
     }
     let token = open_token(config).await?;
     let links = peers(&old, Arc::new(SeedAddresses(old.roster.clone())));
-    let recovered = request_secrets(config, &old, &token, &*links).await;
+    let recovered = request_secrets(config, &old, &token, &*links, state.is_locked()).await;
     token.close().await;
     save_identity(config, recovered?)
 }
@@ -183,6 +183,7 @@ async fn request_secrets(
     old: &Identity,
     token: &Token,
     links: &dyn Peers,
+    is_locked: bool,
 ) -> Result<(Identity, JoinReport), StartError> {
     token.set_group(old.group);
     let keys = token.prove_member_keys().await?;
@@ -212,6 +213,10 @@ async fn request_secrets(
                 let Identity { feature_level, certificate, tls_key, .. } = old.clone();
                 let (new, report) = install_secrets(token, admitted, tls_key).await?;
                 return Ok((Identity { feature_level, certificate, ..new }, report));
+            }
+            // A token that is not accepted must not look like an unreachable group.
+            Err(StartError::Group(failure)) if is_locked && failure.kind == FailureKind::Refused => {
+                return Err(failure.into());
             }
             Err(error) => {
                 if !attempts.continue_after(&row.address, &error).await {
