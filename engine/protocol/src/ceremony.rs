@@ -87,7 +87,7 @@ fn are_bounded<'a>(mut keys: impl Iterator<Item = &'a Vec<u8>>) -> bool {
 /// How a ceremony begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginCeremony {
-    /// What it is to do. The group may have to finish an interrupted rotation instead.
+    /// What it is to do. A delivery for which nobody waits becomes a rotation if the last one was interrupted.
     pub purpose: CeremonyPurpose,
     /// The time after which it expires. None for the default.
     pub life_seconds: Option<u32>,

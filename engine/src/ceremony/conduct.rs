@@ -287,14 +287,11 @@ fn plan(
 ) -> ApiResult<(CeremonyPurpose, BTreeSet<MemberId>)> {
     let waiting =
         BTreeSet::from_iter(available.iter().copied().filter(|member| state.lacks_locked_smk(*member)));
-    let can_finish = state.uses_old_locked_smk() && !available.is_empty();
     match purpose {
         CeremonyPurpose::Deliver if !waiting.is_empty() => Ok((purpose, waiting)),
-        // The generations of interrupted rotations leave no room for another until their keys are moved.
-        _ if purpose.creates_smk() && !(can_finish && state.next_generation().is_err()) => {
-            Ok((purpose, available))
-        }
-        _ if can_finish => Ok((CeremonyPurpose::Finish, available)),
+        _ if purpose.creates_smk() => Ok((purpose, available)),
+        // Keys only move to an SMK that the same answer brings. A stolen host may have planted the current one.
+        _ if state.uses_old_locked_smk() => Ok((CeremonyPurpose::Rotate, available)),
         _ => Err(refused(
             "no running member lacks the locked SMK. Start the member that needs it first, or add --rotate to \
              replace the locked SMK",

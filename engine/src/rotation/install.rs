@@ -84,7 +84,8 @@ impl Rotation {
         reason: RotationReason,
         new: Option<(LockedSmk, AnswerId)>,
     ) -> ApiResult<()> {
-        let generation = state.next_generation().map_err(|rejection| rejection_failure(&rejection))?;
+        let next = if new.is_some() { state.next_ceremony_generation() } else { state.next_generation() };
+        let generation = next.map_err(|rejection| rejection_failure(&rejection))?;
         // After a restore, the token may have an SMK that the state does not know. Its number must not be reused.
         let stored = self.token.stored_smks().into_iter().max().unwrap_or_default();
         let generation = generation.max(Generation(stored.0.saturating_add(1)));

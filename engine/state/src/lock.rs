@@ -223,7 +223,7 @@ impl State {
         if self.in_sync().is_disjoint(&ceremony.receivers) {
             return Err(LockRejection::NoneInSync.into());
         }
-        self.next_generation().map(drop)
+        self.next_ceremony_generation().map(drop)
     }
 
     /// Records the token that a restore has filled, after the operator has accepted its ways out.
@@ -378,7 +378,8 @@ impl State {
             None if self.lock.current() == Some(id) => {}
             None => return Err(Rejection::StaleGeneration(generation)),
         }
-        self.install_generation(installation)?;
+        let lowest = if answer.is_some() { self.next_ceremony_generation() } else { self.next_generation() };
+        self.install_generation(installation, lowest?)?;
         self.lock_mut().insert(generation, locked);
         self.record_holders();
         Ok(())

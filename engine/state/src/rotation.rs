@@ -14,7 +14,9 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ContentKey, Envelope, Generation, MemberId, Recipient, Replication, RotationReason,
 };
-use keyraft_core::limits::{GENERATIONS_MAX, GENERATIONS_UNFORCED_MAX, PUBLIC_KEY_MAX_BYTES, REWRAP_BATCH};
+use keyraft_core::limits::{
+    GENERATIONS_CEREMONY_MAX, GENERATIONS_MAX, GENERATIONS_UNFORCED_MAX, PUBLIC_KEY_MAX_BYTES, REWRAP_BATCH,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -122,6 +124,15 @@ impl State {
     pub fn next_generation(&self) -> Result<Generation, Rejection> {
         let limit =
             if self.writable_generation().is_some() { GENERATIONS_UNFORCED_MAX } else { GENERATIONS_MAX };
+        self.next_generation_within(limit)
+    }
+
+    /// The same for a generation with a new locked SMK.
+    pub fn next_ceremony_generation(&self) -> Result<Generation, Rejection> {
+        self.next_generation_within(GENERATIONS_CEREMONY_MAX)
+    }
+
+    fn next_generation_within(&self, limit: usize) -> Result<Generation, Rejection> {
         let next = self.generation().ok_or(Rejection::NotBootstrapped)?.0.checked_add(1);
         next.filter(|_| self.smks.len() < limit).map(Generation).ok_or(Rejection::TooManyGenerations)
     }
@@ -176,7 +187,9 @@ impl State {
             RotationChange::Install(new) if self.is_locked() => {
                 Err(Rejection::StaleGeneration(new.smk.generation))
             }
-            RotationChange::Install(installation) => self.install_generation(*installation),
+            RotationChange::Install(installation) => {
+                self.install_generation(*installation, self.next_generation()?)
+            }
             RotationChange::Deliver { member, generation, copy } => {
                 self.check_copy(member, &copy)?;
                 if !self.undelivered_generations().any(|name| name == (member, generation)) {
@@ -205,10 +218,10 @@ impl State {
         }
     }
 
-    pub(super) fn install_generation(&mut self, installation: Installation) -> Applied {
+    pub(super) fn install_generation(&mut self, installation: Installation, lowest: Generation) -> Applied {
         let Installation { smk, copies, at, reason } = installation;
         let generation = smk.generation;
-        if generation < self.next_generation()? {
+        if generation < lowest {
             return Err(Rejection::StaleGeneration(generation));
         }
         self.check_replication(&smk)?;

@@ -56,7 +56,6 @@ fn purpose_text(purpose: CeremonyPurpose) -> &'static str {
         CeremonyPurpose::Lock => "lock the group, which cannot be undone",
         CeremonyPurpose::Rotate => "rotate the locked SMK",
         CeremonyPurpose::Copy => "receive a key from another group",
-        CeremonyPurpose::Finish => "finish an interrupted rotation of the locked SMK",
     }
 }
 

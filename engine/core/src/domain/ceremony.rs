@@ -23,9 +23,6 @@ pub enum CeremonyPurpose {
     /// Moves all keys to a new locked SMK.
     #[display("rotate")]
     Rotate,
-    /// Moves the keys that an interrupted rotation has left behind to the current locked SMK.
-    #[display("finish")]
-    Finish,
     /// Gives the primary's token keys of another, locked group. It has its own files.
     #[display("copy")]
     Copy,
@@ -39,7 +36,7 @@ impl CeremonyPurpose {
 
     /// True if the receivers can take keys from under the old locked SMKs while the ceremony runs.
     pub fn opens_smks(self) -> bool {
-        matches!(self, Self::Rotate | Self::Finish)
+        self == Self::Rotate
     }
 }
 

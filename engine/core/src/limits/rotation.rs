@@ -5,6 +5,8 @@ use std::time::Duration;
 /// With this many live generations, only the removal of a member starts another rotation. The rest of
 /// [`GENERATIONS_MAX`](super::GENERATIONS_MAX) is reserved for that, because changes wait for it.
 pub const GENERATIONS_UNFORCED_MAX: usize = 8;
+/// The same for ceremonies. Only another one retires the generations that an interrupted one has left.
+pub const GENERATIONS_CEREMONY_MAX: usize = super::GENERATIONS_MAX - 2;
 /// Retired generations that a process keeps in memory for the session objects of applications.
 pub const RETIRED_GENERATIONS_MAX: usize = 8;
 /// Objects that one log entry rewraps.

@@ -1,7 +1,7 @@
 use super::*;
 use crate::fixtures::{apply, envelope, group_of_three, info, object, request_context};
 use crate::{Command, CommandResult, MemberCopy, RotationChange, Smk, codec};
-use CeremonyPurpose::{Deliver, Finish, Rotate};
+use CeremonyPurpose::{Deliver, Rotate};
 use keyraft_core::domain::{
     ContentKey, FeatureLevel, Fingerprint, LogIndex, ObjectClass, ObjectId, Recipient, RecoveryCopy,
     RotationReason, Version,
@@ -144,7 +144,7 @@ fn removal_voids_an_answer_and_only_a_later_smk_ends_the_exposure() -> Outcome {
 }
 
 #[test]
-fn interrupted_rewrap_keeps_its_last_holder_and_finishes_without_a_new_generation() -> Outcome {
+fn interrupted_rewrap_keeps_its_last_holder_and_finishes_beyond_the_ordinary_limit() -> Outcome {
     let mut state = locked()?;
     let content = ContentKey { object: ObjectId(1), version: Version(1), generation: Generation(2) };
     run(&mut state, Command::ReserveIds { member: M1, count: 1 })?;
@@ -160,9 +160,9 @@ fn interrupted_rewrap_keeps_its_last_holder_and_finishes_without_a_new_generatio
     assert_eq!(state.remove_member(M1), Err(LockRejection::LastHolder(M1).into()));
 
     while install(&mut state, 2, None).is_ok() {}
-    assert_eq!(begin(&mut state, Rotate, &[M1, M2], &[M3]), Err(Rejection::TooManyGenerations));
-    begin(&mut state, Finish, &[M1], &[])?;
-    change(&mut state, LockChange::Received(ANSWER))?;
+    begin(&mut state, Rotate, &[M1, M2], &[M3])?;
+    hold(&mut state, &[M1, M2], &[3])?;
+    install(&mut state, 3, Some(ANSWER))?;
     let rewrapped = ContentKey { generation: state.generation().expect("has one"), ..content };
     run(&mut state, Command::Rotation(RotationChange::Rewrap(vec![(rewrapped, envelope())])))?;
     assert!(!state.uses_old_locked_smk() && !state.lacks_locked_smk(M2));
