@@ -263,7 +263,12 @@ impl Call {
         // SAFETY: the caller's mechanism.
         let properties = mechanism.map(|mechanism| unsafe { describe(&mechanism) }).unwrap_or_default();
         let lookup = |kind| find(&properties, kind).or_else(|| lookup(kind));
-        let decision = decide(&own_profile().argument_rules, function, template, lookup);
+        let mut decision = decide(&own_profile().argument_rules, function, template, lookup);
+        let allowed = decision.template.iter_mut().filter(|(kind, _)| *kind == CKA_ALLOWED_MECHANISMS);
+        for number in allowed.flat_map(|(_, list)| list.as_chunks_mut().0) {
+            *number =
+                own_profile().real_mechanism(u64::from_ne_bytes(*number)).map_or(*number, u64::to_ne_bytes);
+        }
         if let Some(mechanism) = &mut mechanism {
             mechanism.mechanism =
                 own_profile().real_mechanism(mechanism.mechanism).ok_or(CKR_MECHANISM_INVALID)?;

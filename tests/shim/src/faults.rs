@@ -111,6 +111,14 @@ impl Control {
                 crate::real::reset();
                 forward()
             }
+            Effect::Count => {
+                if let (Some(path), Some(count)) = (&self.path, crate::real::count_unwrapping_session_keys())
+                {
+                    // The reader reports a missing file.
+                    let _ = std::fs::write(path.with_extension("count"), count.to_string());
+                }
+                forward()
+            }
             Effect::Hang => {
                 while self.has_rule(&rule) {
                     std::thread::sleep(POLL_INTERVAL);

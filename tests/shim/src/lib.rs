@@ -30,6 +30,7 @@
 //! | `disconnect CKR` | and all later ones return this number until C_Initialize, like the client of a remote token |
 //! | `lie CKR` | is executed, but returns this number |
 //! | `reset` | follows a reset of the device: sessions are closed, the login has ended, handles are invalid |
+//! | `count` | first writes the number of session keys that may only unwrap to `RULES.count`. No other process sees them |
 //! | `hang` | waits until its rule is removed from the file, then is executed |
 //! | `abort` | ends the process like a crash of the library |
 //! | `exit STATUS` | ends the process with this exit status |

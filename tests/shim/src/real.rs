@@ -2,7 +2,10 @@
 
 #![allow(unsafe_code, reason = "the C interface of the real module")]
 
-use cryptoki_sys::{CK_FUNCTION_LIST, CK_RV, CK_TRUE, CK_ULONG};
+use cryptoki_sys::{
+    CK_ATTRIBUTE, CK_FALSE, CK_FUNCTION_LIST, CK_RV, CK_TRUE, CK_ULONG, CKA_DECRYPT, CKA_TOKEN, CKA_UNWRAP,
+    CKA_WRAP, CKF_SERIAL_SESSION,
+};
 use parking_lot::RwLock;
 use std::ptr::{NonNull, null_mut};
 use std::sync::OnceLock;
@@ -78,5 +81,34 @@ pub(crate) fn reset() {
                 real!(C_CloseAllSessions(*slot));
             }
         }
+    }
+}
+
+/// The session keys that may unwrap, but neither decrypt nor wrap: one-time transport keys and opened SMKs.
+pub(crate) fn count_unwrapping_session_keys() -> Option<CK_ULONG> {
+    let _alone = RUNNING.write();
+    let [session, unwraps, no_decrypt] =
+        [(CKA_TOKEN, CK_FALSE), (CKA_UNWRAP, CK_TRUE), (CKA_DECRYPT, CK_FALSE)];
+    // A private key has no CKA_WRAP to search for.
+    Some(count([session, unwraps, no_decrypt])? - count([session, unwraps, no_decrypt, (CKA_WRAP, CK_TRUE)])?)
+}
+
+/// The objects of the first token with these flags.
+fn count<const N: usize>(mut flags: [(CK_ULONG, u8); N]) -> Option<CK_ULONG> {
+    let mut template = flags.each_mut().map(|(name, value)| CK_ATTRIBUTE {
+        type_: *name,
+        pValue: std::ptr::from_mut(value).cast(),
+        ulValueLen: 1,
+    });
+    let (mut handles, mut count, mut session) = ([0; SLOTS_MAX], SLOTS_MAX as CK_ULONG, 0);
+    // SAFETY: the pointers are those of local variables of the stated length.
+    unsafe {
+        let is_counted = real!(C_GetSlotList(CK_TRUE, handles.as_mut_ptr(), &raw mut count)) == 0
+            && real!(C_OpenSession(handles[0], CKF_SERIAL_SESSION, null_mut(), None, &raw mut session)) == 0
+            && real!(C_FindObjectsInit(session, template.as_mut_ptr(), template.len() as CK_ULONG)) == 0
+            && real!(C_FindObjects(session, handles.as_mut_ptr(), SLOTS_MAX as CK_ULONG, &raw mut count))
+                == 0;
+        real!(C_CloseSession(session));
+        is_counted.then_some(count)
     }
 }

@@ -18,6 +18,8 @@ pub enum Effect {
     Lie(u64),
     /// Resets the device before the call.
     Reset,
+    /// Counts the session keys that may unwrap, before the call.
+    Count,
     /// Waits until the rule is removed.
     Hang,
     /// Ends the process.
@@ -85,6 +87,7 @@ fn rule(line: &str) -> Result<Rule, String> {
         "disconnect" => Effect::Disconnect(number("disconnect", &mut words)?),
         "lie" => Effect::Lie(number("lie", &mut words)?),
         "reset" => Effect::Reset,
+        "count" => Effect::Count,
         "hang" => Effect::Hang,
         "abort" => Effect::Abort,
         "exit" => {
@@ -92,7 +95,7 @@ fn rule(line: &str) -> Result<Rule, String> {
         }
         other => {
             return Err(format!(
-                "'{other}' is none of delay, serve, fail, disconnect, lie, reset, hang, abort, exit"
+                "'{other}' is none of delay, serve, fail, disconnect, lie, reset, count, hang, abort, exit"
             ));
         }
     };
