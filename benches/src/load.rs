@@ -89,6 +89,14 @@ pub fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
+/// The median with its 95 % confidence interval, which comes from the ranks and so holds for any distribution.
+pub fn median_with_interval(mut values: Vec<f64>) -> String {
+    values.sort_by(f64::total_cmp);
+    let low = (values.len() / 2).saturating_sub(values.len().isqrt() + 1);
+    let (low, high) = (values[low], values[values.len() - 1 - low]);
+    format!("{:.3} ({low:.3} to {high:.3})", median(values))
+}
+
 /// A series of measurements: the time from the fault or request to each event.
 #[derive(Default)]
 pub struct RecoveryTimes {

@@ -16,6 +16,7 @@ mod failover; // the time without a leader
 mod goals; // the goals, and whether they are met
 mod large; // a million keys
 mod load; // callers and their latencies
+mod locked; // the cost of a locked group
 mod members; // a group of members
 mod on_demand; // the cost of a hot key in a small token
 mod partitions; // the cost of many partitions
@@ -81,6 +82,8 @@ enum Bench {
     OnDemand,
     /// Signing in a group with 1,000 partitions, compared with one
     Partitions,
+    /// Signatures and creates in a locked group on SoftHSM, compared with an ordinary one
+    Locked,
     /// The benefit of more members, and the cost of a slow one
     Shares,
     /// How long operations pause when a member is lost
@@ -167,6 +170,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Partitions) {
         partitions::run(options).await?;
+    }
+    if options.is_selected(Bench::Locked) {
+        locked::run(options).await?;
     }
     if options.is_selected(Bench::Shares) {
         shares::run(options).await?;

@@ -120,24 +120,35 @@ impl Group {
         shim: Option<PathBuf>,
         residency: Option<&'static str>,
     ) -> Result<Self, CommandError> {
+        let mut group = Self { shim, residency, ..Self::empty(options, module)? };
+        group.start_members(count, &[]).await?;
+        for index in 0..count {
+            group.wait_in_sync(index).await?;
+        }
+        Ok(group)
+    }
+
+    /// Creates the directory and the secrets.
+    pub fn empty(options: &Options, module: &str) -> Result<Self, CommandError> {
         let dir = TempDirectory::new(&options.dir, "group", options.log.is_some())?;
         let mut secret = [0; 32];
         keyraft_node::secret::fill_random(&mut secret)?;
         write_private(&dir.path().join("domain-secret"), &keyraft_node::encoding::hex(&secret))?;
         write_private(&dir.path().join("so-pin"), "12345678")?;
         let log = options.log.clone();
-        let mut group = Self { members: Vec::new(), dir, module: module.into(), shim, residency, log };
-        group.prepare()?;
-        group.run(0, &["init", "--label", "bench", "--create-token"]).await?;
-        group.start(0).await?;
+        Ok(Self { members: Vec::new(), dir, module: module.into(), shim: None, residency: None, log })
+    }
+
+    /// Creates and starts the members of an empty group, with additional arguments for `init`.
+    pub async fn start_members(&mut self, count: usize, init: &[&str]) -> Result<(), CommandError> {
+        self.prepare()?;
+        self.run(0, &[&["init", "--label", "bench", "--create-token"], init].concat()).await?;
+        self.start(0).await?;
         for _ in 1..count {
-            let index = group.add().await?;
-            group.start(index).await?;
+            let index = self.add().await?;
+            self.start(index).await?;
         }
-        for index in 0..count {
-            group.wait_in_sync(index).await?;
-        }
-        Ok(group)
+        Ok(())
     }
 
     /// Creates the directory of the next member, and returns its index.

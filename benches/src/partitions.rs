@@ -50,7 +50,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let rate = |side| table::rate(median(side, 0));
     let first = |side| table::millis(Duration::from_secs_f64(median(side, 1)));
     let row = |side: usize| {
-        let [of_rate, of_first] = [0, 1].map(|at| median_with_interval(ratios(side, at)));
+        let [of_rate, of_first] = [0, 1].map(|at| load::median_with_interval(ratios(side, at)));
         vec![sides[side].0.to_string(), sides[side].1.to_string(), rate(side), of_rate, first(side), of_first]
     };
     table::print(
@@ -72,14 +72,6 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     }
     .record();
     Ok(())
-}
-
-/// The interval comes from the ranks of the values, so it holds for any distribution.
-fn median_with_interval(mut values: Vec<f64>) -> String {
-    values.sort_by(f64::total_cmp);
-    let low = (values.len() / 2).saturating_sub(values.len().isqrt() + 1);
-    let (low, high) = (values[low], values[values.len() - 1 - low]);
-    format!("{:.3} ({low:.3} to {high:.3})", load::median(values))
 }
 
 fn folder(group: &Group, client: &str) -> PathBuf {
