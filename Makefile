@@ -142,6 +142,7 @@ soak: deps-rest soak-upgrade
 		--out $(TARGET)/soak-fence
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis rotation,kill,power,membership --time 20 --seed 1..1000 \
 		--out $(TARGET)/soak-rotation
+	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all,ceremony,new-token --seed 1..1000 --out $(TARGET)/soak-locked
 	cargo build --workspace
 	$(TARGET)/debug/jepsen-lite run --rung netns --nemesis rotation,kill --time 300 --out $(TARGET)/soak-rotation-netns
 	KEYRAFT_ROTATION_KEYS=10000 KEYRAFT_ROTATION_PAUSE_MS=200 cargo test --release --workspace --test commands --test group -- --nocapture rotation_under_load

@@ -51,3 +51,5 @@ pub const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const ROTATION_LEAD_MS: u64 = 600;
 /// How long it may take until a copy of a member is refused and reported.
 pub const COPY_REFUSAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of one command of a ceremony, for which tokens may generate RSA keys.
+pub const CEREMONY_STEP_TIMEOUT: Duration = Duration::from_secs(15);

@@ -380,7 +380,7 @@ fn options(arguments: &Run) -> Result<Options, String> {
         keyraft,
         module,
         networks,
-        shim: match faults.iter().any(|fault| fault.affects_token()) {
+        shim: match faults.iter().any(|fault| fault.needs_shim()) {
             true => Some(sibling_file(None, "libkeyraft_shim.so", "cargo build -p keyraft-shim")?),
             false => None,
         },

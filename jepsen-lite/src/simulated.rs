@@ -219,6 +219,13 @@ fn print_summary(totals: &SeedTotals, took: Duration) -> Result<(), String> {
     for (checker, seeds) in &totals.blind {
         print_line(format_args!("'{checker}' had nothing to check in {seeds} seeds"))?;
     }
+    let steps = totals.counts.calls.iter();
+    let steps: Vec<String> = steps
+        .filter_map(|(name, count)| Some(format!("{} {count}", name.strip_prefix("ceremony ")?)))
+        .collect();
+    if !steps.is_empty() {
+        print_line(format_args!("ceremonies: {}", steps.join(", ")))?;
+    }
     let commits: Vec<String> =
         totals.counts.commits.iter().map(|(fault, count)| format!("{fault} {count}")).collect();
     if !commits.is_empty() {

@@ -92,6 +92,16 @@ fn nothing_is_lost_while_isolated_members_are_fenced() {
     passes(FAULTS, "fence", "199", dir.path());
 }
 
+#[test]
+fn nothing_is_lost_or_left_behind_by_ceremonies() {
+    if !may_run() {
+        return;
+    }
+    let _lock = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let dir = tempfile::tempdir().expect("creates a directory");
+    passes("ceremony,new-token,membership,partition,kill", "serve", "1", dir.path());
+}
+
 /// The child processes of a process.
 fn children(process: u32) -> Vec<u32> {
     let list = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();

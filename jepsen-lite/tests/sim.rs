@@ -30,7 +30,13 @@ fn same_seed_gives_an_identical_history() {
     let mut seen = BTreeSet::new();
     // Covers certificates, clocks, and data that is read from disks again, which could depend on this
     // machine.
-    for run in [("41", "all"), ("42", "all"), ("43", "all"), ("44", "membership,clock,power,snapshot")] {
+    for run in [
+        ("41", "all"),
+        ("42", "all"),
+        ("43", "all"),
+        ("44", "membership,clock,power,snapshot"),
+        ("45", "ceremony,new-token,kill"),
+    ] {
         let of = |name: &str| history(run, &dir.path().join(run.0).join(name));
         let first = of("first");
         assert!(first == of("second"), "two histories of seed {} differ", run.0);
@@ -52,6 +58,30 @@ fn many_seeds_with_all_faults_pass_every_checker() {
         assert!(is_covered, "the coverage check did not run: {}", output_text(&output));
         eprintln!("{mode}: {}", output_text(&output));
     }
+}
+
+#[test]
+fn ceremonies_among_the_faults_pass_every_checker() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (out, faults) =
+        (dir.path().display().to_string(), "ceremony,new-token,membership,kill,power,partition");
+    let output = jepsen_lite(&[
+        "run",
+        "--rung",
+        "sim",
+        "--nemesis",
+        faults,
+        "--time",
+        TIME,
+        "--seed",
+        "1..16",
+        "--out",
+        &out,
+    ]);
+    let text = output_text(&output);
+    let steps = text.lines().find(|line| line.starts_with("ceremonies: ")).unwrap_or_default();
+    let has_all_steps = ["lock", "deliver", "rotate", "cancelled"].iter().all(|step| steps.contains(step));
+    assert!(output.status.success() && has_all_steps, "{text}");
 }
 
 /// Runs one seed, which must pass with events for every checker. Returns its results.json.

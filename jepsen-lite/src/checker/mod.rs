@@ -2,6 +2,7 @@
 //! reports that, and does not pass.
 
 mod analysis; // data that the checkers derive from a history
+mod ceremonies; // ceremonies are completed, and leave no key behind
 pub(crate) mod coverage; // a run has tested enough
 mod duplicates; // one creation creates one key
 mod equal_keys; // all members have the same keys at the end
@@ -150,6 +151,7 @@ pub fn check_all(history: &History, budget: u64) -> Result<Findings, HistoryErro
     all.extend([recovery::check(&analysis), unexpected_exits::check(&analysis)]);
     all.extend(sessions::check(&analysis));
     all.extend(plaintext_keys::check(&analysis));
+    all.extend(ceremonies::check(&analysis));
     all.extend(one_holder::check(&analysis));
     all.extend(host_configs::check(&analysis));
     if analysis.has_tenants() {

@@ -147,6 +147,8 @@ functions! {
     HostConfigChanged = "host-config-changed",
     /// Nemesis: the revision that a client follows.
     HostConfigFollowed = "host-config-followed",
+    /// Nemesis: a step of the operator of a locked group.
+    Ceremony = "ceremony",
     /// Nemesis: a call in a tenant begins: [worker call]. It is not part of any key's order.
     TenantCall = "tenant-call",
     /// Nemesis: it ends: [worker ending].

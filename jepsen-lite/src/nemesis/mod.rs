@@ -1,6 +1,7 @@
 //! The schedule of faults for all types of runs: faults and the members that they affect, rounds of faults,
 //! and the remaining quorum. Pure. Each type of run implements the faults in its own way.
 
+pub mod ceremonies; // the operator of a locked group
 pub mod events; // the events of faults and heals
 mod plan; // the schedule
 mod targets; // the affected members and links

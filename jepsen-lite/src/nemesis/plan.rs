@@ -70,6 +70,10 @@ faults! {
     Move = "move",
     /// A copy of the member's machine runs beside it.
     Copy = "copy",
+    /// The group is locked, and a ceremony runs up to a random step before every fault.
+    Ceremony = "ceremony",
+    /// The member's token is replaced by an empty one.
+    NewToken = "new-token",
 }
 
 /// The effect of a fault on the affected members.
@@ -124,6 +128,11 @@ impl Fault {
         matches!(self, Self::TokenLost | Self::TokenSlow | Self::TokenHung | Self::TokenLying)
     }
 
+    /// True if real members need SoftHSM behind the shim.
+    pub fn needs_shim(self) -> bool {
+        self.affects_token() || matches!(self, Self::Ceremony | Self::NewToken)
+    }
+
     /// How much longer than others it must last, milliseconds. It takes a while to detect that the disk of a
     /// primary hangs, and only then another one is elected.
     fn extra_duration_ms(self) -> u64 {
@@ -137,7 +146,8 @@ impl Fault {
         let hangs = |fault: Self| matches!(fault, Self::HungDisk | Self::SlowDisk | Self::ErringDisk);
         let needs_exit = |fault: Self| fault.affects_disk() || fault == Self::Kill;
         let excludes = |one: Self, other: Self| alone(one) || (hangs(one) && needs_exit(other));
-        self != other && !excludes(self, other) && !excludes(other, self)
+        // A new token needs the others too, but only when the fault begins.
+        self != other && other != Self::NewToken && !excludes(self, other) && !excludes(other, self)
     }
 
     pub(super) fn effect(self) -> Effect {
@@ -150,6 +160,7 @@ impl Fault {
             | Self::ErringDisk
             | Self::Power
             | Self::Move
+            | Self::NewToken
             | Self::Membership => Effect::Unavailable,
             Self::Loss | Self::Delay | Self::SlowDisk => Effect::Unreliable,
             Self::Duplicate
@@ -159,6 +170,7 @@ impl Fault {
             | Self::TokenHung
             | Self::TokenLying
             | Self::Rotation
+            | Self::Ceremony
             | Self::Copy
             | Self::Snapshot => Effect::Available,
         }
@@ -189,13 +201,14 @@ impl Fault {
             (Self::SlowDisk | Self::Clock | Self::TokenSlow, false) => &[Primary, One, Minority, All],
             (Self::TokenLost | Self::TokenHung | Self::TokenLying, false) => &[Primary, One, Minority],
             (Self::DiskFull, _) => &[One],
-            (Self::Membership | Self::Copy, _) => &[One, Primary],
-            (Self::Snapshot | Self::Rotation, _) => &[All],
+            (Self::Membership | Self::Copy | Self::NewToken, _) => &[One, Primary],
+            (Self::Snapshot | Self::Rotation | Self::Ceremony, _) => &[All],
         }
     }
 }
 
-/// The faults with these names, if this type of run supports them. `all` selects all.
+/// The faults with these names, if this type of run supports them. `all` selects all but those of locked groups,
+/// so that its seeds keep their meaning.
 ///
 /// # Errors
 /// A name is unknown, or the fault is not supported.
@@ -208,10 +221,12 @@ pub fn parse_faults(names: &[String], level: &str, supported: &[Fault]) -> Resul
         }
         None => Err(format!("there is no fault '{name}': --rung {level} has {}", known.join(", "))),
     };
-    if names == ["all"] {
-        return Ok(supported.to_vec());
-    }
-    names.iter().filter(|name| !name.is_empty()).map(one).collect()
+    let has_all = names.iter().any(|name| name == "all");
+    let all = supported
+        .iter()
+        .copied()
+        .filter(|fault| has_all && !matches!(fault, Fault::Ceremony | Fault::NewToken));
+    all.map(Ok).chain(names.iter().filter(|name| !["", "all"].contains(&name.as_str())).map(one)).collect()
 }
 
 /// The members that a fault affects.

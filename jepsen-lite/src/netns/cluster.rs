@@ -45,6 +45,8 @@ pub struct FaultRequirements {
     pub shim: Option<PathBuf>,
     /// A separate clock for each member.
     pub clocks: bool,
+    /// A recovery key, with which the group is locked.
+    pub ceremonies: bool,
 }
 
 /// One member.
@@ -258,6 +260,17 @@ impl Cluster {
 
     /// Executes a command of a member, and returns its output.
     pub fn run_keyraft(&self, index: usize, arguments: &[&str], stop: &AtomicBool) -> Result<String, String> {
+        self.run_within(index, arguments, stop, limits::COMMAND_TIMEOUT)
+    }
+
+    /// The same, but the command is killed after `limit`.
+    pub fn run_within(
+        &self,
+        index: usize,
+        arguments: &[&str],
+        stop: &AtomicBool,
+        limit: Duration,
+    ) -> Result<String, String> {
         let command_line = arguments.join(" ");
         let mut child = self
             .command(index)?
@@ -266,7 +279,7 @@ impl Cluster {
             .stderr(Stdio::piped())
             .spawn()
             .map_err(|error| format!("'keyraft {command_line}': {error}"))?;
-        let end = Clock.now() + limits::COMMAND_TIMEOUT;
+        let end = Clock.now() + limit;
         while child.try_wait().map_err(|error| error.to_string())?.is_none() {
             if stop.load(Ordering::Relaxed) || Clock.now() > end {
                 let _ = child.kill();
@@ -289,8 +302,12 @@ impl Cluster {
     pub fn form(&mut self, stop: &AtomicBool, mut report_progress: impl FnMut(&str)) -> Result<(), String> {
         let so_pin = self.path("so-pin").display().to_string();
         report_progress("member 0 creates the group");
-        let token = ["--create-token", "--so-pin-file", &so_pin];
-        self.run_keyraft(0, &[&["init", "--label", LABEL][..], &token].concat(), stop)?;
+        let mut init = vec!["init", "--label", LABEL, "--create-token", "--so-pin-file", &so_pin];
+        if self.requirements.ceremonies {
+            self.run_keyraft(0, &["recovery-key", "create", "--out", "offline"], stop)?;
+            init.extend(["--recovery-key", "offline/recovery.pem"]);
+        }
+        self.run_keyraft(0, &init, stop)?;
         self.start(0)?;
         self.wait_ready(0, stop)?;
         for index in 1..self.count() {
@@ -315,6 +332,17 @@ impl Cluster {
         self.wait_ready(index, stop)
     }
 
+    /// Restarts a member with an empty SoftHSM token.
+    pub fn replace_token(&mut self, index: usize, stop: &AtomicBool) -> Result<(), String> {
+        self.kill(index);
+        let dir = self.token_folder(index);
+        fs::remove_dir_all(&dir)
+            .and_then(|()| fs::create_dir(&dir))
+            .map_err(|e| format!("{}: {e}", dir.display()))?;
+        self.run_keyraft(index, &["recover", "--create-token", "--so-pin-file", "so-pin"], stop)?;
+        self.start(index)
+    }
+
     /// Ends a member, and deletes its data and its token.
     pub fn wipe_member(&mut self, index: usize) -> Result<(), String> {
         self.kill(index);
@@ -337,8 +365,10 @@ impl Cluster {
     fn wait_ready(&mut self, index: usize, stop: &AtomicBool) -> Result<(), String> {
         let mut client = MemberClient::new(self.socket(index));
         let end = Clock.now() + limits::COMMAND_TIMEOUT;
+        let may_await_ceremony = self.requirements.ceremonies;
         let is_ready = |status: GroupStatus| {
-            status.primary.is_some() && status.members.iter().all(|member| member.in_sync)
+            status.primary.is_some()
+                && status.members.iter().all(|member| member.in_sync || may_await_ceremony)
         };
         while !client.status(limits::OBSERVATION_TIMEOUT).is_ok_and(is_ready) {
             if stop.load(Ordering::Relaxed) {

@@ -4,6 +4,7 @@ use super::cluster::Cluster;
 use super::probes::GroupObserver;
 use super::switch::LinkQuality;
 use crate::limits;
+use crate::nemesis::ceremonies::CeremonyOperator;
 use crate::nemesis::{AppliedFault, Fault};
 use crate::rng::Rng;
 use keyraft_core::clock::Clock;
@@ -31,6 +32,8 @@ pub const FAULTS: &[Fault] = &[
     Fault::Membership,
     Fault::Snapshot,
     Fault::Rotation,
+    Fault::Ceremony,
+    Fault::NewToken,
 ];
 
 /// CKR_DEVICE_REMOVED.
@@ -55,6 +58,8 @@ pub struct FaultInjector<'a> {
     pub cluster: &'a mut Cluster,
     /// Observations of the members.
     pub observer: &'a GroupObserver,
+    /// Holds the ceremonies of a locked group.
+    pub operator: Option<CeremonyOperator<String>>,
     /// Ends everything early.
     pub stop: &'a AtomicBool,
 }
@@ -73,10 +78,10 @@ impl FaultInjector<'_> {
         if active.iter().any(|applied| applied.fault == Fault::Rotation) {
             let member = self.observer.primary().unwrap_or(0);
             match self.cluster.run_keyraft(member, &["--deadline", "5", "smk", "rotate"], self.stop) {
-                Err(why) if active.len() == 1 => {
+                Err(why) if active.len() == 1 && self.operator.is_none() => {
                     return Err(describe_failure("started", applied, member, &why));
                 }
-                // During other faults, it may not start.
+                // During other faults and ceremonies, it may not start.
                 _ => std::thread::sleep(Duration::from_millis(rng.below(limits::ROTATION_LEAD_MS))),
             }
         }
@@ -106,7 +111,8 @@ impl FaultInjector<'_> {
         match fault {
             Fault::Kill => cluster.kill(member),
             Fault::Pause => cluster.pause(member, true)?,
-            Fault::Partition | Fault::Snapshot | Fault::Rotation => {}
+            Fault::Partition | Fault::Snapshot | Fault::Rotation | Fault::Ceremony => {}
+            Fault::NewToken => cluster.replace_token(member, self.stop)?,
             Fault::Move | Fault::Copy => return Err("only the simulation has this fault".into()),
             Fault::Loss => {
                 let loss = 5 + rng.below(20);
@@ -207,6 +213,8 @@ impl FaultInjector<'_> {
             | Fault::Partition
             | Fault::Snapshot
             | Fault::Rotation
+            | Fault::Ceremony
+            | Fault::NewToken
             | Fault::Move
             | Fault::Copy => {}
             Fault::Pause => cluster.pause(member, false)?,

@@ -4,6 +4,7 @@
 //! `net`, `disk` and `cluster` own the resources that could be left behind, and remove them when they are
 //! dropped.
 
+mod ceremonies; // the commands of ceremonies
 mod client_process; // the process of the clients
 mod cluster; // the processes, directories and secrets of the members
 mod disk; // a separate disk for a member's data

@@ -61,7 +61,7 @@ impl Nemesis<'_> {
         rng: &mut Rng,
         report_progress: &mut dyn FnMut(&str),
     ) -> Result<bool, String> {
-        let start = Clock.now();
+        let mut start = Clock.now();
         let mut times: Vec<(u64, bool, ScheduledFault)> =
             round.iter().flat_map(|s| [(s.start_ms, true, *s), (s.end_ms, false, *s)]).collect();
         times.sort_by_key(|(at, is_start, _)| (*at, *is_start));
@@ -69,6 +69,12 @@ impl Nemesis<'_> {
             let at = start + Duration::from_millis(at);
             self.wait(at.saturating_duration_since(Clock.now()))?;
             if is_start {
+                if let Some(operator) = &mut self.injector.operator {
+                    std::thread::sleep(operator.take_random_steps(self.injector.cluster));
+                    operator.events.drain(..).for_each(|event| self.recorder.record(event));
+                    // The steps must not shorten the fault.
+                    start += Clock.now().saturating_duration_since(at);
+                }
                 report_progress(&scheduled.to_string());
                 self.begin(scheduled, rng)?;
             } else {
@@ -129,12 +135,19 @@ impl Nemesis<'_> {
         // them at the next one.
         let mut first_index = None;
         while Clock.now() < began + limits::RECOVERY_TIMEOUT {
-            let FaultInjector { cluster, observer, .. } = &mut self.injector;
+            let FaultInjector { cluster, observer, operator, .. } = &mut self.injector;
             if let Some(member) = (0..cluster.count()).find(|member| cluster.has_exited(*member)) {
                 why = format!("the process of member {member} has exited by itself");
                 break;
             }
-            match observer.check_recovered(cluster, clients, first_index.unwrap_or(LogIndex(0))) {
+            let finished = operator.as_mut().map(|operator| operator.finish(*cluster)).transpose();
+            operator
+                .iter_mut()
+                .flat_map(|operator| operator.events.drain(..))
+                .for_each(|event| self.recorder.record(event));
+            match finished
+                .and_then(|_| observer.check_recovered(cluster, clients, first_index.unwrap_or(LogIndex(0))))
+            {
                 Ok(_) if first_index.is_some() => {
                     in_time = true;
                     break;

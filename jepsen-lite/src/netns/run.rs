@@ -11,6 +11,7 @@ use crate::edn::Value;
 use crate::history::{Event, Function, History, parse};
 use crate::isolation::Mode;
 use crate::nemesis::Fault;
+use crate::nemesis::ceremonies::CeremonyOperator;
 use crate::observations::{self, KeyEvent};
 use crate::tenants::{TenantWorker, WORKERS};
 use crate::workload::{WorkloadConfig, mark};
@@ -73,8 +74,9 @@ pub fn run(
     let requirements = FaultRequirements {
         networks: options.networks,
         disks: requires(Fault::affects_disk),
-        shim: requires(Fault::affects_token).then(|| options.shim.clone()).flatten(),
+        shim: requires(Fault::needs_shim).then(|| options.shim.clone()).flatten(),
         clocks: options.faults.contains(&Fault::Clock),
+        ceremonies: options.faults.contains(&Fault::Ceremony),
     };
     let mut cluster =
         Cluster::prepare(&options.keyraft, options.config.members, requirements, options.config.seed)?;
@@ -249,10 +251,18 @@ fn run_workload(
     stop: &AtomicBool,
     report_progress: &mut dyn FnMut(&str),
 ) -> Result<(), String> {
+    let end = Clock.now() + limits::COMMAND_TIMEOUT;
+    let wait = |_: &mut Cluster| {
+        std::thread::sleep(limits::OBSERVATION_INTERVAL);
+        Clock.now() < end && !stop.load(Ordering::Relaxed)
+    };
+    let is_locked = options.faults.contains(&Fault::Ceremony);
+    let operator =
+        is_locked.then(|| CeremonyOperator::start(cluster, options.config.seed, wait)).transpose()?;
     let (mut clients, out) = start_clients(options, cluster, recorder.start_ns)?;
     std::thread::scope(|scope| {
         let reader = scope.spawn(move || read_client_events(out, recorder, &key_events));
-        let injector = FaultInjector { cluster, observer, stop };
+        let injector = FaultInjector { cluster, observer, operator, stop };
         let mut nemesis = Nemesis::new(injector, recorder, &options.faults, options.config.clients);
         let nemesis_result = nemesis.run(options.config.seed, options.time, report_progress);
         report_progress("the clients end");

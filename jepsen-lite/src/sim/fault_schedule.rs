@@ -19,6 +19,10 @@ pub fn select_faults(faults: &[Fault], rng: &mut Rng) -> Vec<Fault> {
     if all.len() as u64 > FAULTS_MAX {
         all.truncate(usize::try_from(1 + rng.below(FAULTS_MAX)).unwrap_or(1));
     }
+    // The faults of a locked group are always mixed with ceremonies.
+    if faults.contains(&Fault::Ceremony) && !all.contains(&Fault::Ceremony) {
+        all.push(Fault::Ceremony);
+    }
     all
 }
 

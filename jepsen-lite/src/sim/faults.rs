@@ -7,12 +7,13 @@ use super::probes::{self, GroupObserver};
 use super::recorder::Recorder;
 use super::simulation::Simulation;
 use super::{copies, fault_schedule};
+use crate::nemesis::ceremonies::CeremonyOperator;
 use crate::nemesis::{AppliedFault, Fault, ScheduledFault, choose_targets, events};
 use crate::rng::Rng;
 use crate::{limits, observations};
 use keyraft_core::domain::MemberId;
 use keyraft_engine::raft::model_disk::DiskFault;
-use keyraft_protocol::{Answer, ClientRequest, FailureKind};
+use keyraft_protocol::{Answer, CeremonyAnswer, ClientRequest, FailureKind};
 use keyraft_token::TokenFault;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,6 +43,11 @@ pub struct FaultInjector<'a> {
     recorder: &'a Recorder,
     faults: &'a [Fault],
     rng: Rng,
+    /// Holds the ceremonies of a locked group.
+    operator: Option<CeremonyOperator<CeremonyAnswer>>,
+    /// The member whose new token does not have the group's keys yet.
+    #[new(default)]
+    with_empty_token: Option<usize>,
     #[new(default)]
     active: Vec<(ScheduledFault, AppliedFault)>,
     /// Members that were removed and have not joined again.
@@ -72,7 +78,7 @@ impl FaultInjector<'_> {
     }
 
     fn run_round(&mut self, round: &[ScheduledFault]) -> Result<bool, String> {
-        let start = self.simulation.now();
+        let mut start = self.simulation.now();
         let mut times: Vec<(u64, bool, ScheduledFault)> =
             round.iter().flat_map(|s| [(s.start_ms, true, *s), (s.end_ms, false, *s)]).collect();
         times.sort_by_key(|(at, is_start, _)| (*at, *is_start));
@@ -80,6 +86,13 @@ impl FaultInjector<'_> {
             let at = start + Duration::from_millis(at);
             self.wait(at.saturating_sub(self.simulation.now()))?;
             if is_start {
+                if let Some(operator) = &mut self.operator {
+                    let lead = operator.take_random_steps(self.simulation);
+                    operator.events.drain(..).for_each(|event| self.recorder.record(event));
+                    self.wait(lead)?;
+                    // The steps must not shorten the fault.
+                    start += self.simulation.now().saturating_sub(at);
+                }
                 self.begin(scheduled)?;
             } else {
                 self.end(scheduled)?;
@@ -110,8 +123,7 @@ impl FaultInjector<'_> {
             self.start_rotation()?;
         }
         let applied = choose_targets(scheduled, count, self.observer.primary(), &mut self.rng);
-        if scheduled.fault == Fault::Membership && !self.removed.is_empty() {
-            // Only one member at a time, because a group of two cannot lose any.
+        if !self.can_begin(&applied) {
             return Ok(());
         }
         self.recent_faults.extend(applied.members.iter().map(|member| (scheduled.fault, *member)));
@@ -123,6 +135,43 @@ impl FaultInjector<'_> {
         }
         self.update_links();
         Ok(())
+    }
+
+    fn can_begin(&self, applied: &AppliedFault) -> bool {
+        // Only one member at a time, because a group of two cannot lose any.
+        let is_complete = self.removed.is_empty() && self.with_empty_token.is_none();
+        let occupies_machine = |other: &AppliedFault| {
+            (other.fault.forces_election() || other.fault == Fault::Copy)
+                && !other.members.is_disjoint(&applied.members)
+        };
+        match applied.fault {
+            Fault::Membership => is_complete,
+            // `recover` runs on the member's machine, and knows only the addresses in its store.
+            Fault::NewToken => {
+                is_complete
+                    && !self.faults.contains(&Fault::Move)
+                    && !self.active.iter().any(|(_, other)| occupies_machine(other))
+            }
+            _ => true,
+        }
+    }
+
+    /// Gives an empty token the group's keys, and starts its member.
+    fn recover_token(&mut self) -> Result<(), String> {
+        let Some(member) = self.with_empty_token else { return Ok(()) };
+        let task = self.simulation.machines[member].recover_task();
+        self.simulation.run_task_on(member, task, OPERATOR_TIMEOUT)?.ok_or("recovering takes too long")??;
+        self.with_empty_token = None;
+        self.simulation.start_member(member)
+    }
+
+    /// Does what the group needs an operator for. The error says what remains.
+    fn attend(&mut self) -> Result<(), String> {
+        self.recover_token()?;
+        let Some(operator) = &mut self.operator else { return Ok(()) };
+        let finished = operator.finish(self.simulation);
+        operator.events.drain(..).for_each(|event| self.recorder.record(event));
+        finished.map(drop)
     }
 
     /// Starts a rotation, and lets it run up to a random step. During other faults, it may not start.
@@ -161,7 +210,7 @@ impl FaultInjector<'_> {
     }
 
     fn inject(&mut self, fault: Fault, member: usize) -> Result<(), String> {
-        let slow = self.random_duration(SLOW_MS);
+        let (count, slow) = (self.simulation.machines.len(), self.random_duration(SLOW_MS));
         let (rate, wall) =
             (self.rng.below(2 * RATE_ERROR_MAX + 1), self.rng.below(2 * WALL_ERROR_MAX_MS + 1));
         let Some(machine) = self.simulation.machines.get_mut(member) else { return Ok(()) };
@@ -196,7 +245,18 @@ impl FaultInjector<'_> {
                 self.copy_failure = self.copy_failure.take().or(started.err());
             }
             Fault::Membership => self.remove(member)?,
-            Fault::Partition | Fault::Loss | Fault::Duplicate | Fault::Delay | Fault::Rotation => {}
+            Fault::NewToken => {
+                machine.replace_token(count)?;
+                self.with_empty_token = Some(member);
+                // It is tried again after all faults have ended.
+                let _ = self.recover_token();
+            }
+            Fault::Partition
+            | Fault::Loss
+            | Fault::Duplicate
+            | Fault::Delay
+            | Fault::Rotation
+            | Fault::Ceremony => {}
         }
         Ok(())
     }
@@ -227,6 +287,7 @@ impl FaultInjector<'_> {
         let stays_down = self.is_affected(member, Fault::Kill)
             || self.is_affected(member, Fault::Power)
             || self.is_affected(member, Fault::Move)
+            || self.with_empty_token == Some(member)
             || self.removed.contains(&member);
         let now = self.simulation.now();
         // If two faults of the same kind overlap, the remaining one is started again.
@@ -385,7 +446,7 @@ impl FaultInjector<'_> {
         let mut in_time = false;
         while why.is_none() || self.simulation.now() < began + limits::RECOVERY_TIMEOUT {
             if self.removed.is_empty() {
-                match probes::check_recovered(self.simulation)? {
+                match self.attend().and(probes::check_recovered(self.simulation)?) {
                     Ok(_) => {
                         in_time = self.simulation.now() <= began + limits::RECOVERY_TIMEOUT;
                         why.get_or_insert_with(|| "it took too long".into());

@@ -14,7 +14,9 @@ use keyraft_core::limits::{
     ELECTION_MAX, ELECTION_MIN, RAFT_HEARTBEAT, RESTART_MAX, RESTART_MIN, RESTART_PAUSE_RESET,
 };
 use keyraft_engine::admission::{Domain, Invitation};
-use keyraft_engine::member::{Engine, Environment, InitGroup, MemberConfig, data_dir, init, join_through};
+use keyraft_engine::member::{
+    Engine, Environment, InitGroup, MemberConfig, data_dir, init, join_through, rejoin_through,
+};
 use keyraft_engine::raft::Timings;
 use keyraft_engine::raft::model_disk::ModelDisk;
 use keyraft_engine::transport::{Peers, pki};
@@ -108,7 +110,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
 }
 
 /// A new token with a label and a PIN.
-fn token(number: usize) -> Result<Arc<ModelToken>, String> {
+pub(super) fn token(number: usize) -> Result<Arc<ModelToken>, String> {
     let token = ModelToken::new(u8::try_from(number % 256).unwrap_or(0));
     let source = ModuleSource::Model(token.clone());
     let (so_pin, pin) = (Pin::new(SO_PIN.into()), Pin::new(PIN.into()));
@@ -178,6 +180,18 @@ impl Machine {
         Ok(())
     }
 
+    /// Kills the process, and replaces only the token by a new one.
+    ///
+    /// # Errors
+    /// Like [`Machine::new`].
+    pub fn replace_token(&mut self, machines: usize) -> Result<(), String> {
+        self.kill();
+        self.token = token(self.index + machines * self.incarnations)?;
+        self.config.token.source = ModuleSource::Model(self.token.clone());
+        self.incarnations += 1;
+        Ok(())
+    }
+
     /// Its address.
     pub fn address(&self) -> String {
         moved_address(self.index, self.moves)
@@ -229,6 +243,20 @@ impl Machine {
             let connector = SimJoinConnector { network, machine: index };
             let result = join_through(&config, invitation, &connector).await;
             result.map(|_| ()).map_err(|error| error.to_string())
+        }
+    }
+
+    /// A task that gives a new token the group's keys.
+    pub fn recover_task(&self) -> impl Future<Output = Result<(), String>> + Send + 'static {
+        let (config, disk) = (self.config.clone(), self.disk.clone());
+        let (network, index) = (self.network.clone(), self.index);
+        async move {
+            let (subject, log) = (subject(&config)?, disk.log().map_err(|error| error.to_string())?);
+            let result = rejoin_through(&config, log, disk.store(), |_, directory| {
+                Arc::new(Links::new(&network, index, subject, directory))
+            })
+            .await;
+            result.map(drop).map_err(|error| error.to_string())
         }
     }
 
@@ -352,6 +380,11 @@ fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
+fn subject(config: &MemberConfig) -> Result<pki::MemberSubject, String> {
+    let identity = data_dir::load(&config.dir).map_err(|error| error.to_string())?;
+    pki::member_subject(&identity.certificate).map_err(|error| error.to_string())
+}
+
 /// Runs one process of the member.
 async fn run_member(
     config: MemberConfig,
@@ -361,10 +394,7 @@ async fn run_member(
     index: MachineIndex,
     mut commands: mpsc::UnboundedReceiver<MemberCommand>,
 ) -> String {
-    let subject = data_dir::load(&config.dir)
-        .map_err(|error| error.to_string())
-        .and_then(|identity| pki::member_subject(&identity.certificate).map_err(|error| error.to_string()));
-    let subject = match subject {
+    let subject = match subject(&config) {
         Ok(subject) => subject,
         Err(why) => return why,
     };

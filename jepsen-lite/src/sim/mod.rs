@@ -4,6 +4,7 @@
 mod access; // how applications reach the group
 mod addresses; // virtual addresses
 mod application; // an application that uses the virtual slot
+mod ceremonies; // the requests of ceremonies
 mod clients; // the clients of the workload
 mod copies; // copies of running members
 mod counts; // numbers that are added for many seeds

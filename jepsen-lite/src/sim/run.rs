@@ -10,7 +10,7 @@ use super::probes::{self, GroupObserver};
 use super::recorder::Recorder;
 use super::simulation::Simulation;
 use super::tenant_sockets::TenantSockets;
-use super::{entropy, fault_schedule, host_configs};
+use super::{ceremonies, entropy, fault_schedule, host_configs};
 use crate::checker::Analysis;
 use crate::checker::coverage::commits_under;
 use crate::edn::Value;
@@ -18,6 +18,7 @@ use crate::history::{Event, Function, History, OperationOutcome};
 use crate::isolation::Mode;
 use crate::limits;
 use crate::nemesis::Fault;
+use crate::nemesis::ceremonies::CeremonyOperator;
 use crate::observations::KeyEvent;
 use crate::rng::Rng;
 use crate::tenants::{RecordedCall, TenantWorker, WORKERS};
@@ -94,7 +95,17 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     let mut rng = Rng::new(options.config.seed);
     let search = Arc::new(PlaintextSearch::new(mark(options.config.seed)));
     let mut simulation = Simulation::new(options.config.members, dir, &mut rng, &search)?;
-    form(&mut simulation, group_options(options))?;
+    let operator = if options.faults.contains(&Fault::Ceremony) {
+        let recovery_key = Some(ceremonies::recovery_key()?.public().to_vec());
+        form_with(&mut simulation, InitGroup { recovery_key, ..new_group(group_options(options)) })?;
+        let end = simulation.now() + limits::COMMAND_TIMEOUT;
+        let wait =
+            |simulation: &mut Simulation| simulation.advance(FORM_PAUSE).is_ok() && simulation.now() < end;
+        Some(CeremonyOperator::start(&mut simulation, options.config.seed, wait)?)
+    } else {
+        form(&mut simulation, group_options(options))?;
+        None
+    };
     let client_config = ClientConfig::set_up(&mut simulation, options.access)?;
     let tenants = Some(options.config).filter(|config| config.workload.has_tenants());
     if let Some(config) = &tenants {
@@ -125,8 +136,8 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
         });
     }
     let until = simulation.now() + options.time;
-    let mut injector =
-        FaultInjector::new(&mut simulation, &observer, &recorder, &faults, Rng::new(rng.below(u64::MAX)));
+    let rng = Rng::new(rng.below(u64::MAX));
+    let mut injector = FaultInjector::new(&mut simulation, &observer, &recorder, &faults, rng, operator);
     let recovered = injector.run(until)?;
     clients.stop();
     let deadline = injector.simulation.now() + limits::LAST_ANSWER_TIMEOUT;
@@ -195,16 +206,19 @@ fn group_options(options: &Options) -> GroupOptions {
 
 /// The first member creates the group, the others join one by one, and all are in sync.
 pub(super) fn form(simulation: &mut Simulation, options: GroupOptions) -> Result<(), String> {
-    let group = InitGroup {
+    form_with(simulation, new_group(options))
+}
+
+fn new_group(options: GroupOptions) -> InitGroup {
+    InitGroup {
         label: LABEL.into(),
         options,
         user_pin: Some(SecretBytes(PIN.as_bytes().to_vec().into())),
         ..InitGroup::default()
-    };
-    form_with(simulation, group)
+    }
 }
 
-/// The same for a group with other PINs or another replication.
+/// Forms a group with other PINs or another replication.
 pub fn form_with(simulation: &mut Simulation, group: InitGroup) -> Result<(), String> {
     let timeout_error = || "it takes too long".to_string();
     let init = simulation.machines[0].init_task(group);
@@ -309,6 +323,11 @@ pub fn answered_calls(history: &History) -> Result<BTreeMap<String, u64>, String
     }
     for name in analysis.tenant_calls.iter().filter_map(RecordedCall::coverage_name) {
         *calls.entry(name).or_default() += 1;
+    }
+    for step in
+        analysis.nemesis_values(&Function::Ceremony).iter().filter_map(|(_, value)| value.get("step")?.text())
+    {
+        *calls.entry(format!("ceremony {step}")).or_default() += 1;
     }
     Ok(calls)
 }
