@@ -36,7 +36,7 @@ case "${1:-}" in
         others=()
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
         run_groups --test monitoring --test programs -- "${others[@]}"
-        run --test tokens -- nss:: dialects:: three_vendors
+        run --test tokens -- nss::token_ nss::goes_ nss::replicates_ softhsm_2_6::lives_ dialects:: three_vendors
         run --test sim
         cargo test --workspace --doc || failed=1
         ;;
@@ -52,6 +52,7 @@ case "${1:-}" in
         # jepsen-lite looks for the modules beside itself, where only `cargo build` puts them.
         ln -f "${CARGO_TARGET_DIR:-target}"/debug/{deps/libkeyraft_{pkcs11,shim}.so,}
         run --test mutants --test netns --test recipes --test sites
+        run_groups -- --ignored locked_kills::
         ;;
     *) echo "usage: dev/test.sh quick|rest|tokens|long" >&2; exit 2 ;;
 esac

@@ -49,12 +49,12 @@ enter() {
     # Eight blank soft tokens of openCryptoki.
     {
         echo "version opencryptoki-3.25"
-        for slot in {0..7}; do
+        for slot in {0..11}; do
             printf 'slot %s\n{\nstdll = libpkcs11_sw.so\ntokname = token%s\ntokversion = 3.12\n}\n' "$slot" "$slot"
         done
     } >"$root/run/opencryptoki.conf"
     mount --bind "$root/run/opencryptoki.conf" "$root/etc/opencryptoki/opencryptoki.conf"
-    chroot "$root" install -d -g pkcs11 -m 770 /run/lock/opencryptoki /var/lib/opencryptoki/{,token{0..7}{,/TOK_OBJ}}
+    chroot "$root" install -d -g pkcs11 -m 770 /run/lock/opencryptoki /var/lib/opencryptoki/{,token{0..11}{,/TOK_OBJ}}
     chroot "$root" install -d -o pkcsslotd -g pkcs11 -m 710 /run/opencryptoki
     chroot "$root" pkcsslotd </dev/null >&2
 

@@ -1,7 +1,9 @@
 //! Locked groups and their ceremonies, by an operator's commands. All files are in the group's directory.
 
 use crate::backups::new_key;
-use crate::group::CommandOutput;
+use crate::clients::set_user_pin;
+use crate::group::{CommandOutput, Member, write_private};
+use crate::test_application::log_in;
 use crate::{Group, TokenKind, eventually};
 use serde_json::Value;
 
@@ -113,6 +115,7 @@ pub async fn try_request(group: &Group, at: usize, begin: &[&str]) -> Result<Req
 }
 
 /// The request of a ceremony.
+#[derive(Debug)]
 pub struct Request {
     /// Its path.
     pub file: String,
@@ -167,6 +170,45 @@ pub async fn wait_settled(group: &mut Group) {
         })
         .await;
     }
+}
+
+/// The one-time transport keys and opened SMKs of a running member, as the shim counts them in its process.
+pub async fn count_ceremony_keys(member: &Member) -> usize {
+    let file = member.dir.join("rules.count");
+    write_private(&file, "");
+    member.set_token_faults("* count times 1");
+    let count = eventually(async || {
+        std::fs::read_to_string(&file)
+            .expect("exists")
+            .parse()
+            .map_err(|_| "the shim has not counted".to_string())
+    })
+    .await;
+    member.set_token_faults("");
+    count
+}
+
+/// Runs a ceremony. While its answer takes effect, an application signs, and creates, uses and deletes keys. Panics if
+/// one of its calls fails.
+pub async fn ceremony_under_load(group: &mut Group, begin: &[&str]) {
+    let answer = &request(group, 0, begin).await.answer(group).await;
+    set_user_pin(group).await;
+    let sockets: Vec<_> = running(group).into_iter().map(|at| group.members[at].dir.join("sock")).collect();
+    write_private(
+        &group.path("load.toml"),
+        &format!("[[group]]\nsockets = {sockets:?}\ntimeout_ms = 55000\n"),
+    );
+    let (mut application, session) = log_in(&group.path("load.toml"));
+    let key = application.request_ok(&format!("ec {session} token signs"));
+    application.request_ok(&format!("start-load 1 {key}"));
+    apply(group, 0, answer).await.assert_success();
+    let report = application.request_ok("stop-load");
+    let counts: Vec<u64> = report.split(' ').map_while(|word| word.parse().ok()).collect();
+    assert!(
+        matches!(counts[..], [uses, changes, 0] if uses.min(changes) > 0),
+        "uses, changes, failures: {report}"
+    );
+    wait_settled(group).await;
 }
 
 fn running(group: &Group) -> Vec<usize> {

@@ -2,7 +2,7 @@
 //! files, the embedded token by opening its database.
 
 use crate::TokenKind;
-use crate::group::{Member, PIN, SOFTHSM};
+use crate::group::{Member, PIN, SOFTHSM, configure_softhsm};
 use keyraft_core::domain::GroupId;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig};
 use std::fs;
@@ -25,14 +25,7 @@ pub struct StoredObject {
 /// incomplete object. Empty files are ignored: they remain if the process is killed after SoftHSM has created
 /// a file and before it has written to it. SoftHSM does not show them, and no PKCS#11 call removes them.
 pub fn softhsm_objects(member: &Member) -> Vec<StoredObject> {
-    let mut command = Command::new("pkcs11-tool");
-    command.env("SOFTHSM2_CONF", member.dir.join("softhsm2.conf"));
-    command.args(["--module", SOFTHSM, "--token-label", &format!("token-{}", member.name)]);
-    command.args(["--login", "--pin", PIN, "--list-objects"]);
-    let output = command.output().expect("runs pkcs11-tool: apt-get install opensc");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "pkcs11-tool: {}{text}", String::from_utf8_lossy(&output.stderr));
-    let objects = parse(&text);
+    let objects = list_softhsm(member);
     let mut files = 0;
     for token in fs::read_dir(member.token(TokenKind::SoftHsm)).expect("lists") {
         for file in fs::read_dir(token.expect("lists").path()).expect("lists") {
@@ -41,8 +34,28 @@ pub fn softhsm_objects(member: &Member) -> Vec<StoredObject> {
             files += usize::from(object && path.metadata().expect("is there").len() > 0);
         }
     }
-    assert_eq!(files, objects.len(), "every file is an object that pkcs11-tool lists: {text}");
+    assert_eq!(files, objects.len(), "every file is an object that pkcs11-tool lists: {objects:#?}");
     objects
+}
+
+/// What `pkcs11-tool` lists in a copy of a member's SoftHSM token. The member may be running.
+pub fn list_softhsm(member: &Member) -> Vec<StoredObject> {
+    let dir = tempfile::tempdir_in(&member.dir).expect("creates a directory");
+    let copy = dir.path().join("softhsm");
+    // A running member may delete a file meanwhile, so cp may fail.
+    Command::new("cp")
+        .arg("--archive")
+        .args([&member.token(TokenKind::SoftHsm), &copy])
+        .output()
+        .expect("runs cp");
+    let mut command = Command::new("pkcs11-tool");
+    command.env("SOFTHSM2_CONF", configure_softhsm(&copy));
+    command.args(["--module", SOFTHSM, "--token-label", &format!("token-{}", member.name)]);
+    command.args(["--login", "--pin", PIN, "--list-objects"]);
+    let output = command.output().expect("runs pkcs11-tool: apt-get install opensc");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "pkcs11-tool: {}{text}", String::from_utf8_lossy(&output.stderr));
+    parse(&text)
 }
 
 /// The first line of an object is not indented. Its attributes follow with indentation.

@@ -32,6 +32,8 @@ mod limits; // quotas, and attacks on logins
 mod listener; // detecting two holders of an address
 mod load_balancer; // HAProxy in front of the members
 mod lock_recovery; // restores and copies of locked keys
+mod locked; // locking, and late or foreign answers
+mod locked_kills; // kills during ceremonies
 mod long_running; // applications that run for months
 mod lost; // lost tokens and data directories
 mod management; // host configurations, operators and `settings push`

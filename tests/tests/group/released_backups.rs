@@ -8,11 +8,13 @@ use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::backups::{new_key, restore};
 use keyraft_tests::clients::{PIN, module, set_user_pin};
+use keyraft_tests::locked::{self, PRIVATE_KEY, ROTATE};
 use keyraft_tests::releases::{recorded, recording};
 use keyraft_tests::test_application::{self, TestApplication};
 use std::path::Path;
 
 const ARCHIVE: &str = "backup.tar.gz";
+const LOCKED_ARCHIVE: &str = "locked.tar.gz";
 
 async fn run_lines(group: &Group, lines: &str) {
     for line in lines.lines() {
@@ -107,5 +109,49 @@ async fn backups_and_client_folders_of_all_releases_work() {
         std::fs::remove_dir_all(group.members[0].data()).expect("is removed");
         run(&group, &restore("keys.backup", "recovery.key")).await;
         start_and_check_keys(&mut group).await;
+    }
+}
+
+/// A group that was locked and rotated, with a key of each protection, and a request that nobody has answered.
+async fn record_locked(archive: &Path) {
+    let mut group = locked::form_ordinary(&[Embedded]).await;
+    run_lines(&group, "key create aes:256 --label older").await;
+    locked::lock(&mut group).await;
+    run_lines(&group, "key create ec:p256 --label kept\nkey create aes:256 --label open --extractable").await;
+    run(&group, SIGN).await;
+    locked::ceremony(&mut group, 0, ROTATE).await;
+    let lines = "backup create keys.backup
+        recovery-key split recovery.key --shares 3 --threshold 2 --out vault
+        ceremony request --rotate --out request";
+    run_lines(&group, lines).await;
+    group.kill(0);
+    tar(
+        &group,
+        "--create",
+        archive,
+        &["a/data", "keys.backup", PRIVATE_KEY, "vault", "kept.sig", "request", "answer-2"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locked_groups_of_all_releases_open_and_are_restored() {
+    if let Some(archive) = recording(LOCKED_ARCHIVE) {
+        record_locked(&archive).await;
+    }
+    let counts = serde_json::json!({"locked": 1, "was_unlocked": 1, "unlocked": 1});
+    for archive in recorded(LOCKED_ARCHIVE) {
+        let mut group = Group::prepare(&[Embedded]);
+        tar(&group, "--extract", &archive, &[]);
+        start_and_check_keys(&mut group).await;
+        run_lines(&group, "ceremony show request\nceremony show answer-2").await;
+        locked::ceremony(&mut group, 0, ROTATE).await;
+        assert_eq!(locked::status(&group, 0).await["keys"], counts);
+
+        group.stop(0).await;
+        std::fs::remove_dir_all(group.members[0].data()).expect("is removed");
+        let more = ["--recovery-key", "vault/share-3", "--accept-token", "a"];
+        run(&group, &[&restore("keys.backup", "vault/share-1")[..], &more].concat()).await;
+        start_and_check_keys(&mut group).await;
+        assert_eq!(locked::status(&group, 0).await["keys"], counts);
     }
 }

@@ -8,7 +8,7 @@ use keyraft_protocol::CoverageState;
 use keyraft_tests::commands::run;
 use keyraft_tests::group::Member;
 use keyraft_tests::keys::{self, DATA};
-use keyraft_tests::{Group, eventually};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use std::cell::OnceCell;
 use std::fs;
 
@@ -33,6 +33,16 @@ impl Key {
         let row = rows.iter().find(|row| row.class.is_resident() && keys::label(row) == label);
         let object = row.unwrap_or_else(|| panic!("{} does not list {label}", member.name)).object;
         Self { label: label.into(), algorithm: kind.parse().expect(kind), object, expected: OnceCell::new() }
+    }
+
+    /// A key that was deleted and restored is another object.
+    pub async fn find_again(&mut self, member: &Member) {
+        self.object = Self::find(member, &self.algorithm.to_string(), &self.label).await.object;
+    }
+
+    pub async fn change_id(&self, member: &Member) {
+        let id = [(AttributeType::ID, AttributeValue::Bytes(b"changed".into()))].into();
+        keys::objects(&member.socket, STEP_LIMIT).set_attributes(self.object, &id).await.expect("is changed");
     }
 
     pub fn expecting(self, expected: Vec<u8>) -> Self {

@@ -4,8 +4,10 @@ use crate::keys::{Key, check_all, generate_files, keyraft, read, write};
 use crate::makes::{COMMON_TYPES, FURTHER_TYPES, Make, prepare, tool};
 use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
-use keyraft_tests::commands::make_primary;
+use keyraft_tests::commands::{make_primary, remove_member};
+use keyraft_tests::group::write_private;
 use keyraft_tests::keys::DATA;
+use keyraft_tests::locked::{self, DELIVER, ROTATE};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::{Group, eventually};
 
@@ -77,6 +79,97 @@ pub async fn with_cloning(make: Make) {
     keys.extend(create_as_primary(&group, JOINER, &["aes:128", "ec:p256"]).await);
     check_all(&group, &[FOUNDER, EMBEDDED, JOINER], &keys).await;
     restore(&mut group, make, &keys).await;
+}
+
+pub async fn in_locked_group(make: Make) {
+    let mut group = prepare(&[make, Make::Embedded, make, Make::SoftHsm]);
+    locked::write_recovery_key(&group);
+    run_accepting(
+        &group,
+        FOUNDER,
+        make,
+        "init --label test --replication smk --locked --recovery-key recovery.pem",
+        " --accept-token a",
+    )
+    .await;
+    start(&mut group, FOUNDER).await;
+    let mut keys = create_alone(&group, make).await;
+    admit(&mut group, &[(SOFTHSM, Make::SoftHsm), (JOINER, make)]).await;
+    keyraft(&group, FOUNDER, "option set partial_keys allow").await;
+    keys.extend(create_as_primary(&group, SOFTHSM, &["aes:256", "ec:p256"]).await);
+    keys.extend(create_as_primary(&group, FOUNDER, &COMMON_TYPES).await);
+    let counts = serde_json::json!({"locked": keys.len(), "was_unlocked": 3, "unlocked": 0});
+    keys.extend(import(&group, FOUNDER).await);
+    change_and_undelete(&group, &mut keys[0]).await;
+    check_all(&group, &[FOUNDER, JOINER, SOFTHSM], &keys).await;
+    check_gcm(&group, [FOUNDER, SOFTHSM], &keys[0]).await;
+    locked::wait_status(&group, FOUNDER, |lock| {
+        lock["holds"] == make.keeps_keys_locked() && lock["keys"] == counts
+    })
+    .await;
+
+    admit(&mut group, &[(EMBEDDED, Make::Embedded)]).await;
+    let lock = locked::status(&group, FOUNDER).await;
+    assert!(lock["holds"] == false && lock["reasons"].to_string().contains("host's memory"), "{lock:#}");
+    keys.extend(create_further(&group, make, FOUNDER).await);
+    keys.extend(catch_up(&mut group).await);
+    if matches!(make, Make::Profile(_)) {
+        reset(&group, FOUNDER).await;
+    }
+    println!("remove and rotate");
+    remove_member(&group, "b").await;
+    group.kill(EMBEDDED);
+    locked::wait_settled(&mut group).await;
+    assert_eq!(locked::status(&group, FOUNDER).await["rotation_due"], true);
+    make_primary(&group, FOUNDER).await;
+    locked::ceremony_under_load(&mut group, ROTATE).await;
+    assert_eq!(locked::status(&group, FOUNDER).await["rotation_due"], false);
+    // Only a new token has to read what the founder has rewrapped.
+    println!("replace a token");
+    group.stop(JOINER).await;
+    make.replace_token(&group.members[JOINER]);
+    run_accepting(&group, JOINER, make, "recover", "").await;
+    locked::start_waiting(&mut group, JOINER).await;
+    locked::ceremony(&mut group, SOFTHSM, DELIVER).await;
+    check_all(&group, &[JOINER], &keys).await;
+    restore(&mut group, make, &keys).await;
+}
+
+/// Runs a command that brings a token into a locked group. One with a way out must be refused until it is accepted: by
+/// the `flag`, or else at the founder.
+async fn run_accepting(group: &Group, at: usize, make: Make, line: &str, flag: &str) {
+    if make.keeps_keys_locked() {
+        keyraft(group, at, line).await;
+        return;
+    }
+    group.run(at, &line.split(' ').collect::<Vec<_>>()).await.assert_error(Exit::Refused, "accept");
+    if flag.is_empty() {
+        keyraft(group, FOUNDER, &format!("token accept {}", group.members[at].name)).await;
+    }
+    keyraft(group, at, &format!("{line}{flag}")).await;
+}
+
+/// Lets members join a locked group, with one ceremony.
+async fn admit(group: &mut Group, members: &[(usize, Make)]) {
+    for (index, make) in members.iter().copied() {
+        println!("admit {}", group.members[index].name);
+        let invitation = group.json(FOUNDER, &["invite"]).await;
+        write_private(&group.path("invitation"), invitation["invitation"].as_str().expect("is text"));
+        let create = if make == Make::Embedded { " --create-token --so-pin-file so-pin" } else { "" };
+        run_accepting(group, index, make, &format!("join invitation{create}"), "").await;
+        locked::start_waiting(group, index).await;
+    }
+    locked::ceremony(group, FOUNDER, DELIVER).await;
+}
+
+async fn change_and_undelete(group: &Group, key: &mut Key) {
+    println!("change, delete and restore a key");
+    keyraft(group, FOUNDER, "partition set default --keep-deleted 1d").await;
+    key.change_id(&group.members[FOUNDER]).await;
+    for verb in ["protect", "unprotect", "delete", "restore"] {
+        keyraft(group, FOUNDER, &format!("key {verb} {}", key.label)).await;
+    }
+    key.find_again(&group.members[FOUNDER]).await;
 }
 
 /// A group of three of these makes and no other.
@@ -276,10 +369,17 @@ async fn rotate(group: &Group, primary: usize) {
 async fn restore(group: &mut Group, make: Make, keys: &[Key]) {
     println!("restore");
     keyraft(group, FOUNDER, "backup create backup").await;
+    let is_locked = !locked::status(group, FOUNDER).await.is_null();
     (0..group.members.len()).for_each(|index| group.kill(index));
     let mut restored = prepare(&[make, Make::Embedded]);
-    let [backup, key] = ["backup", "a/recovery.key"].map(|name| group.path(name).display().to_string());
-    keyraft(&restored, 0, &format!("backup restore {backup} --recovery-key {key}")).await;
+    let key = if is_locked { locked::PRIVATE_KEY } else { "a/recovery.key" };
+    std::fs::copy(group.path(key), restored.path(locked::PRIVATE_KEY)).expect("is copied");
+    let line = format!("backup restore {} --recovery-key recovery.key", group.path("backup").display());
+    if is_locked {
+        run_accepting(&restored, 0, make, &line, " --accept-token a").await;
+    } else {
+        keyraft(&restored, 0, &line).await;
+    }
     if make.exports_private_keys() {
         start(&mut restored, 0).await;
         return check_all(&restored, &[0], keys).await;
@@ -289,6 +389,10 @@ async fn restore(group: &mut Group, make: Make, keys: &[Key]) {
     wait_in_sync(&restored).await;
     restored.members[0].id = restored.status(0).await.answered_by;
     check_all(&restored, &[0], keys).await;
-    join(&mut restored, 1, 0).await;
+    if is_locked {
+        admit(&mut restored, &[(1, Make::Embedded)]).await;
+    } else {
+        join(&mut restored, 1, 0).await;
+    }
     check_all(&restored, &[0, 1], keys).await;
 }

@@ -32,6 +32,12 @@ macro_rules! tests_of {
             async fn replicates_by_cloning() {
                 life::with_cloning($make).await;
             }
+
+            #[tokio::test]
+            $(#[$ignore])?
+            async fn lives_in_a_locked_group() {
+                life::in_locked_group($make).await;
+            }
         }
     };
 }

@@ -54,6 +54,12 @@ impl Make {
         self != Self::Profile("luna7")
     }
 
+    /// True if a locked group finds no way to take a key from it.
+    pub fn keeps_keys_locked(self) -> bool {
+        let is_softhsm = matches!(self, Self::SoftHsm | Self::SoftHsm27 | Self::Proxy);
+        is_softhsm || matches!(self, Self::Profile("luna7" | "luna7-export" | "nshield" | "securosys"))
+    }
+
     fn is_nss(self) -> bool {
         matches!(self, Self::Nss | Self::NewNss | Self::NssFips)
     }
@@ -89,6 +95,17 @@ impl Make {
             _ => member.set_token_option("module", &format!("{:?}", self.library())),
         }
         write_private(&member.dir.join("pin"), PIN);
+        self.initialize(member);
+    }
+
+    /// Gives a stopped member an empty token.
+    pub fn replace_token(self, member: &Member) {
+        tool(member, "rm -rf softhsm cert9.db key4.db pkcs11.txt");
+        tool(member, "mkdir softhsm replaced");
+        self.initialize(member);
+    }
+
+    fn initialize(self, member: &Member) {
         match self {
             Self::Embedded => {}
             Self::Nss | Self::NewNss | Self::NssFips => create_nss(member, self == Self::NssFips),
@@ -108,7 +125,8 @@ impl Make {
             // All groups see all tokens of openCryptoki.
             _ => {
                 let group = member.dir.iter().nth_back(1).expect("is in the group's directory");
-                format!("{}-{}", group.display(), member.name)
+                let suffix = if member.dir.join("replaced").exists() { "2" } else { "" };
+                format!("{}-{}{suffix}", group.display(), member.name)
             }
         }
     }
