@@ -6,7 +6,7 @@ use crate::edn::Value;
 use crate::history::Function;
 
 /// The steps that are counted. A purpose stands for an applied answer.
-const STEPS: [&str; 6] = ["requested", "cancelled", "lock", "deliver", "rotate", "finish"];
+const STEPS: [&str; 5] = ["requested", "cancelled", "lock", "deliver", "rotate"];
 
 /// None for an ordinary group.
 pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {

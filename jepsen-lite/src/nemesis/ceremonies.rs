@@ -167,8 +167,7 @@ fn due(status: &LockStatus) -> Option<CeremonyPurpose> {
     let asked = [
         (status.smk.is_none(), CeremonyPurpose::Lock),
         (!status.waiting.is_empty(), CeremonyPurpose::Deliver),
-        (status.is_rewrapping, CeremonyPurpose::Finish),
-        (status.rotation_due, CeremonyPurpose::Rotate),
+        (status.is_rewrapping || status.rotation_due, CeremonyPurpose::Rotate),
     ];
     asked.into_iter().find_map(|(is_asked, purpose)| is_asked.then_some(purpose))
 }

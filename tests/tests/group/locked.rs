@@ -26,13 +26,17 @@ async fn group_is_locked_under_load() {
     assert!(locked::status(&group, 0).await.is_null());
 
     locked::ceremony_under_load(&mut group, &["lock", "--accept-token", "c"]).await;
+    // An EC key of an ordinary group may derive.
+    assert_eq!(run_json(&group, "key show old").await["lock"], "unlocked");
+    run_json(&group, "key lock old --yes").await;
     let new = create_at(&group.members[1].socket, "new", P256).await.expect("is created");
     for (label, lock) in [("old", "was_unlocked"), ("open", "unlocked"), ("new", "locked")] {
         assert_eq!(group.json(2, &["key", "show", label]).await["lock"], lock, "{label}");
     }
     let lock = locked::status(&group, 0).await;
     assert!(lock["holds"] == false && lock["reasons"].to_string().contains("host's memory"), "{lock:#}");
-    assert_eq!(lock["keys"]["unlocked"], 1, "{lock:#}");
+    let listed = run_json(&group, "key show load-0").await;
+    assert!(["locked", "was_unlocked"].contains(&listed["lock"].as_str().expect("is text")), "{listed:#}");
     assert_eq!(count_ceremony_keys(&group.members[0]).await, 0);
     // The embedded token unwraps all keys again when it starts.
     group.kill(2);

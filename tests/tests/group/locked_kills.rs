@@ -1,7 +1,7 @@
 //! All members are killed at a step of a ceremony. No transport key stays in a token, no key is lost, and another
 //! ceremony finishes the work. `dev/test.sh long` tries every step.
 
-use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::domain::KeyAlgorithm;
 use keyraft_node::exit::Exit;
 use keyraft_node::member_client::request;
 use keyraft_protocol::{LockStatus, typed};
@@ -87,7 +87,7 @@ impl Site {
         locked::write_recovery_key(&group);
         group.create_group_with(&["--replication", "smk", "--recovery-key", PUBLIC_KEY]).await;
         let mut keys = Vec::new();
-        for algorithm in [KeyAlgorithm::Aes { bits: 256 }, KeyAlgorithm::Ec(Curve::P256)] {
+        for algorithm in [KeyAlgorithm::Aes { bits: 256 }, KeyAlgorithm::Rsa { bits: 2048 }] {
             keys.push(create_at(&group.members[0].socket, "key", algorithm).await.expect("is created"));
         }
         Self { group, keys }
@@ -116,12 +116,12 @@ impl Site {
         if begin != DELIVER && status.smk == before {
             locked::ceremony(&mut self.group, 0, begin).await;
         } else if status.is_rewrapping || !all_have_smk {
-            assert!(!status.due.is_empty(), "no ceremony is asked for: {status:#?}");
+            assert!(!status.due.is_empty(), "no ceremony is asked for: {status:?}");
             locked::ceremony(&mut self.group, 0, DELIVER).await;
         }
         let status =
             self.wait_status(|status| status.smk.is_some() && status.holds() && status.due.is_empty()).await;
-        assert_eq!((status.smk == before, status.keys.was_unlocked), (begin == DELIVER, 2), "{status:#?}");
+        assert_eq!((status.smk == before, status.keys.was_unlocked), (begin == DELIVER, 2), "{status:?}");
         locked::wait_settled(&mut self.group).await;
         check_keys(&self.group, &self.keys).await;
         self.check_token_contents(&status).await;
@@ -164,7 +164,7 @@ impl Site {
             let typed = typed::lock_status();
             let answer = request(&self.group.members[0].socket, STEP_LIMIT, typed.request).await;
             let status = (typed.read)(answer.expect("answers")).expect("is a status").unwrap_or_default();
-            if is_expected(&status) { Ok(status) } else { Err(format!("{status:#?}")) }
+            if is_expected(&status) { Ok(status) } else { Err(format!("{status:?}")) }
         })
         .await
     }

@@ -169,6 +169,7 @@ async fn change_and_undelete(group: &Group, key: &mut Key) {
     for verb in ["protect", "unprotect", "delete", "restore"] {
         keyraft(group, FOUNDER, &format!("key {verb} {}", key.label)).await;
     }
+    keyraft(group, FOUNDER, "partition set default --keep-deleted off").await;
     key.find_again(&group.members[FOUNDER]).await;
 }
 
