@@ -66,7 +66,7 @@ impl Script {
     }
 
     fn output(&self) -> String {
-        ["out", "err", "a.log", "b.log", "c.log"].map(|name| self.read(name)).join("\n--\n")
+        ["out", "err", "a.log", "b.log", "c.log", "d.log"].map(|name| self.read(name)).join("\n--\n")
     }
 }
 
@@ -116,7 +116,7 @@ fn setup_by_hand_creates_a_group() {
 const AFTER_CEREMONIES: &str = "keyraft --config a.toml key show web --pem > web.pem
 for step in admitted replaced rotated; do openssl dgst -sha256 -verify web.pem -signature $step.sig a.toml; done
 keyraft --config a.toml status --json > rotate.status
-keyraft --config c.toml status --json > lock.status
+keyraft --config d.toml status --json > lock.status
 for step in rotate lock; do keyraft ceremony show $step.answer --json > $step.json; done
 rmdir offline-tmp";
 
