@@ -75,19 +75,19 @@ fn text<T: FileContent>(values: &[T]) -> String {
     values.iter().map(|value| encode(value).expect("encodes").to_string()).collect()
 }
 
-/// Changes the text, and then the value under a right checksum.
-fn fuzz_file<T: FileContent>(values: &[T]) {
-    fuzz(vec![text(values).into()], |file| decode_all::<T>(file).is_ok());
+/// No changed text has a right checksum, so the values are changed separately.
+fn fuzz_values<T: FileContent>(values: &[T]) {
     fuzz(values.iter().map(bytes).collect(), |value| {
-        decode::<T>(to_block(T::KIND, 1, value).as_bytes()).is_ok()
+        keyraft_core::codec::decode::<T>(value, value.len()).is_ok_and(|value| value.is_well_formed())
     });
 }
 
 #[test]
 fn requests_answers_and_shares() {
-    fuzz_file(&requests());
-    fuzz_file(&answers());
-    fuzz_file(&shares()[..1]);
+    fuzz(vec![text(&answers()[1..]).into()], |file| decode::<AnswerFile>(file).is_ok());
+    fuzz_values(&requests());
+    fuzz_values(&answers());
+    fuzz_values(&shares()[..1]);
 }
 
 #[test]
