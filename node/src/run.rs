@@ -121,11 +121,9 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Init(options) => init(cli, options),
         Command::Join(options) => join(cli, options),
         Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => restore_backup(cli, options),
-        Command::Backup(BackupCommand::Verify(file)) => {
-            print(cli, &command::backup_objects::inspect(file, false)?)
-        }
-        Command::Backup(BackupCommand::List(file)) => {
-            print(cli, &command::backup_objects::inspect(file, true)?)
+        Command::Backup(action @ (BackupCommand::Verify(file) | BackupCommand::List(file))) => {
+            process::harden_process()?;
+            print(cli, &command::backup_objects::inspect(file, matches!(action, BackupCommand::List(_)))?)
         }
         Command::Check if !is_member_running(cli)? => check(cli),
         Command::Recover(options) | Command::ForceRestore(options) if !is_member_running(cli)? => {

@@ -38,7 +38,8 @@ pub struct RequestOptions {
     #[arg(long, value_name = "FILE")]
     pub out: PathBuf,
     /// How long the members wait for the answer
-    #[arg(long, value_name = "DURATION", default_value_t = u32::try_from(limits::CEREMONY_LIFE_DEFAULT.as_secs()).unwrap_or(u32::MAX),
+    #[arg(long, value_name = "DURATION",
+        default_value_t = u32::try_from(limits::CEREMONY_LIFE_DEFAULT.as_secs()).unwrap_or(u32::MAX),
         value_parser = durations::seconds::<u32>(1..=limits::CEREMONY_LIFE_MAX.as_secs()))]
     pub life: u32,
     /// A member that takes no part, and needs a ceremony of its own later. Can be repeated

@@ -67,6 +67,7 @@ fn unconfirmed(receivers: &[&Receiver]) -> CommandError {
 }
 
 fn mismatch(what: &str) -> CommandError {
-    let help = "unless it was mistyped, the request is outdated or forged: run 'keyraft ceremony cancel', and find out which";
+    let help = "unless it was mistyped, the request is outdated or forged: run 'keyraft ceremony cancel', \
+                and find out which";
     CommandError::new(Exit::Refused, format!("{what}. Nothing was handed on"), help)
 }

@@ -93,27 +93,23 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
         // A copy refuses the other requests, which would be repeated until their deadline.
         if is_copy { Err(Ok(Risks { is_copy, copies, ..Risks::default() })) } else { Ok(copies) }
     };
-    let dependents = async {
-        (
-            client.request_if_allowed(group, typed::dependent_applications()).await,
-            client.lock_status(group).await,
-        )
-    };
+    let dependents = client.request_if_allowed(group, typed::dependent_applications());
     // One after the other, because a command has five connections.
     let in_turn = async { (client.places(group).await, dependencies(client, group).await) };
     let others = async { Ok(tokio::join!(dependents, in_turn)) };
-    let (copies, ((dependents, lock), (places, dependencies))) = match tokio::try_join!(copies, others) {
+    let (copies, (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
         Ok(all) => all,
         Err(result) => return result,
     };
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
     let backup = client.request_if_allowed(group, typed::backup_status()).await?;
-    let certificates = client.request_if_allowed(group, typed::certificates()).await?;
+    let (certificates, lock) =
+        tokio::try_join!(client.request_if_allowed(group, typed::certificates()), client.lock_status(group))?;
     Ok(Risks {
         places: places?,
         backup,
-        lock: lock?,
+        lock,
         certificates,
         dependencies: dependencies?,
         dependents,

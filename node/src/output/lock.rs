@@ -98,11 +98,19 @@ pub fn applied_answer(
     lock: &LockStatus,
 ) -> CommandOutput {
     let view = LockView::new(lock);
-    let json = json!({"done": true, "ceremony": id.to_string(), "repeated": is_repeated, "finished": work.is_none(), "lock": view.json});
+    let json = json!({
+        "done": true, "ceremony": id.to_string(), "repeated": is_repeated, "finished": work.is_none(),
+        "lock": view.json,
+    });
+    let hint = if lock.keys.unlocked > 0 {
+        "\n'keyraft key list' shows the unlocked keys, and 'keyraft key lock KEY' locks one"
+    } else {
+        ""
+    };
     let verb = if is_repeated { "was applied before" } else { "is applied" };
     let rest = match work {
         Some(work) => format!(", but {work}\n\nNext, follow its progress with 'keyraft status'"),
-        None => format!("{}{}", view.text, next_step(lock)),
+        None => format!("{}{hint}{}", view.text, next_step(lock)),
     };
     CommandOutput::line(format!("the answer of ceremony {id} {verb}{rest}"), json)
 }
@@ -156,7 +164,8 @@ impl LockView {
         let (KeyCounts { locked, was_unlocked, unlocked }, smk) =
             (lock.keys, lock.smk.map(|smk| smk.to_string()));
         let mut text = format!(
-            "\nlocked SMK {}, the promise {}\nkeys: {locked} locked, {was_unlocked} locked but once unlocked, {unlocked} unlocked",
+            "\nlocked SMK {}, the promise {}\n\
+             keys: {locked} locked, {was_unlocked} locked but once unlocked, {unlocked} unlocked",
             smk.as_deref().unwrap_or("not yet delivered"),
             if lock.holds() { "holds" } else { "does not hold" }
         );

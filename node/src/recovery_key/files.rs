@@ -76,20 +76,20 @@ fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput, 
         "fingerprint": fingerprint.to_string(), "public": dir.join(PUBLIC).to_string_lossy(),
         "private": null, "shares": [], "threshold": options.threshold,
     });
-    let (mut files, advice): (Vec<_>, _) = if let Some((count, threshold)) =
-        options.shares.zip(options.threshold)
-    {
-        let paths = (1..=count).map(|number| dir.join(format!("share-{number}")));
-        json["shares"] = paths.clone().map(|path| path.display().to_string()).collect();
-        let advice = format!(
-            "give each share to another holder, and delete it here. Any {threshold} of the {count} give all keys of the group."
-        );
-        (paths.zip(shares::split(pkcs8, fingerprint, count, threshold)?).collect(), advice)
-    } else {
-        json["private"] = dir.join(PRIVATE).to_string_lossy().into();
-        let advice = format!("keep {PRIVATE} offline. It gives all keys of the group.");
-        (vec![(dir.join(PRIVATE), to_pem("PRIVATE KEY", pkcs8).into())], advice)
-    };
+    let (mut files, advice): (Vec<_>, _) =
+        if let Some((count, threshold)) = options.shares.zip(options.threshold) {
+            let paths = (1..=count).map(|number| dir.join(format!("share-{number}")));
+            json["shares"] = paths.clone().map(|path| path.display().to_string()).collect();
+            let advice = format!(
+                "give each share to another holder, and delete it here. Any {threshold} of the {count} give \
+             all keys of the group."
+            );
+            (paths.zip(shares::split(pkcs8, fingerprint, count, threshold)?).collect(), advice)
+        } else {
+            json["private"] = dir.join(PRIVATE).to_string_lossy().into();
+            let advice = format!("keep {PRIVATE} offline. It gives all keys of the group.");
+            (vec![(dir.join(PRIVATE), to_pem("PRIVATE KEY", pkcs8).into())], advice)
+        };
     // It is written last, so that no group can be created with a key whose shares are incomplete.
     let public = to_pem("PUBLIC KEY", key.public());
     if !fs::read_to_string(dir.join(PUBLIC)).is_ok_and(|existing| existing == public) {
