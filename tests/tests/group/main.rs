@@ -31,6 +31,7 @@ mod lagging; // applications at members that are not up to date
 mod limits; // quotas, and attacks on logins
 mod listener; // detecting two holders of an address
 mod load_balancer; // HAProxy in front of the members
+mod lock_keys; // which keys a locked group locks
 mod lock_recovery; // restores and copies of locked keys
 mod locked; // locking, and late or foreign answers
 mod locked_kills; // kills during ceremonies

@@ -6,6 +6,7 @@ mod by_value; // keys that SoftHSM cannot unwrap
 mod cloning; // keys without an SMK
 mod faults; // crashes and foreign objects
 mod keys; // keys of all types
+mod locked_smk; // the SMK of a locked group
 mod smk; // the SMK, and the member's keys
 mod speed; // measurements
 mod uses; // operations of applications

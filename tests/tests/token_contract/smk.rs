@@ -11,7 +11,7 @@ use keyraft_token::{ModuleSource, Pin, SlotChoice, SmkPresence, Token, TokenErro
 use rsa_oaep::{decrypt, recovery_pair};
 
 /// The recovery key, outside of the tokens.
-mod rsa_oaep {
+pub mod rsa_oaep {
     use aws_lc_rs::encoding::AsDer;
     use aws_lc_rs::rsa::{KeySize, OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, PrivateDecryptingKey};
 
