@@ -20,6 +20,8 @@ use std::sync::{Arc, Weak};
 
 const BITS: u16 = 3072;
 const RSA: KeyAlgorithm = KeyAlgorithm::Rsa { bits: BITS };
+/// All members generate at once, so a slow search for primes must not count as a hang.
+const GENERATION: Work = Work::GenerateLarge;
 const NAME: &str = "a transport key";
 const ENDED: TokenError =
     TokenError::BadInput("a delivery whose transport key is not in this token any more");
@@ -49,7 +51,7 @@ impl Token {
     /// The token cannot generate it.
     pub async fn begin_delivery(&self) -> Result<Delivery> {
         let (workers, kept_alive) = (Arc::downgrade(&self.workers), self.workers.owner_kept_alive.clone());
-        self.generating(self.with_session(Work::Generate, move |inner, _| {
+        self.generating(self.with_session(GENERATION, move |inner, _| {
             let mut temporary = TempObjects::new(&inner.owner_session);
             let generated = {
                 // Together these keep the other users of the owner session away, while operations continue.
@@ -70,7 +72,7 @@ impl Token {
     /// # Errors
     /// The token fails. If the old key is gone by then, the next use creates one.
     pub async fn replace_transport_key(&self) -> Result<Vec<u8>> {
-        self.generating(self.with_session(Work::Generate, |inner, _| {
+        self.generating(self.with_session(GENERATION, |inner, _| {
             let (session, tag) = (&inner.owner_session, Tag::Transport);
             let _exclusive = inner.object_lock.write();
             let mut old = inner.state.index.lock().found.get(&tag).cloned().unwrap_or_default();
