@@ -52,13 +52,13 @@ async fn form_locked(mut group: Group, folder: &str) -> Result<Group, CommandErr
     let [public, private, request, answer] =
         ["recovery.pem", "recovery.key", "request", "answer"].map(|name| format!("{folder}/{name}"));
     group.start_members(MEMBERS, &["--locked", "--recovery-key", &public]).await?;
-    let printed = group.run(0, &["ceremony", "request", "--out", &request]).await?;
+    let printed = group.run(0, &["ceremony", "request", "--out", &request, "--timeout", "2m"]).await?;
     let mut line = vec!["ceremony", "answer", &request, "--recovery-key", &private, "--out", &answer];
     for receiver in printed["receivers"].as_array().into_iter().flatten() {
         line.extend(["--confirm", receiver["fingerprint"].as_str().unwrap_or_default()]);
     }
     group.run(0, &line).await?;
-    group.run(0, &["ceremony", "apply", &answer, "--wait"]).await?;
+    group.run(0, &["ceremony", "apply", &answer, "--wait", "--timeout", "2m"]).await?;
     for index in 0..MEMBERS {
         group.wait_in_sync(index).await?;
     }

@@ -26,7 +26,7 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {
         }
     }
     let numbers = STEPS.map(|step| (step, steps.iter().filter(|(_, value)| is(value, step)).count() as i64));
-    let checked = numbers.map(|(step, count)| format!("{step} {count}")).join(", ");
+    let checked = format!("{} steps of the operator", steps.len());
     Some(Finding { numbers: numbers.into(), ..Finding::new("ceremonies", checked, complaints) })
 }
 

@@ -52,13 +52,21 @@ async fn locking_survives_a_kill_at_every_step() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "dev/test.sh long runs it"]
-async fn rotation_and_delivery_survive_a_kill_at_every_step() {
+async fn rotation_survives_a_kill_at_every_step() {
     let mut site = Site::form().await;
     locked::lock(&mut site.group).await;
-    for step in STEPS.into_iter().chain(ROTATE_STEPS) {
+    for step in ROTATE_STEPS.into_iter().chain(STEPS) {
         site.interrupt(ROTATE, step).await;
     }
-    // Each new token also has to read what the rotations have rewrapped.
+    // Only a new token has to read what the rotations have rewrapped.
+    site.interrupt(DELIVER, OFFLINE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "dev/test.sh long runs it"]
+async fn delivery_survives_a_kill_at_every_step() {
+    let mut site = Site::form().await;
+    locked::lock(&mut site.group).await;
     for step in STEPS {
         site.interrupt(DELIVER, step).await;
     }
