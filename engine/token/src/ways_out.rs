@@ -11,6 +11,7 @@ use super::locked_smk::{lock, locked_smk_template};
 use super::public_key::wrap_for;
 use super::session::Session;
 use super::smk::{Purpose, SMK, generate_extractable_smk};
+use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::TokenInner;
 use super::watchdog::Work;
@@ -135,9 +136,11 @@ impl Trial {
         }))
     }
 
-    /// A token may check one occurrence of an attribute and apply another, or its default.
+    /// A token may check one occurrence of an attribute and apply another, or its default. Its rules may differ by key type.
     fn unwraps_weaker(&self, session: &Session) -> Result<bool> {
-        Ok(self.keys().take(2).any(|key| {
+        let algorithm = KeyAlgorithm::GenericSecret { bytes: 32 };
+        let generic = TestKey { algorithm, blob: self.secret.blob.clone(), handle: self.secret.handle };
+        Ok(self.keys().chain([&generic]).any(|key| {
             let usual = as_sent(session, key.algorithm);
             let mut templates = REVEALING.into_iter().chain(CHANGEABLE).flat_map(|(attribute, weak)| {
                 let changed = usual.clone().flag(attribute, weak);
@@ -147,7 +150,10 @@ impl Trial {
             });
             templates.any(|template| {
                 self.unwrap(session, key, &template).is_some_and(|key| {
-                    is_revealing(session, key) || has_weaker_copy(session, key) || is_changed(session, key)
+                    let mut temporary = TempObjects::new(session);
+                    is_revealing(session, temporary.add(key))
+                        || has_weaker_copy(session, key)
+                        || is_changed(session, key)
                 })
             })
         }))

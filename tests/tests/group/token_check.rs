@@ -200,6 +200,12 @@ async fn check_finds_the_ways_out_that_a_token_leaves_open() {
         // It accepts a shorter length, and ignores it.
         ("C_UnwrapKey drop CKA_VALUE_LEN", &[]),
         ("new drop CKA_UNWRAP_TEMPLATE", &[attributes]),
+        // It protects only some key types.
+        (
+            "new drop CKA_UNWRAP_TEMPLATE\nC_UnwrapKey CKK_AES|CKK_EC CKA_MODIFIABLE|CKA_COPYABLE set \
+             CKA_SENSITIVE=true CKA_EXTRACTABLE=false CKA_DERIVE=false CKA_COPYABLE=false CKA_MODIFIABLE=false",
+            &[attributes],
+        ),
         (
             "new drop CKA_UNWRAP_TEMPLATE CKA_MODIFIABLE CKA_COPYABLE",
             &[
