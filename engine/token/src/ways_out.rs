@@ -88,7 +88,17 @@ impl TokenInner {
 
         let mut open = BTreeSet::new();
         for (way, _, attempt) in ATTEMPTS {
-            open.extend(attempt(&trial, &self.open_session()?)?.then_some(way));
+            let session = self.open_session()?;
+            if attempt(&trial, &session)? {
+                open.insert(way);
+            } else {
+                // Refusals count only if the token has room for a further session, a key and its copy.
+                let spare = self.open_session()?;
+                for _ in 0..2 {
+                    spare.unwrap(&spare.rfc5649(), smk, &trial.secret.blob, &demanded(&spare, SMK))?;
+                }
+            }
+            drop(session);
             // A token that has lost the keys refuses everything.
             key_check::check_secret(&owner, trial.secret.handle, SMK, SECRET)?;
             parking_lot::RwLockWriteGuard::bump(&mut exclusive);
