@@ -176,6 +176,10 @@ impl RestoredMember<'_> {
         if !self.state.is_locked() {
             return Ok(None);
         }
+        // No locked group clones. For such a generation, the token would store the recovery key.
+        if self.state.smks().any(|smk| smk.self_blob.is_empty()) {
+            return Err(BackupError::Altered.into());
+        }
         let report = check_first_token(config, token, self.accepted).await?;
         let delivery = token.begin_delivery().await?;
         for smk in self.state.locked_smks() {
