@@ -71,8 +71,12 @@ impl KeyCopies {
             KeyCopyRequest::PrepareLocked => {
                 KeyCopyAnswer::PreparedLocked(self.prepare_locked().await?.into())
             }
-            KeyCopyRequest::ExportLocked { recipient, objects, partition, protected } => {
+            KeyCopyRequest::ExportLocked { change, recipient, objects, partition, protected } => {
                 let request = self.export_locked(*recipient, &objects, partition, protected).await?;
+                // Now, because this group never learns whether the request is answered.
+                if let Some(key) = objects.first().filter(|_| !request.summary.target.is_locked) {
+                    Box::pin(self.objects.mark_was_unlocked(change, *key, until)).await?;
+                }
                 KeyCopyAnswer::ExportedLocked(request.into())
             }
             KeyCopyRequest::ImportLocked { change, answer, part, partition } => {

@@ -43,6 +43,8 @@ pub enum KeyCopyRequest {
     PrepareLocked,
     /// Asks the source group for the request to the holder of its recovery key.
     ExportLocked {
+        /// Marks the key as was_unlocked if the target group is not locked.
+        change: Change,
         /// The answer to PrepareLocked.
         recipient: Box<CopyRecipient>,
         /// The locked key, then its public key and its certificates.

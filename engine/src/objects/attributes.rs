@@ -7,6 +7,7 @@ use crate::virtual_slot::{ObjectFlags, key_lock, key_owner, kmip_change, templat
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, ObjectId, Version,
+    WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -123,6 +124,37 @@ impl Objects {
             RequestState::Differs(_) => Ok(Answer::ComparedAndSet(false)),
             other => Err(unexpected_state(&other)),
         }
+    }
+
+    /// Records that a locked key has an unlocked copy in another group. Runs at the primary.
+    pub async fn mark_was_unlocked(&self, change: Change, object: ObjectId, until: Instant) -> ApiResult<()> {
+        let request = self.keyring.request_context(change.request, change.watermark, &object)?;
+        let partition = self.cx.state.read(|state| state.placement(object).partition);
+        let mark = async {
+            let name = self.linearizable_lookup(partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
+            let mut content = self.keyring.content(name)?;
+            match content.wrapped.as_mut().map(|key| &mut key.algorithm) {
+                Some(WrapAlgorithm::Locked { was_unlocked: was @ false, .. }) => *was = true,
+                _ => return Ok(()),
+            }
+            let generation = self.keyring.writable_generation().await?;
+            let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
+            let content = self.rotation.rewrap_content(content, name.generation, generation).await?;
+            let replace = ObjectChange::Replace(self.seal(next, &content, &BTreeMap::new())?);
+            match self
+                .cx
+                .propose(self.cx.object_command(request, &Author::operator(partition), replace))
+                .await?
+            {
+                CommandResult::Request(RequestState::Replaced(_)) => {
+                    self.primary.wait_until_applied(object).await
+                }
+                CommandResult::Request(other) => Err(unexpected_state(&other)),
+                CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
+                other => Err(unexpected(&other)),
+            }
+        };
+        self.cx.run_until(until, Box::pin(mark)).await
     }
 
     /// The result of a change, now or from an earlier attempt.

@@ -75,7 +75,7 @@ pub fn check_partition(state: &State, id: PartitionId, content: &EnvelopeContent
 pub fn needs_ceremony(old: LockedSmkId) -> ApiError {
     let text = format!(
         "the key is under the old locked SMK {old}, so it can be used, but not changed or stored anew. Only a ceremony \
-         moves it to the current one: see 'keyraft status'"
+         moves a token object to the current one: see 'keyraft status'. Create a session object again"
     );
     ApiError::new(FailureKind::Refused, text)
 }

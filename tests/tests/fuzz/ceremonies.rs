@@ -64,7 +64,13 @@ fn copy_steps() -> [KeyCopyRequest; 4] {
     let change = Change { request: RequestId { client, sequence: 3 }, watermark: 1 };
     [
         KeyCopyRequest::PrepareLocked,
-        KeyCopyRequest::ExportLocked { recipient, objects: vec![ObjectId(4)], partition, protected: true },
+        KeyCopyRequest::ExportLocked {
+            change,
+            recipient,
+            objects: vec![ObjectId(4)],
+            partition,
+            protected: true,
+        },
         KeyCopyRequest::ReceiveLocked(answer.clone(), Generation(2)),
         KeyCopyRequest::ImportLocked { change, answer, part: 1, partition: PartitionId(2) },
     ]

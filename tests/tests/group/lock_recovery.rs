@@ -155,7 +155,9 @@ async fn locked_key_is_copied_once_by_a_ceremony() {
     expect(&home, &format!("key copy disk --to {to_remote}"), Refused, "--out REQUEST").await;
     let request = async |label| locked::request(&home, 0, &["key", "copy", label, "--to", &to_remote]).await;
 
+    assert_eq!(lock_of(&home, "disk").await, "locked");
     let cancelled = request("disk").await.answer(&home).await;
+    assert_eq!(lock_of(&home, "disk").await, "was_unlocked");
     run_json(&remote, "ceremony cancel").await;
     expect(&remote, &format!("ceremony apply {cancelled}"), Refused, "is not running").await;
 
@@ -184,6 +186,6 @@ async fn locked_key_is_copied_once_by_a_ceremony() {
     for (label, key, lock) in [("web", &web, "locked"), ("disk", &disk, "was_unlocked")] {
         locked::apply(&remote, 0, &request(label).await.answer(&home).await).await.assert_success();
         check_copy(&remote, key).await;
-        assert_eq!(lock_of(&remote, label).await, lock);
+        assert_eq!([lock_of(&home, label).await, lock_of(&remote, label).await], [lock; 2]);
     }
 }

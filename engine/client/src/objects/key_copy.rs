@@ -64,10 +64,17 @@ impl<R: SendRequest> ObjectClient<R> {
         partition: Name,
         protected: bool,
     ) -> Result<Box<CopyRequest>, ApiError> {
-        match self
-            .send_key_copy(KeyCopyRequest::ExportLocked { recipient, objects, partition, protected })
-            .await?
-        {
+        let export = |change| {
+            let (recipient, objects, partition) = (recipient.clone(), objects.clone(), partition.clone());
+            self.send_key_copy(KeyCopyRequest::ExportLocked {
+                change,
+                recipient,
+                objects,
+                partition,
+                protected,
+            })
+        };
+        match self.with_change_id(export).await? {
             KeyCopyAnswer::ExportedLocked(request) => Ok(request),
             _ => Err(ApiError::unexpected_answer()),
         }

@@ -249,7 +249,7 @@ fn key_copies(setup: &Setup) -> Vec<(KeyCopyRequest, Row)> {
     rows! { K:
         K::PrepareLocked => [(K::PrepareLocked, MANAGES)];
         K::ExportLocked { .. } =>
-            [(K::ExportLocked { recipient, objects: vec![UNUSED_HANDLE], partition, protected: false }, TRIES)];
+            [(K::ExportLocked { change: setup.change(), recipient, objects: vec![UNUSED_HANDLE], partition, protected: false }, TRIES)];
         K::ReceiveLocked(..) => [(K::ReceiveLocked(answer.clone(), setup.status.smk.current), TRIES)];
         K::ImportLocked { .. } => [(K::ImportLocked { change: setup.change(), answer, part: 0, partition: CA }, TRIES)];
         K::Prepare(_) => [(K::Prepare(setup.change()), MANAGES)];
