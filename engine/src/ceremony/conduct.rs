@@ -193,7 +193,7 @@ impl Ceremonies {
         }
         info!(code = Event::CeremonyApplied.code(), ceremony = %id.ceremony, %purpose, "the answer of a ceremony was applied");
         failpoints::point("ceremony.applied").await;
-        self.send_to_all(receivers, CeremonyStep::CleanUp).await;
+        self.clean_up().await;
         Ok(LockAnswer::Applied { repeated: false })
     }
 
@@ -206,13 +206,30 @@ impl Ceremonies {
 
     /// Ends a ceremony. A receiver that does not answer destroys its keys when it learns of that, or at the expiry.
     pub async fn end(&self, id: CeremonyId, reason: &str) -> ApiResult<()> {
-        let Some(ceremony) = self.running().filter(|ceremony| ceremony.id == id) else { return Ok(()) };
+        if self.running().is_none_or(|ceremony| ceremony.id != id) {
+            return Ok(());
+        }
         failpoints::point("ceremony.ending").await;
         self.propose(LockChange::End(id)).await?;
         info!(code = Event::CeremonyEnded.code(), ceremony = %id, reason, "a ceremony has ended");
         self.audit.audit_event("ceremony end", format!("{id}: {reason}"));
-        self.send_to_all(&ceremony.receivers, CeremonyStep::CleanUp).await;
+        self.clean_up().await;
         Ok(())
+    }
+
+    /// Lets the receivers destroy the keys that they no longer need, and records which of them have none left.
+    async fn clean_up(&self) {
+        // Until the answer is applied, a receiver without a part may still get one.
+        let unclosed =
+            |state: &State| state.lock().unanswered().is_none().then(|| state.lock().unclosed.clone());
+        let Some(mut closed) = self.cx.state.read(unclosed) else { return };
+        let members = BTreeSet::from_iter(closed.keys().copied());
+        let (replies, _) = self.send_to_all(&members, CeremonyStep::CleanUp).await;
+        closed.retain(|member, _| replies.get(member).is_some_and(|reply| reply.ceremony.is_none()));
+        if !closed.is_empty() {
+            // `watch_ceremony` repeats this.
+            let _ = self.propose(LockChange::Closed(closed)).await;
+        }
     }
 
     fn running(&self) -> Option<Ceremony> {
@@ -220,6 +237,9 @@ impl Ceremonies {
     }
 
     pub(super) async fn watch_ceremony(&self) -> ApiResult<()> {
+        if self.cx.leads() && self.running().is_none() {
+            self.clean_up().await;
+        }
         let _conducting = self.conducting.lock().await;
         self.end_if_abandoned().await
     }

@@ -117,19 +117,14 @@ impl Ceremonies {
         let read = || self.cx.state.read(|state| lock_status(state, self.cx.clock.unix()));
         // An operator who has just applied an answer at another member expects to see that.
         read()?;
-        self.quorum.catch_up(limits::HEALTH_REPORT_TIMEOUT).await;
+        let is_current = self.quorum.catch_up(limits::HEALTH_REPORT_TIMEOUT).await;
         let mut status = read()?;
         let replies = self.cx.ask_all(|| calls::ceremony(CeremonyStep::Show), || self.own_reply()).await;
-        for (member, live) in
-            replies.into_iter().map(|(member, reply)| (member, reply.map(CeremonyKeys::from)))
-        {
-            let has_keys =
-                live.as_ref().is_some_and(|live| live.transport_key.is_some() || !live.opened.is_empty());
-            if has_keys && status.ceremony.is_none() {
-                status
-                    .reasons
-                    .push(format!("{} has not destroyed the keys of a ceremony yet", self.cx.named(member)));
-            }
+        for (member, reply) in replies {
+            let live = reply.map(CeremonyKeys::from);
+            let doubt =
+                self.doubt_about(member, live.as_ref(), is_current).filter(|_| status.ceremony.is_none());
+            status.reasons.extend(doubt.map(|doubt| format!("{} {doubt}", self.cx.named(member))));
             if let Some(row) = status.members.iter_mut().find(|row| row.member == member) {
                 row.live = live;
             }
@@ -140,6 +135,24 @@ impl Ceremonies {
             own: self.own_reply().into(),
             ..status
         })
+    }
+
+    /// Why a member may have the keys of a ceremony although this state, which may be outdated, has none.
+    fn doubt_about(
+        &self,
+        member: MemberId,
+        live: Option<&CeremonyKeys>,
+        is_current: bool,
+    ) -> Option<&'static str> {
+        match live {
+            Some(live) => (live.transport_key.is_some() || !live.opened.is_empty())
+                .then_some("has not destroyed the keys of a ceremony yet"),
+            None if self.cx.state.read(|state| state.lock().unclosed.contains_key(&member)) => Some(
+                "does not answer, and may still have the keys of a ceremony: bring it back, or stop and remove it",
+            ),
+            None => (!is_current && !self.cx.links.is_absent(member))
+                .then_some("does not answer, and no quorum confirms that it takes part in no ceremony"),
+        }
     }
 
     /// Lets a member execute a step. It may be this one.

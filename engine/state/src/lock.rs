@@ -44,6 +44,8 @@ pub struct Lock {
     pub weak_holders: BTreeMap<String, BTreeSet<WayOut>>,
     /// The running ceremony.
     pub ceremony: Option<Ceremony>,
+    /// The last ceremony of each member, until it has confirmed that it has no keys of it.
+    pub unclosed: BTreeMap<MemberId, CeremonyId>,
     /// The answer that was applied since the last ceremony began.
     pub applied: Option<AnswerId>,
     /// The lasting transport keys that open deliveries of the SMKs from before the group was locked.
@@ -265,6 +267,9 @@ impl State {
             LockChange::End(id) => drop(next.lock_mut().ceremony.take_if(|ceremony| ceremony.id == id)),
             LockChange::RetireTransportKey(member) => next.retire_transport_key(member)?,
             LockChange::SetTransportKey(member, key) => next.set_transport_key(member, key)?,
+            LockChange::Closed(closed) => {
+                next.lock_mut().unclosed.retain(|member, id| closed.get(member).copied() != Some(*id));
+            }
         }
         *self = next;
         Ok(Effects { group_data_changed: true, ..Effects::default() })
@@ -361,6 +366,7 @@ impl State {
         let lock = self.lock_mut();
         // A receiver can use an answer that is never applied.
         lock.offered.extend(&ceremony.receivers);
+        lock.unclosed.extend(ceremony.receivers.iter().map(|member| (*member, ceremony.id)));
         (lock.ceremony, lock.applied) = (Some(ceremony), None);
         Ok(())
     }
@@ -461,6 +467,7 @@ impl State {
             lock.ceremony = None;
         }
         lock.tokens.remove(&member);
+        lock.unclosed.remove(&member);
         lock.old_transport_keys.remove(&member);
         lock.replacing.remove(&member);
         lock.forget_unused_smks();

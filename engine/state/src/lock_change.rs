@@ -7,7 +7,7 @@ use keyraft_core::domain::{
     list_ways_out,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A change to a locked group. The order of the variants is the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
@@ -46,6 +46,9 @@ pub enum LockChange {
     /// The member has destroyed its retired transport key, and has this one instead.
     #[display("SetTransportKey of {_0}")]
     SetTransportKey(MemberId, Vec<u8>),
+    /// These members have no keys of these ceremonies any more.
+    #[display("Closed")]
+    Closed(BTreeMap<MemberId, CeremonyId>),
 }
 
 /// The locked SMK of a generation.

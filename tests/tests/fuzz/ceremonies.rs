@@ -155,7 +155,7 @@ pub fn responses() -> Vec<Response> {
     responses
 }
 
-pub fn commands() -> [Command; 9] {
+pub fn commands() -> [Command; 10] {
     let (locked, answer) = (TaggedSmk { smk: smk(), tag: [1; 32] }, AnswerId { ceremony: ID, hash: KEY });
     let (generation, receivers, without) = (Generation(2), [MEMBER].into(), [MemberId(2)].into());
     let ceremony =
@@ -172,6 +172,7 @@ pub fn commands() -> [Command; 9] {
         LockChange::End(ID),
         LockChange::RetireTransportKey(MEMBER),
         LockChange::SetTransportKey(MEMBER, vec![5; 32]),
+        LockChange::Closed([(MEMBER, ID)].into()),
     ]
     .map(|change| Command::Lock(change.into()))
 }

@@ -170,6 +170,14 @@ fn interrupted_rewrap_keeps_its_last_holder_and_finishes_beyond_the_ordinary_lim
 }
 
 #[test]
+fn only_a_confirmation_for_its_last_ceremony_clears_a_receiver() -> Outcome {
+    let mut state = locked()?;
+    change(&mut state, LockChange::Closed([(M1, ID), (M2, CeremonyId([2; 8]))].into()))?;
+    assert_eq!(state.lock.unclosed, BTreeMap::from([(M2, ID)]));
+    Ok(())
+}
+
+#[test]
 fn acceptance_is_for_one_token_and_its_known_ways_out() -> Outcome {
     let (mut state, weak) = (locked()?, |number, held: &[u8]| token(number, &[WayOut::Copy], held));
     assert!(state.check_token("n1", &weak(1, &[])).is_err());
