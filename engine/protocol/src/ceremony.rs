@@ -258,6 +258,8 @@ pub struct CeremonyReply {
     pub oaep_sha256: bool,
     /// The old locked SMKs that it has without restrictions.
     pub opened: Vec<LockedSmkId>,
+    /// Why its steps of a rotation fail.
+    pub rotation_failure: Option<String>,
 }
 
 impl From<CeremonyReply> for CeremonyKeys {

@@ -120,7 +120,18 @@ impl Ceremonies {
         let is_current = self.quorum.catch_up(limits::HEALTH_REPORT_TIMEOUT).await;
         let mut status = read()?;
         let replies = self.cx.ask_all(|| calls::ceremony(CeremonyStep::Show), || self.own_reply()).await;
+        let is_opened = status.ceremony.as_ref().is_some_and(|ceremony| ceremony.is_applied);
+        let otherwise =
+            if is_opened { ". Or close the old locked SMK now, with 'keyraft ceremony cancel'" } else { "" };
         for (member, reply) in replies {
+            let failure = reply.as_ref().and_then(|reply| reply.rotation_failure.as_ref());
+            if let Some(failure) = failure.filter(|_| is_opened || status.is_locking) {
+                status.due.push(format!(
+                    "the rotation is stuck at {}: {failure}. Correct that. A key that fails has to be deleted, \
+                     or needs a member whose token supports it in the ceremony{otherwise}",
+                    self.cx.named(member)
+                ));
+            }
             let live = reply.map(CeremonyKeys::from);
             let doubt =
                 self.doubt_about(member, live.as_ref(), is_current).filter(|_| status.ceremony.is_none());

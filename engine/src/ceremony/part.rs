@@ -41,6 +41,7 @@ impl Ceremonies {
             transport_key: part.and_then(|part| Some(part.delivery()?.public().to_vec())),
             oaep_sha256: self.token.oaep_hash() == OaepHash::Sha256,
             opened: self.token.opened_locked_smks(),
+            rotation_failure: self.rotation.failure(),
         }
     }
 

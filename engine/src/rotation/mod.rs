@@ -17,11 +17,12 @@ use crate::local_changes::LocalChanges;
 use crate::quorum::Quorum;
 use crate::router::Losses;
 use crate::serving::Serving;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{Generation, MemberId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, RetryAdvice, RotationAnswer, RotationRequest};
 use keyraft_state::{Command, RotationChange};
 use keyraft_token::{Token, TokenTimeouts};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -39,6 +40,9 @@ pub(crate) struct Rotation {
     serving: Arc<Serving>,
     /// The member's data directory.
     dir: PathBuf,
+    /// The tasks whose last run has failed: the generation with which it began, and the error.
+    #[new(default)]
+    failures: parking_lot::Mutex<BTreeMap<tasks::Task, (Option<Generation>, String)>>,
 }
 
 impl Rotation {

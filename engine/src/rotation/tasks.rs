@@ -7,12 +7,13 @@ use crate::telemetry::LogThrottle;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use keyraft_state::State;
 use std::sync::Arc;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-#[derive(Clone, Copy, Debug)]
-enum Task {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Task {
     Install,
     Import,
     Rewrap,
@@ -26,6 +27,16 @@ pub(crate) fn is_transient(failure: &ApiError) -> bool {
 }
 
 impl Rotation {
+    /// Why this member does not get on with the rotation to the current generation.
+    pub fn failure(&self) -> Option<String> {
+        let current = self.cx.state.read(State::generation);
+        self.failures
+            .lock()
+            .values()
+            .find(|(generation, _)| *generation == current)
+            .map(|(_, text)| text.clone())
+    }
+
     /// Independent steps all run, even if an earlier one fails.
     async fn run_once(&self, task: Task) -> ApiResult<()> {
         match task {
@@ -48,8 +59,10 @@ impl Rotation {
         let warnings = LogThrottle::default();
         let mut last_success = self.cx.clock.now();
         loop {
+            let generation = self.cx.state.read(State::generation);
             match self.run_once(task).await {
                 Ok(()) => {
+                    self.failures.lock().remove(&task);
                     last_success = self.cx.clock.now();
                     if matches!(task, Task::Rewrap | Task::CleanUp) {
                         sleep(limits::ROTATION_TASK_PAUSE).await;
@@ -69,6 +82,7 @@ impl Rotation {
                     sleep(limits::RETRY_PAUSE).await;
                 }
                 Err(failure) => {
+                    self.failures.lock().insert(task, (generation, failure.to_string()));
                     if warnings.should_log((), self.cx.clock.now()) {
                         warn!(code = Event::RotationDelayed.code(), ?task, %failure, "a step of the SMK's rotation failed");
                     }

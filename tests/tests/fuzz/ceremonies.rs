@@ -114,6 +114,7 @@ pub fn responses() -> Vec<Response> {
         transport_key: Some(vec![5; 32]),
         oaep_sha256: true,
         opened: vec![smk().id()],
+        rotation_failure: Some("the token fails".into()),
     };
     let (TokenReport { held, ways_out, .. }, live) = (report(), Some(reply.clone().into()));
     let status = LockStatus {
