@@ -12,8 +12,8 @@ use super::template::{self, Template};
 use super::token_state::{MemberKey, TokenInner};
 use super::watchdog::Work;
 use super::worker_pool::WorkerPool;
-use super::{Result, Token, TokenError};
-use keyraft_core::domain::{KeyAlgorithm, Mechanism, ObjectClass};
+use super::{Result, Token, TokenError, key_wrap};
+use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism, ObjectClass};
 use keyraft_core::events::Event;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -72,19 +72,44 @@ impl Token {
     /// # Errors
     /// The token fails. If the old key is gone by then, the next use creates one.
     pub async fn replace_transport_key(&self) -> Result<Vec<u8>> {
-        self.generating(self.with_session(GENERATION, |inner, _| {
-            let (session, tag) = (&inner.owner_session, Tag::Transport);
+        self.generating(self.with_session(GENERATION, |inner, session| {
+            // Writing a token object excludes all operations, so the slow part uses a session object if it can.
+            let mut temporary = TempObjects::new(session);
+            let prepared = inner.check_exported(RSA, false).and_then(|()| {
+                let _shared = inner.object_lock.read();
+                key_wrap::generate(session, &mut temporary, RSA, true)
+            });
             let _exclusive = inner.object_lock.write();
-            let mut old = inner.state.index.lock().found.get(&tag).cloned().unwrap_or_default();
-            old.extend(inner.state.index.lock().member_keys.get(&tag).map(|key| key.handle));
-            old.into_iter().try_for_each(|key| inner.destroy_own(key, NAME))?;
-            inner.state.index.lock().found.remove(&tag);
-            inner.state.index.lock().member_keys.remove(&tag);
-            let key = generate(session, &mut TempObjects::new(session), Some(tag))?;
-            inner.state.index.lock().member_keys.insert(tag, key.clone());
-            Ok(key.public.spki().to_vec())
+            let replaced = inner.store_transport_key(prepared.map(|prepared| prepared.key));
+            drop(temporary);
+            replaced
         }))
         .await
+    }
+}
+
+impl TokenInner {
+    /// Replaces the lasting transport key by a copy of `prepared`, or else by a generated one. The caller holds the
+    /// exclusive lock.
+    fn store_transport_key(&self, prepared: Result<Handle>) -> Result<Vec<u8>> {
+        let (session, tag) = (&self.owner_session, Tag::Transport);
+        let mut old = self.state.index.lock().found.get(&tag).cloned().unwrap_or_default();
+        old.extend(self.state.index.lock().member_keys.get(&tag).map(|key| key.handle));
+        old.into_iter().try_for_each(|key| self.destroy_own(key, NAME))?;
+        self.state.index.lock().found.remove(&tag);
+        self.state.index.lock().member_keys.remove(&tag);
+        let copied = prepared.and_then(|prepared| {
+            let handle = key_wrap::copy(session, prepared, &private_template(Some(tag)))?;
+            Ok(MemberKey { handle, public: read_public(session, handle, RSA)? })
+        });
+        let key = copied.or_else(|_| {
+            // A write that failed may have stored an object too.
+            let tagged = Template::default().bytes(A::ID, tag.text().as_bytes()).flag(A::TOKEN, true);
+            session.find(&tagged)?.into_iter().try_for_each(|partial| self.discard(partial))?;
+            generate(session, &mut TempObjects::new(session), Some(tag))
+        })?;
+        self.state.index.lock().member_keys.insert(tag, key.clone());
+        Ok(key.public.spki().to_vec())
     }
 }
 
@@ -165,12 +190,16 @@ impl TokenJob for OneTimeKey {
     }
 }
 
+fn private_template(tag: Option<Tag>) -> Template {
+    let private = template::key(RSA, tag.is_some(), true, false).usages(ObjectClass::PrivateKey, |_| false);
+    member_key_template(Purpose::Transport, tag.into_iter().fold(private, Template::tagged))
+}
+
 /// Generates a transport key: a token object if it has a tag. Its public half is temporary.
 fn generate(session: &Session, temporary: &mut TempObjects<'_>, tag: Option<Tag>) -> Result<MemberKey> {
     let public =
         template::object(ObjectClass::PublicKey, RSA.key_type(), false).extend(RSA.size_attributes());
-    let private = template::key(RSA, tag.is_some(), true, false).usages(ObjectClass::PrivateKey, |_| false);
-    let private = member_key_template(Purpose::Transport, tag.into_iter().fold(private, Template::tagged));
+    let private = private_template(tag);
     let (public, handle) = session.generate_pair(&Mechanism::plain(RSA.generator()), &public, &private)?;
     temporary.add(public);
     let public = read_public(session, temporary.add(handle), RSA)?;

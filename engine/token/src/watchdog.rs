@@ -17,7 +17,7 @@ pub(super) enum Work {
     Write,
     /// Generating keys, and signatures that take as long.
     Generate,
-    /// Generating an RSA key of more than 4,096 bits.
+    /// Generating an RSA key of more than 4,096 bits, or a transport key, which all members do at once.
     GenerateLarge,
     /// Searching the whole token.
     Search,
