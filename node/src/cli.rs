@@ -45,7 +45,8 @@ pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
 pub use keys::{
     Bytes, Format, ImportKind, Key, KeyCipher, KeyCommand, KeyCreate, KeyDecapsulate, KeyDelete,
-    KeyEncapsulate, KeyImport, KeyKem, KeyPurge, KeySign, KeyTraits, KeyUse, KeyVerify, Streams, Usage,
+    KeyEncapsulate, KeyImport, KeyKem, KeyPurge, KeySign, KeyTraits, KeyUse, KeyVerify, KeysToLock, Streams,
+    Usage,
 };
 pub use kmip_ca::KmipCaCommand;
 pub use migrate::Migrate;

@@ -28,7 +28,7 @@ pub(crate) fn confirm(plan: &str) -> Result<(), CommandError> {
 }
 
 /// Asks if the command line alone shows that something is lost. `key delete`, `key purge`, `member remove`,
-/// `option set`, `lock` and `force-quorum` ask by themselves, once they know what that is.
+/// `option set`, `key lock`, `lock` and `force-quorum` ask by themselves, once they know what that is.
 pub(crate) fn confirm_command(cli: &Cli) -> Result<(), CommandError> {
     match consequence(&cli.command).filter(|_| should_ask(cli.global.yes, cli.global.json)) {
         Some(consequence) => confirm(&format!("This {}. That cannot be undone.", printable(&consequence))),
@@ -68,9 +68,6 @@ fn consequence(command: &Command) -> Option<String> {
         }
         Command::Key(KeyCommand { action: Key::Release { key, to }, .. }) => {
             format!("discloses the value of the key '{key}' to the client {to}")
-        }
-        Command::Key(KeyCommand { action: Key::Lock { key }, .. }) => {
-            format!("locks the key '{key}', which can then neither derive nor be extracted")
         }
         Command::Member(Member::Forget { .. }) => {
             "drops the member's vacant places in host configurations and address orders".into()

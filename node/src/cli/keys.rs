@@ -68,11 +68,8 @@ pub enum Key {
     },
     /// Drop deleted keys, so that they cannot be restored
     Purge(KeyPurge),
-    /// Lock a key of a locked group. It can never derive or be extracted again
-    Lock {
-        /// Object id, or a label that is unique
-        key: String,
-    },
+    /// Lock keys of a locked group. They can never derive or be extracted again
+    Lock(KeysToLock),
     /// Refuse all changes and deletions of a key
     Protect {
         /// Object id, or a label, which selects a pair with its certificates
@@ -161,6 +158,23 @@ pub struct KeyPurge {
     /// All deleted keys of the partition
     #[arg(long, conflicts_with = "keys")]
     pub all: bool,
+    /// Do not ask on a terminal
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// Options of `key lock`.
+#[derive(Debug, Args)]
+pub struct KeysToLock {
+    /// Object ids, or labels that are unique
+    #[arg(required_unless_present = "all", value_name = "KEY")]
+    pub keys: Vec<String>,
+    /// All keys of the partition that can be locked, except extractable ones and those that only derive
+    #[arg(long, conflicts_with = "keys")]
+    pub all: bool,
+    /// Only show what would be locked
+    #[arg(long)]
+    pub dry_run: bool,
     /// Do not ask on a terminal
     #[arg(long)]
     pub yes: bool,

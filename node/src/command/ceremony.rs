@@ -61,8 +61,9 @@ pub(super) async fn lock(
     plan.accept.extend(options.accept_token.iter().cloned());
     let unlockable = count_unlockable(client).await?;
     let keys = format!(
-        "Keys that stay unlocked because they are extractable, readable or may derive: {unlockable}. So do those \
-         that are replicated by value. Afterwards, 'keyraft key list' shows them, and 'keyraft key lock KEY' locks one."
+        "Keys that stay UNLOCKED because they are extractable, readable or may derive, as EC keys do by \
+         default: {unlockable}. So do those that are replicated by value. Afterwards, run \
+         'keyraft key lock --all --dry-run' in each partition."
     );
     if should_ask(global.yes, global.json) {
         confirm(&format!(

@@ -1,4 +1,4 @@
-//! Commands that list, show, protect, lock and move keys.
+//! Commands that list, show, protect and move keys.
 
 use super::key_lookup::{KeyLookup, KeyRole, other_partitions, partition_options, with_label};
 use super::key_selection::ids_of;
@@ -8,9 +8,7 @@ use crate::encoding;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{Objects, Requests};
 use crate::output::{self, CommandOutput};
-use keyraft_core::domain::{
-    AttributeType, AttributeValue, KeyLock, Name, ObjectClass, PartitionChange, PartitionId,
-};
+use keyraft_core::domain::{AttributeType, Name, ObjectClass, PartitionChange, PartitionId};
 use keyraft_protocol::ObjectRow;
 use serde_json::json;
 
@@ -55,7 +53,7 @@ pub(super) async fn run(
             key_deletion::restore(&objects, keys, *allow_duplicate).await?
         }
         Key::Purge(options) => key_deletion::purge(&objects, partition, options, json).await?,
-        Key::Lock { key } => lock(&objects, &lookup.find(key, KeyRole::Private).await?).await?,
+        Key::Lock(options) => super::key_lock::run(&objects, options, json).await?,
         Key::Protect { key } => set_protection(&objects, partition, key, true).await?,
         Key::Unprotect { key } => set_protection(&objects, partition, key, false).await?,
         Key::Move { key, to, allow_duplicate } => {
@@ -114,44 +112,12 @@ async fn list(
 
 async fn describe(objects: &Objects<'_>, row: &ObjectRow) -> Result<CommandOutput, CommandError> {
     let mut view = output::object(row, objects.protected().await?.contains(&row.object));
-    if let Some(lock) = lock_of(objects, row).await? {
+    if let Some(lock) =
+        objects.locks(&[row.object]).await?.and_then(|mut locks| locks.keys.remove(&row.object))
+    {
         view.text += &format!("\n\nthe key is {}", output::describe_lock(lock, &mut view.json));
     }
     Ok(view)
-}
-
-/// None unless it is a private or secret key of a locked group.
-async fn lock_of(objects: &Objects<'_>, row: &ObjectRow) -> Result<Option<KeyLock>, CommandError> {
-    Ok(objects.locks(&[row.object]).await?.and_then(|mut locks| locks.keys.remove(&row.object)))
-}
-
-/// The change cannot be undone, so it is made only if it locks the key.
-async fn lock(objects: &Objects<'_>, row: &ObjectRow) -> Result<CommandOutput, CommandError> {
-    let name = output::describe_object(row);
-    let refusal = |why: &str, help| {
-        CommandError::new(
-            Exit::Refused,
-            format!("{name} cannot be locked, because {why}. Nothing was changed"),
-            help,
-        )
-    };
-    let lock = match lock_of(objects, row).await? {
-        None => return Err(refusal("the group is not locked", "see 'keyraft lock --help'")),
-        Some(KeyLock::Unlocked(reason)) if reason.is_permanent() => {
-            return Err(refusal(&reason.to_string(), "replace it by a new key that can be locked"));
-        }
-        Some(KeyLock::Unlocked(_)) => {
-            let cleared = [AttributeType::DERIVE, AttributeType::EXTRACTABLE]
-                .map(|flag| (flag, AttributeValue::Bool(false)));
-            objects.set_attributes(row.object, &cleared.into()).await?;
-            lock_of(objects, row)
-                .await?
-                .ok_or_else(|| CommandError::unexpected(format!("{name} was deleted meanwhile")))?
-        }
-        Some(locked) => locked,
-    };
-    let mut json = json!({"object": row.object.0});
-    Ok(CommandOutput::line(format!("{name} is {}", output::describe_lock(lock, &mut json)), json))
 }
 
 async fn set_protection(

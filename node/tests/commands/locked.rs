@@ -110,6 +110,7 @@ fn locked_group_of_setup_admits_a_machine_and_a_library_member_and_is_restored()
     check_ceremony(&a, &b);
     runtime.block_on(c.ready()).expect("is in sync");
     a.run_ok("key sign kept --at c", b"message");
+    check_key_lock(&a);
     a.expect_text("member remove c", "a ceremony is due");
     runtime.block_on(c.stop());
     assert_eq!(a.wait_for_status(|status| status["lock"]["rotation_due"] == true)["verdict"], "degraded");
@@ -124,6 +125,26 @@ fn locked_group_of_setup_admits_a_machine_and_a_library_member_and_is_restored()
     );
     let restored = new.setup_command(&restore).output().expect("runs");
     assert!(String::from_utf8_lossy(&restored.stdout).contains("ceremony request --rotate"), "{restored:?}");
+}
+
+fn check_key_lock(a: &Member) {
+    for label in ["one", "two", "root", "open --extractable"] {
+        a.json(&format!("key create ec:p256 --only sign,derive --label {label}"));
+    }
+    a.json("key create ec:p256 --only derive --label ecdh");
+    a.json("key protect root");
+    let unlocked = || {
+        ["one", "two", "root", "open", "ecdh"]
+            .map(|key| a.json(&format!("key show {key}"))["lock"] == "unlocked")
+    };
+    a.expect_error("key lock one root", 4, "key unprotect");
+    a.expect_text("key lock --all --dry-run", "would be changed: 2");
+    assert_eq!(a.type_into("key lock --all", "n\n"), Some(4));
+    assert_eq!(unlocked(), [true; 5]);
+    assert_eq!(a.json("key lock --all")["warnings"].as_array().map(Vec::len), Some(3));
+    assert_eq!(unlocked(), [false, false, true, true, true]);
+    a.expect_text("key lock one open open", "were changed: 1");
+    assert_eq!(a.json("key show open")["lock"], "was_unlocked");
 }
 
 fn check_ceremony(a: &Member, b: &Member) {
