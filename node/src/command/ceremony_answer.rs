@@ -6,25 +6,35 @@ use crate::ceremony_file::{self, AnswerFile, FileKind, RequestFile};
 use crate::cli::AnswerOptions;
 use crate::exit::{CommandError, Exit};
 use crate::output::{self, CommandOutput};
-use crate::recovery_key::read_private;
+use crate::recovery_key::PrivateKeySource;
 use crate::recovery_key::shares::Share;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
 use keyraft_core::clock::Clock;
 use keyraft_engine::ceremony_answer;
 use serde_json::json;
+use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::sync::Arc;
 
-/// `ceremony answer`. The recovery key is read only after all fingerprints are confirmed.
+/// `ceremony answer`. The recovery key is used only after all fingerprints are confirmed.
 pub(crate) async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOutput, CommandError> {
     let request: RequestFile = ceremony_file::read(&options.request)?;
     check_creatable(&options.out)?;
-    if !is_json || std::io::IsTerminal::is_terminal(&std::io::stderr()) {
-        eprintln!("{}\n", describe_request(&request).text);
+    // A missing share is reported before anybody has typed a fingerprint.
+    let source = PrivateKeySource::read(&options.recovery_key)?;
+    let mut summary = describe_request(&request).text;
+    if io::stdin().is_terminal() && options.confirm.len() < request.receivers().len() {
+        // People would copy the request's own fingerprint into the question below it, which confirms nothing.
+        for fingerprint in request.receivers().iter().map(|receiver| receiver.fingerprint().to_string()) {
+            summary = summary.replace(&fingerprint, &format!("{fingerprint:.8}..."));
+        }
+    }
+    if !is_json || io::stderr().is_terminal() {
+        eprintln!("{summary}\n");
     }
     fingerprints::confirm(request.receivers(), &options.confirm)?;
-    let key = Arc::new(read_private(&options.recovery_key)?);
+    let key = Arc::new(source.open()?);
     let dir =
         tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
     let token = temporary_token(dir.path())?;

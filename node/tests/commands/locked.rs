@@ -27,10 +27,10 @@ impl Member {
         }
     }
 
-    /// Runs a command on a terminal, and returns its exit code.
+    /// Runs a command on a terminal, and returns its exit code. The file `screen` has what it showed.
     fn type_into(&self, line: &str, typed: &str) -> Option<i32> {
         let mut script = Command::new("script");
-        script.args(["-qec", &format!("./keyraft --config keyraft.toml {line}"), "/dev/null"]);
+        script.args(["-qec", &format!("./keyraft --config keyraft.toml {line}"), "screen"]);
         let mut child = script.current_dir(self.dir.path()).stdin(Stdio::piped()).spawn().expect("runs");
         let mut input = child.stdin.take().expect("is a pipe");
         input.write_all(typed.as_bytes()).expect("writes");
@@ -162,6 +162,9 @@ fn check_ceremony(a: &Member, b: &Member) {
     a.expect_error(&format!("{answer} --confirm {}", &second[..31]), 2, "first 32");
     a.expect_error(&format!("{answer},{second},{}", "0".repeat(64)), 4, "no receiver has");
     assert_eq!(a.type_into(&answer, &format!("yes\n\n{first}\n")), Some(4));
+    let screen = a.text_of("screen");
+    assert!(screen.contains(&second[..8]) && !screen.contains(&second[..32]), "{screen}");
+    a.expect_error("ceremony answer request --recovery-key in/share-1 --out answer", 2, "too few shares");
     assert!(!a.path("answer").exists());
     let spelled = format!("SHA256:{} {}\n", &second[..4], second[4..32].to_uppercase());
     assert_eq!(a.type_into(&answer, &spelled), Some(0));
