@@ -160,7 +160,11 @@ async fn wait_until_in_sync(
 /// True if the member has reached a locked group, and cannot get in sync without a person.
 async fn awaits_ceremony(client: &SocketClient, status: &GroupStatus) -> bool {
     let lock = member_client::Requests::new(client, limits::ATTEMPT).lock_status(status).await;
-    status.primary.is_some() && matches!(lock, Ok(Some(lock)) if lock.waiting.contains(&status.answered_by))
+    // The status is older than `lock`, and may be from before the member has applied its own admission.
+    let is_listed = status.members.iter().any(|row| row.member == status.answered_by);
+    is_listed
+        && status.primary.is_some()
+        && matches!(lock, Ok(Some(lock)) if lock.waiting.contains(&status.answered_by))
 }
 
 /// The name of the client for a member's machine. The id makes it unique, also if the machine joins again.

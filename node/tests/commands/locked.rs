@@ -90,7 +90,8 @@ fn locked_group_of_setup_admits_a_machine_and_a_library_member_and_is_restored()
     let address = format!("127.0.0.1:{}", ports::free_port());
     let join = format!("--name b --join in/invitation --listen {address} --advertise {address}");
     let joined = b.setup_command(&join).output().expect("runs");
-    assert!(String::from_utf8_lossy(&joined.stdout).contains("keyraft ceremony request"), "{joined:?}");
+    let summary = String::from_utf8_lossy(&joined.stdout);
+    assert!(summary.contains("has 2 members") && summary.contains("keyraft ceremony request"), "{joined:?}");
     b.child = Some(b.setup_command("--serve").spawn().expect("starts"));
     b.wait_for_status(|status| status["can_change"] == true);
 
