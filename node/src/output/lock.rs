@@ -102,15 +102,11 @@ pub fn applied_answer(
         "done": true, "ceremony": id.to_string(), "repeated": is_repeated, "finished": work.is_none(),
         "lock": view.json,
     });
-    let hint = if lock.keys.unlocked > 0 {
-        "\n'keyraft key list' shows the unlocked keys, and 'keyraft key lock KEY' locks one"
-    } else {
-        ""
-    };
+    let notes: String = view.notes.iter().flat_map(|note| ["\nnote: ", note.as_str()]).collect();
     let verb = if is_repeated { "was applied before" } else { "is applied" };
     let rest = match work {
         Some(work) => format!(", but {work}\n\nNext, follow its progress with 'keyraft status'"),
-        None => format!("{}{hint}{}", view.text, next_step(lock)),
+        None => format!("{}{notes}{}", view.text, next_step(lock)),
     };
     CommandOutput::line(format!("the answer of ceremony {id} {verb}{rest}"), json)
 }
@@ -150,7 +146,7 @@ fn ids(members: &[MemberId]) -> Vec<String> {
 pub struct LockView {
     /// The ceremonies that are due.
     pub problems: Vec<String>,
-    /// Why the promise does not hold.
+    /// Why the promise does not hold, and for how many keys.
     pub notes: Vec<String>,
     /// Lines, each after a line break.
     pub text: String,
@@ -183,7 +179,10 @@ impl LockView {
             "accepted_names": lock.accepted_names,
             "keys": {"locked": locked, "was_unlocked": was_unlocked, "unlocked": unlocked},
         });
-        let notes = reasons.chain(accepted).map(|note| printable(&note)).collect();
+        let exposed = (unlocked > 0 && smk.is_some()).then(|| {
+            format!("unlocked keys, which a stolen host yields: {unlocked}. See 'keyraft key lock --all --dry-run'")
+        });
+        let notes = reasons.chain(accepted).chain(exposed).map(|note| printable(&note)).collect();
         Self { problems: lock.due.iter().map(|step| printable(step)).collect(), notes, text, json }
     }
 }

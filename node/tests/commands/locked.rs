@@ -144,6 +144,7 @@ fn check_key_lock(a: &Member) {
     assert_eq!(unlocked(), [true; 5]);
     assert_eq!(a.json("key lock --all")["warnings"].as_array().map(Vec::len), Some(3));
     assert_eq!(unlocked(), [false, false, true, true, true]);
+    a.expect_text("status", "which a stolen host yields: 3");
     a.expect_text("key lock one open open", "were changed: 1");
     assert_eq!(a.json("key show open")["lock"], "was_unlocked");
 }
