@@ -35,7 +35,7 @@ impl InitLock {
 #[derive(Debug, Args)]
 pub struct RequestOptions {
     /// File for the request, which must not exist
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", default_value = "ceremony.request")]
     pub out: PathBuf,
     /// How long the members wait for the answer
     #[arg(long, value_name = "DURATION",

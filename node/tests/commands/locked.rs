@@ -188,13 +188,14 @@ fn lock_needs_a_confirmation_and_a_machine_without_the_recovery_key() {
     a.set_up(ports::free_port(), "--new-group", 0, "Move the recovery key");
     a.json("key create aes:256 --label lockable --only encrypt,decrypt");
     a.json("key create aes:256 --label open --extractable --no-sensitive");
-    let lock = "lock --accept-token a --out request";
+    let lock = "lock --accept-token a";
     a.expect_error(lock, 4, "recovery.key is on this machine");
     fs::remove_file(a.path("recovery.key")).expect("deletes");
     assert_eq!(a.type_into(lock, "n\n"), Some(4));
-    assert!(a.json("status")["lock"].is_null() && !a.path("request").exists());
+    assert!(a.json("status")["lock"].is_null() && !a.path("ceremony.request").exists());
     let request = a.json(lock);
     assert_eq!(request["unlockable_keys"], 1);
+    assert_eq!(a.json("ceremony show ceremony.request")["ceremony"], request["ceremony"]);
     assert_eq!(a.json("ceremony cancel")["ceremony"], request["ceremony"]);
     assert!(a.json("status")["lock"].is_null());
 }
