@@ -148,7 +148,13 @@ mod tests {
         let recommended = |role| {
             let [manufacturer, model, serial, label] = ["", "", "", "a\";id=1"].map(String::from);
             let identity = TokenIdentity { manufacturer, model, serial, label };
-            let found = Suitability { identity, role, dialect: Vec::new(), sessions: Some(6) };
+            let found = Suitability {
+                identity,
+                role,
+                dialect: Vec::new(),
+                sessions: Some(6),
+                keeps_locked_keys: true,
+            };
             recommend(section.clone(), &parse(section.clone()), &found)
         };
         let member = parse(recommended(TokenRole::Importing).unwrap());

@@ -17,7 +17,10 @@ async fn status_names_a_key_that_is_not_rewrapped_and_a_silent_receiver() {
     group.json(0, &["ceremony", "apply", &request.answer(&group).await]).await;
     let parts = ["could rewrap object", "keyraft key purge", "keyraft ceremony cancel"];
     for at in 0..2 {
-        locked::wait_status(&group, at, |lock| parts.iter().all(|part| lock["due"].to_string().contains(part))).await;
+        locked::wait_status(&group, at, |lock| {
+            parts.iter().all(|part| lock["due"].to_string().contains(part))
+        })
+        .await;
     }
 
     let at = group.primary(0).await;

@@ -33,6 +33,7 @@ mod listener; // detecting two holders of an address
 mod load_balancer; // HAProxy in front of the members
 mod lock_keys; // which keys a locked group locks
 mod lock_recovery; // restores and copies of locked keys
+mod lock_status; // ceremonies that do not end well
 mod locked; // locking, and late or foreign answers
 mod locked_kills; // kills during ceremonies
 mod long_running; // applications that run for months
