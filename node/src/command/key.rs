@@ -91,7 +91,7 @@ pub(super) async fn run(
     Ok(Some(view))
 }
 
-async fn list(
+pub(super) async fn list(
     objects: &Objects<'_>,
     label: Option<&str>,
     max: usize,

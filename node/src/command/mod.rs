@@ -62,7 +62,7 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         Command::Address(command) => addresses::run(client, command).await.map(Some),
         Command::Domain(command) => domain::run(client, command).await.map(Some),
         Command::Key(command) => key::run(client, command, cli.global.json).await,
-        Command::Status(_) => status::show(client, &cli.global).await.map(|()| None),
+        Command::Status(options) => status::show(client, &cli.global, options.keys).await.map(|()| None),
         Command::Smk(command) => smk::run(client, command).await.map(Some),
         Command::Ceremony(command) => ceremony::run(client, command, &cli.global).await.map(Some),
         Command::Lock(options) => ceremony::lock(client, options, &cli.global).await.map(Some),

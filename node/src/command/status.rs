@@ -8,15 +8,28 @@ use crate::output::{self, CommandOutput};
 use crate::time_format::format_utc;
 use keyraft_core::clock::Clock;
 use keyraft_core::escape;
+use keyraft_protocol::typed;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::time::Duration;
 
 /// Moves the cursor to the top left, and erases the screen from there.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
+/// The default of `key list --limit`.
+const LISTED_KEYS: usize = 1000;
+
 /// Prints the status. An error if the group is degraded or down.
-pub(super) async fn show(client: Requests<'_>, global: &Global) -> Result<(), CommandError> {
-    let view = status_view(client).await?;
+pub(super) async fn show(client: Requests<'_>, global: &Global, with_keys: bool) -> Result<(), CommandError> {
+    let mut view = status_view(client).await?;
+    if with_keys {
+        for row in client.request(typed::partitions()).await? {
+            let keys =
+                super::key::list(&client.in_partition(&row.name).await?.objects()?, None, LISTED_KEYS, false)
+                    .await?;
+            view.text += &format!("\n\nkeys of the partition '{}':\n{}", row.name, keys.text);
+            view.json["keys_by_partition"][row.name.to_string()] = keys.json;
+        }
+    }
     super::print(&view, global.json)?;
     match output::status_exit(&view) {
         Exit::Done => Ok(()),

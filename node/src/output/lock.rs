@@ -163,7 +163,7 @@ impl LockView {
             "\nlocked SMK {}, the promise {}\n\
              keys: {locked} locked, {was_unlocked} locked but once unlocked, {unlocked} unlocked",
             smk.as_deref().unwrap_or("not yet delivered"),
-            if lock.holds() { "holds" } else { "does not hold" }
+            if lock.holds() { "holds, except for the files of a software token" } else { "does not hold" }
         );
         text.extend(lock.ceremony.iter().map(|ceremony| format!("\n{}", ceremony_line(ceremony))));
         let reasons =

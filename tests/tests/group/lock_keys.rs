@@ -232,6 +232,8 @@ async fn locking_replaces_the_copies_in_all_tokens() {
     locked::ceremony(&mut group, 0, DELIVER).await;
     check_everywhere(&group, &keys).await;
     locked::wait_status(&group, 0, |lock| lock["holds"] == true).await;
+    let listed = group.json(0, &["key", "list"]).await;
+    assert_eq!(group.json(0, &["status", "--keys"]).await["keys_by_partition"]["default"], listed);
     let lost = encrypt(&group, &idle).await.expect_err("was not resealed");
     assert!(lost.message.contains("create it again"), "{lost}");
     for member in 0..3 {
