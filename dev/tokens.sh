@@ -46,7 +46,7 @@ enter() {
     done
     chroot "$root" ip link set lo up
 
-    # Eight blank soft tokens of openCryptoki.
+    # Twelve blank soft tokens of openCryptoki.
     {
         echo "version opencryptoki-3.25"
         for slot in {0..11}; do
