@@ -13,7 +13,7 @@ use crate::leadership::LeaderTransfer;
 use keyraft_core::codec;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
-use keyraft_core::limits::{APPEND_MAX_BYTES, OVERALL};
+use keyraft_core::limits::{APPEND_MAX_BYTES, OVERALL, RETRY_PAUSE};
 use keyraft_protocol::RaftCall;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
@@ -23,6 +23,7 @@ use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
 };
 use openraft::impls::ProgressResponder;
+use openraft::metrics::WaitError;
 use openraft::storage::RaftLogStorage;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{EmptyNode, Instant, Raft, RaftMetrics, ReadPolicy};
@@ -215,13 +216,20 @@ impl Consensus {
     pub async fn persist_applied(&self, index: LogIndex) -> Result<(), ConsensusError> {
         let is_persisted =
             |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|last| last.index >= index.0);
-        if !is_persisted(&self.metrics()) {
-            self.inner.snapshot_store.request(index);
-            self.inner.raft.trigger().snapshot().await.map_err(ConsensusError::stopped)?;
-        }
-        let result =
-            self.inner.raft.wait(Some(OVERALL)).metrics(is_persisted, "the checkpoint is written").await;
-        result.map(|_| ()).map_err(|_| ConsensusError::Deadline("writing a checkpoint"))
+        let persisted = tokio::time::timeout(OVERALL, async {
+            // openraft ignores the trigger while it is busy with an older checkpoint.
+            while !is_persisted(&self.metrics()) {
+                self.inner.snapshot_store.request(index);
+                self.inner.raft.trigger().snapshot().await.map_err(ConsensusError::stopped)?;
+                let wait = self.inner.raft.wait(Some(RETRY_PAUSE));
+                match wait.metrics(is_persisted, "the checkpoint is written").await {
+                    Ok(_) | Err(WaitError::Timeout(..)) => {}
+                    Err(error @ WaitError::ShuttingDown) => return Err(ConsensusError::stopped(error)),
+                }
+            }
+            Ok(())
+        });
+        persisted.await.map_err(|_| ConsensusError::Deadline("writing a checkpoint"))?
     }
 
     /// Removes the log up to an applied entry from this member's files, and all envelopes that were unused by then. False

@@ -127,6 +127,27 @@ async fn writes_continue_during_a_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entry_is_persisted_although_an_older_checkpoint_is_being_written() {
+    let group = Group::of_one(SLOW_TIMINGS).await;
+    let (member, store) = (&group.members[&M1], &group.disks[&M1].store);
+    store.checkpoints_blocked.store(true, Ordering::Relaxed);
+    member.inner.raft.trigger().snapshot().await.expect("runs");
+    wait_until("a checkpoint is being written", &|| store.checkpoint_waiting.load(Ordering::Relaxed)).await;
+    group.propose(samples::reserve_one()).await;
+    let index = member.state().read(|state| state.applied());
+
+    let finish_the_older_one = async {
+        // Raft handles requests in order, so it has seen the one for a checkpoint when this one is answered.
+        group.propose(samples::reserve_one()).await;
+        store.checkpoints_blocked.store(false, Ordering::Relaxed);
+    };
+    let (persisted, ()) = tokio::join!(member.persist_applied(index), finish_the_older_one);
+    persisted.expect("another checkpoint follows");
+    let saved = store.load_checkpoint().expect("is read").expect("exists");
+    assert!(saved.state.applied() >= index);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_during_a_snapshot_is_logged_once() {
     let mut group = group_of(StateBuilder::new().objects(20, 4000)).await;
     let m2 = group.start(M2).await;
