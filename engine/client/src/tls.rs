@@ -72,6 +72,13 @@ pub fn server(own: Arc<OwnCertificate>) -> Result<Arc<ServerConfig>, Error> {
 #[derive(Clone, Debug, Default)]
 pub struct Renewed(Arc<ArcSwapOption<Vec<u8>>>);
 
+impl Renewed {
+    /// True once there was a renewal.
+    pub fn is_set(&self) -> bool {
+        self.0.load().is_some()
+    }
+}
+
 /// A TLS key with its certificates. A renewal applies to new connections, and leaves open ones alone.
 #[derive(Debug)]
 pub struct OwnCertificate {
