@@ -5,6 +5,7 @@
 //! The members are processes of this program, which acts as `keyraft` if an environment variable is set. So
 //! they are always of the same build as the benchmark.
 
+mod application; // creates keys through the module
 mod audit; // the cost of recorded uses
 mod bulk; // many keys
 mod checker; // the linearizability checker, and Porcupine
@@ -120,6 +121,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
     }
     if let Some(rates_file) = std::env::var_os(slot::MODULES) {
         return slot::measure(options, rates_file.as_ref());
+    }
+    if std::env::var_os(application::CREATOR).is_some() {
+        return application::serve().map_err(CommandError::unexpected);
     }
     if let Ok(task) = std::env::var(shares::TASK) {
         return shares::measure(&task);
