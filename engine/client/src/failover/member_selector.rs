@@ -1,6 +1,8 @@
 //! Selects members, based on load balancing and health. One lock protects the state, and nothing waits while
 //! it is held.
 
+use super::pending_call::PendingCall;
+use super::primary::PrimarySearch;
 use crate::balance::{Balancer, Clusters, MemberOrder, Ranking, RetryBudget};
 use crate::health::{Call, CallClass, CallOutcome, Class, HealthState, HealthTracker, Probe, hedge_delay};
 use keyraft_core::clock::Clock;
@@ -21,6 +23,7 @@ struct State {
     rng_state: u64,
     /// The member that answers searches. Other members may not have applied the same changes yet.
     search_member: Option<usize>,
+    primary: PrimarySearch,
 }
 
 impl State {
@@ -42,14 +45,26 @@ impl State {
         call
     }
 
-    /// The first of `others` that can take a hedged call. It is in the same cluster, because only an ejection leads
-    /// to another site, or to members that know this application by another name.
+    /// The first of `others` that can take a hedged call.
     fn hedge_target(&self, call: &Call, others: &[usize], now: Instant) -> Option<usize> {
-        others.iter().copied().find(|other| {
-            self.balancer.are_alike(call.member, *other)
-                && matches!(self.health.health_states(now).nth(*other), Some(HealthState::Healthy(_)))
-        })
+        others
+            .iter()
+            .copied()
+            .find(|other| can_replace(&self.health, &self.balancer, call.member, *other, now))
     }
+}
+
+/// True if `other` is healthy, and in the same cluster: only an ejection leads to another site, or to members that know
+/// this application by another name.
+fn can_replace(
+    health: &HealthTracker,
+    balancer: &Balancer,
+    member: usize,
+    other: usize,
+    now: Instant,
+) -> bool {
+    balancer.are_alike(member, other)
+        && matches!(health.health_states(now).nth(other), Some(HealthState::Healthy(_)))
 }
 
 impl MemberSelector {
@@ -67,6 +82,7 @@ impl MemberSelector {
             budget: RetryBudget::new(Clock.now()),
             rng_state: u64::from_ne_bytes(seed) | 1,
             search_member: None,
+            primary: PrimarySearch::default(),
         };
         Self { state: Mutex::new(state), clusters }
     }
@@ -125,26 +141,23 @@ impl MemberSelector {
     }
 
     /// The members to try, in order, and the registered call to the first one. No call is registered if a
-    /// member that was down has to be checked first. `is_first_attempt` is true for the first attempt of a call.
-    pub fn select(
-        &self,
-        class: CallClass,
-        now: Instant,
-        is_first_attempt: bool,
-        first_member: Option<usize>,
-    ) -> (MemberOrder, Option<Call>) {
+    /// member that was down has to be checked first.
+    pub fn select(&self, call: &PendingCall, now: Instant) -> (MemberOrder, Option<Call>) {
+        let PendingCall { class, first_member, rounds, .. } = *call;
         let mut state = self.state.lock();
-        if is_first_attempt {
+        if rounds == 0 {
             state.budget.deposit();
         }
         let mut order = state.order(class.class(), now);
-        if class == CallClass::Search
-            && let (Some(search_member), Some(first)) = (state.search_member, order.members.first())
-            && state.balancer.are_alike(search_member, *first)
-            && matches!(state.health.health_states(now).nth(search_member), Some(HealthState::Healthy(_)))
+        let preferred = match class {
+            CallClass::Search => state.search_member,
+            _ => state.primary.primary().filter(|_| rounds == 0 && call.is_change()),
+        };
+        if let (Some(preferred), Some(first)) = (preferred, order.members.first())
+            && can_replace(&state.health, &state.balancer, *first, preferred, now)
         {
-            order.members.retain(|member| *member != search_member);
-            order.members.insert(0, search_member);
+            order.members.retain(|member| *member != preferred);
+            order.members.insert(0, preferred);
         }
         if let Some(position) = order.members.iter().position(|member| Some(*member) == first_member) {
             order.members[..=position].rotate_right(1);
@@ -152,6 +165,16 @@ impl MemberSelector {
         let first = order.members.first().filter(|_| order.probe_due.is_none());
         let call = first.map(|first| state.begin(*first, class, now));
         (order, call)
+    }
+
+    /// See [`PrimarySearch::count_change`].
+    pub fn count_change(&self, answered_by: usize) -> Option<usize> {
+        let (now, State { health, balancer, primary, .. }) = (Clock.now(), &mut *self.state.lock());
+        primary.count_change(self.members(), |other| can_replace(health, balancer, answered_by, other, now))
+    }
+
+    pub fn record_primary(&self, member: usize, is_primary: bool) {
+        self.state.lock().primary.record(member, is_primary);
     }
 
     /// Starts to check whether a member is back. None if another caller is already checking.

@@ -12,6 +12,7 @@ mod io; // how requests reach members
 mod member_selector; // selects members by load and health
 mod options; // the options of a client
 mod pending_call; // a call in progress
+mod primary; // finds the server that executes changes
 mod refresh; // follows the host configuration and the list of members
 mod search; // searches that no primary has confirmed
 mod servers; // one attempt at each server
@@ -179,6 +180,9 @@ impl<I: Io> GroupClient<I> {
                         if matches!(answer, Answer::Slot(_)) {
                             self.servers.report_fixed_member(call.time_left()).await;
                         }
+                    }
+                    if call.is_change() {
+                        Box::pin(servers.search_primary(server, call.time_left())).await;
                     }
                     if UnconfirmedSearch::of(&call.request, &answer).is_some_and(|search| search.is_empty) {
                         return Box::pin(self.servers.search_at_others(answer, call)).await;

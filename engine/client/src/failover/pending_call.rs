@@ -77,6 +77,12 @@ impl PendingCall {
         self.deadline.saturating_duration_since(Clock.now())
     }
 
+    /// True for an application's change that the primary executes.
+    pub fn is_change(&self) -> bool {
+        self.in_doubt != InDoubt::Nothing
+            && matches!(&self.request, ClientRequest::Slot(call) if !call.is_to_member_slot())
+    }
+
     pub fn mechanism(&self) -> Option<u64> {
         match &self.request {
             ClientRequest::Slot(call) => call.request.mechanism(),

@@ -123,8 +123,7 @@ impl<I: Io> Servers<I> {
         let mut last = GroupCallError::Unreachable;
         call.refusals = 0;
         let now = if call.rounds == 0 { call.started } else { Clock.now() };
-        let (order, mut first_call) =
-            self.selector.select(call.class, now, call.rounds == 0, call.first_member);
+        let (order, mut first_call) = self.selector.select(call, now);
         call.rounds = call.rounds.saturating_add(1);
         let returned_member = match order.probe_due {
             Some(returned_member) if self.probe_member(returned_member, call).await => Some(returned_member),

@@ -1,0 +1,92 @@
+//! Finds the server that is the primary, so that changes need not be forwarded. Any member accepts a change, so a wrong
+//! or old result only costs that hop.
+
+use super::io::Io;
+use super::pending_call::PendingCall;
+use super::servers::Servers;
+use crate::health::CallClass;
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ClientRequest};
+use std::time::Duration;
+
+/// Changes after which the next server is asked. For a program that makes fewer, asking costs more than it saves.
+const SEARCH_EVERY: u32 = 32;
+/// Changes after which the primary is asked whether it still is.
+const CONFIRM_EVERY: u32 = 256;
+
+/// Asks one server at a time, until one is the primary.
+#[derive(Default)]
+pub(super) struct PrimarySearch {
+    /// The server that was asked last.
+    asked: usize,
+    is_primary: bool,
+    changes: u32,
+}
+
+impl PrimarySearch {
+    pub fn primary(&self) -> Option<usize> {
+        self.is_primary.then_some(self.asked)
+    }
+
+    /// Counts a change. Returns which of the `usable` servers to ask now, if that is due.
+    pub fn count_change(&mut self, servers: usize, usable: impl Fn(usize) -> bool) -> Option<usize> {
+        self.is_primary &= usable(self.asked);
+        self.changes += 1;
+        if self.changes < if self.is_primary { CONFIRM_EVERY } else { SEARCH_EVERY } {
+            return None;
+        }
+        self.changes = 0;
+        let mut in_turn =
+            (1..=servers).map(|step| (self.asked + step) % servers).filter(|next| usable(*next));
+        // With a single server, there is nothing to choose.
+        self.primary().or(in_turn.next().filter(|_| in_turn.next().is_some()))
+    }
+
+    pub fn record(&mut self, server: usize, is_primary: bool) {
+        (self.asked, self.is_primary) = (server, is_primary);
+    }
+}
+
+impl<I: Io> Servers<I> {
+    /// Continues the search within `limit`, after a server has answered a change.
+    pub async fn search_primary(&self, answered_by: usize, limit: Duration) {
+        if limit > limits::HEDGE_DELAY_MIN
+            && let Some(server) = self.selector.count_change(answered_by)
+        {
+            let mut call =
+                PendingCall::new(ClientRequest::Status, CallClass::Slow, limits::HEDGE_DELAY_MIN, usize::MAX);
+            let answer = self.try_member(server, &mut call).await;
+            let is_primary =
+                matches!(answer, Some(Answer::Status(status)) if status.primary == Some(status.answered_by));
+            self.selector.record_primary(server, is_primary);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_are_asked_in_turn_until_one_is_the_primary() {
+        let mut search = PrimarySearch::default();
+        let mut asked = |changes, primary, usable: &[usize]| {
+            let change = |_| {
+                let server = search.count_change(4, |server| usable.contains(&server))?;
+                search.record(server, server == primary);
+                Some(server)
+            };
+            ((0..changes).filter_map(change).collect::<Vec<_>>(), search.primary())
+        };
+        assert_eq!(asked(SEARCH_EVERY - 1, 3, &[0, 1, 3]), (vec![], None));
+        assert_eq!(asked(SEARCH_EVERY + 1, 3, &[0, 1, 3]), (vec![1, 3], Some(3)));
+        assert_eq!(asked(CONFIRM_EVERY, 3, &[0, 1, 3]), (vec![3], Some(3)));
+        assert_eq!(
+            asked(CONFIRM_EVERY + SEARCH_EVERY, 0, &[0, 1, 3]),
+            (vec![3, 0], Some(0)),
+            "it stepped down"
+        );
+        assert_eq!(asked(SEARCH_EVERY, 1, &[1, 3]), (vec![1], Some(1)), "it was lost");
+        assert_eq!(asked(CONFIRM_EVERY, 3, &[3]), (vec![], None));
+    }
+}
