@@ -1,5 +1,6 @@
 //! Envelope keys: one per generation, never printed, wiped on drop.
 
+use aes_gcm::Aes256Gcm;
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
 use keyraft_core::domain::Generation;
@@ -8,22 +9,28 @@ use parking_lot::RwLock;
 use sha2::Sha256;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 /// The key that encrypts and decrypts the envelopes of one generation: 32 random bytes, wiped on drop.
 #[derive(Clone)]
-pub struct EnvelopeKey(Zeroizing<[u8; 32]>);
+pub struct EnvelopeKey(Arc<(Zeroizing<[u8; 32]>, Aes256Gcm)>);
 
 impl EnvelopeKey {
     /// Creates a key from random bytes. The caller must wipe its own copy.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(Zeroizing::new(bytes))
+        Self(Arc::new((Zeroizing::new(bytes), Aes256Gcm::new((&bytes).into()))))
+    }
+
+    /// The expanded key, which is wiped on drop too.
+    pub(super) fn cipher(&self) -> &Aes256Gcm {
+        &self.0.1
     }
 
     /// The bytes, to encrypt them to a token or to the recovery key. Never log or store them.
     pub fn expose(&self) -> &[u8; 32] {
-        &self.0
+        &self.0.0
     }
 
     /// HMAC-SHA256 of fields, each preceded by its length, with a key that is derived for one purpose.

@@ -2,7 +2,6 @@
 
 use super::{EnvelopeError, EnvelopeKey};
 use aes_gcm::aead::{Aead, Payload};
-use aes_gcm::{Aes256Gcm, KeyInit};
 use keyraft_core::codec;
 use keyraft_core::domain::{AttributeValue, Attributes, ContentKey, Envelope, EnvelopeContent, GroupId};
 use keyraft_core::limits::{
@@ -29,8 +28,8 @@ pub fn seal(
     check(content)?;
     if content.wrapped.is_some() {
         // A rewrap can make the wrapped key longer. It must still fit, or the key would block every rotation.
-        let record = codec::encode_secret(&content.record)?;
-        within("the record of a key", record.len(), ENVELOPE_MAX_BYTES - WRAPPED_KEY_MAX_BYTES)?;
+        let record = 1 + codec::encoded_len(&content.record)?;
+        within("the record of a key", record, ENVELOPE_MAX_BYTES - WRAPPED_KEY_MAX_BYTES)?;
     }
     let clear = codec::encode_secret(content)?;
     encrypt(key, &associated(group, name), &clear, nonce)
@@ -87,7 +86,8 @@ fn secret_context(context: &[u8]) -> Result<Vec<u8>, EnvelopeError> {
 
 fn encrypt(key: &EnvelopeKey, aad: &[u8], clear: &[u8], nonce: [u8; 12]) -> Result<Envelope, EnvelopeError> {
     within("an encrypted content", clear.len().saturating_add(TAG_BYTES), ENVELOPE_MAX_BYTES)?;
-    let sealed = cipher(key)
+    let sealed = key
+        .cipher()
         .encrypt(&nonce.into(), Payload { msg: clear, aad })
         .expect("GCM takes 64 GiB; the content is far smaller");
     Ok(Envelope { nonce, sealed })
@@ -95,14 +95,10 @@ fn encrypt(key: &EnvelopeKey, aad: &[u8], clear: &[u8], nonce: [u8; 12]) -> Resu
 
 fn decrypt(key: &EnvelopeKey, aad: &[u8], envelope: &Envelope) -> Result<Zeroizing<Vec<u8>>, EnvelopeError> {
     within("an envelope", envelope.sealed.len(), ENVELOPE_MAX_BYTES)?;
-    cipher(key)
+    key.cipher()
         .decrypt(&envelope.nonce.into(), Payload { msg: &envelope.sealed, aad })
         .map(Zeroizing::new)
         .map_err(|_| EnvelopeError::DoesNotOpen)
-}
-
-fn cipher(key: &EnvelopeKey) -> Aes256Gcm {
-    Aes256Gcm::new(key.expose().into())
 }
 
 /// Limits are checked on both sides, because a member must not trust the sender to have checked them.
