@@ -157,7 +157,7 @@ impl Worker {
     /// No entry may follow the last change for months. A member that was killed and starts without a quorum must still
     /// know that it was committed, or it cannot use the newest key.
     fn wait_for_job(&mut self, queue: &Receiver<QueuedOperation>) -> Option<QueuedOperation> {
-        loop {
+        while self.marks.committed < self.tail.lock().last {
             match queue.recv_timeout(COMMITTED_POLL) {
                 Err(RecvTimeoutError::Timeout) => {}
                 received => return received.ok(),
@@ -168,6 +168,7 @@ impl Worker {
                 let _ = self.finish(None);
             }
         }
+        queue.recv().ok()
     }
 
     fn execute(&mut self, batch: Vec<QueuedOperation>) {

@@ -5,6 +5,7 @@ use super::Access;
 use crate::context::internal;
 use crate::envelope::open_bytes;
 use crate::telemetry::LogThrottle;
+use crate::timer::next_tick;
 use crate::transport::pki;
 use crate::transport::pki::CertSubject;
 use keyraft_core::domain::{Generation, GroupId, MemberId};
@@ -117,7 +118,7 @@ impl Access {
                     debug!(%failure, "a certificate could not be replaced yet");
                 }
             }
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            next_tick(limits::MEMBER_HEARTBEAT).await;
         }
     }
 

@@ -3,6 +3,7 @@
 use super::{Access, authority_context};
 use crate::context::internal;
 use crate::envelope::seal_bytes;
+use crate::timer::next_tick;
 use crate::transport::{KmipCertificate, pki, random_bytes};
 use keyraft_core::domain::Generation;
 use keyraft_core::limits;
@@ -99,7 +100,7 @@ impl Access {
                     port.report(failure.message);
                 }
             }
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            next_tick(limits::MEMBER_HEARTBEAT).await;
         }
     }
 }

@@ -4,6 +4,7 @@ use super::{AuditLog, HeadFile, Record, Writer};
 use crate::audit;
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal};
+use crate::timer::next_tick;
 use futures::future::join_all;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::MemberId;
@@ -55,18 +56,14 @@ impl AuditLog {
                     work.await
                 }
             };
-            let (head, count) = match result.flatten() {
+            let count = match result.flatten() {
                 Ok(written) => written,
                 Err(error) => {
                     self.report_audit_problem(error.to_string());
                     return false;
                 }
             };
-            let mut has_resumed = false;
-            self.status.send_modify(|status| {
-                (status.head, status.synced) = (Some(head), status.synced + count as u64);
-                has_resumed = status.problem.take().is_some();
-            });
+            let has_resumed = self.status.send_if_modified(|status| status.problem.take().is_some());
             if has_resumed {
                 info!(code = Event::AuditResumed.code(), "the audit log is written again");
             }
@@ -77,8 +74,8 @@ impl AuditLog {
         }
     }
 
-    /// Returns the new head, and the number of records. Blocks.
-    fn write_batch(&self, disk: &mut Disk) -> io::Result<(AuditHead, usize)> {
+    /// Returns the number of records. Blocks.
+    fn write_batch(&self, disk: &mut Disk) -> io::Result<usize> {
         let writer = match &mut disk.writer {
             Some(writer) => writer,
             closed => closed.insert(Writer::open(&self.dir)?),
@@ -97,7 +94,10 @@ impl AuditLog {
         }
         let keep = self.cx.state.read(|state| state.options().audit_keep_mib);
         let head = writer.append(&mut disk.batch, if is_confirmed { keep.bytes() } else { u64::MAX })?;
-        Ok((head, std::mem::take(&mut disk.batch).len()))
+        let count = std::mem::take(&mut disk.batch).len();
+        self.status
+            .send_modify(|status| (status.head, status.synced) = (Some(head), status.synced + count as u64));
+        Ok(count)
     }
 
     fn record_lost_records(&self) {
@@ -231,7 +231,7 @@ impl AuditLog {
         };
         let publish = async {
             loop {
-                sleep(limits::AUDIT_HEAD_INTERVAL).await;
+                next_tick(limits::AUDIT_HEAD_INTERVAL).await;
                 self.publish_head().await;
             }
         };

@@ -15,6 +15,7 @@ use crate::quorum::Quorum;
 use crate::reconciler::ObjectIndex;
 use crate::rotation::{Rotation, is_transient};
 use crate::telemetry::LogThrottle;
+use crate::timer::next_tick;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{Fingerprint, LockedSmkId, MemberId, TokenReport};
@@ -212,7 +213,7 @@ impl Ceremonies {
                 }
                 tokio::time::sleep(limits::ROTATION_CHECK_INTERVAL).await;
             }
-            tokio::time::sleep(limits::ROTATION_TASK_PAUSE).await;
+            next_tick(limits::ROTATION_TASK_PAUSE).await;
         }
     }
 

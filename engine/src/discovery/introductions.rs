@@ -4,6 +4,7 @@
 use super::{Processes, machine_address};
 use crate::blocking::spawn_blocking;
 use crate::context::{internal, rejection_failure};
+use crate::timer::next_tick;
 use crate::transport::NoContact;
 use futures::future::join_all;
 use keyraft_core::domain::{FeatureLevel, MemberId, Release};
@@ -176,7 +177,7 @@ impl Processes {
         self.discovery.own.write().note_round_ended();
         self.discovery.reached.send_replace(());
         loop {
-            tokio::time::sleep(limits::INTRODUCTION_INTERVAL).await;
+            next_tick(limits::INTRODUCTION_INTERVAL).await;
             self.update_machine_address();
             heard = self.introduce_to_all(&heard).await;
         }

@@ -3,6 +3,7 @@
 use super::Logins;
 use super::pins::refused;
 use crate::telemetry::LogThrottle;
+use crate::timer::next_tick;
 use crate::virtual_slot::pin::PinVerifier;
 use keyraft_core::domain::{Generation, LogIndex, Principal};
 use keyraft_core::events::Event;
@@ -21,7 +22,7 @@ impl Logins {
         // No hash is stored under an older generation, so a finished one needs no further search.
         let mut finished = None;
         loop {
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            next_tick(limits::MEMBER_HEARTBEAT).await;
             // A member without the new envelope key could not check any login.
             let target = self
                 .cx
@@ -61,7 +62,7 @@ impl Logins {
     pub async fn expire_old_pins_loop(self: Arc<Self>) {
         let mut first_seen = BTreeMap::<LogIndex, Instant>::new();
         loop {
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            next_tick(limits::MEMBER_HEARTBEAT).await;
             let kept: Vec<_> = self
                 .cx
                 .state

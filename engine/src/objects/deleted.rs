@@ -3,6 +3,7 @@
 use super::{Destination, ObjectSource, Objects, SlotResult};
 use crate::context::{Tasks, rejection_failure};
 use crate::raft::ConsensusError;
+use crate::timer::next_tick;
 use crate::virtual_slot::{remove_secret_value, visible};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ContentKey, LogIndex, ObjectId, PartitionId};
@@ -103,7 +104,7 @@ impl Objects {
         loop {
             let (since, start) = (last_step(), self.cx.clock.now());
             while last_step() == since {
-                sleep(limits::KEPT_CHECK_INTERVAL).await;
+                next_tick(limits::KEPT_CHECK_INTERVAL).await;
                 let elapsed = self.cx.clock.now().saturating_duration_since(start);
                 if self.cx.leads() && self.cx.state.read(State::next_aging).is_some_and(|due| due <= elapsed)
                 {

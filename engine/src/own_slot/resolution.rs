@@ -4,6 +4,7 @@ use super::OwnSlot;
 use crate::context::{calls, token_failure};
 use crate::local_changes::{LocalChangeList, MemberObject};
 use crate::objects::by_operator;
+use crate::timer::next_tick;
 use keyraft_core::domain::{DirectChanges, MemberId, ObjectId, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -97,7 +98,7 @@ impl OwnSlot {
     /// Undoes the deletion of keys that have since been protected or moved, which this slot may not delete.
     pub async fn undo_overruled_deletions_loop(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+            next_tick(limits::MEMBER_HEARTBEAT).await;
             let is_overruled = |object: &ObjectId| {
                 let at = self.cx.state.read(|state| state.placement(*object));
                 at.protected || !at.partition.is_default()

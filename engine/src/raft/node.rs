@@ -10,6 +10,7 @@ use super::settings::{Timings, config};
 use super::snapshot_store::{SnapshotStore, blocking};
 use super::state_machine::StateMachine;
 use crate::leadership::LeaderTransfer;
+use crate::timer::next_tick;
 use keyraft_core::codec;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
@@ -71,6 +72,14 @@ pub(super) struct Inner {
 }
 
 impl Inner {
+    /// At the leader: the longest time for which another member has not answered.
+    fn longest_silence(&self) -> Duration {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let others = metrics.heartbeat.iter().flatten().filter(|(member, _)| **member != self.me.0);
+        others.map(|(_, answer)| answer.map_or(Duration::MAX, |at| at.elapsed())).max().unwrap_or_default()
+    }
+
     /// When the leader was last heard, and which member it was.
     pub(super) fn last_leader_contact(&self) -> Option<(MemberId, tokio::time::Instant)> {
         self.rpc_server.last_leader_contact()
@@ -119,7 +128,7 @@ impl Consensus {
             changing,
             is_shut_down: AtomicBool::new(false),
         });
-        tokio::spawn(stop_timers_during_lease(Arc::downgrade(&inner)));
+        tokio::spawn(replace_timers(Arc::downgrade(&inner), timings));
         Ok(Self { inner })
     }
 
@@ -433,16 +442,24 @@ fn watch_metrics(
 }
 
 /// openraft checks its timers a hundred times a second, which is most of the work of an idle member. A follower needs them
-/// only to become a candidate, and it never does that during the lease of its leader. So they are stopped meanwhile.
-/// Runs until the node is dropped or stopped.
-async fn stop_timers_during_lease(node: std::sync::Weak<Inner>) {
+/// only to become a candidate, and it never does that during the lease of its leader. A leader needs them only for its
+/// heartbeats, which this task triggers instead. Runs until the node is dropped or stopped.
+async fn replace_timers(node: std::sync::Weak<Inner>, timings: Timings) {
     while let Some(node) = node.upgrade() {
         let (mut leadership, now) = (node.leadership.clone(), tokio::time::Instant::now());
-        let leader = leadership.borrow_and_update().leader;
+        let Leadership { leader, is_me, .. } = *leadership.borrow_and_update();
         let contact = node.last_leader_contact().filter(|(from, _)| Some(*from) == leader);
         let lease_end = contact.map(|(_, at)| at + node.lease).filter(|end| *end > now);
-        node.raft.runtime_config().tick(lease_end.is_none());
-        let next_check = lease_end.unwrap_or(now + node.lease);
+        node.raft.runtime_config().tick(lease_end.is_none() && !is_me);
+        if is_me
+            && (node.is_shut_down.load(Ordering::SeqCst) || node.raft.trigger().heartbeat().await.is_err())
+        {
+            return;
+        }
+        let next_check = match is_me {
+            true => next_tick(timings.heartbeat_after(node.longest_silence())).deadline(),
+            false => lease_end.unwrap_or(now + node.lease),
+        };
         drop(node);
         if let Ok(Err(_)) = tokio::time::timeout_at(next_check, leadership.changed()).await {
             return;

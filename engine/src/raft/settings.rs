@@ -28,6 +28,15 @@ impl Default for Timings {
     }
 }
 
+impl Timings {
+    /// The time until the next heartbeat, if no member has been silent for longer than `silence`. Heartbeats are most of
+    /// an idle member's work, so every second one is left out while all are answered and three still fit into the lease.
+    pub(super) fn heartbeat_after(self, silence: Duration) -> Duration {
+        let may_skip = silence < self.heartbeat * 5 / 2 && self.heartbeat * 6 <= self.election_max;
+        if may_skip { self.heartbeat * 2 } else { self.heartbeat }
+    }
+}
+
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
@@ -59,4 +68,18 @@ pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {
         ..Config::default()
     };
     config.validate().map_err(|e| ConsensusError::Settings(e.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_are_left_out_only_while_all_are_answered_and_the_lease_is_long() {
+        let next = |heartbeat, silence| {
+            let timings = Timings { heartbeat: Duration::from_millis(heartbeat), ..Timings::default() };
+            timings.heartbeat_after(Duration::from_millis(silence)).as_millis()
+        };
+        assert_eq!([next(50, 101), next(50, 150), next(51, 0)], [100, 50, 51]);
+    }
 }

@@ -4,6 +4,7 @@
 use super::Rotation;
 use crate::context::Tasks;
 use crate::telemetry::LogThrottle;
+use crate::timer::next_tick;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
@@ -65,13 +66,13 @@ impl Rotation {
                     self.failures.lock().remove(&task);
                     last_success = self.cx.clock.now();
                     if matches!(task, Task::Rewrap | Task::CleanUp) {
-                        sleep(limits::ROTATION_TASK_PAUSE).await;
+                        next_tick(limits::ROTATION_TASK_PAUSE).await;
                     }
                     tokio::select! {
                         Ok(()) = applied.changed() => {}
                         Ok(()) = imported.changed() => {}
                         Ok(()) = leadership.changed() => {}
-                        () = sleep(limits::ROTATION_CHECK_INTERVAL) => {}
+                        () = next_tick(limits::ROTATION_CHECK_INTERVAL) => {}
                     }
                 }
                 Err(failure)

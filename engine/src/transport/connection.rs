@@ -4,6 +4,7 @@
 use super::LinkError;
 use super::monitored_stream::{self, ActivityMonitor};
 use super::token_proof::TokenProofs;
+use crate::timer::ticks;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
@@ -15,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, interval, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// The message if a member has the right certificate but not the token.
 const NO_TOKEN_PROOF: &str = "it does not prove that it has the group's envelope key, as a member with its \
@@ -247,7 +248,7 @@ async fn watch_peer(activity: ActivityMonitor, monitor: PeerMonitor, queue: mpsc
     if monitor != PeerMonitor::Pings {
         return std::future::pending().await;
     }
-    let mut tick = interval(limits::PING_EVERY);
+    let mut tick = ticks(limits::PING_EVERY);
     loop {
         tick.tick().await;
         let silence = activity.silence();

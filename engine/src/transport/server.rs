@@ -17,6 +17,7 @@ use super::tcp_listeners::TcpListeners;
 use super::token_proof::{Side, TokenProofs};
 use super::{Caller, ConnectionId, Handler, Identity, handshake, slot_server, tls};
 use crate::envelope::EnvelopeKeys;
+use crate::timer::ticks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::tcp;
@@ -35,7 +36,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
@@ -505,7 +506,7 @@ impl Server {
             }
         };
         let checks = async {
-            let mut tick = interval(limits::PING_EVERY);
+            let mut tick = ticks(limits::PING_EVERY);
             loop {
                 tick.tick().await;
                 // An application may be idle. If its machine fails, the kernel's keepalive probes detect

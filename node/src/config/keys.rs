@@ -423,7 +423,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Millis(10, 10_000),
         OPTIONAL,
         "50",
-        "Raft's heartbeat interval.",
+        "Raft's heartbeat interval. While all members answer, it is doubled if it is at most a sixth of `election_max_ms`.",
     ),
     key(
         "timings",
