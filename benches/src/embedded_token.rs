@@ -4,7 +4,7 @@ use crate::members::{P256, TempDirectory, resident};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, ContentKey, EnvelopeContent, Generation,
-    GroupId, ObjectClass, ObjectId, Version,
+    GroupId, KeyAlgorithm, ObjectClass, ObjectId, Version,
 };
 use keyraft_core::limits::IMPORT_BATCH;
 use keyraft_node::exit::{CommandError, Exit};
@@ -23,9 +23,9 @@ pub struct TokenCost {
 pub async fn measure(parent: &Path, count: usize) -> Result<TokenCost, CommandError> {
     let dir = TempDirectory::new(parent, "token", false)?;
     let failed = |error: TokenError| CommandError::new(Exit::Token, error, "");
-    let (token, content) = open_with_key(&dir.path().join("token")).await.map_err(failed)?;
+    let token = open(&dir.path().join("token")).await.map_err(failed)?;
+    let content = generate(&token, P256, [A::SIGN, A::DERIVE]).await.map_err(failed)?;
     let (before, mut time) = (resident(std::process::id())?, Duration::ZERO);
-    let name = |id| ContentKey { object: ObjectId(id as u64), version: Version(1), generation: GENERATION };
     for first in (0..count).step_by(IMPORT_BATCH) {
         let batch = (first..count).take(IMPORT_BATCH).map(|id| (name(id), content.clone())).collect();
         let begin = Clock.now();
@@ -42,7 +42,13 @@ pub async fn measure(parent: &Path, count: usize) -> Result<TokenCost, CommandEr
 
 const GENERATION: Generation = Generation(1);
 
-async fn open_with_key(dir: &Path) -> Result<(Token, EnvelopeContent), TokenError> {
+/// The name under which the key with this id is imported.
+pub fn name(id: usize) -> ContentKey {
+    ContentKey { object: ObjectId(id as u64), version: Version(1), generation: GENERATION }
+}
+
+/// Creates a token with an SMK.
+pub async fn open(dir: &Path) -> Result<Token, TokenError> {
     let (source, pin) = (ModuleSource::Embedded { dir: dir.into() }, Pin::new("benchmark".into()));
     keyraft_token::initialize(&source, "limit", &pin, &pin)?;
     let token = Token::open(TokenConfig {
@@ -55,8 +61,17 @@ async fn open_with_key(dir: &Path) -> Result<(Token, EnvelopeContent), TokenErro
     })?;
     token.set_group(GroupId([1; 8]));
     token.create_smk(GENERATION, None).await?;
-    let attributes = [A::SENSITIVE, A::SIGN, A::DERIVE].map(|flag| (flag, V::Bool(true))).into();
-    let wrapped = token.generate_and_wrap(GENERATION, P256, &attributes).await?.wrapped;
-    let record = AttributeRecord { class: ObjectClass::PrivateKey, algorithm: Some(P256), attributes };
-    Ok((token, EnvelopeContent { record, wrapped }))
+    Ok(token)
+}
+
+/// Generates a key for an import.
+pub async fn generate(
+    token: &Token,
+    algorithm: KeyAlgorithm,
+    usages: [A; 2],
+) -> Result<EnvelopeContent, TokenError> {
+    let attributes = [A::SENSITIVE, usages[0], usages[1]].map(|flag| (flag, V::Bool(true))).into();
+    let wrapped = token.generate_and_wrap(GENERATION, algorithm, &attributes).await?.wrapped;
+    let class = if algorithm.is_pair() { ObjectClass::PrivateKey } else { ObjectClass::SecretKey };
+    Ok(EnvelopeContent { record: AttributeRecord { class, algorithm: Some(algorithm), attributes }, wrapped })
 }

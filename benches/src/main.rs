@@ -26,6 +26,7 @@ mod pkcs11; // the limit of a token
 mod shares; // the benefit of more members
 mod slot; // the module, SoftHSM and p11-kit
 mod table; // Markdown tables
+mod uses; // uses over TLS, and large data
 
 use clap::{Parser, ValueEnum};
 use keyraft_node::exit::{CommandError, Exit};
@@ -75,6 +76,10 @@ enum Bench {
     Softhsm,
     /// The PKCS#11 module compared with SoftHSM in the same process, and with p11-kit remoting
     Module,
+    /// Uses over TLS, compared with the token's own time and a bare round trip
+    Tls,
+    /// AES on 1 MiB and an HMAC of 1 GiB, compared with SoftHSM in the same process
+    LargeData,
     /// Complete commands of pkcs11-tool, compared with SoftHSM
     Commands,
     /// Signing with and without recorded uses
@@ -125,6 +130,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
     if std::env::var_os(application::CREATOR).is_some() {
         return application::serve().map_err(CommandError::unexpected);
     }
+    if let Ok(side) = std::env::var(uses::SIDE) {
+        return uses::measure(&side).map_err(CommandError::unexpected);
+    }
     if let Ok(task) = std::env::var(shares::TASK) {
         return shares::measure(&task);
     }
@@ -162,6 +170,12 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Module) {
         slot::run(options).await?;
+    }
+    if options.is_selected(Bench::Tls) {
+        uses::run_tls(options).await.map_err(CommandError::unexpected)?;
+    }
+    if options.is_selected(Bench::LargeData) {
+        uses::run_large_data(options).await.map_err(CommandError::unexpected)?;
     }
     if options.is_selected(Bench::Commands) {
         commands::run(options).await?;

@@ -391,6 +391,11 @@ impl Group {
         children(process.0.id()).into_iter().map(resident).sum()
     }
 
+    /// The ids of the members' processes, without their supervisors.
+    pub fn process_ids(&self) -> impl Iterator<Item = u32> {
+        self.members.iter().flat_map(|member| &member.process).flat_map(|process| children(process.0.id()))
+    }
+
     /// The processor time that each member has used.
     pub fn processor_times(&self) -> Result<Vec<Duration>, CommandError> {
         let supervisors = self.members.iter().filter_map(|member| member.process.as_ref());
@@ -406,9 +411,14 @@ impl Group {
 
 /// The resident memory of a process, KiB.
 pub fn resident(process: u32) -> Result<u64, CommandError> {
+    memory(process, "VmRSS:")
+}
+
+/// A field of proc_pid_status(5), KiB.
+pub fn memory(process: u32, field: &str) -> Result<u64, CommandError> {
     let path = format!("/proc/{process}/status");
     let text = fs::read_to_string(&path).map_err(|e| CommandError::io(format!("reading {path}"), &e))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = text.lines().find_map(|line| line.strip_prefix(field));
     Ok(line.and_then(|l| l.split_whitespace().next()).and_then(|n| n.parse().ok()).unwrap_or(0))
 }
 

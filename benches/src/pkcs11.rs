@@ -4,7 +4,8 @@ use crate::members::TempDirectory;
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::mechanism::Mechanism;
 use cryptoki::object::{Attribute, KeyType, ObjectClass};
-use cryptoki::session::UserType;
+use cryptoki::session::{Session, UserType};
+use cryptoki::slot::Slot;
 use cryptoki::types::AuthPin;
 use keyraft_core::clock::Clock;
 use keyraft_node::demo::softhsm_conf;
@@ -36,7 +37,8 @@ pub fn unwraps_per_second(library: &Path, count: usize) -> Result<f64, CommandEr
     measure_unwraps(library, count).map_err(|e| CommandError::new(Exit::Token, e, ""))
 }
 
-fn measure_unwraps(library: &Path, count: usize) -> Result<f64, cryptoki::error::Error> {
+/// Initializes the first token of a library, and logs in.
+pub fn create_token(library: &Path) -> Result<(Pkcs11, Slot, Session), cryptoki::error::Error> {
     let module = Pkcs11::new(library)?;
     module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
     let slot = module.get_all_slots()?[0];
@@ -48,6 +50,11 @@ fn measure_unwraps(library: &Path, count: usize) -> Result<f64, cryptoki::error:
     session.init_pin(&pin)?;
     session.logout()?;
     session.login(UserType::User, Some(&pin))?;
+    Ok((module, slot, session))
+}
+
+fn measure_unwraps(library: &Path, count: usize) -> Result<f64, cryptoki::error::Error> {
+    let (_module, _, session) = create_token(library)?;
     let length = Attribute::ValueLen(32.into());
     let wrapping = [Attribute::Token(false), length, Attribute::Wrap(true), Attribute::Unwrap(true)];
     let wrapping = session.generate_key(&Mechanism::AesKeyGen, &wrapping)?;

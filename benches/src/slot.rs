@@ -106,11 +106,11 @@ struct TestedModule {
 
 /// The keys for the operations, and the label for the search.
 #[derive(Clone, Copy)]
-struct Keys {
-    ec: ObjectHandle,
-    hmac: ObjectHandle,
+pub struct Keys {
+    pub ec: ObjectHandle,
+    pub hmac: ObjectHandle,
     rsa: ObjectHandle,
-    aes: ObjectHandle,
+    pub aes: ObjectHandle,
 }
 
 /// The measured operations.
@@ -232,7 +232,8 @@ fn label(name: &str) -> Attribute {
     Attribute::Label(name.into())
 }
 
-fn create_keys(session: &Session) -> Result<Keys, Error> {
+/// Creates the keys as token objects.
+pub fn create_keys(session: &Session) -> Result<Keys, Error> {
     let token = Attribute::Token(true);
     let curve = Attribute::EcParams(vec![0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07]);
     let sign = || vec![token.clone(), Attribute::Private(true), Attribute::Sign(true)];
