@@ -4,8 +4,8 @@
 use bincode::enc::write::SizeWriter;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use std::fmt;
 use std::marker::PhantomData;
+use std::{fmt, io};
 use zeroize::Zeroizing;
 
 /// Version of every stored and transmitted value. A value with another version is refused.
@@ -55,6 +55,15 @@ pub fn encode_into<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), C
     bytes.push(FORMAT_VERSION);
     let encoded = bincode::serde::encode_into_std_write(value, bytes, config());
     encoded.map(drop).map_err(|e| CodecError::Encode(e.to_string()))
+}
+
+/// Like [`encode`], but to a writer, which gets each string of [`bytes`] in one call.
+pub fn write<T: Serialize>(value: &T, writer: &mut impl io::Write) -> io::Result<()> {
+    writer.write_all(&[FORMAT_VERSION])?;
+    match bincode::serde::encode_into_std_write(value, writer, config()) {
+        Err(bincode::error::EncodeError::Io { inner, .. }) => Err(inner),
+        result => result.map(drop).map_err(|error| io::Error::other(error.to_string())),
+    }
 }
 
 /// Encodes a secret. The buffer is allocated once with its final length, because growing it would leave

@@ -75,7 +75,7 @@ pub use partition::{CallTarget, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use request_table::{RequestInfo, Route, Sender};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
-pub use secret_bytes::SecretBytes;
+pub use secret_bytes::{SecretBytes, wipe};
 pub use service::{
     Callers, ClientProcesses, Dependence, DependentApplication, ElectionRank, SeenProcesses, ServiceState,
     SourceBatch, SourceEntry,

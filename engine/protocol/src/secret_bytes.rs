@@ -1,5 +1,6 @@
 //! Secrets in requests.
 
+use crate::{Answer, SlotAnswer, SlotRequest, StreamAction, StreamStep};
 use keyraft_core::codec;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -19,6 +20,36 @@ impl<'de> Deserialize<'de> for SecretBytes {
 impl fmt::Debug for SecretBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "SecretBytes({})", self.0.len())
+    }
+}
+
+/// Wipes and frees a buffer faster than dropping it does. `Zeroizing` wipes a vector's elements one by one,
+/// but its spare capacity at once.
+pub fn wipe(bytes: &mut Zeroizing<Vec<u8>>) {
+    std::mem::take(bytes).clear();
+}
+
+impl SlotRequest {
+    /// Calls [`wipe`] for the data of an operation.
+    pub fn wipe_data(&mut self) {
+        if let Self::Use { data, .. }
+        | Self::Stream {
+            step: StreamStep::Continue { action: StreamAction::Update(data), .. }, ..
+        } = self
+        {
+            wipe(&mut data.0);
+        }
+    }
+}
+
+impl Answer {
+    /// Calls [`wipe`] for the output of an operation.
+    pub fn wipe_output(&mut self) {
+        if let Self::Slot(reply) = self
+            && let SlotAnswer::Output(output) = &mut reply.answer
+        {
+            wipe(&mut output.0);
+        }
     }
 }
 

@@ -3,16 +3,20 @@
 
 use super::frame::{self, Frame, FrameError, HEADER_BYTES};
 use keyraft_core::clock::Clock;
-use keyraft_core::limits;
+use keyraft_core::{codec, limits};
 use rustix::net::{SendFlags, send};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::time::Instant;
-use zeroize::Zeroizing;
+use zeroize::{Zeroize, Zeroizing};
 
 /// Bytes that are read ahead in one call. The frames of a signature are much shorter.
 const READ_AHEAD_BYTES: usize = 4096;
+/// The largest buffer that is kept between frames, and the step in which a larger one is used, bytes.
+const READ_STEP_BYTES: usize = 64 * 1024;
+/// Longer data is sent from where it is, without a copy, bytes.
+const WRITE_BUFFER_BYTES: usize = 32 * 1024;
 
 /// A blocking byte stream.
 pub trait Pipe {
@@ -20,7 +24,8 @@ pub trait Pipe {
     /// an application.
     fn send_all(&mut self, bytes: &[u8]) -> io::Result<()>;
 
-    /// Reads the available bytes, at least one. Returns 0 at the end of the stream.
+    /// Reads the available bytes, at least one. Returns 0 at the end of the stream. The caller repeats it after
+    /// [`io::ErrorKind::Interrupted`].
     fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize>;
 }
 
@@ -45,14 +50,92 @@ impl Pipe for UnixStream {
 #[derive(Debug)]
 pub struct FrameStream<S> {
     stream: S,
-    /// Bytes that were read and not used yet.
-    buffer: Zeroizing<Vec<u8>>,
+    buffer: ReadBuffer,
+}
+
+/// Wiped on drop. `Zeroizing` would also write to its spare capacity, which would then occupy memory.
+#[derive(Default)]
+struct ReadBuffer {
+    bytes: Vec<u8>,
+    /// The number of bytes that were read and not used yet. The rest are zeros.
+    filled: usize,
+}
+
+impl ReadBuffer {
+    /// Moves the bytes after the first `used` to a new allocation, and wipes the old one.
+    fn reallocate(&mut self, used: usize, capacity: usize) {
+        let mut bytes = Vec::with_capacity(capacity);
+        bytes.extend_from_slice(&self.bytes[used..self.filled]);
+        *self = Self { filled: bytes.len(), bytes };
+    }
+
+    /// Room for the next bytes before `end`. Memory is used as they arrive, whatever length a header claims.
+    fn room(&mut self, end: usize, limit: usize) -> &mut [u8] {
+        let end = end.min((self.filled / READ_STEP_BYTES + 1) * READ_STEP_BYTES);
+        if end > self.bytes.capacity() {
+            // A long frame is moved only once, and the allocator can give the next one the same pages.
+            self.reallocate(0, if end > READ_STEP_BYTES { limit } else { end });
+        }
+        self.bytes.resize(end.max(self.bytes.len()), 0);
+        &mut self.bytes[self.filled..]
+    }
+
+    fn consume(&mut self, used: usize) {
+        if self.bytes.len() > READ_STEP_BYTES {
+            return self.reallocate(used, READ_STEP_BYTES);
+        }
+        self.bytes.copy_within(used..self.filled, 0);
+        self.bytes[self.filled - used..self.filled].zeroize();
+        self.filled -= used;
+    }
+}
+
+impl Drop for ReadBuffer {
+    fn drop(&mut self) {
+        self.bytes.as_mut_slice().zeroize();
+    }
+}
+
+impl std::fmt::Debug for ReadBuffer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ReadBuffer({})", self.filled)
+    }
+}
+
+/// Like `BufWriter`, but its buffer is wiped.
+struct WriteBuffer<'a> {
+    stream: &'a mut dyn Pipe,
+    bytes: Zeroizing<Vec<u8>>,
+}
+
+impl Write for WriteBuffer<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if bytes.len() > self.bytes.capacity() - self.bytes.len() {
+            self.flush()?;
+            if bytes.len() > self.bytes.capacity() {
+                return self.stream.send_all(bytes);
+            }
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.send_all(&self.bytes)?;
+        self.bytes.clear();
+        Ok(())
+    }
 }
 
 impl<S: Pipe> FrameStream<S> {
     /// Wraps a blocking stream.
     pub fn new(stream: S) -> Self {
-        Self { stream, buffer: Zeroizing::new(Vec::with_capacity(READ_AHEAD_BYTES)) }
+        Self { stream, buffer: ReadBuffer::default() }
     }
 
     /// The stream, to set its timeouts.
@@ -65,61 +148,50 @@ impl<S: Pipe> FrameStream<S> {
         self.stream.send_all(frame)
     }
 
+    /// Encodes and writes a frame of at most `limit` bytes. Only after [`FrameError::Stream`] may a part have been sent.
+    pub fn send<B: Serialize>(&mut self, id: u64, body: &B, limit: usize) -> Result<(), FrameError> {
+        let (header, len) = frame::header(id, body, limit)?;
+        let bytes = Zeroizing::new(Vec::with_capacity(len.min(WRITE_BUFFER_BYTES)));
+        let mut writer = WriteBuffer { stream: &mut self.stream, bytes };
+        writer.write_all(&header)?;
+        codec::write(&(id, body), &mut writer)?;
+        Ok(writer.flush()?)
+    }
+
     /// True if no part of the next frame was received.
     pub fn is_between_frames(&self) -> bool {
-        self.buffer.is_empty()
+        self.buffer.filled == 0
     }
 
     /// Reads a frame of at most `limit` bytes. None if the stream ended between two frames. A frame that has
     /// started must be complete within [`limits::FRAME_TIME_MAX`], because it occupies memory.
     pub fn read<B: DeserializeOwned>(&mut self, limit: usize) -> Result<Option<(u64, B)>, FrameError> {
         let mut deadline = None;
-        while self.buffer.len() < HEADER_BYTES {
-            if self.read_more(READ_AHEAD_BYTES, &mut deadline)? == 0 {
-                let is_incomplete = !self.buffer.is_empty();
-                return if is_incomplete {
-                    Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())
-                } else {
-                    Ok(None)
-                };
+        loop {
+            let received = &self.buffer.bytes[..self.buffer.filled];
+            let end = match received.first_chunk() {
+                Some(header) => HEADER_BYTES + frame::body_length(*header, limit)?,
+                None => READ_AHEAD_BYTES,
+            };
+            if let Some(body) = received.get(HEADER_BYTES..end) {
+                let decoded = frame::decode(body);
+                self.buffer.consume(end);
+                return decoded.map(Some);
             }
-        }
-        let mut header = [0; HEADER_BYTES];
-        header.copy_from_slice(&self.buffer[..HEADER_BYTES]);
-        let frame_end = HEADER_BYTES + frame::body_length(header, limit)?;
-        // Memory grows with the received bytes, not with the length in the header.
-        while self.buffer.len() < frame_end {
-            let step = (frame_end - self.buffer.len()).clamp(READ_AHEAD_BYTES, 16 * READ_AHEAD_BYTES);
-            if self.read_more(step, &mut deadline)? == 0 {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            if !received.is_empty() {
+                let now = Clock.now();
+                if now >= *deadline.get_or_insert(now + limits::FRAME_TIME_MAX) {
+                    return Err(frame::frame_timeout().into());
+                }
             }
-        }
-        let decoded = frame::decode(&self.buffer[HEADER_BYTES..frame_end]);
-        let rest = Zeroizing::new(self.buffer.split_off(frame_end));
-        self.buffer.iter_mut().for_each(|byte| *byte = 0);
-        self.buffer.clear();
-        self.buffer.extend_from_slice(&rest);
-        self.buffer.shrink_to(16 * READ_AHEAD_BYTES);
-        decoded.map(Some)
-    }
-
-    fn read_more(&mut self, max: usize, deadline: &mut Option<Instant>) -> io::Result<usize> {
-        let old_length = self.buffer.len();
-        if old_length > 0 {
-            let now = Clock.now();
-            if now >= *deadline.get_or_insert(now + limits::FRAME_TIME_MAX) {
-                return Err(frame::frame_timeout());
-            }
-        }
-        self.buffer.resize(old_length + max, 0);
-        let read = loop {
-            match self.stream.receive(&mut self.buffer[old_length..]) {
+            match self.stream.receive(self.buffer.room(end, limit)) {
+                Ok(0) if self.is_between_frames() => return Ok(None),
+                Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+                Ok(count) => self.buffer.filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                read => break read,
+                Err(error) => return Err(error.into()),
             }
-        };
-        self.buffer.truncate(old_length + *read.as_ref().unwrap_or(&0));
-        read
+        }
     }
 }
 
@@ -133,7 +205,7 @@ mod tests {
     fn frames_round_trip_however_the_stream_is_split() {
         let (local, remote) = UnixStream::pair().expect("a pair");
         let (mut writer, mut reader) = (FrameStream::new(local), FrameStream::new(remote));
-        let bodies = [vec![1u8; 3], vec![2u8; 20_000], vec![3u8; 1]];
+        let bodies = [vec![1u8; 3], vec![2u8; 20_000], vec![4u8; 300_000], vec![3u8; 1]];
         let sent = bodies.clone();
         let sending = std::thread::spawn(move || {
             let mut all = Zeroizing::new(Vec::new());
@@ -146,6 +218,8 @@ mod tests {
         });
         for (id, body) in (1..).zip(&bodies) {
             assert_eq!(reader.read::<Vec<u8>>(FRAME_MAX_BYTES).expect("reads"), Some((id, body.clone())));
+            let ReadBuffer { bytes, filled } = &reader.buffer;
+            assert!(bytes.capacity() <= READ_STEP_BYTES && bytes[*filled..].iter().all(|byte| *byte == 0));
         }
         sending.join().expect("sends");
         assert!(reader.read::<Vec<u8>>(FRAME_MAX_BYTES).expect("the end").is_none());
@@ -160,6 +234,39 @@ mod tests {
         assert!(read() && read());
         local.send_all(&[0, 0]).expect("writes");
         assert!(read() && !reader.is_between_frames());
+    }
+
+    /// Records each write.
+    impl Pipe for Vec<Vec<u8>> {
+        fn send_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+            self.push(bytes.to_vec());
+            Ok(())
+        }
+
+        fn receive(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Ok(0)
+        }
+    }
+
+    #[test]
+    fn short_frame_is_one_write_and_long_data_is_another() {
+        for (length, writes) in [(1024, 1), (1 << 20, 3), (FRAME_MAX_BYTES, 0)] {
+            let body = (crate::SecretBytes(vec![7; length].into()), "end");
+            let mut frames = FrameStream::new(Vec::<Vec<u8>>::new());
+            assert_eq!(frames.send(1, &body, FRAME_MAX_BYTES).is_ok(), writes > 0);
+            assert_eq!(frames.stream.len(), writes);
+            assert!(frames.stream.concat() == *frame::encode(1, &body, FRAME_MAX_BYTES).unwrap_or_default());
+        }
+    }
+
+    #[test]
+    fn header_alone_reserves_little_memory() {
+        let (mut local, remote) = UnixStream::pair().expect("a pair");
+        local.send_all(&4_000_000u32.to_be_bytes()).expect("writes");
+        drop(local);
+        let mut reader = FrameStream::new(remote);
+        assert!(reader.read::<Vec<u8>>(FRAME_MAX_BYTES).is_err());
+        assert_eq!(reader.buffer.bytes.capacity(), READ_STEP_BYTES);
     }
 
     #[test]

@@ -86,16 +86,26 @@ pub type Frame = Zeroizing<Vec<u8>>;
 
 /// Encodes a frame of at most `limit` bytes.
 pub fn encode<B: Serialize>(id: u64, body: &B, limit: usize) -> Result<Frame, FrameError> {
-    let body = codec::encode_secret(&(id, body))?;
-    let len = HEADER_BYTES + body.len();
-    let too_long = FrameError::TooLong { len, limit };
-    let Some(length) = u32::try_from(body.len()).ok().filter(|_| len <= limit) else {
-        return Err(too_long);
-    };
+    let (header, len) = header(id, body, limit)?;
+    // A buffer that grows leaves copies that are not wiped.
     let mut frame = Zeroizing::new(Vec::with_capacity(len));
-    frame.extend_from_slice(&length.to_be_bytes());
-    frame.extend_from_slice(&body);
+    frame.extend_from_slice(&header);
+    codec::encode_into(&(id, body), &mut frame)?;
     Ok(frame)
+}
+
+/// The header of a frame of at most `limit` bytes, and the frame's length.
+pub(super) fn header<B: Serialize>(
+    id: u64,
+    body: &B,
+    limit: usize,
+) -> Result<([u8; HEADER_BYTES], usize), FrameError> {
+    let body_bytes = size_of_val(&codec::FORMAT_VERSION) + codec::encoded_len(&(id, body))?;
+    let len = HEADER_BYTES + body_bytes;
+    match u32::try_from(body_bytes) {
+        Ok(length) if len <= limit => Ok((length.to_be_bytes(), len)),
+        _ => Err(FrameError::TooLong { len, limit }),
+    }
 }
 
 /// The length of the body after a header, checked before memory is allocated.
@@ -126,6 +136,7 @@ mod tests {
         let request = RequestFrame::Request(Request::Client(ClientRequest::Status));
         let frame = encode(7, &request, FRAME_MAX_BYTES).expect("encodes");
         assert_eq!(**frame, [0, 0, 0, 5, 1, 7, 2, 1, 0]);
+        assert_eq!(frame.capacity(), frame.len());
         let ping = encode(NO_REQUEST, &RequestFrame::<Request>::Ping, FRAME_MAX_BYTES).expect("encodes");
         assert_eq!(**ping, [0, 0, 0, 3, 1, 0, 1]);
         let working = encode(7, &ResponseFrame::<Response>::Working, FRAME_MAX_BYTES).expect("encodes");
