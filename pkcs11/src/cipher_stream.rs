@@ -7,7 +7,7 @@ use keyraft_client::domain::{Mechanism, Parameters};
 use zeroize::Zeroizing;
 
 /// The block size of AES, bytes.
-const BLOCK: usize = 16;
+pub(crate) const BLOCK: usize = 16;
 
 /// The direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

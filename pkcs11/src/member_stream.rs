@@ -35,13 +35,17 @@ struct StepSender<'a>(&'a Slot, &'a Object, &'a Mechanism);
 
 impl SendStep for StepSender<'_> {
     async fn send_step(&self, kind: UseKind, step: StreamStep) -> CallResult {
+        self.send_step_with(kind, || step.clone()).await
+    }
+
+    async fn send_step_with(&self, kind: UseKind, step: impl Fn() -> StreamStep) -> CallResult {
         let Self(slot, key, mechanism) = *self;
         slot.with_key_refs(&[key], |keys| {
             run_blocking(slot.client.call(slot, CallClass::Heavy, || SlotRequest::Stream {
                 key: keys[0].clone(),
                 kind: kind.clone(),
                 mechanism: mechanism.clone(),
-                step: step.clone(),
+                step: step(),
             }))
         })
     }

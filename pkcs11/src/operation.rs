@@ -7,7 +7,7 @@ mod multipart; // the Update and Final functions
 
 pub(crate) use kind::OperationKind;
 
-use crate::cipher_stream::{CipherStream, Direction};
+use crate::cipher_stream::{BLOCK, CipherStream, Direction};
 use crate::hash::{HashAndSign, Hasher, split_mechanism};
 use crate::mechanism;
 use crate::member_stream::MemberStream;
@@ -17,7 +17,7 @@ use crate::precheck;
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;
 use cryptoki_sys::{
-    CKM_AES_CBC, CKM_RSA_X_509, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_KEY_HANDLE_INVALID,
+    CKM_AES_CBC, CKM_AES_ECB, CKM_RSA_X_509, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_KEY_HANDLE_INVALID,
     CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID, CKR_OPERATION_NOT_INITIALIZED,
     CKR_SIGNATURE_LEN_RANGE, CKR_USER_NOT_LOGGED_IN,
 };
@@ -28,7 +28,7 @@ use keyraft_client::domain::{
 };
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
-use keyraft_client::protocol::{SecretBytes, SlotAnswer, SlotRequest};
+use keyraft_client::protocol::{SecretBytes, SlotAnswer, SlotRequest, wipe};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -177,8 +177,13 @@ impl KeyedOperation {
         }
     }
 
-    /// Like [`KeyedOperation::known_length`] for data that would be streamed, and is too long to keep a copy of.
+    /// Like [`KeyedOperation::known_length`] for data that is too long to keep a copy of.
     fn known_length_for(&self, data: &[u8], buffer: OutputBuffer) -> Option<Output> {
+        let keeps_length =
+            matches!(self.mechanism.number, CKM_AES_CBC | CKM_AES_ECB) && data.len().is_multiple_of(BLOCK);
+        if keeps_length && data.len() > MUCH_DATA_BYTES {
+            return buffer.length_answer(data.len());
+        }
         if data.len() <= self.kind.data_max_bytes() {
             return None;
         }
@@ -204,8 +209,9 @@ impl KeyedOperation {
             return Ok(length);
         }
         let bytes = match self.pending_output.take() {
-            Some(pending) if pending.input.as_ref().is_some_and(|input| input.as_slice() == data) => {
-                pending.bytes
+            Some(PendingOutput { input: Some(mut input), bytes }) if *input == data => {
+                wipe(&mut input);
+                bytes
             }
             _ => self.run_complete(slot, data, None)?,
         };
@@ -360,13 +366,12 @@ impl KeyedOperation {
             }
             return MemberStream::new(slot, &self.key, kind, mechanism).run(slot, data);
         }
-        let data = self.padded(mechanism, data);
         let class = self.call_class(&kind, data.len());
         let answer = slot.request_with_keys(class, &[&self.key], |mut keys| SlotRequest::Use {
             key: keys.remove(0),
             kind: kind.clone(),
             mechanism: mechanism.clone(),
-            data: SecretBytes(data.clone()),
+            data: SecretBytes(self.padded(mechanism, data)),
         });
         let answer = answer.map_err(Rv::as_key_handle_error).inspect_err(|rv| {
             if let (CKR_KEY_HANDLE_INVALID, Object::Replicated(id)) = (rv.0, &self.key) {
@@ -406,9 +411,9 @@ fn has_allowed_mechanisms(record: &AttributeRecord) -> bool {
 
 /// Adds leading zeros up to this length. Longer data does not change.
 fn pad_left(data: &[u8], length: usize) -> Zeroizing<Vec<u8>> {
-    let mut padded = Zeroizing::new(vec![0; length.max(data.len())]);
-    let start = padded.len() - data.len();
-    padded[start..].copy_from_slice(data);
+    let mut padded = Zeroizing::new(Vec::with_capacity(length.max(data.len())));
+    padded.resize(length.saturating_sub(data.len()), 0);
+    padded.extend_from_slice(data);
     padded
 }
 

@@ -217,7 +217,9 @@ impl Slot {
         keys: &[&Object],
         request: impl Fn(Vec<KeyRef>) -> SlotRequest,
     ) -> Result<Reply> {
-        self.with_key_refs(keys, |keys| Ok(self.request(request(keys), class)?))
+        self.with_key_refs(keys, |keys| {
+            Ok(run_blocking(self.client.call(self, class, || request(keys.clone())))?)
+        })
     }
 
     /// Sends a change, which is executed once even if it has to be repeated.

@@ -19,6 +19,7 @@ pub mod session; // request ids, the seen index and the login of a client
 pub mod stream; // operations that are too long for one call
 pub mod tcp; // socket options
 pub mod tls; // TLS configurations
+pub mod tls_pipe; // TLS over a blocking socket
 pub mod topology; // host configurations that the group publishes
 pub mod trust; // which servers a client accepts as members
 

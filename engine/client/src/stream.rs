@@ -14,6 +14,15 @@ use zeroize::Zeroizing;
 pub trait SendStep {
     /// Sends a step, and repeats it if that can help.
     fn send_step(&self, kind: UseKind, step: StreamStep) -> impl Future<Output = CallResult>;
+
+    /// The same with a function that makes the step for each repetition, which saves a copy of its data.
+    fn send_step_with(
+        &self,
+        kind: UseKind,
+        step: impl Fn() -> StreamStep,
+    ) -> impl Future<Output = CallResult> {
+        self.send_step(kind, step())
+    }
 }
 
 /// An operation in progress. An error ends it. Its owner sends [`StreamStep::Close`] in any case.
@@ -133,11 +142,13 @@ impl Stream {
         loop {
             let old = replayed.next();
             let next = old.map(|old| old.0.as_slice()).or(part);
-            let action = next.map_or(StreamAction::Finish { from }, |next| {
-                StreamAction::Update(SecretBytes(next.to_vec().into()))
-            });
-            let step = StreamStep::Continue { id: at.id, offset: at.sent as u64, can_replay, action };
-            let bytes = lost_if_temporary(to.send_step(self.kind.clone(), step).await)?.output()?.0;
+            let step = move || {
+                let action = next.map_or(StreamAction::Finish { from }, |next| {
+                    StreamAction::Update(SecretBytes(next.to_vec().into()))
+                });
+                StreamStep::Continue { id: at.id, offset: at.sent as u64, can_replay, action }
+            };
+            let bytes = lost_if_temporary(to.send_step_with(self.kind.clone(), step).await)?.output()?.0;
             output.extend_from_slice(bytes.get(self.returned - at.received..).unwrap_or_default());
             at.sent += next.map_or(0, <[u8]>::len);
             at.received += bytes.len();

@@ -7,6 +7,7 @@ use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
 use cryptoki_sys::*;
 use keyraft_client::domain::{AttributeValue as V, Attributes};
+use keyraft_client::protocol::wipe;
 use zeroize::{Zeroize, Zeroizing};
 
 /// Writes a result to the caller's variable.
@@ -49,14 +50,16 @@ pub(super) unsafe fn write_output(output: Output, out: BytePtr, length: LengthPt
     let (count, result) = match output {
         Output::Length(count) => (count, Ok(())),
         Output::TooSmall(count) => (count, Err(Rv(CKR_BUFFER_TOO_SMALL))),
-        Output::Bytes(bytes) => {
+        Output::Bytes(mut bytes) => {
             // The length was checked before the operation. So a longer output is an error of the token.
             if !matches!(buffer, OutputBuffer::Bytes(capacity) if bytes.len() <= capacity) {
                 return Err(Rv(CKR_DEVICE_ERROR));
             }
             // SAFETY: not longer than the buffer.
             unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), out, bytes.len()) };
-            (bytes.len(), Ok(()))
+            let count = bytes.len();
+            wipe(&mut bytes);
+            (count, Ok(()))
         }
     };
     // SAFETY: by this function's contract.

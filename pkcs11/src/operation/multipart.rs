@@ -10,6 +10,7 @@ use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_ENCRYPTED_DATA_LEN_RANGE};
 use keyraft_client::domain::CKM_KEYRAFT_AES_GCM;
 use keyraft_client::domain::input_lengths::can_stream;
 use keyraft_client::limits;
+use keyraft_client::protocol::wipe;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -166,8 +167,11 @@ impl KeyedOperation {
         }
         let mut output = Zeroizing::new(Vec::with_capacity(stream.update_length(part.len())));
         for chunk in part.chunks(limits::OPERATION_DATA_MAX_BYTES / 2) {
-            if let Some(piece) = stream.update(chunk) {
-                output.extend_from_slice(&self.run_piece(slot, stream, &piece)?);
+            if let Some(mut piece) = stream.update(chunk) {
+                let mut bytes = self.run_piece(slot, stream, &piece)?;
+                output.extend_from_slice(&bytes);
+                wipe(&mut bytes);
+                wipe(&mut piece.data);
             }
         }
         Ok(output)

@@ -2,11 +2,9 @@
 //! interrupt it.
 
 use super::wait::{DeadlineStream, Deadlines};
-use keyraft_protocol::frames::blocking::Pipe;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with, sockopt};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -41,25 +39,5 @@ impl LocalStream {
     /// Makes the stream blocking again.
     pub fn set_blocking(&self) -> io::Result<()> {
         self.stream.set_nonblocking(false)
-    }
-}
-
-impl AsFd for LocalStream {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.stream.as_fd()
-    }
-}
-
-impl Pipe for LocalStream {
-    fn send_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            let sent = self.send(bytes)?;
-            bytes = bytes.get(sent..).unwrap_or_default();
-        }
-        Ok(())
-    }
-
-    fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        Self::receive(self, bytes)
     }
 }

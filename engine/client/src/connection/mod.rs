@@ -220,12 +220,16 @@ impl Connection {
         request.check_level(self.level)?;
         let id = self.next_id;
         self.next_id += 1;
-        let frame =
-            frame::encode(id, &RequestFrame::Request(RequestRef::Client(request)), limits::FRAME_MAX_BYTES)
-                .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
         self.frames.stream().set_deadlines(Deadlines { deadline, byte_timeout });
-        self.frames.write(&frame).map_err(CallError::Lost)?;
-        Ok(PendingRequest(id))
+        match self.frames.send(
+            id,
+            &RequestFrame::Request(RequestRef::Client(request)),
+            limits::FRAME_MAX_BYTES,
+        ) {
+            Ok(()) => Ok(PendingRequest(id)),
+            Err(frame::FrameError::Stream(error)) => Err(CallError::Lost(error)),
+            Err(error) => Err(ApiError::new(FailureKind::BadRequest, error).into()),
+        }
     }
 
     /// Sends a request and waits for the answer, each within `limit`.

@@ -6,14 +6,15 @@ use super::time_left;
 use super::wait::{DeadlineStream, Deadlines};
 use crate::tcp;
 use crate::tls::{self, OwnCertificate, Renewed};
+use crate::tls_pipe::{TlsPipe, TlsSession};
 use crate::topology::{Subscription, TopologyCache};
 use crate::trust::{KnownMembers, Trust};
 use keyraft_core::domain::{Fingerprint, Name};
 use keyraft_core::text::pem_content;
 use keyraft_protocol::TopologyVersion;
 use keyraft_protocol::frames::blocking::Pipe;
-use rustix::net::{RecvFlags, recv};
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::pki_types::CertificateDer;
+use rustls::{ClientConfig, ClientConnection};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -78,8 +79,8 @@ impl Credentials {
 }
 
 /// Refuses a server that is not a member, or not any more.
-fn check_member(trust: &Trust, session: &ClientConnection) -> io::Result<()> {
-    if trust.accepts(session.peer_certificates().unwrap_or_default()) {
+fn check_member(trust: &Trust, certificates: &[CertificateDer<'_>]) -> io::Result<()> {
+    if trust.accepts(certificates) {
         return Ok(());
     }
     Err(io::Error::other(
@@ -99,7 +100,8 @@ impl fmt::Debug for Credentials {
 
 /// A TLS connection to a member.
 pub(super) struct TlsStream {
-    tls: StreamOwned<ClientConnection, DeadlineStream<TcpStream>>,
+    tls: TlsPipe<DeadlineStream<TcpStream>>,
+    certificates: Vec<CertificateDer<'static>>,
     trust: Arc<Trust>,
     /// The version of the member list with which the server was checked.
     checked: Option<TopologyVersion>,
@@ -166,61 +168,42 @@ impl TlsStream {
             }
         }
         let (trust, checked) = (credentials.trust.clone(), credentials.trust.known().version);
-        check_member(&trust, &session)?;
-        Ok(Self { tls: StreamOwned::new(session, stream), trust, checked })
+        let certificates = session.peer_certificates().unwrap_or_default().to_vec();
+        check_member(&trust, &certificates)?;
+        let tls = TlsPipe::new(stream, TlsSession::new(session.into()));
+        Ok(Self { tls, certificates, trust, checked })
     }
 
     /// Sets the timeouts.
     pub fn set_deadlines(&mut self, deadlines: Deadlines) {
-        self.tls.sock.deadlines = deadlines;
+        self.tls.socket.deadlines = deadlines;
     }
 
     /// False if the member was removed, or has closed the connection and this side has already received that.
     /// Any received data is kept for the next read.
     pub fn is_open(&mut self) -> bool {
-        let StreamOwned { conn, sock } = &mut self.tls;
         let version = self.trust.known().version;
-        if version != self.checked && check_member(&self.trust, conn).is_err() {
+        if version != self.checked && check_member(&self.trust, &self.certificates).is_err() {
             return false;
         }
         self.checked = version;
-        loop {
-            match conn.read_tls(&mut NonBlockingReader(&sock.stream)) {
-                Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
-                Ok(0) => return false,
-                Ok(_) => match conn.process_new_packets() {
-                    Ok(state) if !state.peer_has_closed() => {}
-                    Ok(_) | Err(_) => return false,
-                },
-            }
-        }
+        self.tls.is_open()
     }
 }
 
 impl AsFd for TlsStream {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.tls.sock.stream.as_fd()
+        self.tls.socket.as_fd()
     }
 }
 
 impl Pipe for TlsStream {
     fn send_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.tls.write_all(bytes)?;
-        self.tls.flush()
+        self.tls.send_all(bytes).map_err(timeout_error)
     }
 
     fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.tls.read(bytes)
-    }
-}
-
-/// Reads only what has already arrived, without blocking.
-struct NonBlockingReader<'a>(&'a TcpStream);
-
-impl Read for NonBlockingReader<'_> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let (count, _) = recv(self.0, bytes, RecvFlags::DONTWAIT)?;
-        Ok(count)
+        self.tls.receive(bytes).map_err(timeout_error)
     }
 }
 

@@ -2,11 +2,12 @@
 //! bytes.
 
 use keyraft_core::clock::Clock;
+use keyraft_protocol::frames::blocking::Pipe;
 use rustix::io::Errno;
 use rustix::net::sockopt::{self, Timeout};
 use rustix::net::{SendFlags, send};
 use std::io::{self, Read};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 /// The deadline of a call, and the timeout for each byte.
@@ -79,9 +80,24 @@ impl<S: Read + AsFd> DeadlineStream<S> {
             }
         }
     }
+}
 
-    /// Receives what has arrived, and waits if that is nothing.
-    pub fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+impl<S: AsFd> AsFd for DeadlineStream<S> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
+}
+
+impl<S: Read + AsFd> Pipe for DeadlineStream<S> {
+    fn send_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let sent = self.send(bytes)?;
+            bytes = bytes.get(sent..).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let mut limit = self.deadlines.begin();
         loop {
             self.receive_timeout.set(&self.stream, Timeout::Recv, limit.remaining()?)?;
