@@ -201,7 +201,7 @@ pub const IN_FLIGHT_MAX: usize = 1024;
 /// The limit keeps an application that opens every connection it may have from filling the token's queue
 /// ([`TOKEN_QUEUE_MAX`]).
 pub const IN_FLIGHT_APPLICATION_MAX: usize = 3;
-/// File descriptors that a member's process may have open. A connection of an application takes three.
+/// File descriptors that a member's process may have open.
 pub const OPEN_FILES: u64 = 9216;
 /// Open connections from members.
 pub const CONNECTIONS_MEMBERS_MAX: usize = 1024;

@@ -46,7 +46,9 @@ impl Objects {
     /// The same on the calling thread. None if something has to be waited for, or if another member has to be
     /// asked.
     pub fn try_slot_call_inline(&self, call: &SlotCall) -> Option<ApiResult<Answer>> {
-        let SlotRequest::Use { key, kind, mechanism, data } = &call.request else { return None };
+        let SlotRequest::Use { key, kind, mechanism, data } = &call.request else {
+            return self.try_update_stream_inline(call).map(Ok);
+        };
         if call.is_to_member_slot()
             || is_slow_signature(kind, mechanism)
             || call.is_distributed_in(self.cx.state.read(|state| state.options().service_mode))

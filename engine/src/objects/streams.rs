@@ -8,11 +8,11 @@ use crate::transport::{ConnectionId, random_bytes};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage};
 use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_ENCRYPTED_DATA_LEN_RANGE};
 use keyraft_core::domain::input_lengths::can_stream;
-use keyraft_core::domain::{MemberId, UseKind};
+use keyraft_core::domain::{Mechanism, MemberId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CallerKind, FailureKind, KeyRef, Request, RetryAdvice, SecretBytes,
-    SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamId, StreamStep,
+    SlotAnswer, SlotCall, SlotReply, SlotRequest, StreamAction, StreamId, StreamStep,
 };
 use std::sync::Arc;
 
@@ -51,16 +51,7 @@ impl Objects {
         let SlotRequest::Stream { key, kind, mechanism, step } = &call.request else {
             return Err(internal("the call is no step of a stream").into());
         };
-        let of = StreamUse {
-            who: call.who.clone(),
-            partition: caller.partition,
-            key: match key {
-                KeyRef::Session { name, .. } => KeyRef::Session { name: *name, sealed: None },
-                KeyRef::Object(_) => key.clone(),
-            },
-            function: kind.function(),
-            mechanism: mechanism.clone(),
-        };
+        let of = stream_use(call, key, kind, mechanism);
         let (id, offset, action) = match step {
             StreamStep::Begin { ciphertext_bytes } => {
                 // KMIP's requests have no room for the ciphertext of their longest data.
@@ -101,6 +92,27 @@ impl Objects {
         };
         self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, caller)?;
         Ok(SlotAnswer::Output(SecretBytes(output)))
+    }
+
+    /// Adds a part to a stream of this member on the calling thread. None for other calls, and after any error: a part
+    /// may be repeated, so [`Objects::continue_stream`] decides what the error means.
+    pub(super) fn try_update_stream_inline(&self, call: &SlotCall) -> Option<Answer> {
+        let SlotRequest::Stream { key, kind, mechanism, step } = &call.request else { return None };
+        let StreamStep::Continue { id, offset, action: StreamAction::Update(part), .. } = step else {
+            return None;
+        };
+        let index = self.cx.state.read(|state| state.applied());
+        if call.is_to_member_slot() || id.member != self.cx.me || index < call.seen {
+            return None;
+        }
+        let caller = self.check_call(call).ok()?;
+        self.permitted_key(key, kind, mechanism, &SOME_DATA, caller).ok()?;
+        let before = self.version_of(caller.partition, key);
+        let stream =
+            self.streams.lock().get(*id, &stream_use(call, key, kind, mechanism), self.cx.clock.now())?;
+        let output = stream.update_blocking(kind, *offset, &part.0).ok()?;
+        self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, caller).ok()?;
+        Some(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Output(SecretBytes(output))))))
     }
 
     async fn begin_stream(
@@ -157,5 +169,18 @@ impl Objects {
                 tokio::time::sleep(limits::STREAM_CHECK_INTERVAL).await;
             }
         }
+    }
+}
+
+fn stream_use(call: &SlotCall, key: &KeyRef, kind: &UseKind, mechanism: &Mechanism) -> StreamUse {
+    StreamUse {
+        who: call.who.clone(),
+        partition: call.partition(),
+        key: match key {
+            KeyRef::Session { name, .. } => KeyRef::Session { name: *name, sealed: None },
+            KeyRef::Object(_) => key.clone(),
+        },
+        function: kind.function(),
+        mechanism: mechanism.clone(),
     }
 }

@@ -99,6 +99,54 @@ impl Service {
             _ => Err(ApiError::new(FailureKind::Forbidden, "this connection may not send this request")),
         }
     }
+
+    /// The steps of [`Service::respond`] for a use of a key that waits for nothing but the token.
+    fn respond_inline(
+        &self,
+        connection: Option<ConnectionId>,
+        caller: &Caller,
+        request: Request,
+    ) -> Result<Response, Box<Request>> {
+        let (who, remote) = match (caller, connection) {
+            (Caller::Local { uid, .. }, _) => (Principal::of_user(*uid), None),
+            (Caller::Application(name), Some(_)) => (Principal::of_application(name), connection),
+            _ => return Err(Box::new(request)),
+        };
+        let Request::Client(mut request) = request else { return Err(Box::new(request)) };
+        let Some(result) = self.execute_inline(who, remote, &mut request) else {
+            return Err(Box::new(Request::Client(request)));
+        };
+        Ok(match result {
+            Ok(answer) if remote.is_some() => Response::Client(self.0.access.with_topology_hint(answer)),
+            result => result.map_or_else(Response::Failed, Response::Client),
+        })
+    }
+
+    /// `remote` is the connection of an application with a certificate.
+    fn execute_inline(
+        &self,
+        who: Principal,
+        remote: Option<ConnectionId>,
+        request: &mut ClientRequest,
+    ) -> Option<ApiResult<Answer>> {
+        let ClientRequest::Slot(call) = request else { return None };
+        call.who = who;
+        // A call under which a member was lost takes the path that logs it. One with a quota may have to wait.
+        if call.members_lost > 0
+            || self.0.processes.check_not_copy().is_err()
+            || self.0.quotas.has_call_quota(call)
+        {
+            return None;
+        }
+        remote.inspect(|connection| self.0.audit.record_certificate_login(*connection, request));
+        let ClientRequest::Slot(call) = request else { return None };
+        let running = self.0.operation_log.start_operation(slot_call_info(call));
+        let execute = || self.0.guard_inline(call, || self.0.objects.try_slot_call_inline(call));
+        let result = self.0.audit.try_audited_inline(call, execute)?;
+        self.0.operation_log.finish_operation(running, call.who.clone(), self.0.cx.me, &result);
+        call.request.wipe_data();
+        Some(result)
+    }
 }
 
 impl Handler for Service {
@@ -115,29 +163,16 @@ impl Handler for Service {
     }
 
     fn try_handle_inline(&self, caller: &Caller, request: Request) -> Result<Response, Box<Request>> {
-        let (uid, mut call) = match (caller, request) {
-            // A call under which a member was lost takes the path that logs it.
-            (Caller::Local { uid, .. }, Request::Client(ClientRequest::Slot(call)))
-                if call.members_lost == 0 && self.0.processes.check_not_copy().is_ok() =>
-            {
-                (*uid, call)
-            }
-            (_, request) => return Err(Box::new(request)),
-        };
-        call.who = Principal::of_user(uid);
-        // A call with a quota may have to wait.
-        if self.0.quotas.has_call_quota(&call) {
-            return Err(Box::new(Request::Client(ClientRequest::Slot(call))));
-        }
-        let running = self.0.operation_log.start_operation(slot_call_info(&call));
-        let execute = || self.0.guard_inline(&call, || self.0.objects.try_slot_call_inline(&call));
-        match self.0.audit.try_audited_inline(&call, execute) {
-            Some(answer) => {
-                self.0.operation_log.finish_operation(running, call.who, self.0.cx.me, &answer);
-                Ok(answer.map_or_else(Response::Failed, Response::Client))
-            }
-            None => Err(Box::new(Request::Client(ClientRequest::Slot(call)))),
-        }
+        self.respond_inline(None, caller, request)
+    }
+
+    fn try_handle_inline_on(
+        &self,
+        connection: ConnectionId,
+        caller: &Caller,
+        request: Request,
+    ) -> Result<Response, Box<Request>> {
+        self.respond_inline(Some(connection), caller, request)
     }
 
     fn is_hung(&self) -> bool {

@@ -4,21 +4,20 @@
 
 use super::ConnectionId;
 use super::reply::encode;
+use super::slot_socket::SlotSocket;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame::ResponseFrame;
 use keyraft_protocol::{ApiError, FailureKind, Response};
 use parking_lot::{Mutex, MutexGuard};
-use rustix::net::{SendFlags, send};
+use rustix::net::Shutdown;
 use std::collections::HashMap;
-use std::net::Shutdown;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// The connections of all applications on this machine.
+/// The connections of all applications at one listener.
 #[derive(Default)]
 pub(super) struct ConnectionTable {
     connections: Mutex<HashMap<ConnectionId, Arc<Keepalive>>>,
@@ -28,7 +27,7 @@ pub(super) struct ConnectionTable {
 /// The connection of one application.
 pub(super) struct Keepalive {
     /// The same socket that its thread uses for answers.
-    stream: UnixStream,
+    stream: SlotSocket,
     call: Mutex<Option<Call>>,
     call_started: Arc<Notify>,
 }
@@ -44,7 +43,7 @@ pub(super) struct Call {
 
 impl ConnectionTable {
     /// Adds a connection, until [`ConnectionTable::remove`].
-    pub fn add(&self, connection: ConnectionId, stream: UnixStream) -> Arc<Keepalive> {
+    pub fn add(&self, connection: ConnectionId, stream: SlotSocket) -> Arc<Keepalive> {
         let call_started = self.call_started.clone();
         let keepalive = Arc::new(Keepalive { stream, call: Mutex::new(None), call_started });
         self.connections.lock().insert(connection, keepalive.clone());
@@ -113,16 +112,7 @@ impl Keepalive {
         }
         let Some(call) = current.as_mut().filter(|call| now >= call.next_at) else { return };
         call.next_at = now + limits::WORKING_INTERVAL;
-        let frame = encode(call.id, ResponseFrame::<Response>::Working);
-        match send(&self.stream, &frame, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
-            Ok(sent) if sent < frame.len() => {
-                // A partial frame cannot be withdrawn, so the connection is closed. This fails if the
-                // application has already disconnected.
-                let _ = self.stream.shutdown(Shutdown::Both);
-            }
-            // An application that does not read has data to read. A lost connection is handled by its thread.
-            Ok(_) | Err(_) => {}
-        }
+        self.stream.try_send(&encode(call.id, ResponseFrame::Working));
     }
 
     /// Answers instead of a thread that hangs in the token, and closes the connection, so that a later answer
@@ -132,8 +122,8 @@ impl Keepalive {
         let failure = Response::Failed(ApiError::new(FailureKind::TokenFailed, text));
         let frame = encode(id, ResponseFrame::Response(failure));
         // If the application does not read, it will notice that the connection was closed.
-        let _ = send(&self.stream, &frame, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
-        let _ = self.stream.shutdown(Shutdown::Both);
+        self.stream.try_send(&frame);
+        self.stream.shut_down(Shutdown::Both);
     }
 }
 
@@ -142,13 +132,14 @@ mod tests {
     use super::*;
     use keyraft_protocol::frames::blocking::FrameStream;
     use std::cell::Cell;
+    use std::os::unix::net::UnixStream;
 
     #[test]
     fn working_is_sent_only_during_long_calls() {
         let (member, application) = UnixStream::pair().expect("a pair");
         application.set_read_timeout(Some(limits::WORKING_CHECK_INTERVAL)).expect("is a time");
         let connections = ConnectionTable::default();
-        let keepalive = connections.add(ConnectionId(1), member);
+        let keepalive = connections.add(ConnectionId(1), SlotSocket::new(member, None).expect("is a socket"));
         let mut reader = FrameStream::new(application);
         let mut receive = || reader.read::<ResponseFrame<Response>>(limits::FRAME_MAX_BYTES).ok().flatten();
         let now = Clock.now();
@@ -177,7 +168,7 @@ mod tests {
     async fn timer_runs_only_while_calls_are_in_progress() {
         let (member, _application) = UnixStream::pair().expect("a pair");
         let connections = ConnectionTable::default();
-        let keepalive = connections.add(ConnectionId(1), member);
+        let keepalive = connections.add(ConnectionId(1), SlotSocket::new(member, None).expect("is a socket"));
         let checks = Cell::new(0);
         let count_check = || {
             checks.set(checks.get() + 1);
@@ -205,7 +196,7 @@ mod tests {
     fn call_of_a_hanging_thread_is_answered_with_an_error() {
         let (member, application) = UnixStream::pair().expect("a pair");
         let connections = ConnectionTable::default();
-        let keepalive = connections.add(ConnectionId(1), member);
+        let keepalive = connections.add(ConnectionId(1), SlotSocket::new(member, None).expect("is a socket"));
         let mut reader = FrameStream::new(application);
         let mut receive =
             || reader.read::<ResponseFrame<Response>>(limits::FRAME_MAX_BYTES).expect("a frame or the end");

@@ -23,7 +23,7 @@ mod random; // random bytes
 mod refusals; // logs refused callers
 mod reply; // encodes answers
 mod server; // the answering side
-mod slot_server; // serves applications on separate threads
+mod slot_socket; // the blocking socket of an application
 mod tcp_listeners; // listens at virtual addresses too
 #[cfg(test)]
 mod tests;
@@ -129,6 +129,16 @@ pub trait Handler: Send + Sync + 'static {
     /// the request. May block for as long as a call to the token.
     fn try_handle_inline(&self, _caller: &Caller, request: Request) -> Result<Response, Box<Request>> {
         Err(Box::new(request))
+    }
+
+    /// The same with the connection, which the audit log needs for an application with a certificate.
+    fn try_handle_inline_on(
+        &self,
+        _connection: ConnectionId,
+        caller: &Caller,
+        request: Request,
+    ) -> Result<Response, Box<Request>> {
+        self.try_handle_inline(caller, request)
     }
 
     /// True while calls of [`Handler::try_handle_inline`] may hang. Their callers receive an error instead.

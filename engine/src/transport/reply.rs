@@ -2,8 +2,10 @@
 
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::frames::frame::{self, Frame, ResponseFrame};
+use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
+use keyraft_protocol::frames::frame::{self, Frame, FrameError, ResponseFrame};
 use keyraft_protocol::{ApiError, FailureKind, Response};
+use std::io;
 use tracing::error;
 
 /// Encodes a reply. If it is over the limit, it is replaced by an error.
@@ -14,4 +16,18 @@ pub(super) fn encode(id: u64, reply: ResponseFrame<Response>) -> Frame {
         frame::encode(id, &ResponseFrame::Response(Response::Failed(failure)), limits::FRAME_MAX_BYTES)
             .expect("a short failure always fits a frame")
     })
+}
+
+/// The same to a blocking stream, without a copy of a long output.
+pub(super) fn send(frames: &mut FrameStream<impl Pipe>, id: u64, mut response: Response) -> io::Result<()> {
+    match frames.send(id, &ResponseFrame::Response(&response), limits::FRAME_MAX_BYTES) {
+        Ok(()) => {
+            if let Response::Client(answer) = &mut response {
+                answer.wipe_output();
+            }
+            Ok(())
+        }
+        Err(FrameError::Stream(error)) => Err(error),
+        Err(_) => frames.write(&encode(id, ResponseFrame::Response(response))),
+    }
 }

@@ -3,6 +3,7 @@
 
 pub(super) mod kmip; // the KMIP port
 mod new_clients; // callers that this member may not know yet
+mod slot_server; // serves applications on separate threads
 
 use super::caller_limits::{CallerLimits, in_flight_max};
 use super::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
@@ -13,14 +14,16 @@ use super::permissions::{check_credentials, is_operator, may_send};
 use super::pki::CertSubject;
 use super::refusals::{self, Refusals};
 use super::reply::encode;
+use super::slot_socket::SlotSocket;
 use super::tcp_listeners::TcpListeners;
 use super::token_proof::{Side, TokenProofs};
-use super::{Caller, ConnectionId, Handler, Identity, handshake, slot_server, tls};
+use super::{Caller, ConnectionId, Handler, Identity, handshake, tls};
 use crate::envelope::EnvelopeKeys;
 use crate::timer::ticks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::tcp;
+use keyraft_client::tls_pipe::TlsSession;
 use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -38,6 +41,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
@@ -64,10 +68,10 @@ pub async fn serve_tcp(
     };
     let server = Arc::new(Server::new(handler, hello, identity.envelope_keys, shutdown));
     let kmip_port = kmip::serve(server.clone(), listener.kmip.take());
-    let own_port = accept_all(server, listener, move |server, stream, origin, slot| {
+    let own_port = accept_all(server.clone(), listener, move |server, stream, origin, slot| {
         server.serve_stream(config.clone(), stream, origin, slot).boxed()
     });
-    tokio::join!(own_port, kmip_port);
+    tokio::join!(server.with_keepalives(own_port), kmip_port);
 }
 
 /// Serves local clients of this process's user, root and the `allowed` users until `shutdown` is cancelled. Then closes all connections and waits for their tasks. Clients are identified by
@@ -83,10 +87,7 @@ pub async fn serve_unix(
     let serving = accept_all(server.clone(), listener, move |server, stream, origin, slot| {
         server.serve_local(allowed.clone(), stream, origin, slot).boxed()
     });
-    tokio::select! {
-        () = serving => {}
-        () = server.connection_table.send_keepalives(|| server.handler.is_hung()) => {}
-    }
+    server.with_keepalives(serving).await;
 }
 
 #[derive(derive_new::new)]
@@ -99,7 +100,7 @@ struct Server {
     caller_limits: CallerLimits,
     #[new(default)]
     refusals: Refusals,
-    /// The connections of the applications on this machine.
+    /// The connections of the applications that have a thread.
     #[new(default)]
     connection_table: ConnectionTable,
 }
@@ -168,6 +169,13 @@ async fn check_proof<R: AsyncRead + Unpin>(
 }
 
 impl Server {
+    async fn with_keepalives(&self, serving: impl Future<Output = ()>) {
+        tokio::select! {
+            () = serving => {}
+            () = self.connection_table.send_keepalives(|| self.handler.is_hung()) => {}
+        }
+    }
+
     /// Counts a connection of an unauthenticated caller. If the limit is reached, the oldest one is closed.
     fn count_unauthenticated(&self, limits: &ConnectionLimits, origin: &Origin) -> ConnectionSlot {
         let (slot, evicted) = limits.take_from_oldest(origin.clone());
@@ -192,7 +200,14 @@ impl Server {
         };
         drop(unidentified);
         match opened {
-            Ok(Some((reader, writer, activity, peer))) => {
+            Ok(Some((stream, Channel::Slot, peer @ Peer { caller: Caller::Application(_), .. }))) => {
+                let (stream, session) = stream.into_inner();
+                let tls = Some(TlsSession::new(session.into()));
+                slot_server::serve(self, stream.into_std().and_then(|s| SlotSocket::new(s, tls)), peer).await
+            }
+            Ok(Some((stream, _, peer))) => {
+                let (reader, writer) = tokio::io::split(stream);
+                let (reader, activity) = monitored_stream::monitor(reader);
                 self.serve_requests(reader, writer, Some(activity), peer).await
             }
             Ok(None) => {}
@@ -205,8 +220,7 @@ impl Server {
         config: Arc<ServerConfig>,
         stream: TcpStream,
         origin: &Origin,
-    ) -> Option<(impl AsyncRead + Unpin + use<>, impl AsyncWrite + Unpin + use<>, ActivityMonitor, Peer)>
-    {
+    ) -> Option<(TlsStream<TcpStream>, Channel, Peer)> {
         let log = |error: &dyn std::fmt::Display| debug!(%error, "a connection failed before its hello");
         tcp::prepare(&stream).map_err(|e| log(&e)).ok()?;
         let stream = TlsAcceptor::from(config).accept(stream).await;
@@ -217,8 +231,7 @@ impl Server {
             subject.map_err(|e| self.refusals.log_closed(Event::CertificateRefused, &e, origin)).ok()?;
         let proofs = self.envelope_keys.as_ref().map(|keys| TokenProofs::new(keys, session, Side::Listener));
         let proofs = proofs.transpose().map_err(|e| log(&e)).ok()?;
-        let (reader, mut writer) = tokio::io::split(stream);
-        let (mut reader, activity) = monitored_stream::monitor(reader);
+        let (mut reader, mut writer) = tokio::io::split(stream);
         let theirs =
             self.read_hello(&mut reader).await.map_err(|e| self.refusals.log_frame_error(&e, origin)).ok()?;
         let mut checked =
@@ -245,7 +258,7 @@ impl Server {
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;
         let (origin, level) = (origin.clone(), theirs.release.newest_level);
-        Some((reader, writer, activity, Peer { caller, subject, origin, slot, level }))
+        Some((reader.unsplit(writer), theirs.channel, Peer { caller, subject, origin, slot, level }))
     }
 
     async fn serve_local(
@@ -278,12 +291,8 @@ impl Server {
         drop(unidentified);
         let Some((reader, writer, channel, peer)) = opened else { return };
         if channel == Channel::Slot {
-            let connection = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
-            let caller = (peer.caller.clone(), peer.level);
-            let (stream, handler) = (reader.unsplit(writer), self.handler.clone());
-            slot_server::serve(stream, connection, caller, handler, &self.connection_table, shutdown).await;
-            drop(peer);
-            return;
+            let socket = reader.unsplit(writer).into_std().and_then(|stream| SlotSocket::new(stream, None));
+            return slot_server::serve(self, socket, peer).await;
         }
         let (reader, _) = monitored_stream::monitor(reader);
         // The connection has no timeout for silence, because the kernel reports immediately when a local
@@ -408,7 +417,7 @@ impl Server {
         &self,
         reader: &mut R,
         connection: ConnectionId,
-        Peer { caller, origin, level, subject, .. }: &Peer,
+        peer @ Peer { caller, origin, level, .. }: &Peer,
         calls: &mut JoinSet<()>,
         queue: &mpsc::Sender<Frame>,
     ) -> String {
@@ -439,25 +448,10 @@ impl Server {
                 }
             };
             while calls.try_join_next().is_some() {}
-            let refusal = if !may_send(caller, &request) {
-                let failure = ApiError::new(
-                    FailureKind::Forbidden,
-                    "this connection's caller may not send this request",
-                );
-                self.refusals.log_forbidden_request(caller, origin);
-                self.handler.record_forbidden(caller, &request, &failure);
-                Some(failure)
-            } else if let (Caller::Application(_), Some(subject)) = (caller, subject)
-                && !self.handler.admits(subject)
-            {
-                // Until its connection is closed, an old key would have the grants of the next client with its name.
-                Some(handshake::removed(subject))
-            } else if calls.len() >= in_flight_max {
-                let message = format!("{in_flight_max} requests are in progress on this connection");
-                Some(ApiError::new(FailureKind::Busy, message))
-            } else {
-                None
-            };
+            let refusal = self.refusal(peer, &request).or_else(|| {
+                let message = || format!("{in_flight_max} requests are in progress on this connection");
+                (calls.len() >= in_flight_max).then(|| ApiError::new(FailureKind::Busy, message()))
+            });
             if let Some(failure) = refusal {
                 let _ = queue.send(encode(id, ResponseFrame::Response(Response::Failed(failure)))).await;
                 continue;
@@ -483,6 +477,24 @@ impl Server {
                 let _ = queue.send(encode(id, ResponseFrame::Response(response))).await;
             });
         }
+    }
+
+    /// Why the handler does not get a request.
+    fn refusal(&self, peer: &Peer, request: &Request) -> Option<ApiError> {
+        if !may_send(&peer.caller, request) {
+            let failure =
+                ApiError::new(FailureKind::Forbidden, "this connection's caller may not send this request");
+            self.refusals.log_forbidden_request(&peer.caller, &peer.origin);
+            self.handler.record_forbidden(&peer.caller, request, &failure);
+            return Some(failure);
+        }
+        // Until its connection is closed, an old key would have the grants of the next client with its name.
+        if matches!(peer.caller, Caller::Application(_)) { self.removal(peer) } else { None }
+    }
+
+    /// The error for a peer whose certificate is not listed any more.
+    fn removal(&self, peer: &Peer) -> Option<ApiError> {
+        peer.subject.as_ref().filter(|subject| !self.handler.admits(subject)).map(handshake::removed)
     }
 
     /// Returns when the peer is silent for too long, is removed, or has exceeded the lifetime of its
@@ -515,10 +527,8 @@ impl Server {
                 if sends_pings && activity.silence() > limits::SILENCE_MAX {
                     return "it is silent".to_string();
                 }
-                if let Some(subject) = &peer.subject
-                    && !self.handler.admits(subject)
-                {
-                    let refusal = encode(NO_REQUEST, ResponseFrame::Refused(handshake::removed(subject)));
+                if let Some(failure) = self.removal(peer) {
+                    let refusal = encode(NO_REQUEST, ResponseFrame::Refused(failure));
                     let _ = timeout(limits::CLOSE_GRACE, queue.send(refusal)).await;
                     // Leaves time for the writer, which runs at the same time.
                     sleep(limits::ACCEPT_PAUSE).await;

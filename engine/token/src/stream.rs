@@ -82,28 +82,23 @@ impl TokenStream {
     /// # Errors
     /// The offset is wrong, the data is too long, or the token fails.
     pub async fn update(&self, kind: UseKind, offset: u64, part: Zeroizing<Vec<u8>>) -> Output {
-        self.step(Work::Use, move |inner, _, state| {
-            let end = offset.saturating_add(part.len() as u64);
-            match &state.last {
-                LastStep::Updated { offset: at, output } if (*at, state.received) == (offset, end) => {
-                    return Ok(output.clone());
-                }
-                LastStep::Begun | LastStep::Updated { .. } if offset == state.received => {}
-                _ => return Err(OUT_OF_ORDER),
-            }
-            if part.is_empty() || part.len() > STREAM_PART_BYTES || end > state.max_bytes {
-                return Err(TokenError::InvalidData(CKR_DATA_LEN_RANGE, "the part does not fit its stream"));
-            }
-            let output = if kind == UseKind::Decrypt {
-                state.ciphertext.extend_from_slice(&part);
-                Zeroizing::default()
-            } else {
-                state.call(inner, |session| session.add_part(&kind, &part))?
-            };
-            (state.received, state.last) = (end, LastStep::Updated { offset, output: output.clone() });
-            Ok(output)
-        })
-        .await
+        self.step(Work::Use, move |inner, _, state| state.update(inner, &kind, offset, &part)).await
+    }
+
+    /// The same on the calling thread, like [`Token::operate_blocking`].
+    ///
+    /// # Errors
+    /// Like [`TokenStream::update`], with which the caller repeats the part. Only that one requests a health check.
+    pub fn update_blocking(&self, kind: &UseKind, offset: u64, part: &[u8]) -> Output {
+        let workers = &self.token.workers;
+        #[cfg(feature = "test-hooks")]
+        if workers.model_workers.as_ref().is_some_and(|model| model.is_slow()) {
+            return Err(TokenError::Busy(1));
+        }
+        workers.calls.fetch_add(1, Ordering::Relaxed);
+        workers
+            .caller_sessions
+            .with(|inner, _| with_state(inner, self.number, |state| state.update(inner, kind, offset, part)))
     }
 
     /// Ends the data after `bytes`, unless that has happened. Returns the part of the result that begins at `from`.
@@ -139,18 +134,44 @@ impl TokenStream {
     ) -> Output {
         let number = self.number;
         let task = self.token.run_task(work, move |inner, worker| {
-            let state = inner.streams.lock().get(&number).cloned().ok_or(OUT_OF_ORDER)?;
-            let mut state = state.try_lock().ok_or(TokenError::Busy(1))?;
-            if let LastStep::Failed(error) = &state.last {
-                return Err(error.clone());
-            }
-            step(inner, worker, &mut state)
+            with_state(inner, number, |state| step(inner, worker, state))
         });
         task.await
     }
 }
 
+fn with_state(inner: &TokenInner, number: u64, step: impl FnOnce(&mut StreamState) -> Output) -> Output {
+    let state = inner.streams.lock().get(&number).cloned().ok_or(OUT_OF_ORDER)?;
+    let mut state = state.try_lock().ok_or(TokenError::Busy(1))?;
+    if let LastStep::Failed(error) = &state.last {
+        return Err(error.clone());
+    }
+    step(&mut state)
+}
+
 impl StreamState {
+    fn update(&mut self, inner: &TokenInner, kind: &UseKind, offset: u64, part: &[u8]) -> Output {
+        let end = offset.saturating_add(part.len() as u64);
+        match &self.last {
+            LastStep::Updated { offset: at, output } if (*at, self.received) == (offset, end) => {
+                return Ok(output.clone());
+            }
+            LastStep::Begun | LastStep::Updated { .. } if offset == self.received => {}
+            _ => return Err(OUT_OF_ORDER),
+        }
+        if part.is_empty() || part.len() > STREAM_PART_BYTES || end > self.max_bytes {
+            return Err(TokenError::InvalidData(CKR_DATA_LEN_RANGE, "the part does not fit its stream"));
+        }
+        let output = if *kind == UseKind::Decrypt {
+            self.ciphertext.extend_from_slice(part);
+            Zeroizing::default()
+        } else {
+            self.call(inner, |session| session.add_part(kind, part))?
+        };
+        (self.received, self.last) = (end, LastStep::Updated { offset, output: output.clone() });
+        Ok(output)
+    }
+
     /// Calls a multi-part function. Its error ends the operation.
     fn call(
         &mut self,

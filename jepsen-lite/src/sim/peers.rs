@@ -229,7 +229,7 @@ async fn answer(network: Network, handler: Arc<dyn Handler>, incoming: Incoming)
     let Ok(request) = decode::<Request>(&request, FRAME_MAX_BYTES) else {
         return network.answer(call, Err(LinkError::Lost));
     };
-    let response = match handler.try_handle_inline(&caller, request) {
+    let response = match handler.try_handle_inline_on(connection, &caller, request) {
         Ok(response) => Ok(response),
         // The same timeout as in the real listener.
         Err(request) => tokio::time::timeout(OVERALL, handler.handle(connection, caller, *request)).await,

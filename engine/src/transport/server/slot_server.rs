@@ -1,22 +1,23 @@
 //! Serves the connection of an application: one call at a time, on a separate thread. The handler answers
 //! on this thread if it can do so immediately. Other calls are passed to the async runtime.
 
-use super::keepalive::{ConnectionTable, Keepalive};
-use super::permissions::may_send;
-use super::reply::encode;
-use super::{Caller, ConnectionId, Handler};
-use keyraft_core::domain::FeatureLevel;
+use super::{CONNECTIONS, Peer, Server};
+use crate::transport::ConnectionId;
+use crate::transport::keepalive::Keepalive;
+use crate::transport::reply::{self, encode};
+use crate::transport::slot_socket::SlotSocket;
+use keyraft_client::tls_pipe::TlsPipe;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::frames::blocking::FrameStream;
-use keyraft_protocol::frames::frame::{RequestFrame, ResponseFrame};
+use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
+use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::frames::spin::Spinning;
 use keyraft_protocol::{ApiError, FailureKind, Request, Response};
+use rustix::net::Shutdown;
 use std::io;
-use std::os::unix::net::UnixStream as UnixSocket;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use tokio::net::UnixStream;
+use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -25,45 +26,35 @@ use tracing::{debug, error, warn};
 /// Stack size of a connection's thread. Token libraries run on it.
 const STACK_BYTES: usize = 1024 * 1024;
 
-/// Serves one application until it disconnects or `shutdown` is cancelled.
-pub(super) async fn serve(
-    stream: UnixStream,
-    connection: ConnectionId,
-    (caller, level): (Caller, FeatureLevel),
-    handler: Arc<dyn Handler>,
-    connections: &ConnectionTable,
-    shutdown: CancellationToken,
-) {
-    let blocking = || -> io::Result<_> {
-        let stream = stream.into_std()?;
-        stream.set_nonblocking(false)?;
-        stream.set_write_timeout(Some(limits::WRITE_MAX))?;
-        stream.set_read_timeout(Some(limits::FRAME_TIME_MAX))?;
-        Ok((stream.try_clone()?, stream.try_clone()?, stream))
-    };
-    let (close_guard, keepalive, stream) = match blocking() {
-        Ok((close_guard, keepalive, stream)) => {
-            (CloseGuard(close_guard), connections.add(connection, keepalive), stream)
-        }
+/// Serves one application until it disconnects or is removed, or the listener stops.
+pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, peer: Peer) {
+    let socket = match socket {
+        Ok(socket) => socket,
         Err(error) => return debug!(%error, "an application's connection failed"),
     };
+    let connection = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
+    let (peer, connections) = (Arc::new(peer), &server.connection_table);
+    let (closing, closed) = (server.shutdown.child_token(), CancellationToken::new());
+    let close_guard = CloseGuard(socket.clone(), closed.clone());
+    let application = ApplicationConnection {
+        connection,
+        peer: peer.clone(),
+        server: server.clone(),
+        keepalive: connections.add(connection, socket.clone()),
+        runtime: Handle::current(),
+        closing: closing.clone(),
+        closed,
+    };
     let (done, mut ended) = oneshot::channel();
-    let runtime = Handle::current();
-    let serve_calls = {
-        let handler = handler.clone();
-        move || {
-            let application = ApplicationConnection {
-                connection,
-                caller: caller.clone(),
-                level,
-                handler: &*handler,
-                keepalive,
-                runtime,
-            };
-            let why = application.run(FrameStream::new(Spinning::new(stream)));
-            debug!(?caller, %why, "an application's connection ended");
-            let _ = done.send(());
-        }
+    let SlotSocket { raw, tls } = socket.clone();
+    let serve_calls = move || {
+        let why = match tls {
+            Some(session) => application.run(FrameStream::new(TlsPipe::new(raw, session))),
+            None => application.run(FrameStream::new(Spinning::new(raw))),
+        };
+        debug!(caller = ?application.peer.caller, %why, "an application's connection ended");
+        drop(application);
+        let _ = done.send(());
     };
     let name = format!("slot-{}", connection.0);
     if let Err(error) = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(serve_calls) {
@@ -73,44 +64,62 @@ pub(super) async fn serve(
             "an application was refused: the operating system starts no thread"
         );
     }
-    let is_stopping = tokio::select! {
-        _ = &mut ended => false,
-        () = shutdown.cancelled() => true,
+    let removed = async {
+        while server.removal(&peer).is_none() {
+            tokio::time::sleep(limits::PING_EVERY).await;
+        }
     };
-    if is_stopping {
-        // Ends the thread's read. The answer of a call in progress is discarded.
-        drop(close_guard);
-        let _ = tokio::time::timeout(limits::CLOSE_GRACE, ended).await;
+    tokio::select! {
+        _ = &mut ended => {}
+        () = closing.cancelled() => {}
+        () = removed, if peer.subject.is_some() => closing.cancel(),
     }
+    if !ended.is_terminated() {
+        // Over TLS, a call in progress is still answered, because the application may know no other member.
+        socket.shut_down(if socket.tls.is_some() { Shutdown::Read } else { Shutdown::Both });
+        let _ = tokio::time::timeout(limits::CLOSE_GRACE, &mut ended).await;
+    }
+    if let Some(refusal) = server.removal(&peer).filter(|_| ended.is_terminated()) {
+        socket.try_send(&encode(NO_REQUEST, ResponseFrame::Refused(refusal)));
+    }
+    socket.shut_down(Shutdown::Both);
+    if !ended.is_terminated() {
+        // Only the end of the listener cuts a change short.
+        server.shutdown.run_until_cancelled(tokio::time::timeout(limits::OVERALL, ended)).await;
+    }
+    drop(close_guard);
     connections.remove(connection);
-    handler.closed(connection);
+    server.handler.closed(connection);
 }
 
-/// Shuts the connection down when it is dropped, even if the task is aborted. This ends the thread's read.
-struct CloseGuard(std::os::unix::net::UnixStream);
+/// Ends the thread's read and its call when it is dropped, even if the task is aborted.
+struct CloseGuard(SlotSocket, CancellationToken);
 
 impl Drop for CloseGuard {
     fn drop(&mut self) {
-        // This fails if the application has already disconnected.
-        let _ = self.0.shutdown(std::net::Shutdown::Both);
+        self.0.shut_down(Shutdown::Both);
+        self.1.cancel();
     }
 }
 
-/// The connection of an application, with its handler.
-struct ApplicationConnection<'a> {
+/// What the thread of a connection needs.
+struct ApplicationConnection {
     connection: ConnectionId,
-    caller: Caller,
-    /// The highest feature level that the application supports.
-    level: FeatureLevel,
-    handler: &'a dyn Handler,
+    peer: Arc<Peer>,
+    server: Arc<Server>,
     keepalive: Arc<Keepalive>,
     runtime: Handle,
+    /// No further request is read. TCP delivers them even after a shutdown.
+    closing: CancellationToken,
+    /// The call in progress is dropped.
+    closed: CancellationToken,
 }
 
-impl ApplicationConnection<'_> {
+impl ApplicationConnection {
     /// Answers requests until the connection ends, and returns the reason.
-    fn run(&self, mut frames: FrameStream<Spinning<UnixSocket>>) -> String {
-        loop {
+    fn run(&self, mut frames: FrameStream<impl Pipe>) -> String {
+        let Peer { caller, level, origin, .. } = &*self.peer;
+        while !self.closing.is_cancelled() {
             let (id, request) = match frames.read::<RequestFrame<Request>>(limits::FRAME_MAX_BYTES) {
                 Ok(Some((id, RequestFrame::Request(request)))) => (id, request),
                 Ok(Some((id, RequestFrame::Ping))) => match frames.write(&encode(id, ResponseFrame::Pong)) {
@@ -123,41 +132,46 @@ impl ApplicationConnection<'_> {
                 Ok(None) => return "it closed the connection".into(),
                 // The application is idle.
                 Err(error) if error.is_timeout() && frames.is_between_frames() => continue,
-                Err(error) => return error.to_string(),
+                Err(error) => {
+                    self.server.refusals.log_frame_error(&error, origin);
+                    return error.to_string();
+                }
             };
-            let response = if may_send(&self.caller, &request) {
-                self.keepalive.begin(id);
-                self.handler.observe(self.connection, &self.caller, self.level, &request);
-                self.answer(request).at_level(self.level)
+            let response = if let Some(refusal) = self.server.refusal(&self.peer, &request) {
+                Response::Failed(refusal)
             } else {
-                Response::Failed(ApiError::new(
-                    FailureKind::Forbidden,
-                    "this connection's caller may not send this request",
-                ))
+                self.keepalive.begin(id);
+                self.server.handler.observe(self.connection, caller, *level, &request);
+                let Some(response) = self.answer(request) else { break };
+                response.at_level(*level)
             };
-            let frame = encode(id, ResponseFrame::Response(response));
             let _writing = self.keepalive.end();
-            if let Err(error) = frames.write(&frame) {
+            if let Err(error) = reply::send(&mut frames, id, response) {
                 return error.to_string();
             }
         }
+        "this member closed it".into()
     }
 
-    fn answer(&self, request: Request) -> Response {
-        let (connection, caller, handler) = (self.connection, &self.caller, self.handler);
-        let response = catch_unwind(AssertUnwindSafe(|| match handler.try_handle_inline(caller, request) {
-            Ok(response) => response,
-            Err(request) => {
-                self.keepalive.allow_waiting();
-                self.runtime.block_on(handler.handle(connection, caller.clone(), *request))
+    /// None if the connection was closed first.
+    fn answer(&self, request: Request) -> Option<Response> {
+        let (connection, caller, handler) = (self.connection, &self.peer.caller, &self.server.handler);
+        let response = catch_unwind(AssertUnwindSafe(|| {
+            match handler.try_handle_inline_on(connection, caller, request) {
+                Ok(response) => Some(response),
+                Err(request) => {
+                    self.keepalive.allow_waiting();
+                    let handled = handler.handle(connection, caller.clone(), *request);
+                    self.runtime.block_on(self.closed.run_until_cancelled(handled))
+                }
             }
         }));
         response.unwrap_or_else(|_| {
             error!(code = Event::HandlerPanicked.code(), ?caller, "a request's handler panicked");
-            Response::Failed(ApiError::new(
+            Some(Response::Failed(ApiError::new(
                 FailureKind::Internal,
                 "an internal error of this member: see its log",
-            ))
+            )))
         })
     }
 }

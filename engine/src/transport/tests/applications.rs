@@ -2,8 +2,8 @@
 
 use super::*;
 use keyraft_client as client;
-use keyraft_core::domain::Principal;
-use keyraft_protocol::{SlotCall, SlotRequest};
+use keyraft_core::domain::{Mechanism, ObjectId, Principal, UseKind};
+use keyraft_protocol::{KeyRef, SecretBytes, SlotCall};
 
 fn name(text: &str) -> ApplicationName {
     text.parse().expect("a name")
@@ -164,6 +164,46 @@ async fn long_call_is_distinguished_from_a_dead_member_over_unix() {
     })
     .await;
     stop.await;
+}
+
+#[tokio::test]
+async fn uses_of_any_length_are_answered_inline_until_a_removal() {
+    let (group, member) = start_with_web().await;
+    let mut connection = open(&group, &member, &application(&group, "web")).await.expect("is accepted");
+    let echo = member.echo.clone();
+    run_blocking(move || {
+        let mut call = |data| {
+            let (key, mechanism) = (KeyRef::Object(ObjectId(1)), Mechanism::plain(0));
+            let call = SlotCall::new(SlotRequest::Use { key, kind: UseKind::Sign, mechanism, data });
+            connection.call(&ClientRequest::Slot(Box::new(call)), TIMEOUT)
+        };
+        for length in [0, 4096, 1 << 14, 1 << 15, 1 << 16, 1 << 20, 1] {
+            let data = SecretBytes(Vec::from_iter((0..=250).cycle().take(length)).into());
+            let Ok(Answer::Slot(reply)) = call(data.clone()) else { panic!("{length} bytes are answered") };
+            assert!(matches!(reply.answer, SlotAnswer::Output(output) if output == data));
+        }
+        echo.listed.lock().clear();
+        call(SecretBytes(vec![1].into())).expect_err("is removed");
+    })
+    .await;
+    assert!(member.echo.callers.lock().is_empty());
+    member.stop().await;
+}
+
+#[tokio::test]
+async fn stopping_member_answers_the_call_that_came_with_the_hello() {
+    let (group, member) = start_with_web().await;
+    let mut stream = member.connect_tls(tls::mutual(&application(&group, "web")).expect("config")).await;
+    let call =
+        ClientRequest::Slot(Box::new(SlotCall { seen: SLOW_CALL, ..SlotCall::new(SlotRequest::Info) }));
+    send(&mut stream, NO_REQUEST, &RequestFrame::Hello(Hello::application())).await;
+    send(&mut stream, 1, &RequestFrame::Request(Request::Client(call))).await;
+    wait_until(|| !member.echo.callers.lock().is_empty()).await;
+    member.stop.cancel();
+    sleep(limits::WORKING_CHECK_INTERVAL).await;
+    member.echo.gate.notify_one();
+    while !matches!(receive(&mut stream).await.expect("is answered"), (1, ResponseFrame::Response(_))) {}
+    member.stop().await;
 }
 
 #[tokio::test]

@@ -20,6 +20,7 @@ use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{
     Answer, Channel, ClientRequest, Hello, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, RaftCall,
+    SlotAnswer, SlotReply, SlotRequest,
 };
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -124,6 +125,17 @@ impl Handler for Arc<Echo> {
             }
         }
         .boxed()
+    }
+
+    /// Answers a use with its data.
+    fn try_handle_inline(&self, _: &Caller, request: Request) -> Result<Response, Box<Request>> {
+        if let Request::Client(ClientRequest::Slot(call)) = &request
+            && let SlotRequest::Use { data, .. } = &call.request
+        {
+            let reply = SlotReply::new(LogIndex(0), SlotAnswer::Output(data.clone()));
+            return Ok(Response::Client(Answer::Slot(Box::new(reply))));
+        }
+        Err(Box::new(request))
     }
 
     fn closed(&self, connection: ConnectionId) {
