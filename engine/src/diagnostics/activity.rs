@@ -21,6 +21,13 @@ struct MemberProgress {
     reached: Option<u64>,
 }
 
+impl MemberProgress {
+    /// True if it has failed to import an object, or is catching up. Nothing is said about a silent member.
+    fn may_lack_objects(&self) -> bool {
+        self.failures.as_ref().is_some_and(|failures| !failures.is_empty() || self.reached != Some(u64::MAX))
+    }
+}
+
 impl Diagnostics {
     /// The recent activity of all members.
     pub async fn activity(&self) -> Answer {
@@ -33,10 +40,17 @@ impl Diagnostics {
         let members: Vec<(MemberId, bool)> =
             state.members().map(|(id, row)| (id, row.sync_state == SyncState::InSync)).collect();
         let members = join_all(members.into_iter().map(|(id, in_sync)| self.progress_of(id, in_sync))).await;
+        let silent = members.iter().filter(|row| row.failures.is_none()).map(|row| row.member).collect();
+        let may_have_gaps = self.progress.may_have_partial_keys()
+            || members.iter().any(MemberProgress::may_lack_objects)
+            || state.members().any(|(_, row)| !self.index.is_supported_by(&row.info.profile));
+        if !may_have_gaps {
+            return Ok(Answer::CoverageGaps(CoverageGaps { silent, ..CoverageGaps::default() }));
+        }
         // A pass over a million objects would delay the other tasks of this thread.
         let index = self.index.clone();
         let search = spawn_blocking(move || find_gaps(&state, &index, &members));
-        let mut gaps = search.await.map_err(internal)?;
+        let mut gaps = CoverageGaps { silent, ..search.await.map_err(internal)? };
         for row in &mut gaps.rows {
             if let Some(entry) = self.index.entry(row.object) {
                 row.label = truncated(&entry.label);
@@ -79,8 +93,7 @@ impl Diagnostics {
 
 /// The rows have no labels yet.
 fn find_gaps(state: &State, index: &ObjectIndex, members: &[MemberProgress]) -> CoverageGaps {
-    let silent = members.iter().filter(|row| row.failures.is_none()).map(|row| row.member).collect();
-    let mut gaps = CoverageGaps { silent, ..CoverageGaps::default() };
+    let mut gaps = CoverageGaps::default();
     for (id, object) in state.objects().filter(|(_, object)| !matches!(object.phase, Phase::Deleting(_))) {
         let entry = index.entry(id);
         let unsupported = |member| entry.as_ref()?.unsupported_by(&state.member(member)?.info.profile);

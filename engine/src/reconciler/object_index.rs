@@ -2,7 +2,7 @@
 
 use crate::virtual_slot::Entry;
 use crate::virtual_slot::index::{EntryHasher, Index, Page};
-use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, Version};
+use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, TokenCapabilities, Version};
 use parking_lot::RwLock;
 use std::sync::Arc;
 
@@ -41,6 +41,11 @@ impl ObjectIndex {
     /// See [`Index::lock_counts`].
     pub fn lock_counts(&self) -> [u64; 3] {
         self.0.read().lock_counts()
+    }
+
+    /// See [`Index::is_supported_by`].
+    pub fn is_supported_by(&self, token: &TokenCapabilities) -> bool {
+        self.0.read().is_supported_by(token)
     }
 
     /// The entry of one object.

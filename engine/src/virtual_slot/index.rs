@@ -6,8 +6,8 @@ use super::key_lock;
 use super::object_flags::{FLAGS, Flags, ObjectFlags};
 use super::redact::{has_public_value, remove_secret_value, visible};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
-    ObjectClass, ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyAlgorithm,
+    KeyLock, ObjectClass, ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
 };
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -39,11 +39,12 @@ pub struct Entry {
 impl Entry {
     /// Why a token cannot hold this key in the form in which it is stored, as far as its capabilities show that.
     pub fn unsupported_by(&self, token: &TokenCapabilities) -> Option<UnsupportedReason> {
+        self.key_form()?.unsupported_by(token)
+    }
+
+    fn key_form(&self) -> Option<KeyForm> {
         let algorithm = self.algorithm.filter(|_| self.class.is_resident())?;
-        if token.has_not_announced(algorithm) {
-            return (self.is_wrapped && token.is_embedded()).then_some(UnsupportedReason::InMemoryOnly);
-        }
-        token.supports(algorithm, !self.is_wrapped).err()
+        Some(KeyForm { algorithm, is_wrapped: self.is_wrapped })
     }
 
     /// For a public key: the part of its record that a token needs to use it.
@@ -61,6 +62,22 @@ impl Deref for Entry {
 
     fn deref(&self) -> &ObjectFlags {
         &self.traits
+    }
+}
+
+/// What decides whether a token can hold a secret or private key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KeyForm {
+    algorithm: KeyAlgorithm,
+    is_wrapped: bool,
+}
+
+impl KeyForm {
+    fn unsupported_by(&self, token: &TokenCapabilities) -> Option<UnsupportedReason> {
+        if token.has_not_announced(self.algorithm) {
+            return (self.is_wrapped && token.is_embedded()).then_some(UnsupportedReason::InMemoryOnly);
+        }
+        token.supports(self.algorithm, !self.is_wrapped).err()
     }
 }
 
@@ -166,6 +183,7 @@ pub struct Index {
     /// The length of all attribute values.
     bytes: usize,
     lock_counts: [u64; 3],
+    form_counts: BTreeMap<KeyForm, i64>,
 }
 
 impl Index {
@@ -187,7 +205,7 @@ impl Index {
             .iter()
             .filter(|hash| has_posting(**hash))
             .for_each(|hash| self.postings.insert(*hash, object));
-        self.count_lock(&entry, 1);
+        self.count_key(&entry, 1);
         self.bytes += entry.bytes as usize;
         self.entries.insert(object, Arc::new(entry));
     }
@@ -195,12 +213,15 @@ impl Index {
     /// Removes an object.
     pub fn remove(&mut self, object: ObjectId) {
         let Some(old) = self.entries.remove(&object) else { return };
-        self.count_lock(&old, -1);
+        self.count_key(&old, -1);
         self.bytes -= old.bytes as usize;
         old.hashes.iter().for_each(|hash| self.postings.remove(*hash, object));
     }
 
-    fn count_lock(&mut self, entry: &Entry, change: i64) {
+    fn count_key(&mut self, entry: &Entry, change: i64) {
+        if let Some(form) = entry.key_form() {
+            *self.form_counts.entry(form).or_default() += change;
+        }
         let [locked, was_unlocked, unlocked] = &mut self.lock_counts;
         let count = match entry.lock {
             Some(KeyLock::Locked) => locked,
@@ -214,6 +235,11 @@ impl Index {
     /// The numbers of keys that are locked, that were unlocked, and that are unlocked.
     pub fn lock_counts(&self) -> [u64; 3] {
         self.lock_counts
+    }
+
+    /// True if no entry is [unsupported](Entry::unsupported_by) by this token. It reads none of them.
+    pub fn is_supported_by(&self, token: &TokenCapabilities) -> bool {
+        self.form_counts.iter().all(|(form, count)| *count == 0 || form.unsupported_by(token).is_none())
     }
 
     /// The number of objects, and the length of all their attribute values.

@@ -1,5 +1,4 @@
 use super::*;
-use keyraft_core::domain::KeyAlgorithm;
 use proptest::prelude::*;
 
 fn record(number: u8, label: u8, flags: u8) -> AttributeRecord {
@@ -44,6 +43,8 @@ proptest! {
     ) {
         let mut index = Index::default();
         let mut all = BTreeMap::new();
+        let mut without_aes = crate::virtual_slot::mechanisms::tests::token(&[], false);
+        without_aes.supported_key_types.clear();
         for (id, label, flags, is_removed) in steps {
             let id = ObjectId(id);
             if is_removed {
@@ -54,6 +55,8 @@ proptest! {
                 index.enter(id, Version(1), &new_record);
                 all.insert(id, visible(&new_record));
             }
+            let scan = index.entries.values().all(|entry| entry.unsupported_by(&without_aes).is_none());
+            prop_assert_eq!(index.is_supported_by(&without_aes), scan);
         }
         for template in templates.into_iter().map(template_of) {
             let scan: Vec<ObjectId> = all
