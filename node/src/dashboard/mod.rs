@@ -53,6 +53,11 @@ pub async fn run(client: Box<dyn MemberClient>, options: &Dashboard, json: bool)
     }
 }
 
+/// Asks the member, and returns the page's data as JSON.
+pub async fn refresh(client: &dyn MemberClient) -> Result<String, CommandError> {
+    Ok(view::escaped(view::view(&Snapshot::fetch(client).await?)).to_string())
+}
+
 /// Completes when the link has expired without having been opened.
 async fn unused_link(access: &Access) -> CommandError {
     tokio::time::sleep(limits::DASHBOARD_LINK_LIFE).await;

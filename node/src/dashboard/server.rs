@@ -1,8 +1,7 @@
 //! The dashboard's HTTP interface. Only `state` contains data about the group, and it needs the session.
 
 use super::access::{Access, is_loopback_host};
-use super::snapshot::Snapshot;
-use super::{explanation, view};
+use super::{explanation, refresh, view};
 use crate::member_client::MemberClient;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
@@ -64,11 +63,12 @@ impl Server {
         {
             return (*status, body.clone());
         }
-        let (status, body) = match Snapshot::fetch(&*self.client).await {
-            Ok(snapshot) => (StatusCode::OK, view::view(&snapshot)),
-            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, json!({"error": error.message})),
+        let (status, body) = match refresh(&*self.client).await {
+            Ok(body) => (StatusCode::OK, body),
+            Err(error) => {
+                (StatusCode::SERVICE_UNAVAILABLE, view::escaped(json!({"error": error.message})).to_string())
+            }
         };
-        let body = view::escaped(body).to_string();
         *latest = Some((Clock.now(), status, body.clone()));
         (status, body)
     }

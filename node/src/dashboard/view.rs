@@ -41,7 +41,7 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
     let roles = verdict["members"].as_array().into_iter().flatten().map(|member| &member["role"]);
     let members = status.members.iter().zip(roles);
     let silent = snapshot.activity.iter().flatten().filter(|(_, activity)| activity.is_none());
-    json!({
+    let mut view = json!({
         "now": now.0,
         "label": status.label,
         "answered_by": status.answered_by.to_string(),
@@ -58,19 +58,23 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         "partitions": snapshot.partitions.as_deref().map_or_else(|why| json!({"error": why}), partitions),
         "activity_error": snapshot.activity.as_ref().err(),
         "silent": silent.map(|(member, _)| member.to_string()).collect::<Value>(),
-        "applications": applications(snapshot),
-        "events": events(snapshot),
-    })
+    });
+    // `json!` would copy these long lists.
+    view["applications"] = applications(snapshot);
+    view["events"] = events(snapshot);
+    view
 }
 
 /// The data as it is sent. The page shows each text as it is, so the texts themselves are escaped.
-pub(super) fn escaped(value: Value) -> Value {
-    match value {
-        Value::String(text) => output::printable(&text).into(),
-        Value::Array(items) => items.into_iter().map(escaped).collect(),
-        Value::Object(fields) => fields.into_iter().map(|(name, value)| (name, escaped(value))).collect(),
-        other => other,
+pub(super) fn escaped(mut value: Value) -> Value {
+    let escape = |part: &mut Value| *part = escaped(part.take());
+    match &mut value {
+        Value::String(text) => *text = output::printable(text),
+        Value::Array(items) => items.iter_mut().for_each(escape),
+        Value::Object(fields) => fields.values_mut().for_each(escape),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
+    value
 }
 
 /// The partitions that are closest to a quota, then the largest.
