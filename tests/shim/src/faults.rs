@@ -15,8 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) struct Control {
     path: Option<PathBuf>,
     inner: Mutex<Inner>,
-    /// Locked by the call that the simulated device executes.
-    device: FairMutex<()>,
+    /// Locked by the call that the simulated device executes. Has the time until which the device is busy.
+    device: FairMutex<Instant>,
 }
 
 #[derive(Default)]
@@ -39,7 +39,7 @@ fn stamp(path: &Path) -> Option<Stamp> {
 impl Control {
     pub(crate) fn new(path: Option<PathBuf>) -> Self {
         let inner = Inner { stamp: None, rules: Some(Rules::default()), disconnected: None };
-        Self { path, inner: Mutex::new(inner), device: FairMutex::new(()) }
+        Self { path, inner: Mutex::new(inner), device: FairMutex::new(now()) }
     }
 
     /// The rules for this process, as configured in its environment.
@@ -95,9 +95,12 @@ impl Control {
                 forward()
             }
             Effect::Serve(duration) => {
-                let _device = self.device.lock();
-                let end = now() + duration;
+                // A device begins its next call at once, however late this machine wakes the last caller.
+                let (arrival, mut busy_until) = (now(), self.device.lock());
                 let result = forward();
+                let end = now().max(arrival.max(*busy_until) + duration);
+                *busy_until = end;
+                drop(busy_until);
                 std::thread::sleep(end.saturating_duration_since(now()));
                 result
             }
