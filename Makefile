@@ -10,7 +10,7 @@ CHECKED_PYTHON := tests/tests/conformance/barbican_plugin.py tests/tests/group/r
 	tests/tests/group/key_types.py tests/tests/group/mechanisms.py tests/tests/group/streams.py \
 	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip_*.py))
 
-.PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses fix build deps-build deps-test deps-bench
+.PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-outside test-tokens soak-upgrade deps-rest deps-long conformance
 
 help:
@@ -154,16 +154,18 @@ soak: deps-rest soak-upgrade
 	KEYRAFT_SCENARIO_SEEDS=20 cargo test --workspace --test scenarios
 	cargo run --release --package keyraft-benches -- --only large
 
+# One build, because each selection of packages compiles its own set of dependencies.
+bench-programs: deps-build
+	cargo build --release --package keyraft-node --package keyraft-pkcs11 --package keyraft-shim --package keyraft-benches
+
 bench: deps-bench bench-addresses
-	cargo build --release --package keyraft-node --bin keyraft
-	cargo build --release --package keyraft-pkcs11 --package keyraft-shim
 # Built alone, so that its test hooks do not get into the measured programs.
 	cargo build --release --package keyraft-jepsen-lite
-	cargo run --release --package keyraft-benches
+	$(TARGET)/release/keyraft-bench
 
-bench-addresses: deps-rest
-	cargo build --release --package keyraft-node --bin keyraft
-	cargo bench --package keyraft-tests --bench addresses
+# Only the code that forms the groups and calls the module is a test build.
+bench-addresses: deps-rest bench-programs
+	KEYRAFT_TEST_BINARIES=$(abspath $(TARGET)/release) cargo test --workspace --bench addresses
 
 fix:
 	cargo fmt --all

@@ -1,5 +1,6 @@
 //! Benchmarks of virtual addresses. They are here, and not in `keyraft-bench`, because they use the network
-//! namespaces of the tests. The result is Markdown on standard output. Requires root.
+//! namespaces of the tests. The result is Markdown on standard output. Requires root. The argument `rates` or
+//! `takeovers` selects one part.
 
 use keyraft_core::clock::Clock;
 use keyraft_tests::address_listener::AddressListener;
@@ -25,8 +26,13 @@ enum Fault {
 #[tokio::main]
 async fn main() {
     if root("the benchmark of virtual addresses") {
-        measure_rates().await;
-        measure_takeovers().await;
+        let is_named = |part| std::env::args().any(|argument| argument == part);
+        if !is_named("takeovers") {
+            measure_rates().await;
+        }
+        if !is_named("rates") {
+            measure_takeovers().await;
+        }
     }
 }
 
@@ -101,16 +107,29 @@ async fn measure_rates() {
         "\n### Addresses and rate: tokens that take 5 ms per operation, {CALLERS} callers at each address\n"
     );
     println!(
-        "| members and addresses | signatures /s | share of N times the rate of one |\n| --- | --- | --- |"
+        "| members and addresses | signatures /s | share of N times the rate of one (goal: 0.95) | slowest address /s | \
+         processors busy | of which stolen by the host |\n| --- | --- | --- | --- | --- | --- |"
     );
     let mut single = None;
     for count in [1, 2, 4, 8] {
-        let rate = measure_rate(count).await;
-        println!("| {count} | {rate:.0} | {:.3} |", rate / (*single.get_or_insert(rate) * count as f64));
+        let (rates, [busy, stolen]) = measure_rate(count).await;
+        let (rate, slowest) = (rates.iter().sum::<f64>(), rates.into_iter().fold(f64::MAX, f64::min));
+        let share = rate / (*single.get_or_insert(rate) * count as f64);
+        println!("| {count} | {rate:.0} | {share:.3} | {slowest:.0} | {busy:.0} % | {stolen:.0} % |");
     }
 }
 
-async fn measure_rate(count: usize) -> f64 {
+/// The clock ticks of all processors: in total, not idle, and stolen. See proc_stat(5).
+fn processor_ticks() -> [f64; 3] {
+    let text = std::fs::read_to_string("/proc/stat").expect("Linux has it");
+    let ticks: Vec<f64> = text.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
+    let total = ticks.iter().sum();
+    [total, total - ticks[3] - ticks[4], ticks[7]]
+}
+
+/// The rate at each address, and the percentages of busy and stolen processor time. All members and callers share this
+/// machine, so these show whether the tokens were the limit.
+async fn measure_rate(count: usize) -> (Vec<f64>, [f64; 2]) {
     let (network, group) = form(&vec![TokenKind::Shim; count]).await;
     set_user_pin(&group).await;
     group.json(0, &["client", "add", "web", "--out", "web"]).await;
@@ -125,12 +144,17 @@ async fn measure_rate(count: usize) -> f64 {
         application.wait_for_signatures().await;
         applications.push(application);
     }
-    let mut total = || (applications.iter_mut().flat_map(Signers::signatures).sum::<u64>(), Clock.now());
-    let (before, start) = total();
+    let count = |application: &mut Signers| (application.signatures().iter().sum::<u64>(), Clock.now());
+    let mut read = || (Vec::from_iter(applications.iter_mut().map(count)), processor_ticks());
+    let (before, ticks_before) = read();
     sleep(MEASURED).await;
-    let (after, end) = total();
+    let (after, ticks_after) = read();
     for application in applications {
         application.finish();
     }
-    (after - before) as f64 / (end - start).as_secs_f64()
+    let rates = before.into_iter().zip(after);
+    let rates =
+        rates.map(|((before, start), (after, end))| (after - before) as f64 / (end - start).as_secs_f64());
+    let [total, busy, stolen] = [0, 1, 2].map(|at| ticks_after[at] - ticks_before[at]);
+    (rates.collect(), [busy, stolen].map(|ticks| 100.0 * ticks / total))
 }

@@ -147,7 +147,7 @@ pub struct Group {
 /// A PKCS#11 module of the workspace. Cargo builds it in the directory of the test binaries, because it is their dependency.
 pub(crate) fn built_module(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("a test knows its own path");
-    let module = own.with_file_name(name);
+    let module = other_build(name).unwrap_or_else(|| own.with_file_name(name));
     assert!(
         module.is_file(),
         "{} is missing: 'cargo test --package keyraft-tests' builds it",
@@ -156,11 +156,20 @@ pub(crate) fn built_module(name: &str) -> PathBuf {
     module
 }
 
+/// A program that was built with this test.
+pub(crate) fn built_program(name: &str) -> PathBuf {
+    let own = std::env::current_exe().expect("a test knows its own path");
+    own.parent().expect("tests are in target/*/deps").with_file_name(name)
+}
+
+/// The program or a module in the directory `KEYRAFT_TEST_BINARIES`, with which a benchmark measures a release build.
+fn other_build(name: &str) -> Option<PathBuf> {
+    std::env::var_os("KEYRAFT_TEST_BINARIES").map(|dir| PathBuf::from(dir).join(name))
+}
+
 /// The tested program.
 pub fn program() -> PathBuf {
-    let own = std::env::current_exe().expect("a test knows its own path");
-    let target = own.parent().and_then(Path::parent).expect("tests are in target/*/deps");
-    let program = target.join("keyraft");
+    let program = other_build("keyraft").unwrap_or_else(|| built_program("keyraft"));
     assert!(
         program.is_file(),
         "{} is missing: build it first by 'cargo build --package keyraft-node --bin keyraft' (with --release if the tests are)",

@@ -12,9 +12,9 @@ use std::time::Duration;
 /// The timeout of an answer.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(90);
 
-/// The path of the application, in the same directory as the tested program.
+/// The path of the application.
 pub fn program() -> PathBuf {
-    crate::group::program().with_file_name("pkcs11-client")
+    crate::group::built_program("pkcs11-client")
 }
 
 /// A command that starts the application in one of its modes, with a configuration that `keyraft client add`
