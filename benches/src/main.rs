@@ -23,6 +23,7 @@ mod on_demand; // the cost of a hot key in a small token
 mod partitions; // the cost of many partitions
 mod pauses; // pauses when a member is lost
 mod pkcs11; // the limit of a token
+mod scale; // status, dashboard and login in a large group
 mod shares; // the benefit of more members
 mod slot; // the module, SoftHSM and p11-kit
 mod table; // Markdown tables
@@ -88,6 +89,8 @@ enum Bench {
     OnDemand,
     /// Signing in a group with 1,000 partitions, compared with one
     Partitions,
+    /// Status, dashboard and login with 10,000 keys, 100 partitions and 1,000 processes, compared with a tenth
+    Scale,
     /// Signatures and creates in a locked group on SoftHSM, compared with an ordinary one
     Locked,
     /// The benefit of more members, and the cost of a slow one
@@ -135,6 +138,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
     }
     if let Ok(task) = std::env::var(shares::TASK) {
         return shares::measure(&task);
+    }
+    if std::env::var_os(scale::APPLICATION).is_some() {
+        return scale::run_application().map_err(CommandError::unexpected);
     }
     if std::env::var_os(partitions::SIGNER).is_some() {
         return partitions::measure().map_err(CommandError::unexpected);
@@ -188,6 +194,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Partitions) {
         partitions::run(options).await?;
+    }
+    if options.is_selected(Bench::Scale) {
+        scale::run(options).await?;
     }
     if options.is_selected(Bench::Locked) {
         locked::run(options).await?;

@@ -139,6 +139,16 @@ impl Group {
         Ok(Self { members: Vec::new(), dir, module: module.into(), shim: None, residency: None, log })
     }
 
+    /// Creates a recovery key for `init`, and returns the path of its public part.
+    pub async fn create_recovery_key(&self) -> Result<String, CommandError> {
+        let folder = self.dir.path().join("offline").display().to_string();
+        let mut command = tokio::process::Command::new(keyraft_node::process::own_path()?);
+        command.env(AS_MEMBER, "1").args(["recovery-key", "create", "--out", &folder]);
+        let output = command.output().await.map_err(|e| CommandError::io("creating a recovery key", &e))?;
+        let path = output.status.success().then(|| format!("{folder}/recovery.pem"));
+        path.ok_or_else(|| CommandError::unexpected(String::from_utf8_lossy(&output.stderr)))
+    }
+
     /// Creates and starts the members of an empty group, with additional arguments for `init`.
     pub async fn start_members(&mut self, count: usize, init: &[&str]) -> Result<(), CommandError> {
         self.prepare()?;
