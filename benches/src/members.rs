@@ -232,7 +232,9 @@ impl Group {
         let output = tokio::process::Command::from(command).kill_on_drop(true).output().await;
         let output =
             output.map_err(|e| CommandError::io(format!("running 'keyraft {}'", arguments[0]), &e))?;
-        if !output.status.success() {
+        if output.status.code() == Some(Exit::Degraded.code().into()) && arguments == ["status"] {
+            print_progress("warning: the group is degraded");
+        } else if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
             let what =
                 format!("'keyraft {}' failed ({}):\n{}", arguments[0], output.status, stderr.trim_end());
