@@ -8,8 +8,11 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits::IMPORT_BATCH;
 use keyraft_node::exit::{CommandError, Exit};
-use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenError};
+use keyraft_token::{
+    KeySource, ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenError, TokenSettings,
+};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What P-256 keys cost in a token.
@@ -23,11 +26,11 @@ pub struct TokenCost {
 pub async fn measure(parent: &Path, count: usize) -> Result<TokenCost, CommandError> {
     let dir = TempDirectory::new(parent, "token", false)?;
     let failed = |error: TokenError| CommandError::new(Exit::Token, error, "");
-    let token = open(&dir.path().join("token")).await.map_err(failed)?;
-    let content = generate(&token, P256, [A::SIGN, A::DERIVE]).await.map_err(failed)?;
+    let source = ModuleSource::Embedded { dir: dir.path().join("token") };
+    let (token, content) = open_with_key(source, TokenSettings::default()).await.map_err(failed)?;
     let (before, mut time) = (resident(std::process::id())?, Duration::ZERO);
     for first in (0..count).step_by(IMPORT_BATCH) {
-        let batch = (first..count).take(IMPORT_BATCH).map(|id| (name(id), content.clone())).collect();
+        let batch = (first..count).take(IMPORT_BATCH).map(|id| (key_name(id), content.clone())).collect();
         let begin = Clock.now();
         token.import_many(batch).await.into_iter().collect::<Result<(), _>>().map_err(failed)?;
         time += Clock.now() - begin;
@@ -40,16 +43,41 @@ pub async fn measure(parent: &Path, count: usize) -> Result<TokenCost, CommandEr
     })
 }
 
-const GENERATION: Generation = Generation(1);
+/// That of the token's SMK.
+pub const GENERATION: Generation = Generation(1);
 
-/// The name under which the key with this id is imported.
-pub fn name(id: usize) -> ContentKey {
+/// The name under which a key is imported.
+pub fn key_name(id: usize) -> ContentKey {
     ContentKey { object: ObjectId(id as u64), version: Version(1), generation: GENERATION }
 }
 
+/// A member's store in which every object is the same key.
+struct OneKey(EnvelopeContent);
+
+impl KeySource for OneKey {
+    fn is_being_created(&self, _: ObjectId) -> bool {
+        false
+    }
+
+    fn load(&self, _: ObjectId) -> Option<(Generation, EnvelopeContent)> {
+        Some((GENERATION, self.0.clone()))
+    }
+}
+
+/// Creates a token with an SMK, and a key that it can import.
+pub async fn open_with_key(
+    source: ModuleSource,
+    settings: TokenSettings,
+) -> Result<(Token, EnvelopeContent), TokenError> {
+    let token = open(source, settings).await?;
+    let content = generate(&token, P256, [A::SIGN, A::DERIVE]).await?;
+    token.import_on_demand_from(Arc::new(OneKey(content.clone())));
+    Ok((token, content))
+}
+
 /// Creates a token with an SMK.
-pub async fn open(dir: &Path) -> Result<Token, TokenError> {
-    let (source, pin) = (ModuleSource::Embedded { dir: dir.into() }, Pin::new("benchmark".into()));
+pub async fn open(source: ModuleSource, settings: TokenSettings) -> Result<Token, TokenError> {
+    let pin = Pin::new("benchmark".into());
     keyraft_token::initialize(&source, "limit", &pin, &pin)?;
     let token = Token::open(TokenConfig {
         source,
@@ -57,7 +85,7 @@ pub async fn open(dir: &Path) -> Result<Token, TokenError> {
         pin: Some(pin),
         residency: None,
         fips: None,
-        settings: Default::default(),
+        settings,
     })?;
     token.set_group(GroupId([1; 8]));
     token.create_smk(GENERATION, None).await?;

@@ -26,6 +26,7 @@ mod pkcs11; // the limit of a token
 mod scale; // status, dashboard and login in a large group
 mod shares; // the benefit of more members
 mod slot; // the module, SoftHSM and p11-kit
+mod slow_tokens; // tokens that take milliseconds for each call
 mod table; // Markdown tables
 mod uses; // uses over TLS, and large data
 
@@ -95,6 +96,8 @@ enum Bench {
     Locked,
     /// The benefit of more members, and the cost of a slow one
     Shares,
+    /// Calls, creates and catching up with tokens that take 5 ms for each call
+    SlowTokens,
     /// How long operations pause when a member is lost
     Pauses,
     /// The time without a leader after a failure and during a transfer, compared with etcd
@@ -149,6 +152,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
         .enable_all()
         .build()
         .map_err(|e| CommandError::io("starting", &e))?;
+    if let Ok(task) = std::env::var(slow_tokens::TASK) {
+        return runtime.block_on(slow_tokens::measure(&task));
+    }
     let result = runtime.block_on(async {
         tokio::select! {
             result = benches(options) => result,
@@ -203,6 +209,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Shares) {
         shares::run(options).await?;
+    }
+    if options.is_selected(Bench::SlowTokens) {
+        slow_tokens::run(options).await?;
     }
     if options.is_selected(Bench::Pauses) {
         pauses::run(options).await?;

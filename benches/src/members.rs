@@ -104,6 +104,8 @@ pub struct Group {
     /// The members' `token.residency`, unless it is the default.
     residency: Option<&'static str>,
     log: Option<String>,
+    /// For each member, keys that replace or extend those of its `[token]` section.
+    pub token_keys: Vec<toml::Table>,
 }
 
 impl Group {
@@ -136,7 +138,15 @@ impl Group {
         write_private(&dir.path().join("domain-secret"), &keyraft_node::encoding::hex(&secret))?;
         write_private(&dir.path().join("so-pin"), "12345678")?;
         let log = options.log.clone();
-        Ok(Self { members: Vec::new(), dir, module: module.into(), shim: None, residency: None, log })
+        Ok(Self {
+            members: Vec::new(),
+            dir,
+            module: module.into(),
+            shim: None,
+            residency: None,
+            log,
+            token_keys: Vec::new(),
+        })
     }
 
     /// Creates a recovery key for `init`, and returns the path of its public part.
@@ -189,6 +199,7 @@ impl Group {
             }
             token.insert("environment".into(), environment.into());
         }
+        token.extend(self.token_keys.get(index).cloned().unwrap_or_default());
         let mut member = toml::Table::new();
         member.insert("name".into(), name.clone().into());
         member.insert("data".into(), "data".into());

@@ -107,7 +107,7 @@ async fn open_token(dir: &Path) -> Fallible<Token> {
     ];
     for (id, (algorithm, usages)) in keys.into_iter().enumerate() {
         let key = embedded_token::generate(&token, algorithm, usages).await?;
-        token.import(embedded_token::name(id), &key.record, key.wrapped.as_ref()).await?;
+        token.import(embedded_token::key_name(id), &key.record, key.wrapped.as_ref()).await?;
     }
     Ok(token)
 }

@@ -16,6 +16,9 @@ pub struct TokenSettings {
     pub sessions: usize,
     /// False if operations use the token objects themselves, and no second copy of a stored key stays in the token.
     pub session_copies: bool,
+    /// True if several sessions may generate and store keys at once, while others use keys. Ignored for SoftHSM and the
+    /// embedded token.
+    pub concurrent_writes: bool,
     /// How long calls may take.
     pub timeouts: TokenTimeouts,
     /// The time between two health checks of a token that works.
@@ -87,6 +90,7 @@ impl Default for TokenSettings {
             initialize_args: None,
             sessions: 2 * limits::TOKEN_THREADS + 1,
             session_copies: true,
+            concurrent_writes: false,
             timeouts: TokenTimeouts::default(),
             health_interval: limits::HEALTH_CHECK_INTERVAL,
             dialect: DialectOverrides::default(),
@@ -100,6 +104,7 @@ impl fmt::Debug for TokenSettings {
             .field("initialize_args", &self.initialize_args.as_ref().map(|_| ..))
             .field("sessions", &self.sessions)
             .field("session_copies", &self.session_copies)
+            .field("concurrent_writes", &self.concurrent_writes)
             .field("timeouts", &self.timeouts)
             .field("health_interval", &self.health_interval)
             .field("dialect", &self.dialect)

@@ -61,6 +61,7 @@ pub(super) struct TokenFile {
     pub initialize_args: Option<String>,
     pub sessions: Option<usize>,
     pub session_copies: Option<bool>,
+    pub concurrent_writes: Option<bool>,
     #[serde(default, deserialize_with = "millis")]
     pub use_timeout_ms: Option<u64>,
     #[serde(default, deserialize_with = "millis")]

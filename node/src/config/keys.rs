@@ -306,6 +306,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key(
         "token",
+        "concurrent_writes",
+        ValueKind::Flag,
+        OPTIONAL,
+        "false",
+        "Whether several sessions generate and store keys at once, by default false. \
+         Ignored for SoftHSM and the embedded token.",
+    ),
+    key(
+        "token",
         "use_timeout_ms",
         TIMEOUT,
         OPTIONAL,

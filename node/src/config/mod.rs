@@ -266,6 +266,7 @@ fn token_settings(path: &Path, token: &TokenFile) -> Result<TokenSettings, Comma
     settings.initialize_args.clone_from(&token.initialize_args);
     settings.sessions = token.sessions.unwrap_or(settings.sessions);
     settings.session_copies = token.session_copies.unwrap_or(settings.session_copies);
+    settings.concurrent_writes = token.concurrent_writes.unwrap_or(settings.concurrent_writes);
     for (duration, millis) in [
         (&mut settings.timeouts.use_key, token.use_timeout_ms),
         (&mut settings.timeouts.write, token.write_timeout_ms),

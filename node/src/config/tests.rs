@@ -232,7 +232,7 @@ fn token_settings_are_read_and_initialize_args_are_never_shown() {
     assert_eq!(token("").expect("is good").token.settings, TokenSettings::default());
     let lines = "slot = 0x10\ninitialize_args = 'hunter2'\nsessions = 6\nsession_copies = false\n\
         use_timeout_ms = 1000\nwrite_timeout_ms = 2000\ngenerate_timeout_ms = 3000\nopen_timeout_ms = 4000\n\
-        health_interval_ms = 5000\n\
+        health_interval_ms = 5000\nconcurrent_writes = true\n\
         dialect = { wrap_mechanism = 0x80000171, oaep_hash = 'sha256', always = ['value-len'], never = ['nss-db'] }";
     let config = token(lines).expect("is good");
     let mut expected = TokenSettings::default();
@@ -244,6 +244,7 @@ fn token_settings_are_read_and_initialize_args_are_never_shown() {
     dialect.never = [keyraft_token::Adaptation::NssDb].into();
     (expected.initialize_args, expected.sessions, expected.session_copies) =
         (Some("hunter2".into()), 6, false);
+    expected.concurrent_writes = true;
     assert_eq!((config.token.slot, &config.token.settings), (Some(16), &expected));
     assert!(!format!("{config:?}").contains("hunter2"));
     for args in ["hunter2\\u0000".to_string(), "hunter2".repeat(600)] {

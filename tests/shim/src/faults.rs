@@ -3,6 +3,8 @@
 use crate::rules::{Effect, Rule, Rules, parse};
 use cryptoki_sys::CKR_GENERAL_ERROR;
 use parking_lot::{FairMutex, Mutex};
+use std::fs::File;
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -103,6 +105,22 @@ impl Control {
                 drop(busy_until);
                 std::thread::sleep(end.saturating_duration_since(now()));
                 result
+            }
+            Effect::Overlap(duration) => {
+                let (end, device) = (now() + duration, self.device.lock());
+                let result = forward();
+                drop(device);
+                std::thread::sleep(end.saturating_duration_since(now()));
+                result
+            }
+            Effect::Record => {
+                let _device = self.device.lock();
+                if let Some(path) = &self.path {
+                    let file = File::options().create(true).append(true).open(path.with_extension("calls"));
+                    // The reader reports missing calls.
+                    let _ = file.and_then(|mut file| writeln!(file, "{function}"));
+                }
+                forward()
             }
             Effect::Fail(code) => code,
             Effect::Disconnect(code) => *self.inner.lock().disconnected.insert(code),

@@ -26,6 +26,8 @@
 //! | --- | --- |
 //! | `delay MS` | waits before it is executed. Calls wait in parallel |
 //! | `serve MS` | takes this time, one call at a time for all functions with such a rule: a slow device |
+//! | `overlap MS` | takes this time, in parallel with others, while the real module gets one at a time: an HSM with many sessions |
+//! | `record` | appends its function to `RULES.calls`, and is executed like `serve 0` |
 //! | `fail CKR` | is not executed, and returns this number (decimal, or hexadecimal with 0x) |
 //! | `disconnect CKR` | and all later ones return this number until C_Initialize, like the client of a remote token |
 //! | `lie CKR` | is executed, but returns this number |

@@ -10,6 +10,10 @@ pub enum Effect {
     Delay(Duration),
     /// Takes this time, one call at a time.
     Serve(Duration),
+    /// Takes this time, during which other calls run. The real module still gets one at a time.
+    Overlap(Duration),
+    /// Appends the name of the function to a file.
+    Record,
     /// Returns this CKR_ constant without executing the call.
     Fail(u64),
     /// Loses the connection: all calls return this CKR_ constant until C_Initialize.
@@ -83,6 +87,8 @@ fn rule(line: &str) -> Result<Rule, String> {
     let effect = match words.next().unwrap_or_default() {
         "delay" => Effect::Delay(Duration::from_millis(number("delay", &mut words)?)),
         "serve" => Effect::Serve(Duration::from_millis(number("serve", &mut words)?)),
+        "overlap" => Effect::Overlap(Duration::from_millis(number("overlap", &mut words)?)),
+        "record" => Effect::Record,
         "fail" => Effect::Fail(number("fail", &mut words)?),
         "disconnect" => Effect::Disconnect(number("disconnect", &mut words)?),
         "lie" => Effect::Lie(number("lie", &mut words)?),
@@ -95,7 +101,7 @@ fn rule(line: &str) -> Result<Rule, String> {
         }
         other => {
             return Err(format!(
-                "'{other}' is none of delay, serve, fail, disconnect, lie, reset, count, hang, abort, exit"
+                "'{other}' is none of delay, serve, overlap, record, fail, disconnect, lie, reset, count, hang, abort, exit"
             ));
         }
     };
