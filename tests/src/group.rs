@@ -145,7 +145,7 @@ pub struct Group {
 }
 
 /// A PKCS#11 module of the workspace. Cargo builds it in the directory of the test binaries, because it is their dependency.
-pub(crate) fn built_module(name: &str) -> PathBuf {
+pub fn built_module(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("a test knows its own path");
     let module = other_build(name).unwrap_or_else(|| own.with_file_name(name));
     assert!(

@@ -13,7 +13,7 @@ use super::{Inventory, Result, TokenError, UsedKey, trim};
 use cryptoki_sys::*;
 use keyraft_core::domain::input_lengths::{data_max_bytes, fits_counter};
 use keyraft_core::domain::{
-    AttributeType as A, CKM_KEYRAFT_AES_GCM, Mechanism, MechanismError, Parameters, UseKind,
+    AttributeType as A, CKM_KEYRAFT_AES_GCM, Mechanism, MechanismError, Parameters, UseKind, WEAK_RSA_BITS,
     is_slow_signature, oaep_overhead_bytes,
 };
 use keyraft_core::limits;
@@ -47,7 +47,11 @@ impl TokenInner {
         let mechanism = widened.as_ref().unwrap_or(mechanism);
         self.with_cause_of_error(session, |session| {
             self.with_keys([key], |[handle]| {
-                check_modulus_length(session, mechanism, handle)?;
+                let fits_all = oaep_overhead_bytes(mechanism) <= Some(usize::from(WEAK_RSA_BITS / 8));
+                // Only public keys can be smaller than that.
+                if !(fits_all && matches!(key, UsedKey::Replicated(_))) {
+                    check_modulus_length(session, mechanism, handle)?;
+                }
                 check_raw_rsa(session, kind, mechanism, handle, data)?;
                 let run = |mechanism: &Mechanism| operate(session, handle, kind, mechanism, data);
                 match with_rfc5649(session, mechanism, kind.function(), run) {

@@ -23,6 +23,8 @@ use zeroize::Zeroizing;
 const OUTPUT_OVERHEAD_BYTES: usize = 4096;
 /// Maximum length of an attribute's value.
 const ATTRIBUTE_MAX_BYTES: usize = 8192;
+/// Maximum length of CKA_EC_POINT. P-521 needs 136 bytes.
+const POINT_MAX_BYTES: usize = 512;
 /// Maximum length of a digest.
 const DIGEST_MAX_BYTES: usize = 64;
 /// Handles that are requested by one C_FindObjects.
@@ -460,8 +462,13 @@ impl Session {
             call!(self.module, C_GetAttributeValue(self.handle, object, &raw mut raw, 1))
                 .map(|()| to_usize(raw.ulValueLen))
         };
-        let is_flag = [AttributeType::SENSITIVE, AttributeType::EXTRACTABLE].contains(&attribute);
-        let mut value = Zeroizing::new(vec![0; if is_flag { 1 } else { ATTRIBUTE_MAX_BYTES }]);
+        // The whole buffer is wiped, which takes longer than a software token's answer.
+        let capacity = match attribute {
+            AttributeType::SENSITIVE | AttributeType::EXTRACTABLE => 1,
+            AttributeType::EC_POINT => POINT_MAX_BYTES,
+            _ => ATTRIBUTE_MAX_BYTES,
+        };
+        let mut value = Zeroizing::new(vec![0; capacity]);
         let bytes = match get(value.as_mut_ptr(), value.len()) {
             // NSS says this of a buffer that is larger than a number.
             Err(Fault { code: CKR_BUFFER_TOO_SMALL, .. }) => {
@@ -471,6 +478,20 @@ impl Session {
         };
         value.truncate(bytes?);
         Ok(value)
+    }
+
+    /// True if one call shows that two boolean attributes have these values.
+    pub fn has_flags(&self, object: Handle, flags: [(AttributeType, bool); 2]) -> bool {
+        // A value that the token does not write must not pass.
+        let mut values = flags.map(|(attribute, value)| (attribute, u8::from(!value)));
+        let mut list = values.each_mut().map(|(attribute, value)| CK_ATTRIBUTE {
+            type_: attribute.0,
+            pValue: std::ptr::from_mut(value).cast(),
+            ulValueLen: 1,
+        });
+        call!(self.module, C_GetAttributeValue(self.handle, object, list.as_mut_ptr(), 2)).is_ok()
+            && list.iter().all(|attribute| attribute.ulValueLen == 1)
+            && values.map(|(attribute, value)| (attribute, value != 0)) == flags
     }
 
     /// C_SetAttributeValue for one boolean attribute.

@@ -192,7 +192,7 @@ impl Token {
                 content.record.attributes.extend(by_use.map(|key| (key_check::usage(key), V::Bool(true))));
                 let material =
                     KeyMaterial::new(inner, generation, &content.record, content.wrapped.as_ref())?;
-                let copy = temporary.add(material.make(inner, false, None)?);
+                let copy = temporary.add(material.make_copy(inner)?);
                 match by_use {
                     Some(algorithm) => key_check::fingerprint(worker, copy, algorithm),
                     None => Ok(session.wrap(&session.rfc5649(), wrapping, copy)?),

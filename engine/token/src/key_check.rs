@@ -15,7 +15,7 @@ use cryptoki_sys::{
     CKM_SHA_1, CKM_SHA_1_HMAC, CKM_SHA256_HMAC, CKM_SLH_DSA,
 };
 use keyraft_core::domain::{
-    AttributeType as A, KeyAlgorithm, Mechanism, MlDsa, MlKem, Parameters, digest_info,
+    AttributeType as A, Curve, KeyAlgorithm, Mechanism, MlDsa, MlKem, Parameters, digest_info,
 };
 use keyraft_core::key_encoding::PublicKey;
 
@@ -147,6 +147,11 @@ pub(super) fn sign_and_check(
             MlDsa::MlDsa87 => &signature::ML_DSA_87,
         };
         UnparsedPublicKey::new(scheme, public.key()).verify(&data, &signature).is_ok()
+    } else if public.algorithm() == KeyAlgorithm::Ec(Curve::P256) {
+        // OpenSSL would first construct the curve.
+        UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, public.key())
+            .verify(MESSAGE, &signature)
+            .is_ok()
     } else {
         key_math::is_signature(public, &data, &signature)
     };

@@ -326,7 +326,7 @@ pub(super) fn standard_copy(
     let template = checkable(algorithm, true, true).with_point(pair.public.as_ref());
     if is_embedded {
         // kryoptic 1.5.4 drops the leading zeros of a scalar that it generates. Its values are in this process anyway.
-        let scalar = read_copy(session, pair.key, algorithm)?;
+        let scalar = session.read(pair.key, A::VALUE).or_else(|_| read_copy(session, pair.key, algorithm))?;
         return (scalar.len() != curve.coordinate_bytes())
             .then(|| create(session, template, algorithm, &scalar))
             .transpose();

@@ -23,16 +23,20 @@ use parking_lot::RwLockWriteGuard;
 use std::sync::atomic::Ordering;
 
 impl TokenInner {
-    /// Generates a key as a session object, wraps it by the SMK and destroys it.
-    pub fn generate_and_wrap(
+    /// Generates a key as a session object, wraps it by the SMK and destroys it. `deliver` need not wait for the last
+    /// step: the lock is held until then, so no deletion of the key overtakes it.
+    pub fn generate_key(
         &self,
         session: &Session,
         transfer: &TransferMode,
         algorithm: KeyAlgorithm,
         requested: &Attributes,
-    ) -> Result<WrappedNewKey> {
+        deliver: impl FnOnce(WrappedNewKey),
+    ) -> Result<()> {
         self.check_exported(algorithm, may_be_read(transfer, algorithm, requested))?;
-        let sensitive = is_sensitive(requested) && !transfer.by_value(algorithm);
+        // `standard_copy` would otherwise make a readable copy.
+        let is_read = self.state.profile.is_embedded() && matches!(algorithm, KeyAlgorithm::Ec(_));
+        let sensitive = is_sensitive(requested) && !transfer.by_value(algorithm) && !is_read;
         let exponent =
             requested.get(&A::PUBLIC_EXPONENT).map(|exponent| (A::PUBLIC_EXPONENT, exponent.clone()));
         let template = || key_wrap::checkable(algorithm, sensitive, true).extend(exponent.clone());
@@ -44,8 +48,9 @@ impl TokenInner {
         } else {
             None
         };
-        let exclusive = self.object_lock.write();
-        let result = (|| {
+        self.write_own(|| {
+            // Moved here, so that they are destroyed under the lock.
+            let mut temporary = temporary;
             let generated = match generated {
                 Some(generated) => generated,
                 None => key_wrap::generate_as(session, &mut temporary, algorithm, template())?,
@@ -57,11 +62,9 @@ impl TokenInner {
             {
                 *was_unlocked = false;
             }
-            Ok(key)
-        })();
-        drop(temporary);
-        RwLockWriteGuard::unlock_fair(exclusive);
-        result
+            deliver(key);
+            Ok(())
+        })
     }
 
     /// A healthy token that does not create a key from a value of the right length has found it inconsistent.
@@ -222,9 +225,8 @@ impl TokenInner {
         record: &AttributeRecord,
         wrapped: Option<&WrappedKey>,
     ) -> Result<()> {
-        let material = KeyMaterial::new(self, name.generation, record, wrapped)?;
-        let unlocked_in = material.could_be_locked().then_some(name.generation);
-        let key = ImportedKey { name, tag: Tag::Key(self.group()?, name), material };
+        let key = ImportedKey::new(self, name, record, wrapped)?;
+        let unlocked_in = key.unlocked_in();
         let before = {
             let mut index = self.state.index.lock();
             let is_complete = |copies: &Copies| {
@@ -267,6 +269,7 @@ impl TokenInner {
         }
         if import_result.is_err() {
             (after.verified, after.session_copy) = (before.verified, before.session_copy);
+            after.is_copy_due = before.is_copy_due;
         }
         let keeps_old = import_result.is_err() || cleanup_result.is_err() && key.material.is_locked();
         after.unlocked_in = if keeps_old { before.unlocked_in } else { unlocked_in };
@@ -286,11 +289,11 @@ impl TokenInner {
     /// Finds or creates the copies of a content.
     fn create_copies(&self, key: &ImportedKey<'_>, before: &Copies, after: &mut Copies) -> Result<()> {
         let source = self.state.index.lock().key_source.clone();
-        if let Some(source) = source.filter(|_| self.is_on_demand()) {
+        if let Some(source) = source.as_ref().filter(|_| self.is_on_demand()) {
             // The token has to show that it accepts a key before a creation is acknowledged, and before it loses a stored
             // copy. Testing every key at each start would take a small HSM too long.
             if source.is_being_created(key.name.object) || !before.tagged.is_empty() {
-                let handle = key.make(self, false, false)?;
+                let handle = key.make(self, false)?;
                 // Listed until it is gone, so that a deletion would find it.
                 after.tagged.push((key.name, handle));
                 if !self.destroy(handle)? {
@@ -309,14 +312,15 @@ impl TokenInner {
             }
         }
         if self.state.profile.residency != Residency::Token && candidates.is_empty() {
-            let handle = key.make(self, false, true)?;
+            let handle = key.make(self, true)?;
             after.tagged = vec![(key.name, handle)];
             return Ok(());
         }
         let mut temporary = TempObjects::new(&self.owner_session);
-        let needs_copy = self.session_copies || !candidates.is_empty();
+        // With a source, the first use creates the copy.
+        let needs_copy = self.session_copies && source.is_none() || !candidates.is_empty();
         let session_copy =
-            needs_copy.then(|| key.make(self, false, false)).transpose()?.map(|copy| temporary.add(copy));
+            needs_copy.then(|| key.make(self, false)).transpose()?.map(|copy| temporary.add(copy));
         let is_same = |handle: &&Handle| session_copy.is_some_and(|copy| key.is_same(self, **handle, copy));
         let handle = match candidates.iter().find(is_same) {
             Some(verified) => *verified,
@@ -324,25 +328,13 @@ impl TokenInner {
                 if self.state.device.dialect.read().has(Adaptation::UniqueIds) {
                     candidates.iter().try_for_each(|handle| self.discard(*handle))?;
                 }
-                key.make(self, true, true)
-                    .or_else(|error| self.clean_after_failure(key, before).and(Err(error)))?
+                key.store(self, &self.owner_session, before)?
             }
         };
         after.session_copy =
             session_copy.filter(|_| self.session_copies).inspect(|copy| temporary.release(*copy));
+        after.is_copy_due = self.session_copies && !needs_copy;
         after.tagged = vec![(key.name, handle)];
-        Ok(())
-    }
-
-    /// A failed write to the token may have created a complete or partial copy, whatever the error. Complete
-    /// copies have the tag. Partial ones are found at the next start.
-    fn clean_after_failure(&self, key: &ImportedKey<'_>, before: &Copies) -> Result<()> {
-        let template = Template::default().bytes(A::ID, key.tag.text().as_bytes()).flag(A::TOKEN, true);
-        for handle in retry(|| self.owner_session.find(&template))? {
-            if !before.tagged.iter().any(|(_, known)| *known == handle) {
-                self.discard(handle)?;
-            }
-        }
         Ok(())
     }
 
@@ -407,7 +399,7 @@ enum Source<'a> {
 }
 
 impl<'a> KeyMaterial<'a> {
-    /// The caller holds the exclusive lock.
+    /// The caller holds the lock, for the embedded token exclusively.
     pub fn new(
         inner: &TokenInner,
         generation: Generation,
@@ -448,9 +440,13 @@ impl<'a> KeyMaterial<'a> {
             && Unlocked::by_attributes(self.algorithm, &self.record.attributes).is_none()
     }
 
-    /// Creates one copy with attributes that all tokens accept, owned by the owner session. The caller holds
-    /// the exclusive lock.
-    pub fn make(&self, inner: &TokenInner, token: bool, tag: Option<&Tag>) -> Result<Handle> {
+    /// Creates a session object without a tag, owned by the owner session. The caller holds the exclusive lock.
+    pub fn make_copy(&self, inner: &TokenInner) -> Result<Handle> {
+        self.make(inner, &inner.owner_session, false, None)
+    }
+
+    /// Creates one copy with attributes that all tokens accept.
+    fn make(&self, inner: &TokenInner, session: &Session, token: bool, tag: Option<&Tag>) -> Result<Handle> {
         let (sensitive, extractable) =
             (is_sensitive(&self.record.attributes), self.record.flag(A::EXTRACTABLE));
         let mut template = template::key(self.algorithm, token, sensitive, extractable)
@@ -461,7 +457,6 @@ impl<'a> KeyMaterial<'a> {
         if extractable {
             template = template.with_point(PublicKey::parse(self.record.bytes(A::PUBLIC_KEY_INFO)).as_ref());
         }
-        let session = &inner.owner_session;
         let make = |template: &Template| match self.source {
             Source::Wrapped(blob, smk) => session.unwrap(&session.rfc5649(), smk, blob, template),
             Source::Locked(blob, smk) => unwrap_locked(session, smk, blob, template),
@@ -477,15 +472,45 @@ impl<'a> KeyMaterial<'a> {
 }
 
 /// A key of the group that is being imported.
-struct ImportedKey<'a> {
+pub(super) struct ImportedKey<'a> {
     name: ContentKey,
     tag: Tag,
     material: KeyMaterial<'a>,
 }
 
-impl ImportedKey<'_> {
-    fn make(&self, inner: &TokenInner, token: bool, tagged: bool) -> Result<Handle> {
-        self.material.make(inner, token, tagged.then_some(&self.tag))
+impl<'a> ImportedKey<'a> {
+    pub fn new(
+        inner: &TokenInner,
+        name: ContentKey,
+        record: &'a AttributeRecord,
+        wrapped: Option<&'a WrappedKey>,
+    ) -> Result<Self> {
+        let material = KeyMaterial::new(inner, name.generation, record, wrapped)?;
+        Ok(Self { name, tag: Tag::Key(inner.group()?, name), material })
+    }
+
+    /// See [`Copies::unlocked_in`].
+    pub fn unlocked_in(&self) -> Option<Generation> {
+        self.material.could_be_locked().then_some(self.name.generation)
+    }
+
+    /// Creates the token object. A failed write may have created a complete or partial copy, whatever the error. Complete
+    /// copies have the tag, and are destroyed. Partial ones are found at the next start.
+    pub fn store(&self, inner: &TokenInner, session: &Session, before: &Copies) -> Result<Handle> {
+        self.material.make(inner, session, true, Some(&self.tag)).or_else(|error| {
+            let template = Template::default().bytes(A::ID, self.tag.text().as_bytes()).flag(A::TOKEN, true);
+            for handle in retry(|| session.find(&template))? {
+                if !before.tagged.iter().any(|(_, known)| *known == handle) {
+                    retry(|| session.destroy_and_check(handle))?;
+                }
+            }
+            Err(error)
+        })
+    }
+
+    /// Creates a session object.
+    fn make(&self, inner: &TokenInner, tagged: bool) -> Result<Handle> {
+        self.material.make(inner, &inner.owner_session, false, tagged.then_some(&self.tag))
     }
 
     /// True if a copy in the token was verified to be this key, and is protected as required. A copy that

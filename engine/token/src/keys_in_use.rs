@@ -5,6 +5,7 @@ use super::keys::KeyMaterial;
 use super::public_key::create_public;
 use super::session_object_cache::{CachedObjectName, PUBLIC_USAGES, UsedKey};
 use super::token_state::{Copies, TokenInner};
+use super::watchdog::Work;
 use super::{Result, TokenError};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, ObjectId, Residency,
@@ -23,6 +24,7 @@ impl TokenInner {
         mut work: impl FnMut([Handle; N]) -> Result<T>,
     ) -> Result<T> {
         self.uses.fetch_add(1, Ordering::Relaxed);
+        keys.into_iter().for_each(|key| self.copy_at_first_use(key));
         {
             let shared = self.object_lock.read();
             let (_shared, handles) = match self.handles_in_token(keys) {
@@ -67,6 +69,34 @@ impl TokenInner {
         let _exclusive = self.object_lock.write();
         let handle = self.state.index.lock().cached_objects.remove(CachedObjectName::Session(name));
         handle.map_or(Ok(()), |handle| self.destroy(handle).map(|_| ()))
+    }
+
+    /// Creates the session copy of a stored key. If that fails, operations use the token object.
+    fn copy_at_first_use(&self, key: &UsedKey) {
+        let (UsedKey::Replicated(object), Residency::Token) = (key, self.state.profile.residency) else {
+            return;
+        };
+        let source_if_due = || {
+            let index = self.state.index.lock();
+            index.keys.get(object).filter(|copies| copies.is_copy_due)?.verified?;
+            index.key_source.clone()
+        };
+        // All operations would wait with this one until a long call has released the lock.
+        let is_running = |work| self.state.calls.limit_of_running(work).is_some();
+        if source_if_due().is_none() || is_running(Work::Generate) || is_running(Work::GenerateLarge) {
+            return;
+        }
+        let _exclusive = self.object_lock.write();
+        let Some(source) = source_if_due() else { return };
+        let copy = source.load(*object).and_then(|(generation, content)| {
+            KeyMaterial::new(self, generation, &content.record, content.wrapped.as_ref())
+                .ok()?
+                .make_copy(self)
+                .ok()
+        });
+        if let Some(copies) = self.state.index.lock().keys.get_mut(object) {
+            (copies.session_copy, copies.is_copy_due) = (copy, false);
+        }
     }
 
     fn handles_in_token<const N: usize>(&self, keys: [&UsedKey; N]) -> Option<[Handle; N]> {
@@ -163,7 +193,7 @@ impl TokenInner {
             _ => {
                 let material = KeyMaterial::new(self, generation, record, wrapped.as_ref())?;
                 self.evict_if_full()?;
-                material.make(self, false, None)
+                material.make_copy(self)
             }
         }
     }

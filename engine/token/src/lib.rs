@@ -8,6 +8,7 @@
 mod attribute; // reads attributes, and tells errors of the device from missing ones
 mod cloning; // wraps and unwraps keys without an SMK
 mod cloning_key; // the key with which the token agrees on keys
+mod concurrent_import; // stores new keys with many sessions at once
 mod creation; // creates tokens, and sets their PINs
 mod crypto_ops; // operations with keys
 mod delivery; // transport keys that are used once, or replaced

@@ -40,8 +40,8 @@ impl RawTemplate {
     }
 
     fn of(attributes: &mut dyn Iterator<Item = (AttributeType, &AttributeValue)>) -> Self {
-        let mut list = Vec::new();
-        let mut values = Vec::new();
+        let mut list = Vec::with_capacity(attributes.size_hint().0);
+        let mut values = Vec::with_capacity(list.capacity());
         for (attribute, value) in attributes {
             let mut value = match value {
                 AttributeValue::Bool(flag) => RawValue::Flag(Box::new(CK_BBOOL::from(*flag))),

@@ -10,7 +10,9 @@ use super::finding::{Finding, RefusedCall, Verdict};
 use super::template::Template;
 use super::throwaway::Throwaway;
 use super::{Result, TokenError, TokenErrorCause};
-use cryptoki_sys::{CKM_RSA_PKCS_OAEP, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID};
+use cryptoki_sys::{
+    CKM_RSA_PKCS_OAEP, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID, CKR_OBJECT_HANDLE_INVALID,
+};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Mechanism};
 use parking_lot::{Mutex, RwLock};
 use std::cell::RefCell;
@@ -199,6 +201,15 @@ impl Session {
             .inspect_err(|fault| self.note(*fault, Some(mechanism), None))
     }
 
+    /// Destroys an object and checks that it is gone, because C_DestroyObject sometimes returns CKR_OK
+    /// without effect if the disk has failed.
+    pub fn destroy_and_check(&self, object: Handle) -> CallResult<bool> {
+        match self.destroy(object) {
+            Ok(()) | Err(Fault { code: CKR_OBJECT_HANDLE_INVALID, .. }) => Ok(!self.exists(object)?),
+            Err(fault) => Err(fault),
+        }
+    }
+
     fn note(&self, Fault { call, code }: Fault, mechanism: Option<&Mechanism>, attribute: Option<A>) {
         let mechanism = mechanism.map(|mechanism| mechanism.number);
         *self.device.last_refusal.lock() = Some(RefusedCall { function: call, mechanism, attribute, code });
@@ -246,7 +257,13 @@ impl Session {
 
     /// Reads back the protection that a template asks for, because some tokens ignore it.
     fn check_protection(&self, key: Handle, wanted: &Template, may_set: bool) -> Result<()> {
-        for (attribute, value) in [(A::SENSITIVE, true), (A::EXTRACTABLE, false)] {
+        const FULL: [(A, bool); 2] = [(A::SENSITIVE, true), (A::EXTRACTABLE, false)];
+        if FULL.iter().all(|(flag, value)| wanted.get_flag(*flag) == Some(*value))
+            && self.has_flags(key, FULL)
+        {
+            return Ok(());
+        }
+        for (attribute, value) in FULL {
             let holds =
                 || retry(|| self.read_flag_if_present(key, attribute)).map(|flag| flag == Some(value));
             if wanted.get_flag(attribute) == Some(value)

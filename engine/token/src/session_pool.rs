@@ -36,19 +36,17 @@ impl WorkerSession {
         let now = Clock.now();
         let session = match self.0.take() {
             Some((session, used)) if now < used + IDLE_MAX => session,
-            idle => {
-                // Opening a session changes the token's session table, so it counts as a write.
-                let _exclusive = inner.object_lock.write();
+            // Opening a session changes the token's session table, so it counts as a write.
+            idle => inner.write_own(|| {
                 drop(idle);
-                inner.open_session().map_err(broken)?
-            }
+                inner.open_session().map_err(broken)
+            })?,
         };
         let result = work(&session);
         if result.is_ok() {
             self.0 = Some((session, now));
         } else {
-            let _exclusive = inner.object_lock.write();
-            drop(session);
+            inner.write_own(|| drop(session));
         }
         result
     }

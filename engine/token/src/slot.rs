@@ -65,13 +65,23 @@ pub(super) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     let key = health_check_key(&owner_session, &found)?;
     let expected = key_check::encrypt_zeros(&owner_session, key)?;
     let signer = signer(&owner_session, &profile);
-    let health_check = HealthCheckKey { key, expected, signer, file: database(&config.source) };
+    let health_check = HealthCheckKey {
+        key,
+        expected,
+        signer,
+        file: database(&config.source),
+        checked_change: Mutex::default(),
+    };
     // SoftHSM accepts a login although it cannot write its files, and fails from then on.
     module.token_info(slot)?;
     let index = Mutex::new(Index { found, ..Index::default() });
     let state = Arc::new(TokenState {
         device,
         findings,
+        // SoftHSM would lose handles, and the embedded token has one lock of its own.
+        concurrent_writes: config.settings.concurrent_writes
+            && !profile.is_softhsm()
+            && !profile.is_embedded(),
         profile,
         index,
         calls: Arc::new(RunningCalls::new(config.settings.timeouts)),

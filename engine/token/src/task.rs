@@ -247,9 +247,18 @@ impl Token {
             true => Work::Generate,
             false => Work::Write,
         };
-        let new_key = self.with_session(kind, move |inner, session| {
-            inner.generate_and_wrap(session, &transfer, algorithm, &attributes)
+        let (sender, receiver) = oneshot::channel();
+        let task = self.with_session(kind, move |inner, session| {
+            inner.generate_key(session, &transfer, algorithm, &attributes, |key| _ = sender.send(key))
         });
+        let new_key = async {
+            tokio::select! {
+                biased;
+                Err(error) = task => Err(error),
+                Ok(key) = receiver => Ok(key),
+                else => Err(TokenError::Closed),
+            }
+        };
         if slow { self.generating(new_key).await } else { new_key.await }
     }
 
@@ -267,9 +276,12 @@ impl Token {
         self.import_many(vec![(name, content)]).await.pop().unwrap_or(Err(TokenError::Closed))
     }
 
-    /// Imports several objects in one task, and lets operations run in between. Returns one result per
+    /// Imports several objects, and lets operations run in between. Returns one result per
     /// object, in order.
     pub async fn import_many(&self, contents: Vec<(ContentKey, EnvelopeContent)>) -> Vec<Result<()>> {
+        if self.stores_concurrently(&contents) {
+            return self.store_concurrently(contents).await;
+        }
         let count = contents.len();
         let result = self
             .run_task(Work::Batch, move |inner, _| {
@@ -401,6 +413,11 @@ impl Token {
         mechanism: &Mechanism,
         data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>> {
+        if self.workers.state.concurrent_writes {
+            // The workers have all sessions.
+            let output = self.operate(key.clone(), kind, mechanism, data);
+            return futures::executor::block_on(tokio::task::unconstrained(output));
+        }
         self.workers.calls.fetch_add(1, Ordering::Relaxed);
         #[cfg(feature = "test-hooks")]
         if self.workers.model_workers.as_ref().is_some_and(|model| model.is_slow()) {

@@ -87,7 +87,8 @@ impl Template {
 
     /// Sets CKA_ID and CKA_LABEL.
     pub fn tagged(self, tag: Tag) -> Self {
-        self.bytes(A::ID, tag.text().as_bytes()).bytes(A::LABEL, tag.text().as_bytes())
+        let text = tag.text();
+        self.bytes(A::ID, text.as_bytes()).bytes(A::LABEL, text.as_bytes())
     }
 
     pub fn extend(self, attributes: impl IntoIterator<Item = (A, AttributeValue)>) -> Self {

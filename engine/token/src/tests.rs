@@ -37,6 +37,20 @@ fn open(residency: Option<Residency>) -> (tempfile::TempDir, super::token_state:
     (dir, inner)
 }
 
+impl super::token_state::TokenInner {
+    fn generate_and_wrap(
+        &self,
+        session: &super::session::Session,
+        transfer: &TransferMode,
+        kind: KeyAlgorithm,
+        requested: &Attributes,
+    ) -> Result<super::WrappedNewKey, TokenError> {
+        let mut delivered = None;
+        self.generate_key(session, transfer, kind, requested, |key| delivered = Some(key))?;
+        Ok(delivered.unwrap())
+    }
+}
+
 #[test]
 fn smk_and_member_keys_work_only_for_their_purpose() {
     let (_dir, inner) = open(None);

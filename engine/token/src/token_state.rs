@@ -10,13 +10,13 @@ use super::stream_state::OpenStreams;
 use super::tag::Tag;
 use super::watchdog::RunningCalls;
 use super::{Result, TokenError, TokenErrorCause, key_check};
-use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_OBJECT_HANDLE_INVALID};
+use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::{
     AttributeType as A, CloningKey, ContentKey, Generation, GroupId, LockedSmkId, ObjectId,
     TokenCapabilities, Version,
 };
 use keyraft_core::key_encoding::PublicKey;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub(super) struct Copies {
     pub tagged: Vec<(ContentKey, Handle)>,
     /// A session object without a tag, for operations.
     pub session_copy: Option<Handle>,
+    /// True until the first use has tried to create the session copy.
+    pub is_copy_due: bool,
     /// The generation from which a key that could be locked was imported as an unlocked one.
     pub unlocked_in: Option<Generation>,
 }
@@ -80,6 +82,8 @@ pub(super) struct Index {
     pub keys: BTreeMap<ObjectId, Copies>,
     /// The object whose copies an import has taken out of `keys` until it ends, with their version.
     pub being_replaced: Option<(ObjectId, Version)>,
+    /// New keys that are being stored under the shared lock.
+    pub being_stored: BTreeSet<ObjectId>,
     pub smks: BTreeMap<Generation, Smk>,
     /// The session copies of retired SMKs.
     pub retired_smks: BTreeMap<Generation, Handle>,
@@ -143,6 +147,8 @@ pub(super) struct TokenState {
     pub device: Arc<Device>,
     pub profile: TokenCapabilities,
     pub findings: Vec<Finding>,
+    /// True if workers generate and store new keys under the shared lock.
+    pub concurrent_writes: bool,
     pub index: Mutex<Index>,
     pub calls: Arc<RunningCalls>,
 }
@@ -156,6 +162,8 @@ pub(super) struct HealthCheckKey {
     /// The path, device and inode of the embedded token's database. The token continues to work when the file
     /// is deleted.
     pub file: Option<(PathBuf, u64, u64)>,
+    /// When that file had last changed before the stored key passed a check.
+    pub checked_change: Mutex<Option<(i64, i64)>>,
 }
 
 static USED_SLOTS: Mutex<BTreeSet<(usize, u64)>> = Mutex::new(BTreeSet::new());
@@ -209,6 +217,18 @@ impl TokenInner {
         self.state.device.open(Role::Worker)
     }
 
+    /// Runs a change that touches neither the owner session nor an object that others use.
+    pub fn write_own<T>(&self, change: impl FnOnce() -> T) -> T {
+        if self.state.concurrent_writes {
+            let _shared = self.object_lock.read();
+            return change();
+        }
+        let exclusive = self.object_lock.write();
+        let result = change();
+        RwLockWriteGuard::unlock_fair(exclusive);
+        result
+    }
+
     pub fn group(&self) -> Result<GroupId> {
         self.state.index.lock().group.ok_or(TokenError::Unbound)
     }
@@ -227,23 +247,29 @@ impl TokenInner {
     /// Executes a health check. The caller holds the lock.
     pub fn run_health_check(&self, session: &Session) -> Result<()> {
         self.state.device.module.token_info(self.state.device.slot).map_err(broken)?;
+        let mut change = None;
         if let Some((path, device, inode)) = &self.health_check.file {
             use std::os::unix::fs::MetadataExt;
-            let is_unchanged = std::fs::metadata(path).is_ok_and(|m| (m.dev(), m.ino()) == (*device, *inode));
-            if !is_unchanged {
+            let Some(file) = std::fs::metadata(path).ok().filter(|m| (m.dev(), m.ino()) == (*device, *inode))
+            else {
                 let reason = "its database is gone or was replaced while the token was open".to_string();
                 return Err(TokenError::Folder { dir: path.clone(), reason });
-            }
+            };
+            change = Some((file.ctime(), file.ctime_nsec()));
         }
         // Without its cloning key, a token that works otherwise would refuse every new key.
         let cloning_key = self.state.index.lock().cloning_key;
         if let Some((private, _)) = cloning_key {
             session.read(private, A::CLASS).map_err(broken)?;
         }
-        let result = key_check::encrypt_zeros(session, self.health_check.key)
-            .map_err(|e| e.with_cause(TokenErrorCause::Failed))?;
-        if result != self.health_check.expected {
-            return Err(broken(Fault { call: "C_Encrypt", code: CKR_DEVICE_ERROR }));
+        // The embedded token takes long to read a stored key, and would read it from its cache while the file is the same.
+        if change.is_none() || change != *self.health_check.checked_change.lock() {
+            let result = key_check::encrypt_zeros(session, self.health_check.key)
+                .map_err(|e| e.with_cause(TokenErrorCause::Failed))?;
+            if result != self.health_check.expected {
+                return Err(broken(Fault { call: "C_Encrypt", code: CKR_DEVICE_ERROR }));
+            }
+            *self.health_check.checked_change.lock() = change;
         }
         match &self.health_check.signer {
             Some((key, public)) => key_check::check_private(session, *key, public)
@@ -267,6 +293,7 @@ impl TokenInner {
         if !error.may_be_token_failure() {
             return error;
         }
+        *self.health_check.checked_change.lock() = None;
         let is_healthy = self.open_session().is_ok_and(|session| self.run_health_check(&session).is_ok());
         match error {
             _ if is_healthy => error.with_cause(TokenErrorCause::Refused),
@@ -275,14 +302,9 @@ impl TokenInner {
         }
     }
 
-    /// Destroys an object and checks that it is gone, because C_DestroyObject sometimes returns CKR_OK
-    /// without effect if the disk has failed. The caller holds the exclusive lock.
+    /// Destroys an object, and returns whether it is gone. The caller holds the exclusive lock.
     pub fn destroy(&self, handle: Handle) -> Result<bool> {
-        match self.owner_session.destroy(handle) {
-            Ok(()) | Err(Fault { code: CKR_OBJECT_HANDLE_INVALID, .. }) => {}
-            Err(fault) => return Err(fault.into()),
-        }
-        Ok(!self.owner_session.exists(handle)?)
+        Ok(self.owner_session.destroy_and_check(handle)?)
     }
 
     /// Destroys one of keyraft's own keys, which `what` names. The caller holds the exclusive lock.

@@ -66,7 +66,11 @@ impl WorkerPool {
         let alive_sender = Arc::new(alive_sender);
         let queue = Arc::new(Queue::default());
         let state = inner.state.clone();
-        let (threads, callers) = config.settings.session_shares();
+        let (threads, callers) = match config.settings.session_shares() {
+            // Every session then serves every kind of call. A thread switch is nothing beside the call to a device.
+            (threads, callers) if state.concurrent_writes => (threads + callers, 0),
+            shares => shares,
+        };
         let workers = Self {
             queue: queue.clone(),
             caller_sessions: CallerSessions::new(Arc::downgrade(&inner), state.calls.clone(), callers),
@@ -106,6 +110,11 @@ impl WorkerPool {
             })?);
         }
         Ok(workers)
+    }
+
+    /// The number of tasks that run at once.
+    pub fn size(&self) -> usize {
+        self.threads.lock().len().max(1)
     }
 
     /// Queues a task, ahead of all others if `is_urgent` is true.

@@ -333,12 +333,15 @@ async fn objects_that_cannot_be_read_are_not_taken_for_missing_or_incomplete() {
 #[tokio::test(flavor = "multi_thread")]
 async fn import_falsely_reported_as_failed_is_not_repeated() {
     let mut group = Group::form(&[Embedded, Shim, Embedded]).await;
-    // For each key, a session copy and a token object are unwrapped. Both calls fail in turn.
+    // For each key, a token object is unwrapped, and a session copy at its first use. Both calls fail in turn.
     for (name, rules) in
         [("first", "C_UnwrapKey lie 0x30 times 1"), ("second", "C_UnwrapKey lie 0x30 from 2 times 1")]
     {
         group.members[FAULTY].set_token_faults(rules);
-        create_at(&group.members[0].socket, name, EC).await.unwrap_or_else(|e| panic!("{name}: {e}"));
+        let key =
+            create_at(&group.members[0].socket, name, EC).await.unwrap_or_else(|e| panic!("{name}: {e}"));
+        group.wait_in_sync().await;
+        check_usable(&group.members[0].socket, &key, group.members[FAULTY].id, &[]).await;
     }
     group.members[FAULTY].set_token_faults("");
     group.wait_in_sync().await;

@@ -55,6 +55,8 @@ pub fn spawn(name: &str, dir: &Path) -> Child {
         .args([name, "--exact", "--include-ignored", "--nocapture"])
         .env(FOLDER, dir)
         .env("SOFTHSM2_CONF", conf)
+        .env("KEYRAFT_SHIM_RULES", dir.join("rules"))
+        .env("KEYRAFT_SHIM_PROFILE", dir.join("profile"))
         .stdout(Stdio::inherit())
         .spawn()
         .expect("this program starts again")
@@ -70,6 +72,14 @@ impl Bench {
     pub fn softhsm(&self, label: &str, residency: Residency) -> TokenConfig {
         let source = ModuleSource::Library { path: SOFTHSM.into() };
         self.config(source, label, residency, self.dir.join(format!("{label}.created")))
+    }
+
+    /// A SoftHSM token behind the shim, which gives it this manufacturer.
+    pub fn shim(&self, manufacturer: &str) -> TokenConfig {
+        std::fs::write(self.dir.join("profile"), format!("manufacturer {manufacturer}\n"))
+            .expect("a profile");
+        let source = ModuleSource::Library { path: keyraft_tests::group::built_module("libkeyraft_shim.so") };
+        self.config(source, "shim", Residency::Token, self.dir.join("shim.created"))
     }
 
     /// An embedded token, which is created if it does not exist.

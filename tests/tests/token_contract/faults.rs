@@ -218,6 +218,18 @@ case!(health_check_detects_a_removed_token, |bench: Bench| async move {
     }
 });
 
+case!(health_check_detects_an_overwritten_database, |bench: Bench| async move {
+    let token = Token::open(bench.embedded("embedded", Residency::Session)).expect("the token opens");
+    // The times of files advance in ticks of the kernel.
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    token.check_health().await.expect("the token is healthy");
+    std::fs::write(bench.dir.join("embedded/token.sql"), [7; 8192]).expect("a write");
+    for _ in 0..2 {
+        assert_eq!(error_cause(token.check_health().await), TokenErrorCause::Failed);
+    }
+    token.close().await;
+});
+
 case!(recreated_token_in_the_same_directory_works, |bench: Bench| async move {
     for round in 0..3 {
         let config = bench.embedded("again", Residency::Session);

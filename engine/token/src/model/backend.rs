@@ -147,6 +147,7 @@ either! { Session,
     digest_key(mechanism: &Mechanism, key: Handle) -> CallResult<Vec<u8>>;
     destroy(object: Handle) -> CallResult<()>;
     read(object: Handle, attribute: AttributeType) -> CallResult<Zeroizing<Vec<u8>>>;
+    has_flags(object: Handle, flags: [(AttributeType, bool); 2]) -> bool;
     set_flag(object: Handle, attribute: AttributeType, value: bool) -> CallResult<()>;
     find(template: &Template) -> CallResult<Vec<Handle>>;
     run(operation: Operation, mechanism: &Mechanism, key: Handle, data: &[u8]) -> CallResult<Zeroizing<Vec<u8>>>;

@@ -265,6 +265,12 @@ impl ModelSession {
         self.call("C_GetAttributeValue", |state| state.objects.read(object, attribute))
     }
 
+    pub fn has_flags(&self, object: Handle, flags: [(AttributeType, bool); 2]) -> bool {
+        flags
+            .into_iter()
+            .all(|(flag, value)| self.read(object, flag).is_ok_and(|read| *read == [u8::from(value)]))
+    }
+
     pub fn set_flag(&self, object: Handle, attribute: AttributeType, value: bool) -> CallResult<()> {
         self.act("C_SetAttributeValue", Effect::Write, |objects| objects.set_flag(object, attribute, value))
     }

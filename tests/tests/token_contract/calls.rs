@@ -1,0 +1,152 @@
+//! The calls that a token gets, and which of them overlap. With an HSM, these decide the speed.
+
+use crate::bench::{Bench, G1, case, group, key_attributes, name, record, sign};
+use cryptoki_sys::CKM_ECDSA;
+use keyraft_core::domain::{Curve, EnvelopeContent, Generation, KeyAlgorithm, Mechanism, ObjectId, UseKind};
+use keyraft_token::{KeySource, Token, UsedKey};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
+/// How long a call is watched that must not end.
+const WHILE: Duration = Duration::from_millis(300);
+
+/// A store in which every object is the same key.
+struct OneKey(EnvelopeContent);
+
+impl KeySource for OneKey {
+    fn is_being_created(&self, _: ObjectId) -> bool {
+        false
+    }
+
+    fn load(&self, _: ObjectId) -> Option<(Generation, EnvelopeContent)> {
+        Some((G1, self.0.clone()))
+    }
+}
+
+struct Device {
+    bench: Bench,
+    token: Token,
+    key: EnvelopeContent,
+}
+
+impl Device {
+    async fn open(bench: Bench, manufacturer: &str, concurrent_writes: bool) -> Self {
+        let mut config = bench.shim(manufacturer);
+        config.settings.concurrent_writes = concurrent_writes;
+        let token = group(vec![config]).await.tokens.remove(0);
+        let new = token.generate_and_wrap(G1, P256, &key_attributes(P256)).await.expect("a key");
+        let key = EnvelopeContent { record: record(P256, &key_attributes(P256), &new), wrapped: new.wrapped };
+        token.import_on_demand_from(Arc::new(OneKey(key.clone())));
+        let device = Self { bench, token, key };
+        device.set_rules("");
+        device.take_calls().await;
+        device
+    }
+
+    fn set_rules(&self, rules: &str) {
+        let new = self.bench.dir.join("rules.new");
+        std::fs::write(&new, format!("{rules}\n* record")).expect("a write");
+        std::fs::rename(new, self.bench.dir.join("rules")).expect("a rename");
+    }
+
+    /// The calls since the last time, except that with which a worker opens its session.
+    async fn take_calls(&self) -> String {
+        self.token.drop_object(ObjectId(0)).await.expect("a deletion waits for all other work");
+        let path = self.bench.dir.join("rules.calls");
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        std::fs::write(path, "").expect("a write");
+        text.replace("C_OpenSession\n", "").replace("C_", "").trim().replace('\n', " ")
+    }
+
+    /// The number of keys that were imported.
+    async fn import(&self, objects: impl IntoIterator<Item = u64>) -> usize {
+        let contents = objects.into_iter().map(|object| (name(object), self.key.clone())).collect();
+        self.token.import_many(contents).await.iter().flatten().count()
+    }
+
+    async fn sign(&self, object: u64) {
+        sign(&self.token, object, &Mechanism::plain(CKM_ECDSA), &[7; 32]).await.expect("a signature");
+    }
+
+    async fn stored(&self) -> Vec<u64> {
+        self.token.inventory().await.expect("an inventory").ours.iter().map(|name| name.object.0).collect()
+    }
+}
+
+case!(each_task_makes_only_the_calls_that_it_needs, |bench: Bench| async move {
+    let device = Device::open(bench, "Emulated", false).await;
+    device.token.generate_and_wrap(G1, P256, &key_attributes(P256)).await.expect("a key");
+    assert_eq!(
+        device.take_calls().await,
+        "GenerateKeyPair GetAttributeValue GetAttributeValue WrapKey UnwrapKey GetAttributeValue SignInit Sign \
+         DestroyObject DestroyObject DestroyObject"
+    );
+    assert_eq!(device.import([1]).await, 1);
+    assert_eq!(device.take_calls().await, "UnwrapKey GetAttributeValue");
+    for calls in ["UnwrapKey GetAttributeValue SignInit Sign", "SignInit Sign"] {
+        device.sign(1).await;
+        assert_eq!(device.take_calls().await, calls);
+    }
+    device.token.check_health().await.expect("the token is healthy");
+    assert_eq!(device.take_calls().await, "GetTokenInfo EncryptInit Encrypt SignInit Sign");
+    device.token.drop_object(ObjectId(1)).await.expect("a deletion");
+    assert_eq!(device.take_calls().await, "DestroyObject GetAttributeValue DestroyObject GetAttributeValue");
+});
+
+case!(key_is_usable_without_room_for_its_session_copy, |bench: Bench| async move {
+    let device = Device::open(bench, "Emulated", false).await;
+    device.import([1]).await;
+    device.set_rules("C_UnwrapKey fail 0x31 times 1");
+    device.sign(1).await;
+    device.take_calls().await;
+    device.sign(1).await;
+    assert_eq!(device.take_calls().await, "SignInit Sign");
+});
+
+case!(deletion_waits_for_the_original_of_a_new_key, |bench: Bench| async move {
+    let device = Device::open(bench, "Emulated", true).await;
+    device.set_rules("C_DestroyObject hang from 2");
+    device.token.generate_and_wrap(G1, P256, &key_attributes(P256)).await.expect("a key");
+    assert!(timeout(WHILE, device.token.drop_object(ObjectId(1))).await.is_err());
+    device.set_rules("");
+});
+
+/// True if seven keys are imported while the import of an eighth hangs.
+async fn imports_overlap(device: Device, limit: Duration) -> bool {
+    device.set_rules("C_UnwrapKey hang times 1");
+    let others = async {
+        while device.token.imported_objects().len() < 7 {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let watch = async {
+        let overlap = timeout(limit, others).await.is_ok();
+        device.set_rules("");
+        overlap
+    };
+    let (imported, overlap) = tokio::join!(device.import(1..=8), watch);
+    assert_eq!((imported, device.stored().await), (8, (1..=8).collect()));
+    overlap
+}
+
+case!(imports_overlap_if_that_is_configured, |bench: Bench| async move {
+    assert!(imports_overlap(Device::open(bench, "Emulated", true).await, WHILE * 100).await);
+});
+
+case!(imports_into_softhsm_never_overlap, |bench: Bench| async move {
+    assert!(!imports_overlap(Device::open(bench, "SoftHSM", true).await, WHILE).await);
+});
+
+case!(failed_and_repeated_concurrent_imports_leave_one_copy, |bench: Bench| async move {
+    let device = Device::open(bench, "Emulated", true).await;
+    device.set_rules("C_UnwrapKey lie 0x30");
+    assert_eq!((device.import([1]).await, device.stored().await), (0, vec![]));
+    device.set_rules("* overlap 20");
+    assert_eq!(tokio::join!(device.import(1..=3), device.import(1..=3)), (3, 3));
+    device.set_rules("");
+    assert_eq!(device.stored().await, [1, 2, 3]);
+    let (key, ecdsa) = (UsedKey::Replicated(ObjectId(1)), Mechanism::plain(CKM_ECDSA));
+    device.token.operate_blocking(&key, &UseKind::Sign, &ecdsa, &[7; 32]).expect("a signature");
+});
