@@ -2,7 +2,7 @@
 
 use crate::embedded_token::{GENERATION, key_name, open_with_key};
 use crate::goals::{Goal, Limit};
-use crate::members::{Group, P256, TempDirectory, built_file, write_private};
+use crate::members::{Group, P256, STEP_LIMIT, TempDirectory, built_file, count_keys, write_private};
 use crate::slot::{PIN, log_in, own_module};
 use crate::table::{self, print_progress};
 use crate::{Options, bulk, load};
@@ -13,6 +13,7 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Mechanism, UseKind};
 use keyraft_node::demo::softhsm_conf;
 use keyraft_node::exit::CommandError;
+use keyraft_node::member_client::objects;
 use keyraft_token::{ModuleSource, TokenSettings};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -60,12 +61,12 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
     let sessions = if is_concurrent { TokenSettings::default().sessions } else { 1 };
     let device = format!("tokens with {CALL_MS} ms a call, {sessions} at a time");
     print_progress(&device);
-    let time = Duration::from_secs(if options.quick { 2 } else { 6 });
+    let time = Duration::from_secs(if options.quick { 2 } else { 8 });
     let keys = if is_concurrent { 4000 } else { 1000 } / if options.quick { 10 } else { 1 };
-    // On a disk, SoftHSM itself would need more than the emulated time to store a key. The logs stay on the disk.
-    let tokens = TempDirectory::new(Path::new("/dev/shm"), "tokens", false)?;
+    let tokens = TempDirectory::new(&options.dir, "tokens", false)?;
     let (rules, profile) = (tokens.path().join("rules"), tokens.path().join("profile"));
-    write_private(&profile, "manufacturer Emulated\n")?;
+    // SoftHSM keeps the keys in memory. Its files would take longer than the emulated device, and one at a time.
+    write_private(&profile, "manufacturer Emulated\nC_UnwrapKey CKO_PRIVATE_KEY set CKA_TOKEN=false\n")?;
     let shim = built_file("libkeyraft_shim.so", "keyraft-shim")?;
     let environment = |name: &str| -> Result<_, CommandError> {
         let home = tokens.path().join(name);
@@ -93,15 +94,20 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
     group.start_members(3, &[]).await?;
     try_join_all((0..3).map(|index| group.wait_in_sync(index))).await?;
     group.set_pin(0, PIN).await?;
+    set_rules(&rules, &slow_rule(is_concurrent))?;
+    let (creates, _) =
+        run_task(&Task::Module { time }, &[("KEYRAFT_CONFIG", group.client_config()?)]).await?;
+
+    set_rules(&rules, "* serve 0")?;
     bulk::create_keys(&group, keys).await?;
+    let socket = group.connect(0);
+    let keys = count_keys(&objects(&socket, STEP_LIMIT)?.list(&[].into(), usize::MAX).await?.0);
     let new = group.add().await?;
     set_rules(&rules, &slow_rule(is_concurrent))?;
     let opened = group.start(new).await?;
     let start = Clock.now();
     group.wait_in_sync(new).await?;
     let imports = keys as f64 / (Clock.now() - start).as_secs_f64();
-    let (creates, _) =
-        run_task(&Task::Module { time }, &[("KEYRAFT_CONFIG", group.client_config()?)]).await?;
 
     let limit = |sessions: usize, calls: f64| sessions as f64 * 1000.0 / f64::from(CALL_MS) / calls;
     let what = format!("creates, {CALLERS} callers, {device}");
