@@ -9,7 +9,7 @@ use cryptoki::session::Session;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{self, AttributeType as A, KeyAlgorithm, ObjectId, Parameters, UseKind};
 use keyraft_core::limits::{OPERATION_DATA_MAX_BYTES, STREAM_PART_BYTES};
-use keyraft_token::{Token, UsedKey};
+use keyraft_token::{ModuleSource, Token, UsedKey};
 use std::path::Path;
 
 /// The data of one C_SignUpdate, as a program reads it from a file.
@@ -99,7 +99,7 @@ fn module_call(
 
 #[tokio::main(flavor = "current_thread")]
 async fn open_token(dir: &Path) -> Fallible<Token> {
-    let token = embedded_token::open(dir).await?;
+    let token = embedded_token::open(ModuleSource::Embedded { dir: dir.into() }, Default::default()).await?;
     let keys = [
         (P256, [A::SIGN, A::DERIVE]),
         (KeyAlgorithm::GenericSecret { bytes: 32 }, [A::SIGN, A::VERIFY]),
