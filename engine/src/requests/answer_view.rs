@@ -6,7 +6,7 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeValue, LeaveReason, ObjectClass, PartitionId, Principal, Role,
 };
 use keyraft_protocol::{GroupStatus, Sender, SlotAnswer};
-use keyraft_state::{Phase, State};
+use keyraft_state::State;
 use std::collections::BTreeSet;
 use zeroize::Zeroize;
 
@@ -80,20 +80,16 @@ fn restrict_to_grants(state: &State, who: &Principal, status: &mut GroupStatus) 
 
     let granted: BTreeSet<PartitionId> = grants.iter().map(|(id, _)| *id).collect();
     let all: u64 = granted.iter().map(|id| state.partition_usage(*id).objects).sum();
-    let count = |counts: &dyn Fn(&keyraft_state::Object) -> bool| {
-        let counted = state.objects().filter(|(_, row)| counts(row));
-        counted.filter(|(_, row)| granted.contains(&state.placement(row.content.object).partition)).count()
+    let is_granted = |object| granted.contains(&state.placement(object).partition);
+    let count = |generation| {
+        state.objects().filter(|(id, row)| row.content.generation == generation && is_granted(*id)).count()
             as u64
     };
-    // An idle group is not searched.
-    if status.pending > 0 {
-        status.pending = count(&|row| row.phase != Phase::Active);
-    }
+    status.pending = state.pending_objects().filter(|(id, _)| is_granted(*id)).count() as u64;
     status.objects = all.saturating_sub(status.pending);
     let is_rotating = status.smk.generations.len() > 1;
     for live in &mut status.smk.generations {
-        live.objects =
-            if is_rotating { count(&|row| row.content.generation == live.generation) } else { all };
+        live.objects = if is_rotating { count(live.generation) } else { all };
     }
     for member in &mut status.members {
         // The reason can name the object that the token has failed to import.

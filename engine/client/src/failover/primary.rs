@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Changes after which the next server is asked. For a program that makes fewer, asking costs more than it saves.
 const SEARCH_EVERY: u32 = 32;
-/// Changes after which the primary is asked whether it still is.
+/// Changes after which the primary is asked whether it still is, or the next server if none was.
 const CONFIRM_EVERY: u32 = 256;
 
 /// Asks one server at a time, until one is the primary.
@@ -20,6 +20,8 @@ pub(super) struct PrimarySearch {
     /// The server that was asked last.
     asked: usize,
     is_primary: bool,
+    /// How many servers in a row were not.
+    misses: usize,
     changes: u32,
 }
 
@@ -32,7 +34,8 @@ impl PrimarySearch {
     pub fn count_change(&mut self, servers: usize, usable: impl Fn(usize) -> bool) -> Option<usize> {
         self.is_primary &= usable(self.asked);
         self.changes += 1;
-        if self.changes < if self.is_primary { CONFIRM_EVERY } else { SEARCH_EVERY } {
+        if self.changes < if self.is_primary || self.misses >= servers { CONFIRM_EVERY } else { SEARCH_EVERY }
+        {
             return None;
         }
         self.changes = 0;
@@ -44,6 +47,7 @@ impl PrimarySearch {
 
     pub fn record(&mut self, server: usize, is_primary: bool) {
         (self.asked, self.is_primary) = (server, is_primary);
+        self.misses = if is_primary { 0 } else { self.misses.saturating_add(1) };
     }
 }
 
@@ -88,5 +92,6 @@ mod tests {
         );
         assert_eq!(asked(SEARCH_EVERY, 1, &[1, 3]), (vec![1], Some(1)), "it was lost");
         assert_eq!(asked(CONFIRM_EVERY, 3, &[3]), (vec![], None));
+        assert_eq!(asked(CONFIRM_EVERY, 2, &[1, 3]), (vec![3, 1, 3, 1], None), "it is at another site");
     }
 }
