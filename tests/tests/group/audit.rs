@@ -95,6 +95,30 @@ async fn requests_are_recorded_and_changes_to_the_files_are_found() {
 }
 
 #[tokio::test]
+async fn series_of_changes_is_sent_to_the_primary() -> Result<(), keyraft::Error> {
+    let group = Group::form(&[Embedded; 3]).await;
+    set_pin(&group, 0).await;
+    run_json(&group, "client add web --out web").await;
+    group.wait_applied().await;
+    let options = keyraft::ConnectOptions::from_file(group.path("web/client.toml"))?;
+    let application = keyraft::Group::connect_with(options.pin(PIN))?;
+    // On a busy machine, the primary can miss its turn.
+    for series in 0..8 {
+        for _ in 0..100 {
+            application.generate(keyraft::KeySpec::ec_p256().label(series.to_string())).await?;
+        }
+        let mut all = [records(&group, 0).await, records(&group, 1).await, records(&group, 2).await].concat();
+        all.retain(|record| record.who == "client:web" && record.label == Some(series.to_string()));
+        if all.iter().filter(|record| record.outcome == Outcome::Ok && record.executed_by.is_none()).count()
+            == 100
+        {
+            return Ok(());
+        }
+    }
+    panic!("each series had a forwarded change");
+}
+
+#[tokio::test]
 async fn records_name_their_partition_and_refused_calls_are_recorded_once() {
     let group = Group::form(&[Embedded]).await;
     let (socket, who) = (&group.members[0].socket, format!("uid:{}", rustix::process::geteuid().as_raw()));
